@@ -62,12 +62,6 @@ pub fn ratio(counts: &[Count], period: &Range<Duration>) -> Option<f64> {
     of(first, last)
 }
 
-/// How far [`ratio`] may be off in a period of this length. A sample can fall between a request and its lookup, for all
-/// requests that arrived within the longest latency.
-pub fn margin(lasts: Duration, longest_ms: f64) -> f64 {
-    longest_ms / 1000.0 / lasts.saturating_sub(POLL_INTERVAL).as_secs_f64()
-}
-
 /// Lookups per request between consecutive samples, at the later sample's time in seconds.
 pub fn over_time(counts: &[Count]) -> Vec<(f64, f64)> {
     let between = |pair: &[Count]| Some((pair[1].at.as_secs_f64(), of(&pair[0], &pair[1])?));

@@ -49,8 +49,6 @@ pub struct Observations {
     pub from_seconds: f64,
     /// Lookups per request, both counted server-side.
     pub lookups_per_request: f64,
-    /// How far requests in flight may have moved that ratio.
-    pub lookups_margin: f64,
     /// Request latencies.
     #[serde(flatten)]
     pub figures: Figures,
@@ -177,13 +175,11 @@ fn with_cache_size(text: &str, size: &str) -> Option<(String, String)> {
 fn shown(recording: &Recording, counts: &[Count], lasts: Duration, per_second: f64) -> ScenarioResult {
     let seen = |(phase, number): (&'static str, u32)| {
         let period: Range<Duration> = lasts * number..lasts * (number + 1);
-        let figures = recording.figures(Kind::Get, period.clone());
         Observations {
             phase,
             from_seconds: period.start.as_secs_f64(),
             lookups_per_request: counts::ratio(counts, &period).unwrap_or(f64::NAN),
-            lookups_margin: counts::margin(lasts, figures.longest_ms),
-            figures,
+            figures: recording.figures(Kind::Get, period),
         }
     };
     let second = |(at, figures): (Duration, Figures)| Second { at_seconds: at.as_secs_f64(), figures };

@@ -12,7 +12,7 @@ use crate::report::Aim;
 use serde::Serialize;
 use std::path::Path;
 
-/// Allowed deviation from one lookup per request, beyond the measurement's margin.
+/// Allowed deviation from one lookup per request.
 const OFF_MAX: f64 = 0.01;
 /// p99 after the cache flush, relative to before.
 const P99_RATIO_MAX: f64 = 1.1;
@@ -67,11 +67,9 @@ impl Report {
         let Measurements { maps, quic, news, flush, price } = measured;
         let seen = |phase: &str| flush.phases.iter().find(|seen| seen.phase == phase);
         let lookups = |phase: &str| seen(phase).map_or(f64::NAN, |seen| seen.lookups_per_request);
-        let margin = |phase: &str| seen(phase).map_or(0.0, |seen| seen.lookups_margin);
         let p99 = |phase: &str| seen(phase).map_or(f64::NAN, |seen| seen.figures.p99_ms);
         let p99_ratio = p99(FLUSHED) / p99(WARM);
-        let mut aims: Vec<Aim> =
-            PHASES.iter().map(|phase| near_one(phase, lookups(phase), margin(phase))).collect();
+        let mut aims: Vec<Aim> = PHASES.iter().map(|phase| near_one(phase, lookups(phase))).collect();
         let name = "p99 of requests after everything was forgotten, as a multiple of that before, at most";
         aims.push(Aim::at_most(name.to_owned(), p99_ratio, P99_RATIO_MAX));
         aims.extend(map::aims(&maps));
@@ -160,9 +158,9 @@ fn described(phase: &str) -> &'static str {
     }
 }
 
-fn near_one(phase: &str, measured: f64, margin: f64) -> Aim {
+fn near_one(phase: &str, measured: f64) -> Aim {
     let name = format!("look-ups a request, {phase}, within {OFF_MAX}");
-    Aim { name, measured, aim: 1.0, met: (measured - 1.0).abs() <= OFF_MAX + margin }
+    Aim { name, measured, aim: 1.0, met: (measured - 1.0).abs() <= OFF_MAX }
 }
 
 #[cfg(test)]
@@ -184,7 +182,6 @@ mod tests {
             phase,
             from_seconds: at as f64,
             lookups_per_request: if *phase == FLUSHED { flushed } else { 1.0 },
-            lookups_margin: 0.0,
             figures: figures(if *phase == FLUSHED { 2.1 } else { 2.0 }),
         };
         let second = |at: usize| Second { at_seconds: at as f64, figures: figures(2.0) };
@@ -226,13 +223,5 @@ mod tests {
         for text in ["lookups per request", "route cache cleared", "p50", "p99.9"] {
             assert!(svg.contains(text), "{text} is not in {svg}");
         }
-    }
-
-    #[test]
-    fn requests_in_flight_during_a_sample_do_not_fail_the_run() {
-        let margin =
-            |longest_ms| crate::metadata::counts::margin(std::time::Duration::from_secs(5), longest_ms);
-        let is_met = |(ratio, longest_ms)| near_one(WARM, ratio, margin(longest_ms)).met;
-        assert_eq!([(0.98, 150.0), (0.98, 5.0), (0.9, 150.0)].map(is_met), [true, false, false]);
     }
 }

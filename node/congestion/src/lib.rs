@@ -1,4 +1,4 @@
-//! QUIC timers, connection classes and congestion control, shared by nodes and clients.
+//! QUIC timers, connection classes, congestion control and name resolution, shared by nodes and clients.
 //!
 //! A lost packet with no later one behind it is found by the probe timeout: a round trip, plus its variation (at least
 //! 1 ms), plus the peer's maximum ACK delay (RFC 9002, section 6.2.1). The probe and the retransmission take another
@@ -6,6 +6,7 @@
 
 mod class;
 mod deadlines;
+mod dns;
 #[cfg(test)]
 mod tests;
 mod wide_area;
@@ -13,6 +14,7 @@ mod window;
 
 pub use class::ConnectionClass;
 pub use deadlines::Deadlines;
+pub use dns::DnsCache;
 pub use wide_area::WIDE_AREA_WINDOW_BYTES_MAX;
 
 use quinn_proto::{AckFrequencyConfig, TransportConfig, VarInt};

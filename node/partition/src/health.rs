@@ -19,6 +19,9 @@ use std::time::Duration;
 const REPORTED_AFTER: Duration = Duration::from_secs(10);
 /// A failure from [`Health::record`] expires if the job is not attempted again within this time.
 const EXPIRES_AFTER: Duration = Duration::from_secs(60);
+/// The same two times for a broken path. A client reconnects to a restarted node sooner.
+const PATH_REPORTED_AFTER: Duration = Duration::from_secs(3);
+const PATH_EXPIRES_AFTER: Duration = Duration::from_secs(5);
 /// Longer error messages are truncated, which bounds the size of reports.
 const TEXT_BYTES_MAX: usize = 400;
 
@@ -55,11 +58,15 @@ pub enum Job {
     Clock,
     /// Comparing a partition of a global table with another region.
     RegionVerification,
+    /// Comparing the shard's drive and network with its peers'.
+    Slow,
+    /// Checking that clients reach the shard directly.
+    Path,
 }
 
 impl Job {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [Job; 15] = [
+    pub const ALL: [Job; 17] = [
         Job::Transaction,
         Job::IndexPropagation,
         Job::Backfill,
@@ -75,7 +82,26 @@ impl Job {
         Job::Control,
         Job::Clock,
         Job::RegionVerification,
+        Job::Slow,
+        Job::Path,
     ];
+
+    /// Whether it reports a condition of the shard, with a metric of its own, instead of failed work.
+    pub fn is_condition(self) -> bool {
+        matches!(self, Job::Slow | Job::Path)
+    }
+
+    fn reported_after(self) -> Duration {
+        match self {
+            Job::Slow => Duration::ZERO,
+            Job::Path => PATH_REPORTED_AFTER,
+            _ => REPORTED_AFTER,
+        }
+    }
+
+    fn expires_after(self) -> Duration {
+        if self == Job::Path { PATH_EXPIRES_AFTER } else { EXPIRES_AFTER }
+    }
 
     /// The name in logs, metrics and `evenkeel status`.
     pub fn name(self) -> &'static str {
@@ -95,6 +121,8 @@ impl Job {
             Job::Control => "control",
             Job::Clock => "clock",
             Job::RegionVerification => "region_verification",
+            Job::Slow => "slow",
+            Job::Path => "path",
         }
     }
 }
@@ -177,10 +205,12 @@ impl Health {
     pub fn failing_jobs(&self) -> Vec<JobFailure> {
         let (now_ns, mut streaks) = ((self.now_ns)(), self.streaks.borrow_mut());
         let span = |from_ns: u64, to_ns: u64| Duration::from_nanos(to_ns.saturating_sub(from_ns));
-        streaks.retain(|key, streak| key.owner.is_some() || span(streak.last_ns, now_ns) < EXPIRES_AFTER);
+        streaks.retain(|key, streak| {
+            key.owner.is_some() || span(streak.last_ns, now_ns) < key.job.expires_after()
+        });
         let mut failing: Vec<JobFailure> = streaks
             .iter()
-            .filter(|(_, streak)| span(streak.first_ns, streak.last_ns) >= REPORTED_AFTER)
+            .filter(|(key, streak)| span(streak.first_ns, streak.last_ns) >= key.job.reported_after())
             .map(|(key, streak)| JobFailure {
                 job: key.job,
                 partition: key.partition,
@@ -213,7 +243,7 @@ impl Health {
     }
 
     fn fail(&self, key: Key, error: &dyn Display) {
-        self.failure_count.set(self.failure_count.get() + 1);
+        self.failure_count.update(|count| count + u64::from(!key.job.is_condition()));
         let (last_ns, error) = ((self.now_ns)(), one_line(&error.to_string()));
         let mut streaks = self.streaks.borrow_mut();
         let (first_ns, attempts) =

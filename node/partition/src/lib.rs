@@ -46,6 +46,7 @@ pub use changelog::features::Task;
 pub use changelog::{ChangeLog, ChangePage, FeedReport};
 pub use cluster_clock::{ClusterClock, FUTURE_AFTER_NS};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
+pub use evenkeel_storage::WriteDemand;
 pub use evenkeel_storage::attributed;
 pub use evenkeel_storage::entry_metadata::{children_of, decided_in};
 pub use format::membership::Membership;

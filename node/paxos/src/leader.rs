@@ -50,6 +50,7 @@ pub(crate) struct Peer {
     last_at: Time,
     /// The value of `known` at the last tick.
     seen: Slot,
+    backoff: Backoff,
     /// Older entries for this member are being read from the log.
     pub loading: bool,
     /// The member has been notified that the entries it needs are trimmed. Nothing is sent until it reports having
@@ -64,6 +65,27 @@ pub(crate) struct Peer {
     asked: u64,
 }
 
+/// Spaces out retransmissions to a member that is silent, because they add to whatever overloads it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Backoff {
+    /// The timeouts to skip now, and after the next retransmission.
+    skipped: u8,
+    skipped_next: u8,
+}
+
+impl Backoff {
+    /// Whether to retransmit at this timeout.
+    fn is_due(&mut self, timeouts_max: u8) -> bool {
+        if self.skipped > 0 {
+            self.skipped -= 1;
+            return false;
+        }
+        (self.skipped, self.skipped_next) =
+            (self.skipped_next, (2 * self.skipped_next + 1).min(timeouts_max - 1));
+        true
+    }
+}
+
 impl Peer {
     pub fn new(member: Member, known: Slot) -> Peer {
         let matched = Slot(0);
@@ -75,6 +97,7 @@ impl Peer {
             last_from: Slot(0),
             last_at: Time(0),
             seen: known,
+            backoff: Backoff::default(),
             loading: false,
             copying: false,
             rewound: false,
@@ -447,7 +470,13 @@ impl Replica {
             return false;
         }
         let unbound = peer.epoch != received.epoch;
-        let stuck = due && peer.known < end && peer.known == peer.seen;
+        if unbound || peer.known != peer.seen {
+            peer.backoff = Backoff::default();
+        }
+        let stuck = due
+            && peer.known < end
+            && peer.known == peer.seen
+            && (peer.rests() || peer.backoff.is_due(step.facts.settings().resend_backoff_max));
         peer.seen = peer.known;
         // Assume that entries in flight when support lapsed were lost.
         let anew = unbound && peer.asked != received.epoch;
@@ -517,5 +546,16 @@ impl Replica {
         for peer in &leading.peers {
             self.send(step, peer.member.id, Message::Relinquish { ballot: leading.ballot, to });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Backoff;
+
+    #[test]
+    fn retransmissions_back_off_up_to_the_limit() {
+        let mut backoff = Backoff::default();
+        assert_eq!((1..=16).filter(|_| backoff.is_due(4)).collect::<Vec<_>>(), [1, 2, 4, 8, 12, 16]);
     }
 }

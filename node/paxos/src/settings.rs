@@ -31,6 +31,8 @@ pub struct Settings {
     pub election_round_ns: u64,
     /// Retransmission timeout for entries.
     pub resend_ns: u64,
+    /// The interval doubles while a member acknowledges nothing, up to this many timeouts.
+    pub resend_backoff_max: u8,
     /// While a member has two unacknowledged accepts, new entries are batched, unless the last accept is this old. 0
     /// disables batching.
     pub gather_ns: u64,
@@ -53,6 +55,7 @@ impl Default for Settings {
             election_wait_ns: 100_000_000,
             election_round_ns: 200_000_000,
             resend_ns: 300_000_000,
+            resend_backoff_max: 4,
             gather_ns: 2_000_000,
             quorum_wait_ns: 1_000_000_000,
             blocked_probes_max: 10,

@@ -165,6 +165,11 @@ impl Connection {
         (quic.congestion_state().window() as f64 * within.div_duration_f64(quic.rtt())) as usize
     }
 
+    /// Its totals of packets and bytes.
+    pub fn statistics(&self) -> quinn_proto::ConnectionStats {
+        self.state.quic.borrow().stats()
+    }
+
     /// Whether this side opened the connection.
     pub fn is_outgoing(&self) -> bool {
         self.state.outgoing

@@ -28,6 +28,7 @@ pub use connection::{Closed, Connection, ConnectionId, Lane, LaneId};
 pub use echo::EchoHandler;
 pub use endpoint::{BindError, ConnectError, Endpoint, EndpointConfig, Handler};
 pub use evenkeel_congestion::ConnectionClass;
+pub use evenkeel_congestion::DnsCache;
 pub use evenkeel_wire::frame::{Frame, FrameHeader};
 pub use limits::EndpointLimits;
 pub use reset_key::reset_key;

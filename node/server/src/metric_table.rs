@@ -30,6 +30,8 @@ pub struct Sources<'a> {
     pub links: &'a Links,
     /// Per-partition admission control.
     pub meters: &'a Meters<CoreRuntime>,
+    /// Writes that have waited for room.
+    pub paced_writes: u64,
     /// The index, TTL and transaction workers.
     pub changes: &'a Counts,
     /// Replication to other regions.
@@ -150,6 +152,11 @@ pub const CLUSTER_NODES: Metric = Metric::gauge(
 
 /// The counters.
 pub const COUNTERS: &[(Metric, Read)] = &[
+    counter(
+        "evenkeel_writes_paced_total",
+        "Writes that waited for room in the memtables, the WAL or the CPU.",
+        |s| s.paced_writes,
+    ),
     counter(
         "evenkeel_clock_corrections_total",
         "Readings of a wrong wall clock that were replaced by the cluster time.",
@@ -432,6 +439,16 @@ pub const GAUGES: &[(Metric, Read)] = &[
         "evenkeel_degraded",
         "1 if this core repeatedly lags or stalls, and therefore transfers its leaderships, else 0.",
         |s| u64::from(s.shard.is_degraded()),
+    ),
+    gauge(
+        "evenkeel_slow",
+        "1 if this core's drive or network is much slower than its peers', so that it does not lead, else 0.",
+        |s| u64::from(s.shard.is_slow()),
+    ),
+    gauge(
+        "evenkeel_path_broken",
+        "1 if a router or client reaches this core only through other nodes, else 0.",
+        |s| s.health.job_counts[evenkeel_partition::Job::Path as usize],
     ),
     gauge(
         "evenkeel_cpu_headroom",

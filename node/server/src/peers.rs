@@ -103,6 +103,11 @@ impl Peers {
         });
     }
 
+    /// The open connections.
+    pub fn connections(&self) -> Vec<(ShardAddr, Connection)> {
+        self.links.borrow().iter().map(|(place, lane)| (*place, lane.connection())).collect()
+    }
+
     /// Handles a response on an outbound connection.
     pub fn answered(&self, connection: ConnectionId, frame: Frame) {
         let mut waiting = self.waiting.borrow_mut();
@@ -170,7 +175,7 @@ impl Peers {
         let address = match node == self.own {
             // Its own host name may resolve locally to an address it does not listen on.
             true => on_this_machine(local),
-            false => self.names.find(&self.core, host, local).await?,
+            false => crate::dns::find(&self.names, &self.core, host, local).await?,
         };
         let connection = self.endpoint.connect(SocketAddr::new(address, port), &node_name(node)).await;
         connection.map_err(|error| error.to_string())

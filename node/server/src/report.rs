@@ -37,7 +37,7 @@ pub struct Reporter {
     requests: [Counter; COUNTED.len()],
     refused: [Counter; COUNTED.len()],
     throttled: [Counter; Throttled::ALL.len()],
-    jobs_failing: [Gauge; Job::ALL.len()],
+    jobs_failing: [Option<Gauge>; Job::ALL.len()],
     quarantined: HashMap<PartitionId, Gauge>,
     /// Native clients' reads and writes, by table.
     natives: HashMap<TableId, [Counter; 2]>,
@@ -78,7 +78,9 @@ impl Reporter {
             requests: COUNTED.map(|kind| REQUESTS.rising(with(&own, "kind", format!("{kind:?}")))),
             refused: COUNTED.map(|kind| REFUSALS.rising(with(&own, "kind", format!("{kind:?}")))),
             throttled: Throttled::ALL.map(|reason| THROTTLED.rising(with(&own, "reason", reason.name()))),
-            jobs_failing: Job::ALL.map(|job| JOBS_FAILING.moving(with(&own, "kind", job.name()))),
+            jobs_failing: Job::ALL.map(|job| {
+                (!job.is_condition()).then(|| JOBS_FAILING.moving(with(&own, "kind", job.name())))
+            }),
             quarantined: HashMap::new(),
             natives: HashMap::new(),
             cluster: None,
@@ -112,6 +114,7 @@ impl Reporter {
             requests: &service.counts,
             links,
             meters: &service.meters,
+            paced_writes: service.pacing.delayed.get(),
             changes: &service.changes,
             regions: service.replicator.counts(),
             region_buffer_bytes: service.replicator.buffered_bytes(),
@@ -170,7 +173,12 @@ impl Reporter {
     }
 
     fn report_health(&mut self, shard: &CoreShard, job_counts: &[u64]) {
-        for (handle, count) in self.jobs_failing.iter().zip(job_counts) {
+        for (handle, count) in self
+            .jobs_failing
+            .iter()
+            .zip(job_counts)
+            .filter_map(|(handle, count)| Some((handle.as_ref()?, count)))
+        {
             handle.set(*count as f64);
         }
         let quarantined = shard.health().quarantined();

@@ -8,7 +8,7 @@ use evenkeel_control::{CallError, Reply};
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_model::ShardAddr;
-use evenkeel_node_service::transport::Encoder;
+use evenkeel_node_service::transport::{Encoder, Path};
 use evenkeel_node_service::{MetadataService, Principal, Session, Transport, reply};
 use evenkeel_quic::{Connection, ConnectionId, Handler, Lane, Role};
 use evenkeel_wire::{Frame, Kind};
@@ -98,6 +98,26 @@ impl Transport for QuicTransport {
 
     fn failure(&self, to: ShardAddr) -> Option<String> {
         self.peers.failure(to)
+    }
+
+    fn paths(&self) -> Vec<Path> {
+        let path = |(to, connection): (ShardAddr, Connection)| {
+            let totals = connection.statistics();
+            Path {
+                connection: connection.id().0,
+                to,
+                address: connection.remote_address().ip(),
+                sent_bytes: totals.udp_tx.bytes,
+                sent_packets: totals.path.sent_packets,
+                lost_packets: totals.path.lost_packets,
+            }
+        };
+        self.links
+            .iter()
+            .flat_map(|links| links.connections())
+            .chain(self.peers.connections())
+            .map(path)
+            .collect()
     }
 
     fn announce_overload(&self) {

@@ -76,6 +76,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ("orphan_cleanup", Box::pin(clean_up_orphans(&self.reconfigurator))),
             ("meters", Box::pin(tick_meters(self))),
             ("overload_report", Box::pin(announce_overload(self))),
+            ("slowness", Box::pin(self.detect_slowness())),
+            ("drive_probe", Box::pin(self.probe_drive())),
             ("leader_report", Box::pin(publish_leaders(self))),
             ("metadata_probe", Box::pin(probe_servers(self))),
             ("quotas", Box::pin(refresh_quotas(self))),
@@ -150,6 +152,7 @@ async fn run_workers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
 
 async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
     loop {
+        service.pacing.tick(service.runtime.now_ns());
         service.meters.tick(&service.shard, service.transport.overloaded_peers()).await;
         until_phase(&service.runtime, METERS_EVERY, METERS_PHASE).await;
     }

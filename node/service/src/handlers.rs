@@ -32,6 +32,7 @@ mod trace;
 mod transactions;
 mod versions;
 
+pub(crate) use control::only_from;
 pub use data_loss::{damage_message, quarantine_message};
 pub use encryption::{KeyFuture, KeyManager};
 pub(crate) use inline::WriteRecord;
@@ -140,6 +141,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::Range) => Box::pin(self.range(session, frame)).await,
             Some(Kind::TakeChanges) => Box::pin(self.take_changes(session, frame)).await,
             Some(Kind::ToPartition) => Box::pin(self.routed_request(session, frame)).await,
+            Some(Kind::Detour) => Box::pin(self.detour(session, frame)).await,
+            Some(Kind::Detoured) => Box::pin(self.detoured(session, frame)).await,
             _ => Box::pin(self.dispatch_rare(session, kind, frame)).await,
         }
     }
@@ -153,6 +156,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Result<Bytes, Rejection> {
         match kind {
             Some(Kind::Hello) => self.hello(session, frame),
+            Some(Kind::LocateNode) => self.locate_node(frame),
+            Some(Kind::ComparePerformance) => self.compare_performance(session, frame),
             Some(Kind::PartitionStatistics) => self.partition_statistics(frame),
             Some(Kind::PartitionState) => self.partition_state(frame),
             Some(Kind::ComparePartition) => self.compare_partition(frame),

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Maximum requests in flight per connection; more are rejected as overloaded.
 pub const REQUESTS_IN_FLIGHT_MAX: u32 = 4096;
+/// The memory of a shard's writes that wait for room. A table may take as much as is still free.
+pub const WAITING_WRITES_BYTES_MAX: u64 = 8 << 20;
 /// Maximum items per range page.
 pub const PAGE_ITEMS_MAX: usize = 64 * 1024;
 /// Long-poll timeout of a watch request.

@@ -188,6 +188,16 @@ impl<R: Runtime> Meters<R> {
         Err(refusal)
     }
 
+    /// Whether a write would pass the check of CPU headroom. Reserves and counts nothing.
+    #[inline]
+    pub fn has_room<D: Disk>(&self, partition: &Partition<D, R>, units: Units) -> bool {
+        if !self.throttles.get() || self.watch.room() == Headroom::Plenty && self.busy.borrow().is_empty() {
+            return true;
+        }
+        let (meter, now_us) = self.woken(partition);
+        meter.has_room(units, self.watch.room().max(meter.others.get()), now_us)
+    }
+
     /// Charges a write to this key that cannot be throttled.
     pub fn note_write<D: Disk>(&self, partition: &Partition<D, R>, key: &[u8], units: Units) {
         let (meter, now_us) = self.woken(partition);

@@ -14,3 +14,9 @@ pub const WRITE_NOT_CHARGED: Mutant = Mutant("service: a write is not charged");
 pub const TABLE_QUOTA_IGNORED: Mutant = Mutant("service: native clients bypass their table's throughput");
 /// A write is applied, and its client is told that it was throttled.
 pub const THROTTLED_WRITE_APPLIED: Mutant = Mutant("service: a throttled write is applied");
+/// A client that cannot reach a leader gets no help from its followers.
+pub const DETOUR_DECLINED: Mutant = Mutant("service: no request is passed on to the leader");
+/// A shard with a slow drive or a lossy network keeps leading.
+pub const SLOWNESS_IGNORED: Mutant = Mutant("service: a slow shard keeps its work");
+/// Writers that outrun the flushes are rejected.
+pub const WRITES_NOT_PACED: Mutant = Mutant("service: writes do not wait for room");

@@ -11,7 +11,7 @@ mod tests;
 
 use crate::limits::PEER_CALL_TIMEOUT;
 use crate::service::{Identity, NodeState};
-use crate::transport::{Encoder, Transport, accept_welcome, encoder, hello};
+use crate::transport::{Encoder, Path, Transport, accept_welcome, encoder, hello};
 use batch::Batch;
 use evenkeel_control::{CallError, DropGuard, Nodes, Reply};
 use evenkeel_host::Runtime;
@@ -196,7 +196,7 @@ impl<R: Runtime> Relay<R> {
 }
 
 /// Encodes a frame again, with this request id.
-fn seal(Frame { header, body }: &Frame, request_id: u64) -> Vec<u8> {
+pub(crate) fn seal(Frame { header, body }: &Frame, request_id: u64) -> Vec<u8> {
     let mut bytes = [&[0; HEADER_BYTES][..], body].concat();
     frame::seal(&mut bytes, header.kind, request_id, header.timeout_us);
     bytes
@@ -224,6 +224,10 @@ impl<R: Runtime> Transport for Relay<R> {
 
     fn failure(&self, to: ShardAddr) -> Option<String> {
         self.failures.borrow().get(&to).cloned().or_else(|| self.direct.failure(to))
+    }
+
+    fn paths(&self) -> Vec<Path> {
+        self.direct.paths()
     }
 
     fn announce_overload(&self) {

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 106] = [
+pub const COUNTED: [Kind; 110] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -113,6 +113,10 @@ pub const COUNTED: [Kind; 106] = [
     Kind::AskKeyProof,
     Kind::AskCatchUp,
     Kind::AskPeerTrust,
+    Kind::Detour,
+    Kind::Detoured,
+    Kind::LocateNode,
+    Kind::ComparePerformance,
 ];
 
 /// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.

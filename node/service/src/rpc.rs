@@ -41,12 +41,17 @@ impl Channel for LocalChannel {
 impl<D: Disk, R: Runtime> Service<D, R> {
     /// Serves an encoded request of a sibling shard. Like a remote one, it completes even if the caller gives up.
     pub async fn serve_sibling(self: Rc<Self>, request: Bytes) -> Option<Frame> {
-        let (sender, response) = oneshot::channel();
         let session = Session::established(Principal::node(self.identity.place.node));
+        frame::open(self.serve_one(session, frame::open(request).ok()?).await?).ok()
+    }
+
+    /// Serves a request that has no connection. Returns `None` if the service stops first.
+    pub(crate) async fn serve_one(self: Rc<Self>, session: Session, request: Frame) -> Option<Bytes> {
+        let (sender, response) = oneshot::channel();
         let channel: Rc<dyn Channel> = Rc::new(LocalChannel(session, Cell::new(Some(sender))));
-        self.serve(&channel, &mut frame::open(request).into_iter());
+        self.serve(&channel, &mut std::iter::once(request));
         drop((self, channel));
-        frame::open(response.await.ok()?).ok()
+        response.await.ok()
     }
 
     /// Sends a request to a shard and returns its response, if any.

@@ -4,17 +4,20 @@ use crate::access::directory::{Directory, DirectoryCache};
 use crate::archive::ShardArchive;
 use crate::audit::Audit;
 use crate::default_servers::ConfirmedServers;
+use crate::detours::Detours;
 use crate::forwarded_calls::CallQueue;
 use crate::gateway::GatewayState;
 use crate::handlers::{KeyManager, WriteRecord};
 use crate::headroom::NodeHeadroom;
 use crate::limits::HAND_OVER_TIMEOUT;
 use crate::meters::Meters;
+use crate::pacing::Pacing;
 use crate::relay::Inbox;
 use crate::requests::RequestCounts;
 use crate::rpc::{GlobalTableClient, MemberClient, RegionClient, WorkerClient};
 use crate::samples::Ring;
 use crate::settings::{LiveSettings, Settings};
+use crate::slowness::Slowness;
 use crate::traces::Traces;
 use crate::transport::Transport;
 use evenkeel_admission::GlobalAdmission;
@@ -131,6 +134,10 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) region_routes: Routes<WorkerClient<D, R>>,
     /// The executor of its tasks.
     pub runtime: R,
+    /// The writes that wait for room.
+    pub pacing: Pacing,
+    pub(crate) detours: Detours,
+    pub(crate) slowness: Slowness,
     pub(crate) audit: Audit,
     pub(crate) gateway: GatewayState,
     pub(crate) transport: Rc<dyn Transport>,
@@ -211,6 +218,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             ),
             monitor: RefCell::new(Monitor::new(own, &shard, runtime.now_ns())),
             samples: RefCell::default(),
+            pacing: Pacing::default(),
+            detours: Detours::default(),
+            slowness: Slowness::default(),
             audit: Audit::default(),
             gateway: GatewayState::default(),
             directory: DirectoryCache::new(&node.directory),

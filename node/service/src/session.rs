@@ -98,8 +98,8 @@ impl Session {
 
     /// Sets the user to which the peer's certificate is bound, and the peer's address.
     #[must_use]
-    pub fn with_peer(self, user: Option<String>, address: SocketAddr) -> Session {
-        Session { user, address: Some(address), ..self }
+    pub fn with_peer(self, user: Option<String>, address: impl Into<Option<SocketAddr>>) -> Session {
+        Session { user, address: address.into(), ..self }
     }
 
     /// Sets the hash of the peer's public key.

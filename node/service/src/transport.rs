@@ -15,6 +15,23 @@ use evenkeel_wire::{
 /// Encodes a request with the id that the transport has chosen for it.
 pub type Encoder<'a> = &'a dyn Fn(u64) -> Bytes;
 
+/// An open connection to another shard, with its totals so far.
+#[derive(Clone, Copy, Debug)]
+pub struct Path {
+    /// Identifies the connection.
+    pub connection: u64,
+    /// The other shard.
+    pub to: ShardAddr,
+    /// Its address.
+    pub address: std::net::IpAddr,
+    /// Bytes sent.
+    pub sent_bytes: u64,
+    /// Packets sent.
+    pub sent_packets: u64,
+    /// Those of them that were lost.
+    pub lost_packets: u64,
+}
+
 /// One shard's connections to other shards.
 pub trait Transport {
     /// Sends a request at most once, and waits up to [`PEER_CALL_TIMEOUT`] for the response. A new connection begins
@@ -26,6 +43,11 @@ pub trait Transport {
 
     /// Why the last attempt to connect to a shard failed, if it did.
     fn failure(&self, to: ShardAddr) -> Option<String>;
+
+    /// The open connections, if the transport measures them.
+    fn paths(&self) -> Vec<Path> {
+        Vec::new()
+    }
 
     /// Notifies the shards that share groups with this one that it is overloaded.
     fn announce_overload(&self);

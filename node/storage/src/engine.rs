@@ -9,6 +9,7 @@
 mod append;
 mod cached_read;
 mod checkpoint;
+pub(crate) mod congestion;
 mod consistency_trees;
 mod damage;
 mod frames;

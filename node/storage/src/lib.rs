@@ -30,6 +30,7 @@ pub mod wal;
 use evenkeel_record::bytes;
 
 pub use attribution::{Attribution, attributed};
+pub use engine::congestion::WriteDemand;
 pub use engine::{
     CheckpointError, Child, ConsistencyPoint, ConsistencyTree, Counts, Damage, Engine, EngineConfig,
     EngineStatistics, Entry, FlushCounts, InstalledSnapshot, KeyAndImage, LatestImage, LoadError, LogRead,

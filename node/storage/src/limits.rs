@@ -68,6 +68,8 @@ pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
 pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
 /// 1/N of both the memtable and WAL budgets is reserved for partitions within their share.
 pub const KEPT_PART: u64 = 8;
+/// Heavy writers wait when less than 1/N of the memtable budget is available to them.
+pub const PACED_PART: u64 = 32;
 /// Backoff before flushing a partition again after an unreadable page.
 pub const STUCK_AGAIN_NS: u64 = 10 * 1_000_000_000;
 /// Polling interval while an install waits for a flush.

@@ -231,8 +231,7 @@ impl Partitions {
         let most: u64 = operations.iter().map(cost).sum();
         let max = self.bytes_max();
         let kept = self.kept(max);
-        let for_all = max - kept;
-        let for_all = self.merging.as_ref().map_or(for_all, |merging| merging.room(max, for_all));
+        let for_all = self.unreserved_bytes();
         // Far from the limit it does not matter how much is replaced.
         if self.totals.bytes.saturating_add(most) <= for_all {
             return Ok(());
@@ -254,6 +253,31 @@ impl Partitions {
             return Err(Refused::MemtableFull { used: self.totals.bytes, max });
         }
         Ok(())
+    }
+
+    /// The part of the memtable budget that any partition may fill now.
+    fn unreserved_bytes(&self) -> u64 {
+        let max = self.bytes_max();
+        let unreserved = max - self.kept(max);
+        self.merging.as_ref().map_or(unreserved, |merging| merging.room(max, unreserved))
+    }
+
+    /// Whether a write of about `bytes` should wait for a flush that is due or running.
+    #[inline]
+    pub(crate) fn awaits_flush(&self, id: PartitionId, bytes: u64, is_heavy: bool) -> bool {
+        let (used, budget) = self.mergeable_bytes();
+        if used <= crate::pace::due(budget) {
+            return false;
+        }
+        // Allows for keys, and for a copy in the change log.
+        let (bytes, max) = (2 * bytes, self.bytes_max());
+        let margin = if is_heavy { max / crate::limits::PACED_PART } else { 0 };
+        let fits_share = |partition: &Partition| {
+            self.kept(max) > 0
+                && partition.content.bytes() + bytes <= self.share(max)
+                && self.totals.bytes + bytes <= max
+        };
+        self.totals.bytes + bytes + margin > self.unreserved_bytes() && !self.get(id).is_none_or(fits_share)
     }
 
     /// Checks a partition's WAL share when only the reserve is left.

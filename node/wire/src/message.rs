@@ -23,6 +23,7 @@ mod index_capacity;
 mod items;
 mod metadata;
 mod nodes;
+mod paths;
 mod recovery;
 mod region_feed;
 mod replication_config;
@@ -54,6 +55,7 @@ pub use index_capacity::*;
 pub use items::*;
 pub use metadata::*;
 pub use nodes::*;
+pub use paths::*;
 pub use recovery::*;
 pub use region_feed::*;
 pub use replication_config::*;
@@ -305,6 +307,14 @@ numbered! {
         AskKeyProof = 0x00DF,
         /// [`ChangeKeys`].
         ChangeKeys = 0x00D9,
+        /// [`Detour`].
+        Detour = 0x0270,
+        /// [`Detoured`].
+        Detoured = 0x0271,
+        /// [`LocateNode`].
+        LocateNode = 0x0272,
+        /// [`ComparePerformance`].
+        ComparePerformance = 0x0273,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -434,6 +444,10 @@ numbered! {
         KeyProof = 0x80DF,
         /// [`Rejoining`].
         Rejoining = 0x8024,
+        /// [`NodeLocation`].
+        NodeLocation = 0x8272,
+        /// [`Performance`].
+        Performance = 0x8273,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -603,6 +617,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (180, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (186, Some(Kind::Refusal)));
     }
 }

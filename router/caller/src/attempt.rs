@@ -1,9 +1,10 @@
 //! One attempt at one replica, and what its reply implies for the next one.
 
 use crate::{Caller, Deadline, LaneChoice, Outcome, Replicas, RequestWriter, Route, Target, Transport, lock};
+use bytes::BytesMut;
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_wire::message::{
-    ArchivedLookupResponse, ArchivedRedirect, LookupResponse, NodeAddress, Redirect,
+    ArchivedLookupResponse, ArchivedRedirect, Detour, LookupResponse, NodeAddress, Redirect,
 };
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use std::sync::Arc;
@@ -19,6 +20,8 @@ pub struct Hint {
     pub members: Vec<Target>,
     /// The partition that owns the key, if the redirect names it.
     pub owner: Option<Arc<Route>>,
+    /// The leader, if the redirect names one that this client cannot reach.
+    pub unreachable: Option<ShardAddr>,
 }
 
 /// Why a replica or metadata server returned no usable response.
@@ -85,11 +88,36 @@ impl<T: Transport> Caller<'_, T> {
         link: &T::Link,
         hint: &mut Hint,
         lane: LaneChoice,
-        encode: impl FnOnce(RequestWriter<'_>),
+        encode: impl FnOnce(RequestWriter<'_>) + Copy,
         deadline: T::Instant,
     ) -> Result<Frame, Failure> {
         let reply = self.0.exchange(link, lane, encode, self.deadline(deadline, None)).await;
-        self.classify(link, hint, reply)
+        let result = self.classify(link, hint, reply);
+        self.detour(link, hint, lane, encode, deadline).await.unwrap_or(result)
+    }
+
+    /// Sends a request through the replica that has redirected it to an unreachable leader. Returns `None` if there is
+    /// no such leader, or the request was not passed on.
+    pub(crate) async fn detour(
+        self,
+        link: &T::Link,
+        hint: &mut Hint,
+        lane: LaneChoice,
+        encode: impl FnOnce(RequestWriter<'_>),
+        deadline: T::Instant,
+    ) -> Option<Result<Frame, Failure>> {
+        let to = hint.unreachable.take().filter(|to| *to != T::peer(link).place)?;
+        let wrap = move |out: RequestWriter<'_>| {
+            let mut frame = BytesMut::new();
+            encode(RequestWriter { buffer: &mut frame, ..out });
+            out.write(&Detour { to, frame: &frame });
+        };
+        let reply = self.0.exchange(link, lane, wrap, self.deadline(deadline, None)).await;
+        let result = self.classify(link, hint, reply);
+        hint.unreachable = None;
+        let is_declined =
+            result.as_ref().is_err_and(|failure| failure.code() == Some(RefusalCode::Unsupported));
+        (!is_declined).then_some(result)
     }
 
     /// The deadline of an attempt that starts `now`. Reads the clock if that is not given.
@@ -111,7 +139,11 @@ impl<T: Transport> Caller<'_, T> {
         let (outcome, message) = match reply {
             Ok(frame) if frame.header.kind == Kind::Redirect as u16 => {
                 let (next, members) = self.redirect_targets(&frame, asked);
-                *hint = Hint { next, members, ..avoid() };
+                let unreachable = decode::<Redirect>(&frame)
+                    .ok()
+                    .and_then(leader)
+                    .filter(|leader| next.is_none() && members.iter().any(|member| member.place == *leader));
+                *hint = Hint { next, members, unreachable, ..avoid() };
                 let known = hint.next.is_some();
                 (Outcome::Redirect { known }, "the partition has no leader at the moment".to_owned())
             }
@@ -120,7 +152,9 @@ impl<T: Transport> Caller<'_, T> {
                 let owner = named.and_then(|named| lock(self.0.cache()).take_owner(named));
                 let next =
                     named.zip(owner.as_ref()).and_then(|(named, owner)| self.leader_of(named, owner, asked));
-                *hint = Hint { next, owner, ..avoid() };
+                let unreachable =
+                    owner.as_ref().map(|owner| owner.replicas.first().place).filter(|_| next.is_none());
+                *hint = Hint { next, owner, unreachable, ..avoid() };
                 let known = hint.next.is_some();
                 (Outcome::Redirect { known }, "redirected to a leader that is unreachable".to_owned())
             }

@@ -12,12 +12,14 @@ mod cache;
 mod call;
 mod clock_cache;
 mod coordinator;
+mod credit;
 mod error;
 mod hedge;
 mod item;
 mod join;
 pub mod mutants;
 mod operations;
+mod pacing;
 mod replicas;
 mod request;
 mod resolver;
@@ -36,6 +38,7 @@ pub use coordinator::{
     Backoff, Transact, TransactGetOutcome, TransactKind, TransactName, TransactOutcome, TransactReason,
     TransactionHost, check_actions, check_items, delete_ledger_row, transact,
 };
+pub use credit::{Credit, CreditPermit};
 pub use error::{Blame, Error, Quota, SeedFailure};
 pub use hedge::{HedgePolicy, Hedging};
 pub use item::{ItemFault, NUMBER, StoredItem, stored};

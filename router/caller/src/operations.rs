@@ -78,7 +78,7 @@ impl<T: Transport> Caller<'_, T> {
             if let Some(guard) = &guard {
                 write.terms.attempt = Attempt::First(guard.token());
             }
-            match self.call(&write, options).await {
+            match self.call_paced(&write, options).await {
                 Err(Error::OutcomeUnknown { .. })
                     if self.0.mutant_enabled(RESENT_AS_NEW) && self.0.now() < options.deadline => {}
                 result => return result?,

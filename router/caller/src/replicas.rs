@@ -2,10 +2,12 @@
 //!
 //! The catalogue does not record leaders. Clients learn them from responses; a stale guess costs one redirect.
 
+use crate::Credit;
+use crate::pacing::CREDIT_BYTES_MIN;
 use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::NodeAddress;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// A shard and its network address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +52,8 @@ pub struct Replicas {
     copies: usize,
     /// The leader's index, according to the latest response.
     first: AtomicUsize,
+    /// Created by the first write.
+    credit: OnceLock<Box<Credit>>,
 }
 
 impl Replicas {
@@ -69,7 +73,13 @@ impl Replicas {
         let (count, mut targets) = (copies.len(), copies);
         targets.extend(logs);
         assert!(!targets.is_empty(), "a partition has at least one replica");
-        Replicas { targets, copies: count, first: AtomicUsize::new(0) }
+        Replicas { targets, copies: count, first: AtomicUsize::new(0), credit: OnceLock::new() }
+    }
+
+    /// This client's credit for writes to the partition.
+    #[inline]
+    pub(crate) fn credit(&self) -> &Credit {
+        self.credit.get_or_init(|| Box::new(Credit::new(CREDIT_BYTES_MIN)))
     }
 
     /// All replicas.
@@ -115,7 +125,7 @@ impl Replicas {
 impl Clone for Replicas {
     fn clone(&self) -> Replicas {
         let first = AtomicUsize::new(self.first.load(Ordering::Relaxed));
-        Replicas { targets: self.targets.clone(), copies: self.copies, first }
+        Replicas { targets: self.targets.clone(), copies: self.copies, first, credit: OnceLock::new() }
     }
 }
 

@@ -1,11 +1,12 @@
 //! The retry loop: resolves the route of a request, sends attempts, and does what [`Call`] decides after each failure.
 
 use crate::mutants::LOST_WRITE_REPORTED_FAILED;
+use crate::pacing::WRITE_OVERHEAD_BYTES;
 use crate::request::check_payload;
 use crate::resolver::Resolution;
 use crate::{
     Call, Counters, Decision, Destination, Effect, Error, Failure, Hedging, Hint, Options, Outcome, Request,
-    RequestWriter, RetryBudget, RetryPolicy, Route, Target, Tokens, Transport, lock,
+    RequestWriter, RetryBudget, RetryPolicy, Route, Target, Tokens, Transport, WriteItem, Written, lock,
 };
 use evenkeel_wire::{Frame, RefusalCode};
 use std::future::poll_fn;
@@ -27,6 +28,8 @@ pub struct CallerState {
     pub hedging: Option<Mutex<Hedging>>,
     /// The idempotency tokens of writes.
     pub tokens: Tokens,
+    /// Each write that waits for credit holds a reference.
+    pub waiting_writes: Arc<()>,
     /// Statistics.
     pub counters: Arc<Counters>,
     /// Set when the client is closed, to stop retries.
@@ -63,6 +66,30 @@ impl<'t, T: Transport> Caller<'t, T> {
         let mut progress =
             self.begin(request, options).await.inspect_err(|error| self.counters().failed(error))?;
         self.retry_loop(request, &mut progress).await.inspect_err(|error| self.counters().failed(error))
+    }
+
+    /// Like [`call`](Self::call), but the request holds credit from its first attempt to its last.
+    pub(crate) async fn call_paced(
+        self,
+        write: &WriteItem<'_>,
+        options: Options<'_, T>,
+    ) -> Result<Result<Written, Error>, Error> {
+        self.counters().requests.add(1);
+        let count = |error: &Error| self.counters().failed(error);
+        let mut progress = self.begin(write, options).await.inspect_err(count)?;
+        let (route, Options { deadline, now, .. }) = (progress.resolved.route.clone(), progress.options);
+        let [now_us, deadline_us] =
+            [now.unwrap_or_else(|| self.0.now()), deadline].map(|at| self.0.microseconds(at));
+        let credit = route.replicas.credit();
+        let mut permit =
+            credit.request(WRITE_OVERHEAD_BYTES + write.payload_bytes() as u64, now_us, deadline_us);
+        if !permit.is_granted() {
+            Box::pin(self.wait_for_credit(credit, &mut permit, deadline)).await.inspect_err(count)?;
+            progress.options.now = None;
+        }
+        let answer = self.retry_loop(write, &mut progress).await.inspect_err(count)?;
+        permit.complete(self.0.microseconds(self.0.now()));
+        Ok(answer)
     }
 
     async fn begin<'o, Q: Request + ?Sized>(
@@ -157,7 +184,35 @@ impl<'t, T: Transport> Caller<'t, T> {
                 }
             };
             // Boxed to keep the futures of requests small.
-            Box::pin(self.prepare_retry(request.destination(), request.effect(), progress, failure)).await?;
+            if let Some(frame) = Box::pin(self.recover(request, &link, progress, failure)).await? {
+                return decode_reply(request, &progress.resolved.route, &frame);
+            }
+        }
+    }
+
+    /// Follows a failed attempt with a detour, if that may help, and returns its reply. Otherwise prepares the retry.
+    async fn recover<Q: Request + ?Sized>(
+        self,
+        request: &Q,
+        link: &T::Link,
+        progress: &mut Progress<'_, T>,
+        failure: Failure,
+    ) -> Result<Option<Frame>, Error> {
+        let (to, Progress { call, resolved, options, hint }) = (request.destination(), &mut *progress);
+        if request.is_eventual() && matches!(failure.outcome, Outcome::Redirect { .. }) {
+            self.0.avoid_for_reads(link);
+        }
+        if let Some(owner) = hint.owner.take().filter(|owner| to.is_at(owner)) {
+            resolved.route = owner;
+        }
+        let encode = |out: RequestWriter<'_>| match call.is_uncertain() {
+            false => request.encode(&resolved.route, out),
+            true => request.encode_again(&resolved.route, out),
+        };
+        match self.detour(link, hint, request.lane(), encode, options.deadline).await.unwrap_or(Err(failure))
+        {
+            Ok(frame) => Ok(Some(frame)),
+            Err(failure) => self.prepare_retry(to, request.effect(), progress, failure).await.map(|()| None),
         }
     }
 
@@ -201,9 +256,6 @@ impl<'t, T: Transport> Caller<'t, T> {
             let message = "the client was closed before the response arrived".to_owned();
             return Err(if may_be_done { Error::OutcomeUnknown { message } } else { Error::Closed });
         }
-        if let Some(owner) = hint.owner.take().filter(|owner| to.is_at(owner)) {
-            resolved.route = owner;
-        }
         let is_corrected = failure.outcome == Outcome::Redirect { known: true } && !to.is_catalogue();
         self.counters().routes_mended.add(u64::from(is_corrected));
         let after_us = match self.decide(call, failure.outcome) {
@@ -233,7 +285,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         route: &'a Route,
     ) -> &'a Target {
         let zone = self.0.state().zone.as_ref().filter(|_| request.is_eventual() && hint.avoid.is_none());
-        let near = zone.and_then(|zone| route.replicas.near(zone, |target| self.0.is_usable(target)));
+        let near = zone.and_then(|zone| route.replicas.near(zone, |target| self.0.serves_reads(target)));
         near.unwrap_or_else(|| self.next_replica(hint, &route.replicas))
     }
 

@@ -82,10 +82,18 @@ pub trait Transport {
     fn link(&self, target: &Target) -> Self::Link;
     /// The shard that a link leads to.
     fn peer(link: &Self::Link) -> &Target;
-    /// False for a while after [`suspect`](Self::suspect).
+    /// False from [`suspect`](Self::suspect) until the shard is reached again.
     fn is_usable(&self, target: &Target) -> bool;
     /// Records that a shard is unreachable, so that other replicas are tried first.
     fn suspect(&self, link: &Self::Link);
+    /// Records that a replica has redirected an eventually consistent read, as a slow one does.
+    fn avoid_for_reads(&self, _link: &Self::Link) {}
+
+    /// Like [`is_usable`](Self::is_usable), and false for a while after that.
+    fn serves_reads(&self, target: &Target) -> bool {
+        self.is_usable(target)
+    }
+
     /// Sends the frame that `encode` writes, and returns the reply. Fails only with a lost connection or a timeout, which
     /// must count as `sent` if any byte can have arrived.
     fn exchange(

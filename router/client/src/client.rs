@@ -146,6 +146,7 @@ impl Client {
                     tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
                     counters,
                     closed: AtomicBool::new(false),
+                    waiting_writes: Arc::default(),
                 },
                 timing: Timing::new(),
                 started: Instant::now(),

@@ -56,6 +56,14 @@ impl ClientConfig {
         }
     }
 
+    /// Saves the nodes' addresses in this file, and also starts from those. The client then finds its cluster after all
+    /// seeds have been replaced, or without DNS. Replacing [`tls`](Self::tls) undoes it.
+    #[must_use]
+    pub fn with_address_file(mut self, file: std::path::PathBuf) -> ClientConfig {
+        self.tls.addresses = crate::transport::addresses::AddressBook::open(file).into();
+        self
+    }
+
     /// Uses the connections that nodes reserve for operators, which stay available at the client connection limit. Only
     /// for administrators' and routers' certificates. Replacing [`tls`](Self::tls) undoes it.
     #[must_use]

@@ -108,6 +108,8 @@ pub use evenkeel_caller::{
     SeedFailure, StoredItem, Transact, TransactGetOutcome, TransactKind, TransactName, TransactOutcome,
     TransactReason, Written,
 };
+#[doc(hidden)]
+pub use evenkeel_caller::{Credit, CreditPermit};
 pub use evenkeel_expression as expression;
 pub use evenkeel_model as model;
 pub use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};

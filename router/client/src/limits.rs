@@ -39,8 +39,10 @@ pub const CONNECT_HEAD_START: Duration = Duration::from_millis(250);
 pub const ROUTER_ANSWER_BYTES_MAX: usize = 64 * 1024;
 /// How long a call waits for a pending connection before trying another replica.
 pub const CONNECT_MAX_WAIT: Duration = Duration::from_millis(400);
-/// How long an unresponsive replica is tried last.
+/// Interval between attempts to reconnect to an unresponsive replica. It is tried last until one succeeds.
 pub const SUSPICION: Duration = Duration::from_secs(1);
+/// How long a replica that has redirected an eventually consistent read gets no others.
+pub(crate) const READS_AVOIDED: Duration = Duration::from_secs(2);
 /// Interval between liveness checks of a node with outstanding requests.
 pub const WATCH_TICK: Duration = Duration::from_millis(200);
 /// Consecutive checks without traffic before the connection is dropped.

@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 
 /// The job kind under which nodes report clock problems.
 pub(crate) const CLOCK: &str = "clock";
+/// The same for a slow shard, and for one that a client cannot reach.
+pub(crate) const SLOW: &str = "slow";
+pub(crate) const PATH: &str = "path";
 /// A transaction that is prepared for this long is stuck: an abandoned one is finished after about five seconds.
 const STUCK_AFTER_MS: u64 = 15_000;
 
@@ -38,6 +41,10 @@ pub fn lines(problems: &Problems) -> Vec<String> {
         let (node, seconds) = (place.node, age_ms / 1000);
         match (kind.as_str(), partition) {
             (CLOCK, None) => format!("node {node}: {error}"),
+            (SLOW, _) => {
+                format!("node {node}, shard {} is slow and hands over its leaders: {error}", place.shard)
+            }
+            (PATH, _) => format!("node {node}, shard {}: {error}", place.shard),
             (CLOCK, Some(_)) => format!("{subject}{error}"),
             _ => format!(
                 "{subject}{kind} job on node {node} failing for {seconds} s ({attempts} attempts): {error}"

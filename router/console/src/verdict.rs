@@ -1,7 +1,7 @@
 //! A one-sentence health summary with remedies: the first thing that an on-call operator reads.
 
 use crate::json_view::{has_single_copies, present};
-use crate::problems::{CLOCK, lines, stuck_transaction};
+use crate::problems::{CLOCK, PATH, SLOW, lines, stuck_transaction};
 use crate::regions;
 use evenkeel_client::global_tables::GlobalTableRow;
 use evenkeel_client::health::{Problems, ReplicaCondition};
@@ -49,6 +49,12 @@ impl Verdict {
             }
             Urgency::Never if problems.jobs.iter().any(|job| job.kind == CLOCK) => {
                 (Urgency::Soon, "Clocks disagree.")
+            }
+            Urgency::Never if problems.jobs.iter().any(|job| job.kind == SLOW) => {
+                (Urgency::Soon, "A node is slow.")
+            }
+            Urgency::Never if problems.jobs.iter().any(|job| job.kind == PATH) => {
+                (Urgency::Soon, "A network path is broken.")
             }
             Urgency::Never if problems.job_count > 0 => (Urgency::Soon, "A background job keeps failing."),
             _ => return self,

@@ -32,7 +32,8 @@ export function clusterJobs({ healing, nodes, problems }) {
   const drain = ({ node, copies }) => ({ text: `Drain of node ${node}: ${several(copies, 'replica')} left` });
   const snapshot = ({ partition, table, node }) => ({ text: `Snapshot transfer of partition ${partition}${of(table)} to node ${node}` });
   return [
-    ...problems.jobs.map(failing),
+    // The verdict describes slow nodes and broken paths.
+    ...problems.jobs.filter(({ kind }) => kind !== 'slow' && kind !== 'path').map(failing),
     ...(healing ? [repair(healing)] : []),
     ...nodes.filter(({ life, copies }) => life === 'draining' && copies > 0).map(drain),
     ...problems.replicas.filter(({ condition }) => condition === 'snapshot').map(snapshot),

@@ -5,6 +5,7 @@ use crate::admission::Admission;
 use crate::archive::Archive;
 use crate::audit::{Audit, AuditedRequest};
 use crate::availability::{InFlight, RequestOutcome, RequestTarget};
+use crate::bulk::BulkQueues;
 use crate::connection::{Content, Handler};
 use crate::counts::Counts;
 use crate::date::Date;
@@ -52,6 +53,7 @@ pub struct Frontend {
     pub access: Access,
     /// Overload protection.
     pub admission: Admission,
+    pub bulk: BulkQueues,
     /// Table throughput accounting.
     pub throughput: Throughput,
     pub counts: Counts,
@@ -152,7 +154,7 @@ impl Frontend {
                 let (audit, address, progress) = (&self.audit, peer.address, Default::default());
                 let mut audited =
                     AuditedRequest { audit, operation, head, id, address, target: &asked, progress };
-                let result = self.run(&mut audited, request, &body, received, scratch).await;
+                let result = self.run(&mut audited, request, &body, received, peer, scratch).await;
                 audited.end(&body, result.as_ref().err()).await;
                 result
             }
@@ -189,6 +191,7 @@ impl Frontend {
         request: &Request<'_>,
         body: &Bytes,
         received: Instant,
+        peer: &Peer,
         scratch: &mut Scratch,
     ) -> Result<ApiResponse, ApiError> {
         let (operation, asked) = (audited.operation, audited.target);
@@ -197,11 +200,17 @@ impl Frontend {
             trace.note(format_args!("{} has arrived, {} bytes", operation.name(), body.len()));
             self.client.traced(trace.clone())
         });
+        // Under overload, a rejection must not pay for hashing the body.
+        let bulk = self.bulk.classify(operation, body)?;
         let caller = self.access.check(&self.client, head, body, self.date.second(received)).await?;
         followed.into_iter().for_each(TracedRequest::pass);
         let decoded = decoded(head, body).await?;
         let body = decoded.as_ref().unwrap_or(body);
-        let _room = self.admission.request(body.len()).await?;
+        let bulk = if decoded.is_some() { self.bulk.classify(operation, body)? } else { bulk };
+        let permit = match bulk {
+            Some(bulk) => Some(self.bulk.admit(bulk, peer).await?),
+            None => None,
+        };
         followed.into_iter().for_each(|followed| followed.trace.note("admitted"));
         let region = claimed_region(head).unwrap_or(Cow::Borrowed(&self.region));
         let client = audited.begin(&caller, body, client.as_ref().unwrap_or(&self.client)).or(client);
@@ -220,7 +229,9 @@ impl Frontend {
             asked,
             archive: self.archive.as_ref(),
         };
-        operations::run(&call, scratch).await
+        let response = operations::run(&call, scratch).await?;
+        permit.into_iter().for_each(|permit| permit.complete(self.bulk.now_us()));
+        Ok(response)
     }
 
     fn bad_host(&self, began: Instant, id: &RequestId) -> Response {

@@ -15,6 +15,7 @@ mod archive;
 mod audit;
 mod availability;
 mod buckets;
+mod bulk;
 pub mod config;
 mod connection;
 mod consumption;

@@ -139,6 +139,7 @@ impl Worker {
             throughput: Throughput::new(self.live.clone(), self.shown),
             access: Access::new(self.mode, self.live, self.key),
             admission: self.admission,
+            bulk: crate::bulk::BulkQueues::new(),
             counts: Counts::default(),
             ids: RefCell::new(RequestIds::new()),
             follower: TraceSampler::new(self.name, self.trace_every),

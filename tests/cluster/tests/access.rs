@@ -18,12 +18,12 @@ use evenkeel_cluster_tests::processes::{KeptDown, pid, signal};
 use evenkeel_cluster_tests::{Dev, HANG_TIMEOUT, binary, data_directory, native, until};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
-use evenkeel_model::{AttributeValue, Generation, PartitionId, encode_item};
+use evenkeel_model::{AttributeValue, Generation, NodeId, PartitionId, ShardAddr, ShardId, encode_item};
 use evenkeel_wire::message::{
-    ActionKind, AskMetadata, Delete, DeleteTable, Finish, Get, MetadataState, Prepare, Prepared,
-    PreparedState, Put, RequestName, TransactAction, Update, WriteOptions,
+    ActionKind, AdoptFormats, AskMetadata, Delete, DeleteTable, Detour, Finish, Get, MetadataState, Prepare,
+    Prepared, PreparedState, Put, RequestName, TransactAction, Update, WriteOptions,
 };
-use evenkeel_wire::{Kind, decode};
+use evenkeel_wire::{Kind, Refusal, decode};
 use peer::{Peer, is_denied, request};
 use serde_json::json;
 use std::fs;
@@ -98,6 +98,29 @@ async fn every_operation_and_message_kind_has_a_rule_for_every_role() {
         .map(|(user, words)| (user, access_key(&dev.json_of(&["user", "create", user, "--allow", words]))));
     http_walk::run(&dev, &keys).await;
     native_walk::run(&dev).await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn a_detour_has_the_permissions_of_its_sender() {
+    let dev = Dev::temporary(&["--cores-per-node", "1"]);
+    create_table(&native::connect(&dev.client_file()).await, "orders").await;
+    dev.json_of(&["user", "create", "reader", "--allow", "read:orders"]);
+    let (admin, reader) =
+        (Peer::connect(&dev.client_file()).await, Peer::connect(&issue(&dev, Some("reader")).await).await);
+    let key = &evenkeel_client::encode_key(&evenkeel_client::KeyValue::S("a".to_owned()), None);
+    let (partition, generation) = admin.route("orders", key).await;
+    let to = ShardAddr { node: NodeId(2), shard: ShardId(0) };
+    let detour = |frame: &[u8]| request(&Detour { to, frame });
+    let get = detour(&request(&Get { partition, generation, consistent: false, key }));
+    until!(reader.call(&get).await.header.kind == Kind::GetResponse as u16);
+    let delete = detour(&request(&Delete { partition, generation, terms: WriteOptions::default(), key }));
+    until!(is_denied(&reader.call(&delete).await));
+    assert!(!is_denied(&admin.call(&delete).await));
+    let adopt = detour(&request(&AdoptFormats {}));
+    until!(
+        decode::<Refusal>(&admin.call(&adopt).await).unwrap().message.contains("needs a direct connection")
+    );
     dev.stop();
 }
 

@@ -151,7 +151,8 @@ impl Clients {
             silence: SILENCE,
             reset_once_in: workload.impatient_once_in,
             misroute_once_in: if workload.restless { 2 } else { 4 },
-            replay_once_in: 0,
+            detour_once_in: 4,
+            ..Faults::default()
         };
         Clients {
             clients: (0..workload.clients).map(|id| SimTransport::new(id, &env, faults)).collect(),

@@ -458,6 +458,8 @@ pub enum Outgoing<M> {
 #[derive(Debug)]
 pub struct Outbox<M> {
     outgoing: Rc<RefCell<Vec<Outgoing<M>>>>,
+    /// The packets sent to each core, and those lost.
+    pub(crate) packets: Rc<RefCell<BTreeMap<CoreAddr, (u64, u64)>>>,
     seen: Coverage,
     watch: PromiseChecker,
 }
@@ -465,14 +467,14 @@ pub struct Outbox<M> {
 impl<M> Clone for Outbox<M> {
     fn clone(&self) -> Self {
         let (seen, watch) = (self.seen.clone(), self.watch.clone());
-        Outbox { outgoing: Rc::clone(&self.outgoing), seen, watch }
+        Outbox { outgoing: Rc::clone(&self.outgoing), packets: Rc::clone(&self.packets), seen, watch }
     }
 }
 
 impl<M> Outbox<M> {
     /// An empty outbox.
     pub fn new(seen: Coverage, watch: PromiseChecker) -> Outbox<M> {
-        Outbox { outgoing: Rc::default(), seen, watch }
+        Outbox { outgoing: Rc::default(), packets: Rc::default(), seen, watch }
     }
 
     /// The watch, to which the core reports its promises and every fault that it notices.
@@ -483,6 +485,13 @@ impl<M> Outbox<M> {
     /// Sends a message to another core.
     pub fn send(&self, to: CoreAddr, message: M) {
         self.outgoing.borrow_mut().push(Outgoing::Message { to, message });
+    }
+
+    /// Counts a message that arrives after this many lost packets.
+    pub(crate) fn count_packets(&self, to: CoreAddr, lost: u64) {
+        let mut packets = self.packets.borrow_mut();
+        let totals = packets.entry(to).or_default();
+        *totals = (totals.0 + 1 + lost, totals.1 + lost);
     }
 
     /// Replies to a client.

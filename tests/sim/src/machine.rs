@@ -47,6 +47,9 @@ pub(crate) struct Slot<C: Core> {
     pub stalled_until: u64,
     pub slow_until: u64,
     pub stuck_until: u64,
+    /// If not 0, the disk serves one read per interval, and is busy until `reads_done_ns`.
+    pub read_interval_ns: u64,
+    reads_done_ns: u64,
     /// When it will be woken for its next timer.
     pub wake_at: Option<u64>,
     /// The number of the next operation of the disk that has no time of completion yet.
@@ -97,6 +100,8 @@ impl<C: Core> Slot<C> {
             outbox: Outbox::new(seen.clone(), watch.clone()),
             stalled_until: 0,
             slow_until: 0,
+            read_interval_ns: 0,
+            reads_done_ns: 0,
             stuck_until: 0,
             wake_at: None,
             timed: 0,
@@ -169,14 +174,18 @@ impl<C: Core> Slot<C> {
 
     /// Operations of the disk that were submitted since the last call, by number, with the time that each takes.
     pub fn operations(&mut self, now_ns: u64, random: &mut Random) -> Vec<(u64, u64)> {
-        let mut delay_ns = || {
+        let mut delay_ns = |id| {
+            if self.read_interval_ns > 0 && self.disk.is_read(id) {
+                self.reads_done_ns = self.reads_done_ns.max(now_ns) + self.read_interval_ns;
+                return self.reads_done_ns - now_ns;
+            }
             let usual_ns = USUAL_NS.start + random.below(USUAL_NS.end - USUAL_NS.start);
             let slow = if now_ns < self.slow_until { SLOWNESS } else { 1 };
             usual_ns * slow + self.stuck_until.saturating_sub(now_ns)
         };
         let new = self.disk.operations_since(self.timed);
         self.timed = new.last().map_or(self.timed, |last| last + 1);
-        new.into_iter().map(|id| (id, delay_ns())).collect()
+        new.into_iter().map(|id| (id, delay_ns(id))).collect()
     }
 }
 

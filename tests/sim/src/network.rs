@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 const USUAL_NS: std::ops::Range<u64> = 50_000..500_000;
 /// Messages between cores of one node take this.
 const WITHIN_NODE_NS: u64 = 5_000;
+/// A lossy node loses one packet in this many, and each loss delays a message by this much.
+const LOST_ONCE_IN: u64 = 5;
+const RETRANSMISSION_NS: u64 = 5_000_000;
 const MILLION: u64 = 1_000_000;
 
 /// One end of a link.
@@ -35,6 +38,8 @@ pub enum Delivery {
 pub struct Network {
     /// Directions in which nothing gets through.
     cut: BTreeSet<(End, End)>,
+    /// Nodes that lose packets to and from other nodes.
+    lossy: BTreeSet<usize>,
 }
 
 impl Network {
@@ -51,6 +56,29 @@ impl Network {
     /// Heals all links.
     pub fn heal(&mut self) {
         self.cut.clear();
+        self.lossy.clear();
+    }
+
+    /// Makes a node lose packets, which QUIC retransmits.
+    pub fn lose_packets(&mut self, node: usize) {
+        self.lossy.insert(node);
+    }
+
+    /// Delays a message by its retransmissions and returns their number, if any node is lossy.
+    pub fn retransmit(
+        &self,
+        from: usize,
+        to: usize,
+        fate: &mut Delivery,
+        random: &mut Random,
+    ) -> Option<u64> {
+        let (Delivery::Arrives(delay_ns), false) = (fate, self.lossy.is_empty()) else { return None };
+        let (is_lossy, mut lost) = (self.lossy.contains(&from) || self.lossy.contains(&to), 0);
+        while is_lossy && random.once_in(LOST_ONCE_IN) {
+            lost += 1;
+        }
+        *delay_ns += lost * RETRANSMISSION_NS;
+        Some(lost)
     }
 
     /// Draws the fate of a message.

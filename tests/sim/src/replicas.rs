@@ -387,6 +387,11 @@ impl Core for Replicas {
 }
 
 impl Replicas {
+    /// Its replicas, once it has read its log.
+    pub(crate) fn shard(&self) -> Option<&LocalShard> {
+        Some(&self.node.get()?.shard)
+    }
+
     /// Scrubs everything, unless a scrub is in progress.
     fn scrub(&self, number: u64) {
         let Some(engine) = self.node.get().map(|node| node.engine.clone()) else { return };

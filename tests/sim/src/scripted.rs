@@ -1,6 +1,7 @@
 //! A scripted three-node cluster with an archive and no random faults.
 
 pub mod orphans;
+pub mod progress;
 
 use crate::archives::{Archive, wanted};
 use crate::client::operation::Operation;
@@ -48,6 +49,22 @@ pub struct ScriptedCluster {
     answer: Option<Frame>,
 }
 
+fn shape(nodes: usize) -> Shape {
+    Shape {
+        nodes,
+        cores: 1,
+        partitions: nodes,
+        keys: KEYS,
+        segments: (64 * 1024, 128),
+        cache_bytes: 64 * 1024,
+        padding_bytes: 0,
+        items: None,
+        is_encrypted: false,
+        region: None,
+        throttle: crate::cluster::Throttle::None,
+    }
+}
+
 impl ScriptedCluster {
     /// A cluster with these mutants, and a table with one partition per node.
     pub fn new(mutants: &'static [Mutant]) -> ScriptedCluster {
@@ -55,22 +72,13 @@ impl ScriptedCluster {
     }
 
     fn with_nodes(nodes: usize, archives: bool, mutants: &'static [Mutant]) -> ScriptedCluster {
-        let shape = Shape {
-            nodes,
-            cores: 1,
-            partitions: nodes,
-            keys: KEYS,
-            segments: (64 * 1024, 128),
-            cache_bytes: 64 * 1024,
-            padding_bytes: 0,
-            items: None,
-            is_encrypted: false,
-            region: None,
-            throttle: crate::cluster::Throttle::None,
-        };
+        ScriptedCluster::with_shape(shape(nodes), 1, archives, mutants)
+    }
+
+    fn with_shape(shape: Shape, seed: u64, archives: bool, mutants: &'static [Mutant]) -> ScriptedCluster {
         let archive = Archive::new(1, mutants);
         let kept = archives.then(|| archive.clone());
-        let mut world = World::new(shape, kept, Swarm::calm(), Random::new(1), mutants, false);
+        let mut world = World::new(shape, kept, Swarm::calm(), Random::new(seed), mutants, false);
         world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
         let (sequence, answer) = Default::default();
         let mut scene = ScriptedCluster { world, operator: Operator::new(0), archive, sequence, answer };

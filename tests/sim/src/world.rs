@@ -352,7 +352,7 @@ impl<C: Core> World<C> {
         for index in 0..self.slots.len() {
             let now_ns = self.now_ns;
             let slot = &mut self.slots[index];
-            (slot.slow_until, slot.stuck_until) = (0, 0);
+            (slot.slow_until, slot.stuck_until, slot.read_interval_ns) = (0, 0, 0);
             slot.disk.set_full(false);
             if slot.stalled_until > now_ns {
                 slot.stalled_until = 0;
@@ -421,7 +421,10 @@ impl<C: Core> World<C> {
         let node = End::Node(from.node);
         match outgoing {
             Outgoing::Message { to, message } => {
-                let fate = self.network.send(node, End::Node(to.node), &self.swarm, &mut self.random);
+                let mut fate = self.network.send(node, End::Node(to.node), &self.swarm, &mut self.random);
+                if let Some(lost) = self.network.retransmit(from.node, to.node, &mut fate, &mut self.random) {
+                    self.slot_mut(from).outbox.count_packets(to, lost);
+                }
                 self.post(fate, Event::Message { from, to, message });
             }
             Outgoing::Answer { client, .. } if client % 2 == 1 && self.now_ns < self.muted_until => {

@@ -177,6 +177,11 @@ impl Monitor {
             let due_ns = &mut self.log_due_ns[*job as usize];
             if now_ns >= *due_ns {
                 *due_ns = now_ns + LOG_INTERVAL_NS;
+                let subject = match job {
+                    Job::Slow => "this shard is slow, and hands its work to others",
+                    Job::Path => "a path to this shard is broken",
+                    _ => "a background job keeps failing",
+                };
                 tracing::warn!(
                     node = self.own.node.0,
                     shard = self.own.shard.0,
@@ -185,7 +190,7 @@ impl Monitor {
                     seconds = age.as_secs(),
                     attempts,
                     jobs = sample.job_counts[*job as usize],
-                    "a background job keeps failing: {error}"
+                    "{subject}: {error}"
                 );
             }
         }

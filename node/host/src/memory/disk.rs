@@ -164,6 +164,11 @@ impl MemoryDisk {
         open.map(|(&id, _)| id).collect()
     }
 
+    /// Whether an in-flight operation is a read.
+    pub fn is_read(&self, id: u64) -> bool {
+        matches!(self.state.borrow().operations[&id].work, Work::Read { .. })
+    }
+
     /// Completes an in-flight operation.
     pub fn complete_operation(&self, id: u64) {
         self.state.borrow_mut().finish(id);

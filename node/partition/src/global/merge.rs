@@ -35,6 +35,8 @@ const PENDING_BYTES_MAX: usize = FRAME_BYTES;
 /// How often a group waits for a busy log. A retry by the sender would cost a round trip between regions.
 const BUSY_WAITS_MAX: usize = 2 * LATCHED_MAX;
 const BUSY_PAUSE: Duration = Duration::from_millis(1);
+/// How long a group waits for a flush to make room, for the same reason.
+const CONGESTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a batch waits for transaction locks before its sender must retry.
 const LOCK_WAITS_MAX: usize = 8;
 /// Later version times come from no clock, and would leave no room for a greater one.
@@ -190,9 +192,23 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     ) -> Result<(), MergeError> {
         self.partition.retention().apply_backpressure().await?;
         let (conflicts, locked_count) = (merge.merged.conflicts, merge.locked.len());
+        let bytes =
+            rows.iter().map(|row| row.key.len() + row.item.map_or(0, <[u8]>::len)).sum::<usize>() as u64;
+        let (runtime, began_ns) = (&self.hub().runtime, self.hub().runtime.now_ns());
         for _ in 0..BUSY_WAITS_MAX {
+            while self.partition.is_congested(crate::WriteDemand::Heavy(bytes))
+                && self.partition.term() == Some(merge.term)
+                && Duration::from_nanos(runtime.now_ns().saturating_sub(began_ns)) < CONGESTION_TIMEOUT
+            {
+                runtime.sleep(BUSY_PAUSE).await;
+            }
             match self.merge_group(rows, merge).await {
-                Err(MergeError::Write(WriteError::Refused(Refused::Busy) | WriteError::Unchosen)) => {}
+                Err(MergeError::Write(
+                    WriteError::Refused(
+                        Refused::Busy | Refused::MemtableFull { .. } | Refused::AboveShare { .. },
+                    )
+                    | WriteError::Unchosen,
+                )) => {}
                 result => return result,
             }
             // The next attempt finds these rows again.

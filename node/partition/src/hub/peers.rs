@@ -28,6 +28,8 @@ const IDLE_CHECK_NS: u64 = 5_000_000_000;
 const CREDIT_EARNED: u8 = 3;
 const CREDIT_SPENT: u8 = 4;
 const CREDIT_MAX: u8 = 16;
+/// How long a peer's notice that it is slow holds. It repeats that every second.
+const SLOW_NOTICE_NS: u64 = 5_000_000_000;
 
 pub(crate) struct Peers<R> {
     runtime: R,
@@ -43,6 +45,7 @@ pub(crate) struct Peers<R> {
     support_due: Cell<Time>,
     clocks: Clocks,
     pauses: Cell<u64>,
+    is_slow: Cell<bool>,
     /// Before this time a lease granted before the restart may still hold.
     pub votes_from: Time,
     pub witness: RefCell<Witness>,
@@ -60,6 +63,7 @@ struct Neighbour {
     /// When it last sent a heartbeat or WAL position.
     heard: Time,
     credit: u8,
+    slow_until: Time,
     /// Whether support given and support received were live at the last check.
     live: (bool, bool),
 }
@@ -85,6 +89,7 @@ impl<R: Runtime> Peers<R> {
             support_due: Cell::new(now),
             clocks: Clocks::new(clocks),
             pauses: Cell::new(0),
+            is_slow: Cell::new(false),
             witness: RefCell::new(witness),
             detector: RefCell::new(FailureDetector::new(now, config.support.period_ns)),
             votes_from,
@@ -130,10 +135,40 @@ impl<R: Runtime> Peers<R> {
 
     /// One responsive core on each of up to `count_max` other nodes.
     pub fn live_peers(&self, count_max: usize) -> Vec<ShardAddr> {
+        let mut nodes = BTreeSet::new();
+        self.live().into_iter().filter(|place| nodes.insert(place.node)).take(count_max).collect()
+    }
+
+    /// All responsive cores on other nodes.
+    pub fn live(&self) -> Vec<ShardAddr> {
         let (now, cores, supports) = (self.now(), self.cores.borrow(), self.supports.borrow());
-        let mut nodes = BTreeSet::from([self.config.place.node]);
         let live = cores.iter().enumerate().filter(|(at, core)| core.live.1 || supports.given(*at).live(now));
-        live.map(|(_, core)| core.place).filter(|place| nodes.insert(place.node)).take(count_max).collect()
+        live.map(|(_, core)| core.place).filter(|place| place.node != self.config.place.node).collect()
+    }
+
+    /// The number of a core that is or was a peer.
+    pub fn find(&self, place: ShardAddr) -> Option<usize> {
+        self.numbers.borrow().get(&place).copied()
+    }
+
+    pub fn set_slow(&self, place: ShardAddr, is_slow: bool) {
+        if place == self.config.place {
+            self.is_slow.set(is_slow);
+        } else if let Some(core) = self.find(place) {
+            self.cores.borrow_mut()[core].slow_until =
+                self.now().after(if is_slow { SLOW_NOTICE_NS } else { 0 });
+        }
+    }
+
+    /// Whether a peer, or this core, has found itself slow.
+    #[inline]
+    pub fn is_slow(&self, core: Option<usize>) -> bool {
+        core.map_or(self.is_slow.get(), |core| self.now() < self.cores.borrow()[core].slow_until)
+    }
+
+    /// Whether a peer, or this core, should lead only as a last resort.
+    pub fn is_impaired(&self, core: Option<usize>) -> bool {
+        self.is_slow(core) || self.is_degraded(core)
     }
 
     /// The peer number of a core that a group needs; `None` for this core.

@@ -34,6 +34,12 @@ pub struct ProposedWrite {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Whether a new write should wait for room in the memtables or the WAL.
+    #[inline]
+    pub fn is_congested(&self, demand: crate::WriteDemand) -> bool {
+        self.engine.is_congested(self.row.id, demand) && !self.is_closed()
+    }
+
     /// Checks, without any effect, that a write can be proposed now. If not, use [`Partition::write`].
     #[inline]
     pub fn try_write<'a>(

@@ -150,7 +150,7 @@ impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
     }
 
     fn is_damaged(&self, member: MemberId) -> bool {
-        self.places.is_damaged(member, self.hub.now()) || self.hub.peers.is_degraded(self.places.core(member))
+        self.places.is_damaged(member, self.hub.now()) || self.hub.peers.is_impaired(self.places.core(member))
     }
 
     fn seal(&self, previous: Anchor, kind: &EntryKind) -> u128 {

@@ -1,7 +1,7 @@
 //! Brings the receiver of a snapshot up to date from its [backlog](crate::replication::backlog), and throttles writes for it.
 //!
-//! Only a receiver that makes progress slows writes. For any other the backlog grows until it overflows or times out.
-//! The receiver then catches up from the WAL if it can, or starts over.
+//! Only a receiver that makes progress, and is not on a slow shard, delays writes. For any other the backlog grows until
+//! it overflows or times out. The receiver then catches up from the WAL if it can, or starts over.
 
 use super::Group;
 use crate::error::WriteError;
@@ -161,7 +161,8 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         let is_active = |backlog: &&DiskBacklog<D, R>| {
             let timeout_ns = if backlog.phase == Phase::Installing { install_ns } else { STALLED_NS };
             let is_stalled = self.hub().runtime.now_ns() >= backlog.progress_ns + timeout_ns;
-            !is_stalled && self.leads_reachable(backlog.to)
+            let is_slow = self.hub().peers.is_slow(self.partition.group.borrow().places.core(backlog.to));
+            !is_stalled && !is_slow && self.leads_reachable(backlog.to)
                 || self.mutant_enabled(mutants::STALLED_RECEIVER_THROTTLES)
         };
         self.backlogs.borrow().iter().filter(is_active).map(Backlog::pressure).reduce(f64::max)

@@ -1,6 +1,6 @@
-//! Holds catch-up messages briefly while the engine has no space for their entries.
+//! Holds messages briefly while the engine has no space for their entries.
 //!
-//! A replica that is catching up receives entries faster than it flushes memtables. Dropping a message would cost all
+//! A follower may receive entries faster than it flushes memtables. Dropping a message would cost all
 //! messages in flight behind it, and a retransmission timeout. To consensus a parked message is just a delayed one:
 //! nothing in it is acknowledged.
 
@@ -61,12 +61,6 @@ impl Append {
         self.entries.iter().map(super::payload_bytes).sum()
     }
 
-    /// Whether all its entries are chosen already.
-    fn is_catch_up(&self) -> bool {
-        let Message::Accept { chosen, .. } = self.message else { return false };
-        self.entries.last().is_some_and(|last| last.slot <= chosen)
-    }
-
     fn follows(&self, other: &Append) -> bool {
         matches!(self.message, Message::Accept { after, .. } if after.checksum == other.end)
     }
@@ -83,7 +77,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             // The leader has started again from an earlier slot.
             self.hub().parked.discard(&parked);
         }
-        if let Some(refused) = self.receive_entries(append).filter(Append::is_catch_up) {
+        if let Some(refused) = self.receive_entries(append) {
             let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), ParkedMessages::default());
             self.hub().parked.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);

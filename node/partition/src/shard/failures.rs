@@ -51,6 +51,38 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         well_ns.map(Duration::from_nanos)
     }
 
+    /// The responsive shards on other nodes that share groups with this one.
+    pub fn peers(&self) -> Vec<ShardAddr> {
+        self.core.hub.peers.live()
+    }
+
+    /// One of them on each of up to `count_max` nodes.
+    pub fn peers_on_distinct_nodes(&self, count_max: usize) -> Vec<ShardAddr> {
+        self.core.hub.peers.live_peers(count_max)
+    }
+
+    /// Whether a shard has ever shared a group with this one.
+    pub fn is_peer(&self, place: ShardAddr) -> bool {
+        self.core.hub.peers.find(place).is_some()
+    }
+
+    /// Records the verdict of this shard or a peer on itself. A slow shard keeps its replicas, but does not lead.
+    pub fn set_slow(&self, place: ShardAddr, is_slow: bool) {
+        self.core.hub.peers.set_slow(place, is_slow);
+    }
+
+    /// Whether this shard is slow.
+    #[inline]
+    pub fn is_slow(&self) -> bool {
+        self.core.hub.peers.is_slow(None)
+    }
+
+    /// Whether another shard has said that it is slow.
+    pub fn is_peer_slow(&self, place: ShardAddr) -> bool {
+        let peers = &self.core.hub.peers;
+        peers.find(place).is_some_and(|core| peers.is_slow(Some(core)))
+    }
+
     /// Whether a node has peer cores and all of them send heartbeats.
     pub fn hears(&self, node: NodeId) -> bool {
         self.core.hub.peers.hears(node)
@@ -132,7 +164,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Checks once per heartbeat period which cores lag in locally led groups. Transfers leadership away if this core
-    /// is degraded.
+    /// is degraded or slow.
     pub fn check_peers(&self) {
         let (mut lags, mut chosen) = (BTreeMap::new(), HashMap::new());
         let now = self.hub.now();
@@ -157,7 +189,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         lags.retain(|_, (lagging, all)| *lagging * 2 > *all);
         let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect();
         self.hub.peers.detector.borrow_mut().look(now, &lagging, chosen);
-        if self.hub.peers.is_degraded(None) {
+        if self.hub.peers.is_impaired(None) {
             self.listed(|registry| &registry.led).iter().for_each(|partition| partition.repair().give_way());
         }
     }

@@ -128,6 +128,16 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.pages().read_latency()
     }
 
+    /// Whether a request waits for the device.
+    pub fn is_reading(&self) -> bool {
+        self.core.engine.pages().is_reading()
+    }
+
+    /// Issues a small burst of device reads, and waits for them.
+    pub async fn probe_drive(&self) {
+        self.core.engine.pages().probe().await;
+    }
+
     /// Latencies of writes led here, from proposal until chosen.
     pub fn commit_latency(&self) -> HistogramSnapshot {
         self.core.hub.commit_latency.snapshot()

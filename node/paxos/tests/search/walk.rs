@@ -169,6 +169,7 @@ pub fn settings(trap: Option<Mutation>) -> Settings {
         election_round_ns: 4,
         resend_ns: 4,
         gather_ns: 0,
+        resend_backoff_max: 1,
         quorum_wait_ns: 4,
         blocked_probes_max: 2,
         entries_in_flight_max: 12,

@@ -6,6 +6,7 @@ use super::{ConfigError, NodeConfig, NodeEntry, TABLE_BYTES_MIN};
 use evenkeel_archive::limits::KEPT_BYTES_MAX;
 use evenkeel_driver::{Topology, memory_share_bytes};
 use evenkeel_node_service::gateway::RegionBuffers;
+use evenkeel_node_service::limits::WAITING_WRITES_BYTES_MAX;
 use evenkeel_process::aliases::is_set;
 use evenkeel_process::at;
 use evenkeel_process::config::{fault, number_or_auto};
@@ -22,8 +23,6 @@ const STORAGE_PERCENT: u64 = 72;
 /// A shard's WAL frames, flush buffers, link queues, snapshot windows and allocator slack. Their limits follow from the
 /// largest message and are not reached together, so this is an allowance and not their sum.
 const SHARD_OVERHEAD_BYTES: u64 = 64 << 20;
-/// A shard's requests that wait for admission.
-const ADMISSION_QUEUE_BYTES: u64 = 8 << 20;
 /// Code, stacks and monitoring samples.
 const PROCESS_OVERHEAD_BYTES: u64 = 24 << 20;
 /// These buffers get 1/N of a shard's memory, up to their full size.
@@ -91,7 +90,7 @@ impl Buffers {
 
 /// What the buffers leave for the memtables and page cache of one of a node's shards.
 fn storage_bytes(shard_bytes: u64, shards: u64) -> u64 {
-    let fixed = SHARD_OVERHEAD_BYTES + ADMISSION_QUEUE_BYTES + PROCESS_OVERHEAD_BYTES / shards;
+    let fixed = SHARD_OVERHEAD_BYTES + WAITING_WRITES_BYTES_MAX + PROCESS_OVERHEAD_BYTES / shards;
     let rest = shard_bytes.saturating_sub(fixed + Buffers::of(shard_bytes).bytes());
     rest.min(shard_bytes / 100 * STORAGE_PERCENT)
 }
@@ -274,7 +273,7 @@ mod tests {
 
     #[test]
     fn storage_and_buffers_fit_in_the_budget() {
-        let fixed = SHARD_OVERHEAD_BYTES + ADMISSION_QUEUE_BYTES + PROCESS_OVERHEAD_BYTES;
+        let fixed = SHARD_OVERHEAD_BYTES + WAITING_WRITES_BYTES_MAX + PROCESS_OVERHEAD_BYTES;
         for bytes in [160_u64, 256, 512, 1024, 8192].map(|mib| mib << 20) {
             let config =
                 fitted(&format!("node.memory_bytes = {bytes}"), "shards = 1", machine(2, 8)).unwrap();

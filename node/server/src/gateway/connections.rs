@@ -151,10 +151,13 @@ impl Connections {
     async fn connect(&self, (region, address, _): &Destination) -> Result<Vec<Lane>, String> {
         let parsed = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) = parsed.ok_or("the address is not HOST:PORT")?;
-        let ip = self
-            .names
-            .find(&self.core, host.trim_matches(['[', ']']), self.endpoint.local_addr().ip())
-            .await?;
+        let ip = crate::dns::find(
+            &self.names,
+            &self.core,
+            host.trim_matches(['[', ']']),
+            self.endpoint.local_addr().ip(),
+        )
+        .await?;
         let connection = self.endpoint.connect(SocketAddr::new(ip, port), SERVER_NAME).await;
         let connection = connection.map_err(|error| error.to_string())?;
         if self.regions.borrow().get(&connection.id()) != Some(region) {

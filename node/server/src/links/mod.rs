@@ -150,6 +150,12 @@ impl Links {
         &self.counts
     }
 
+    /// The connections of the links that are up.
+    pub fn connections(&self) -> Vec<(ShardAddr, Connection)> {
+        let connection = |link: &Rc<Link>| Some((link.to, link.up.borrow().as_ref()?.connection.clone()));
+        self.joined.borrow().values().filter_map(connection).collect()
+    }
+
     /// How many are up.
     pub fn up_count(&self) -> usize {
         self.joined.borrow().len()

@@ -41,6 +41,10 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         | ReadChanges | ListStreamShards | SeekStream | Prepare | Finish | GetTogether | Traced | KeepTrace => Rule::Items,
         CreateTable | CreateTableWith | CreateFullTable | UpdateTable | UpdateTableWith | UpdateFullTable
         | ChangeReplicas | DeleteTable | MakeLedger | ChangeRecovery | CutTable | AskRestore => Rule::Tables,
+        // The destination authorizes the request within a detour.
+        Detour | LocateNode => Rule::Anyone,
+        Detoured | ComparePerformance => Rule::Node,
+        NodeLocation | Performance => Rule::Never,
         ExpelReplica => Rule::Admin,
         ReplicaCall | AskKeyProof => Rule::Node,
         GlobalTable | ReplicaReply | CatchUp | KeyProof | Rejoining => Rule::Never,

@@ -92,6 +92,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         if is_free(session, partition.row().id) {
             return Ok(None);
         }
+        // A slow follower leaves even eventually consistent reads to the leader.
+        if self.shard.is_slow() && partition.term().is_none() && partition.is_led() {
+            return Err(self.name_owner(
+                session,
+                partition,
+                Rejection::Elsewhere(Box::new(partition.redirect())),
+            ));
+        }
         match self.meters.begin(partition, access, units) {
             Ok(charge) => Ok(Some(RequestCharge { charge, share })),
             Err(refusal) => Err(self.throttled(session, partition, access, refusal)),

@@ -141,7 +141,7 @@ pub(super) fn table_timeout(header: &FrameHeader) -> Duration {
 }
 
 /// Rejects requests from any peer but this node.
-pub(super) fn only_from(session: &Session, node: NodeId) -> Result<(), Rejection> {
+pub(crate) fn only_from(session: &Session, node: NodeId) -> Result<(), Rejection> {
     if session.principal.is_node && session.principal.node == Some(node) {
         return Ok(());
     }

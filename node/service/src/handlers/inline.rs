@@ -16,8 +16,8 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
 use evenkeel_partition::CompletedWrite;
-use evenkeel_wire::message::{Get, GetResponse};
-use evenkeel_wire::{Frame, FrameHeader, Kind, decode};
+use evenkeel_wire::message::{Get, GetResponse, LOOKUPS_UNAWAITED_US};
+use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
 use std::rc::Rc;
 
 /// How far a request has come without a task.
@@ -60,6 +60,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             _ if self.audited_access(channel.session(), frame).is_some() => None,
             Kind::Get => self.get_inline(&**channel, frame),
             Kind::Put | Kind::Delete | Kind::Update => self.write_inline(channel, frame, began_ns),
+            // The client then prefers other servers. Look-ups that it waits for are still answered.
+            Kind::LookUps
+                if self.slowness.sheds_lookups.get() && frame.header.timeout_us == LOOKUPS_UNAWAITED_US =>
+            {
+                Some(Served::Rejected(Rejection::new(
+                    RefusalCode::Overloaded,
+                    "this metadata server is slow",
+                )))
+            }
             Kind::LookUps => {
                 let map_updater = self.map_for(channel.session())?;
                 lookups::look_up_inline(&map_updater, &**channel, frame, &self.counts.look_ups)
@@ -101,7 +110,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (request, session) = (WriteRequest::decode(frame).ok()?, channel.session());
         // Retries are rare, and have their own admission rule.
         let options = request.options().ok().filter(|options| !options.is_repeated)?;
-        let owner = self.owner(&request.target).ok()?;
+        let owner =
+            self.owner(&request.target).ok().filter(|owner| !self.is_paced(session, owner, &request))?;
         let ready = owner.try_write(request.target.key, request.change, &options)?;
         let served = match self.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
             Ok(charge) => match ready.propose().map_err(Rejection::from) {

@@ -7,6 +7,7 @@ use super::admission::cost;
 use super::{damage_message, quarantine_message};
 use crate::limits::{LEADER_TIMEOUT_MAX, WATCH_TIMEOUT_MAX};
 use crate::mutants::{KEY_NOT_FORWARDED, THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
+use crate::pacing::{POLL_INTERVAL, WAIT_MAX};
 use crate::response::{Rejection, SizesWanted, bad_program, malformed, redirect_of, reply};
 use crate::service::Service;
 use crate::session::Session;
@@ -17,7 +18,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::{read_units, write_units};
 use evenkeel_model::{Generation, PartitionId, Slot, Units};
-use evenkeel_partition::{Change, Partition, RequestToken, WriteOptions};
+use evenkeel_partition::{Change, Partition, RequestToken, WriteError, WriteOptions};
 use evenkeel_wire::message::{
     ArchivedAttempt, ArchivedWriteOptions, Changed, Delete, Get, GetResponse, PartitionCounts,
     PartitionState, PartitionStatistics, Put, ReplicaState, Update, Watch,
@@ -232,11 +233,33 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &GetResponse { item: image.as_deref() }))
     }
 
+    /// Deletes free space, and the writes of nodes finish transactions, so neither waits for room.
+    #[inline]
+    pub(super) fn is_paced(
+        &self,
+        session: &Session,
+        owner: &Partition<D, R>,
+        request: &WriteRequest<'_>,
+    ) -> bool {
+        !matches!(request.change, Change::Delete)
+            && !session.principal.is_node
+            && self.must_pace(owner, request.target.header, request.units_min())
+    }
+
     pub(super) async fn write(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let request = WriteRequest::decode(frame)?;
         let (asked, change) = (&request.target, request.change);
         self.counts.items_wanted(asked.id);
         let (owner, terms) = (self.owner(asked)?, request.options()?);
+        let began_ns = self.runtime.now_ns();
+        let wait_left = || {
+            leader_timeout(asked.header)
+                .min(WAIT_MAX)
+                .saturating_sub(Duration::from_nanos(self.runtime.now_ns().saturating_sub(began_ns)))
+        };
+        if self.is_paced(session, &owner, &request) {
+            Box::pin(self.pace(&owner, asked.header, request.units_min(), wait_left())).await?;
+        }
         let stamped = match self.is_user_in_ledger(session, &owner) {
             true => {
                 Box::pin(self.check_ledger_write(session, Kind::from_number(frame.header.kind), &request))
@@ -254,7 +277,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             }
             admitted => admitted?,
         };
-        let write = async |owner: &Partition<D, R>| owner.write(asked.key, change, terms).await;
+        let write = async |owner: &Partition<D, R>| loop {
+            match owner.write(asked.key, change, terms).await {
+                // Others have taken the room while this write read its item.
+                Err(WriteError::Refused(refused))
+                    if refused.retry_after().is_some()
+                        && !wait_left().is_zero()
+                        && self.is_paced(session, owner, &request) =>
+                {
+                    Box::pin(self.runtime.sleep(POLL_INTERVAL)).await;
+                    Box::pin(self.pace(owner, asked.header, request.units_min(), wait_left())).await?;
+                }
+                result => return Ok::<_, Rejection>(result?),
+            }
+        };
         let outcome = self.ask_owner(session, asked, owner, write).await?;
         if let Some((bill, units)) = bill.zip(cost(outcome.sizes()))
             && !self.runtime.mutant_enabled(WRITE_NOT_CHARGED)

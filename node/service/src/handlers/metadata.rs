@@ -126,6 +126,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &state))
     }
 
+    /// Whether a server on another node, not known to be slow, could take this one's look-ups.
+    pub(crate) fn has_other_metadata_server(&self) -> bool {
+        let is_other =
+            |place: ShardAddr| place.node != self.identity.place.node && !self.shard.is_peer_slow(place);
+        self.metadata_servers().iter().any(|server| server.place.is_none_or(is_other))
+    }
+
     /// The servers that clients should use for look-ups.
     fn metadata_servers(&self) -> Vec<MetadataServer> {
         let (listed, nodes) = (self.node.settings.metadata(), &self.identity.nodes);

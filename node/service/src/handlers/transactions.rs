@@ -19,6 +19,9 @@ use evenkeel_partition::Partition;
 use evenkeel_wire::message::{Done, Finish, GetTogether, Prepare};
 use evenkeel_wire::{Frame, Kind, RefusalCode, decode};
 
+/// A prepare waits only briefly for room, because its other parts may hold locks.
+const PREPARE_WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(100);
+
 fn twice(units: impl Iterator<Item = Units>) -> Units {
     let units: Units = units.sum();
     units + units
@@ -32,6 +35,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         self.counts.items_wanted((&prepare.partition).into());
         let owner = self.owner(&asked)?;
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
+        if self.must_pace(&owner, &frame.header, least) {
+            self.pace(&owner, &frame.header, least, PREPARE_WAIT_MAX).await?;
+        }
         let bill = self.admit(session, &owner, AccessKind::Write, least).await?;
         let ask = async |owner: &Partition<D, R>| {
             self.check_prepared(session, Kind::Prepare, owner, prepare.transaction.into()).await?;

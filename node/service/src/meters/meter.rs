@@ -93,6 +93,12 @@ impl Meter {
         verdict
     }
 
+    /// Whether a write fits this headroom.
+    pub fn has_room(&self, units: Units, room: Headroom, now_us: u64) -> bool {
+        self.state.borrow().allocation.clone().take(load(AccessKind::Write, units), room, now_us)
+            != Verdict::NoRoom
+    }
+
     /// Settles a request's actual cost for this key; `taken` was reserved.
     pub fn pay(&self, access: AccessKind, taken: Units, units: Units, key: &[u8]) {
         self.give_back(access, taken - units);

@@ -52,10 +52,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// # Errors
     /// See [`Refused`]; nothing was done.
     pub fn admits_new_write(&self, id: PartitionId) -> Result<(), Refused> {
-        let partitions = self.inner.partitions.borrow();
-        let limit = PROPOSED_BYTES_MIN.max(self.inner.log.borrow().config().wal_bytes_max / PROPOSED_PART);
-        let is_over = partitions.unapplied_bytes() > limit && !partitions.get(id).is_none_or(can_move);
+        let is_over = self.has_many_pending() && !self.inner.partitions.borrow().get(id).is_none_or(can_move);
         if is_over { Err(self.refuse(Refused::Busy)) } else { Ok(()) }
+    }
+
+    pub(super) fn has_many_pending(&self) -> bool {
+        let limit = PROPOSED_BYTES_MIN.max(self.inner.log.borrow().config().wal_bytes_max / PROPOSED_PART);
+        self.inner.partitions.borrow().unapplied_bytes() > limit
     }
 
     fn check_space<'a>(

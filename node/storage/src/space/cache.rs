@@ -396,6 +396,11 @@ impl<D: Disk> PageCache<D> {
         self.state.borrow().read_latency.record(runtime.now_ns().saturating_sub(began_ns));
     }
 
+    /// Whether a request waits for a device read.
+    pub fn is_reading(&self) -> bool {
+        !self.state.borrow().reading.is_empty()
+    }
+
     /// Latencies of device reads.
     pub fn read_latency(&self) -> HistogramSnapshot {
         self.state.borrow().read_latency.snapshot()

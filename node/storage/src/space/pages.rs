@@ -260,6 +260,21 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         self.inner.cache.counts()
     }
 
+    /// Whether a request waits for a device read.
+    pub fn is_reading(&self) -> bool {
+        self.inner.cache.is_reading()
+    }
+
+    /// Reads the first block several times at once, so that the caller can time the device.
+    pub async fn probe(&self) {
+        const READS: usize = 8;
+        let disk = &self.inner.disk;
+        evenkeel_host::join::all(
+            (0..READS).map(|_| disk.read(FileId::Pages, 0, disk.page_buffer(BLOCK_BYTES))),
+        )
+        .await;
+    }
+
     /// Latencies of device reads.
     pub fn read_latency(&self) -> HistogramSnapshot {
         self.inner.cache.read_latency()

@@ -208,6 +208,11 @@ impl<D: Disk> Log<D> {
         Ok(self.newest_frame())
     }
 
+    /// The frames that wait to be written.
+    pub(crate) fn queued_frames(&self) -> usize {
+        self.queue.len()
+    }
+
     /// Makes the next record begin a new frame.
     pub(crate) fn end_frame(&mut self) {
         if let Some(frame) = self.queue.back_mut() {

@@ -16,7 +16,9 @@ impl Inner {
         Box::pin(async move {
             let known = known.iter().filter_map(|node| Target::of(node, ShardId(0)));
             let known = known.map(|target| target.address.to_string());
-            let seeds = self.config.seeds.iter().cloned().chain(known);
+            let saved =
+                self.config.tls.addresses.seeds.iter().filter(|seed| !self.config.seeds.contains(seed));
+            let seeds = self.config.seeds.iter().cloned().chain(known).chain(saved.cloned());
             let asked = seeds.map(|seed| self.ask_seed(seed)).collect();
             let found = first(asked, CONNECT_HEAD_START).await;
             found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })

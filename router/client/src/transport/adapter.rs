@@ -82,6 +82,14 @@ impl Transport for Inner {
         link.suspect();
     }
 
+    fn avoid_for_reads(&self, link: &Arc<Link>) {
+        link.avoid_for_reads();
+    }
+
+    fn serves_reads(&self, target: &Target) -> bool {
+        self.links.serves_reads(target)
+    }
+
     fn exchange(
         &self,
         link: &Arc<Link>,

@@ -7,12 +7,15 @@ use crate::limits::{
     SILENT_TICKS_MAX, WATCH_TICK,
 };
 use crate::tls::SERVER_NAME;
+use crate::transport::addresses::host_and_port;
 use crate::transport::endpoint::{Endpoint, Lane, SharedConnection};
 use crate::transport::identity::ClientTls;
+use crate::transport::links::Link;
 use crate::transport::pending::{ConnectionLost, InlineRequest, Waiter};
 use crate::transport::race::first;
 use bytes::Bytes;
 use evenkeel_caller::{Counters, LaneChoice, RequestWriter, Target, lock};
+use evenkeel_congestion::DnsCache;
 use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_trust::Trust;
 use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
@@ -20,10 +23,10 @@ use evenkeel_wire::{Frame, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, IdleTimeout, MtuDiscoveryConfig, VarInt};
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -70,6 +73,7 @@ impl Drop for OpenConnection {
 /// An established connection. Dropping it closes it.
 pub(crate) struct Connection {
     line: OpenConnection,
+    address: SocketAddr,
     in_flight: Semaphore,
     greeting: Handshake,
 }
@@ -95,6 +99,14 @@ impl ConnectFailure {
     }
 }
 
+/// Where the addresses of a host name come from, in the order in which they are tried.
+#[derive(Clone, Copy)]
+enum AddressSource {
+    LastGood,
+    Dns,
+    Cluster,
+}
+
 /// Makes connections.
 pub(crate) struct Dialer {
     endpoint: Endpoint,
@@ -105,6 +117,7 @@ pub(crate) struct Dialer {
     started: Instant,
     /// All node addresses, as reported by nodes.
     nodes: Mutex<Vec<NodeAddress>>,
+    names: Arc<DnsCache>,
 }
 
 impl Dialer {
@@ -116,7 +129,7 @@ impl Dialer {
         counters: Arc<Counters>,
     ) -> Dialer {
         let (started, nodes) = (Instant::now(), Mutex::default());
-        Dialer { endpoint, tls, cluster, incarnation, counters, started, nodes }
+        Dialer { endpoint, tls, cluster, incarnation, counters, started, nodes, names: Arc::default() }
     }
 
     /// Microseconds since the client began.
@@ -143,6 +156,7 @@ impl Dialer {
                 None => nodes.push(node.clone()),
             }
         }
+        self.tls.addresses.save(&nodes);
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -151,17 +165,17 @@ impl Dialer {
 
     /// Connects to `host:port` and handshakes. Of several resolved addresses, the first to respond wins.
     pub(crate) async fn dial(&self, address: &str) -> Result<Connection, ConnectFailure> {
-        self.dial_as(address, SERVER_NAME).await
+        self.dial_for(address, None).await
     }
 
-    /// Like [`dial`](Dialer::dial), but expects this certificate name.
-    pub(crate) fn dial_as<'a>(
+    /// Like [`dial`](Dialer::dial), but accepts only the link's own server.
+    pub(crate) fn dial_for<'a>(
         &'a self,
         address: &'a str,
-        name: &'a str,
+        link: Option<&'a Link>,
     ) -> BoxFuture<'a, Result<Connection, ConnectFailure>> {
         Box::pin(async move {
-            let result = self.dial_any(address, name).await;
+            let result = self.dial_any(address, link).await;
             match &result {
                 Ok(connection) => {
                     self.learn(&connection.greeting().nodes);
@@ -173,27 +187,71 @@ impl Dialer {
         })
     }
 
-    async fn dial_any(&self, address: &str, name: &str) -> Result<Connection, ConnectFailure> {
-        let failed = |error| ConnectFailure::new(format_args!("the name cannot be resolved: {error}"));
-        let mut found: Vec<_> = tokio::net::lookup_host(address).await.map_err(failed)?.collect();
-        // Nodes configured with host names listen on IPv4 by default.
-        found.sort_by_key(SocketAddr::is_ipv6);
-        self.dial_first(found, name).await
+    /// Tries a host's last good address, then DNS, then the address at which other nodes see it.
+    async fn dial_any(&self, address: &str, link: Option<&Link>) -> Result<Connection, ConnectFailure> {
+        let unresolved =
+            |reason: &str| ConnectFailure::new(format_args!("the name cannot be resolved: {reason}"));
+        let (host, port) =
+            host_and_port(address).ok_or_else(|| unresolved("an address must be HOST:PORT"))?;
+        if let Ok(address) = address.parse() {
+            return self.dial_in_time(address, link).await;
+        }
+        let last_good = self.tls.addresses.last_good(host);
+        let dial_from = |source: AddressSource| async move {
+            let mut found = match (source, link) {
+                (AddressSource::LastGood, _) => Vec::from_iter(last_good),
+                (AddressSource::Dns, _) => {
+                    // A link soon tries again. A seed may have to wait for a second name server.
+                    let limit = if link.is_some() { CONNECT_TIMEOUT } else { Duration::MAX };
+                    let resolved = timeout(limit, self.names.resolve(host, sleep)).await;
+                    resolved
+                        .map_err(|_| unresolved("DNS does not respond"))?
+                        .map_err(|reason| unresolved(&reason))?
+                }
+                (AddressSource::Cluster, Some(link)) => link.locate().await.unwrap_or_default(),
+                (AddressSource::Cluster, None) => Vec::new(),
+            };
+            // Nodes configured with host names listen on IPv4 by default.
+            found.sort_by_key(IpAddr::is_ipv6);
+            self.dial_first(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect(), link).await
+        };
+        let sources = [AddressSource::LastGood, AddressSource::Dns, AddressSource::Cluster];
+        let connected = first(sources.map(dial_from).into(), CONNECT_HEAD_START).await;
+        let connection =
+            connected.map_err(|mut failures| failures.swap_remove(AddressSource::Dns as usize))?;
+        self.tls.addresses.record(host, connection.address.ip());
+        Ok(connection)
     }
 
     /// Connects to the first address that answers.
-    async fn dial_first(&self, addresses: Vec<SocketAddr>, name: &str) -> Result<Connection, ConnectFailure> {
-        let dialed = addresses.into_iter().map(|address| self.dial_in_time(address, name)).collect();
+    async fn dial_first(
+        &self,
+        addresses: Vec<SocketAddr>,
+        link: Option<&Link>,
+    ) -> Result<Connection, ConnectFailure> {
+        let dialed = addresses.into_iter().map(|address| self.dial_in_time(address, link)).collect();
         let connected = first(dialed, CONNECT_HEAD_START).await;
         connected.map_err(|mut failures| {
             failures.pop().unwrap_or_else(|| ConnectFailure::new("the name has no address"))
         })
     }
 
-    async fn dial_in_time(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
+    async fn dial_in_time(
+        &self,
+        address: SocketAddr,
+        link: Option<&Link>,
+    ) -> Result<Connection, ConnectFailure> {
         let late =
             |_| Err(ConnectFailure::new(format_args!("{address} did not answer in {CONNECT_TIMEOUT:?}")));
-        timeout(CONNECT_TIMEOUT, self.dial_one(address, name)).await.unwrap_or_else(late)
+        let name = link.map_or(SERVER_NAME, |link| link.name);
+        let connection = timeout(CONNECT_TIMEOUT, self.dial_one(address, name)).await.unwrap_or_else(late)?;
+        let found @ ShardAddr { node, shard } = connection.greeting.place;
+        match link.is_none_or(|link| link.target().place == found) {
+            true => Ok(connection),
+            false => {
+                Err(ConnectFailure::new(format_args!("{address} is used by node {node}, shard {shard}")))
+            }
+        }
     }
 
     async fn dial_one(&self, address: SocketAddr, name: &str) -> Result<Connection, ConnectFailure> {
@@ -218,7 +276,7 @@ impl Dialer {
                 Err(reason) = distrusted => watched.lose(&reason),
             }
         });
-        Ok(Connection { line, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
+        Ok(Connection { line, address, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
     }
 
     async fn greet(&self, line: &Arc<SharedConnection>) -> Result<Handshake, ConnectFailure> {
@@ -429,7 +487,7 @@ mod tests {
         let here = [cluster.endpoints()[0].local_addr()];
         let addresses = away.chain(here).map(Result::unwrap).collect();
         let began = Instant::now();
-        dialer.dial_first(addresses, SERVER_NAME).await.unwrap();
+        dialer.dial_first(addresses, None).await.unwrap();
         assert!(began.elapsed() < 3 * CONNECT_TIMEOUT, "they are not awaited one by one");
     }
 }

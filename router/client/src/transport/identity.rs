@@ -18,6 +18,8 @@ pub struct ClientTls {
     source: Arc<Source>,
     /// What new connections declare themselves as.
     pub(crate) class: ConnectionClass,
+    /// Where nodes were last reached. It is here because `ClientConfig` cannot gain fields.
+    pub(crate) addresses: Arc<super::addresses::AddressBook>,
 }
 
 struct Source {
@@ -80,7 +82,7 @@ impl ClientTls {
 
     fn of(config: Arc<rustls::ClientConfig>, watched: Option<WatchedFiles>, trust: Arc<Trust>) -> ClientTls {
         let source = Source { newest: ArcSwap::new(config), watched, trust, polled: AtomicU64::new(0) };
-        ClientTls { source: Arc::new(source), class: ConnectionClass::Client }
+        ClientTls { source: Arc::new(source), class: ConnectionClass::Client, addresses: Arc::default() }
     }
 
     /// Loads certificates and key from the files listed in `named_in`. New connections pick up replaced files.

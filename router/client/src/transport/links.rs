@@ -3,15 +3,18 @@
 //!
 //! Concurrent callers share one connection attempt. It runs as its own task, so it continues if they give up.
 
-use crate::limits::SUSPICION;
+use crate::limits::{CONNECT_MAX_WAIT, READS_AVOIDED, SUSPICION};
 use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
 use crate::transport::connection::{ConnectFailure, Connection, Dialer};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use evenkeel_caller::{Target, lock};
 use evenkeel_model::ShardAddr;
+use evenkeel_wire::decode;
+use evenkeel_wire::message::{LocateNode, NodeLocation};
 use rustc_hash::FxHashMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -22,26 +25,28 @@ type LinkTable = FxHashMap<ShardAddr, Arc<Link>>;
 pub(crate) struct Links {
     dialer: Arc<Dialer>,
     runtime: Handle,
-    table: ArcSwap<LinkTable>,
+    table: Arc<ArcSwap<LinkTable>>,
 }
 
 /// A reconnecting link to one shard.
 pub(crate) struct Link {
     target: Target,
     /// The expected certificate name.
-    name: &'static str,
+    pub(crate) name: &'static str,
     dialer: Arc<Dialer>,
+    siblings: Weak<ArcSwap<LinkTable>>,
     runtime: Handle,
     connection: ArcSwapOption<Connection>,
-    /// Other shards are preferred until this time, in microseconds of the dialer's clock.
-    suspected_until_us: AtomicU64,
+    /// While the shard is suspected, when to reconnect; else 0. Times are microseconds of the dialer's clock.
+    reconnect_at_us: AtomicU64,
+    reads_avoided_until_us: AtomicU64,
     making: Mutex<Option<watch::Receiver<ConnectResult>>>,
 }
 
 impl Links {
     /// No links yet; connections will run on the current tokio runtime.
     pub(crate) fn new(dialer: Arc<Dialer>) -> Links {
-        Links { dialer, runtime: Handle::current(), table: ArcSwap::default() }
+        Links { dialer, runtime: Handle::current(), table: Arc::default() }
     }
 
     pub(crate) fn dialer(&self) -> &Dialer {
@@ -64,9 +69,7 @@ impl Links {
 
     /// One of the connected links, if there is any.
     pub(crate) fn any_up(&self, random: u64) -> Option<Arc<Link>> {
-        let table = self.table.load();
-        let up = || table.values().filter(|link| link.is_up());
-        up().nth((random as usize).checked_rem(up().count())?).cloned()
+        any_up(&self.table.load(), random)
     }
 
     /// See [`Link::is_suspected`]. A shard with a new address is not suspected.
@@ -75,6 +78,15 @@ impl Links {
         table
             .get(&target.place)
             .is_some_and(|link| link.is_suspected() && link.target.address == target.address)
+    }
+
+    /// Whether a shard is neither suspected nor [avoided](Link::avoid_for_reads).
+    pub(crate) fn serves_reads(&self, target: &Target) -> bool {
+        self.table.load().get(&target.place).is_none_or(|link| {
+            let until_us = link.reads_avoided_until_us.load(Ordering::Relaxed);
+            let is_avoided = until_us > 0 && until_us > self.dialer.clock_us();
+            !(is_avoided || link.is_suspected() && link.target.address == target.address)
+        })
     }
 
     /// A link to a standalone metadata server, which identifies itself as shard 0 of the nonexistent node 0.
@@ -90,7 +102,9 @@ impl Links {
             dialer: self.dialer.clone(),
             runtime: self.runtime.clone(),
             connection: ArcSwapOption::new(connection),
-            suspected_until_us: AtomicU64::new(0),
+            siblings: Arc::downgrade(&self.table),
+            reconnect_at_us: AtomicU64::new(0),
+            reads_avoided_until_us: AtomicU64::new(0),
             making: Mutex::default(),
         })
     }
@@ -121,6 +135,11 @@ impl Links {
     }
 }
 
+fn any_up(table: &LinkTable, random: u64) -> Option<Arc<Link>> {
+    let up = || table.values().filter(|link| link.is_up());
+    up().nth((random as usize).checked_rem(up().count())?).cloned()
+}
+
 impl Link {
     /// The connection, if there is one.
     pub(crate) fn up(&self) -> Option<Arc<Connection>> {
@@ -142,16 +161,47 @@ impl Link {
         &self.target
     }
 
-    /// Marks the shard unresponsive, so that others are preferred for a while.
+    /// Marks the shard unresponsive, so that others are preferred.
     pub(crate) fn suspect(&self) {
-        let until = self.dialer.clock_us().saturating_add(SUSPICION.as_micros() as u64);
-        self.suspected_until_us.store(until, Ordering::Relaxed);
+        // The first attempt to reconnect is due at once.
+        self.reconnect_at_us.fetch_max(1, Ordering::Relaxed);
     }
 
-    /// Whether the shard was recently unresponsive and has not been reconnected since.
-    pub(crate) fn is_suspected(&self) -> bool {
-        let until = self.suspected_until_us.load(Ordering::Relaxed);
-        until > 0 && until > self.dialer.clock_us() && !self.is_up()
+    /// Whether the shard was unresponsive and has not been reconnected since. Reconnects in the background, so that no
+    /// request waits for that.
+    pub(crate) fn is_suspected(self: &Arc<Link>) -> bool {
+        let due_us = self.reconnect_at_us.load(Ordering::Relaxed);
+        if due_us == 0 || self.is_up() {
+            return false;
+        }
+        let now_us = self.dialer.clock_us();
+        if now_us >= due_us && lock(&self.making).is_none() {
+            self.reconnect_at_us.store(now_us + SUSPICION.as_micros() as u64, Ordering::Relaxed);
+            let link = self.clone();
+            self.runtime.spawn(Box::pin(async move { drop(link.connection().await) }));
+        }
+        true
+    }
+
+    /// Sends eventually consistent reads elsewhere for a while.
+    pub(crate) fn avoid_for_reads(&self) {
+        self.reads_avoided_until_us
+            .store(self.dialer.clock_us() + READS_AVOIDED.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// Asks another shard where it reaches this link's node.
+    pub(crate) async fn locate(&self) -> Option<Vec<IpAddr>> {
+        let other = any_up(&self.siblings.upgrade()?.load(), crate::client::random())?.up()?;
+        let request = LocateNode { node: self.target.place.node };
+        let response = tokio::time::timeout(CONNECT_MAX_WAIT, other.request(&request, 0)).await.ok()?.ok()?;
+        Some(
+            decode::<NodeLocation>(&response)
+                .ok()?
+                .addresses
+                .iter()
+                .map(|address| address.as_ipaddr())
+                .collect(),
+        )
     }
 
     /// Returns the connection, connecting if necessary.
@@ -181,14 +231,7 @@ impl Link {
     }
 
     async fn make(self: Arc<Link>, result: watch::Sender<ConnectResult>) {
-        let dialed = self.dialer.dial_as(&self.target.address, self.name).await.and_then(|connection| {
-            let ShardAddr { node, shard } = connection.greeting().place;
-            if connection.greeting().place == self.target.place {
-                return Ok(Arc::new(connection));
-            }
-            let address = &self.target.address;
-            Err(ConnectFailure(format!("{address} is used by node {node}, shard {shard}").into()))
-        });
+        let dialed = self.dialer.dial_for(&self.target.address, Some(&self)).await.map(Arc::new);
         let described = dialed.map_err(|failure| {
             let Target { place: ShardAddr { node, shard }, address, .. } = &self.target;
             ConnectFailure(match self.name {
@@ -198,7 +241,7 @@ impl Link {
         });
         if let Ok(connection) = &described {
             self.connection.store(Some(connection.clone()));
-            self.suspected_until_us.store(0, Ordering::Relaxed);
+            self.reconnect_at_us.store(0, Ordering::Relaxed);
         }
         *lock(&self.making) = None;
         result.send_replace(Some(described));

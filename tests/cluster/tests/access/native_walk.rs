@@ -25,7 +25,7 @@ const MANAGERS: &str = "admin router all manager";
 
 /// The kinds whose rule does not depend on their body.
 const BY_ROLE: [(&str, &str); 10] = [
-    (EVERYONE, "Hello LookUps AskMetadata ReadRevocations AskCatchUp"),
+    (EVERYONE, "Hello LookUps AskMetadata ReadRevocations AskCatchUp Detour LocateNode"),
     ("admin router node all reader writer manager other", "KeepTrace"),
     ("admin router all reader writer manager other", "MakeLedger"),
     (
@@ -35,7 +35,7 @@ const BY_ROLE: [(&str, &str); 10] = [
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall"),
-    ("node", "DeliverCall"),
+    ("node", "DeliverCall Detoured ComparePerformance"),
     ("router node", "TakeShares"),
     (
         "admin",

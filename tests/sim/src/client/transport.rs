@@ -57,6 +57,10 @@ pub struct Faults {
     pub misroute_once_in: u64,
     /// One request in this many arrives again later.
     pub replay_once_in: u64,
+    /// Every fourth client takes a core for unreachable once in this many times.
+    pub detour_once_in: u64,
+    /// Whether a core stays suspected after a lost connection. Otherwise connections are restored at once.
+    pub remembers_losses: bool,
 }
 
 /// One client.
@@ -73,6 +77,7 @@ pub struct SimTransport {
     pub first_lookups: Cell<u64>,
     /// Whether the next look-up retries a failed one.
     pub lookup_failed: Cell<bool>,
+    pub suspected: RefCell<BTreeSet<CoreAddr>>,
     this: Weak<SimTransport>,
     state: CallerState,
     faults: Faults,
@@ -117,6 +122,7 @@ impl SimTransport {
             tokens: Tokens::new(u128::from(id) + 1),
             counters: Arc::default(),
             closed: false.into(),
+            waiting_writes: Arc::default(),
         };
         Rc::new_cyclic(|this| SimTransport {
             id,
@@ -126,6 +132,7 @@ impl SimTransport {
             unresolved: RefCell::default(),
             first_lookups: Cell::default(),
             lookup_failed: Cell::default(),
+            suspected: RefCell::default(),
             this: this.clone(),
             state,
             faults,
@@ -319,12 +326,14 @@ impl Transport for SimTransport {
         link
     }
 
-    /// Connections are restored at once, so no core stays suspected.
-    fn is_usable(&self, _: &Target) -> bool {
-        true
+    fn is_usable(&self, target: &Target) -> bool {
+        let pretends = self.id % 4 == 1 && self.once_in(self.faults.detour_once_in);
+        !pretends && !self.suspected.borrow().contains(&there(target.place))
     }
 
-    fn suspect(&self, _: &Target) {}
+    fn suspect(&self, link: &Target) {
+        self.suspected.borrow_mut().extend(self.faults.remembers_losses.then(|| there(link.place)));
+    }
 
     async fn exchange(
         &self,

@@ -6,8 +6,8 @@
 use super::message_tap::{Envelope, Payload};
 use super::node::Node;
 use crate::archives::CLUSTER;
-use crate::cluster::Outbox;
-use crate::names::there;
+use crate::cluster::{CoreAddr, Outbox};
+use crate::names::{place, there};
 use crate::swarm::RouteUpdates;
 use crate::transactions::ClientMode;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ItemView, ShardAddr};
 use evenkeel_node_service::Transport;
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
-use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
+use evenkeel_node_service::transport::{Encoder, Path, accept_welcome, encoder, hello};
 use evenkeel_wire::message::{BeginWithContent, CompareMaps, CreatePartition, MapPart};
 use evenkeel_wire::{Frame, Kind, decode, frame};
 use std::cell::RefCell;
@@ -172,6 +172,19 @@ impl Transport for ShardTransport {
 
     fn failure(&self, to: ShardAddr) -> Option<String> {
         self.inner.failure(to)
+    }
+
+    fn paths(&self) -> Vec<Path> {
+        let node = self.node();
+        let path = |(&to, &(sent_packets, lost_packets)): (&CoreAddr, &(u64, u64))| Path {
+            connection: (to.node * node.start.shape.cores + to.core) as u64,
+            to: place(to, node.start.incarnations[to.node]),
+            address: std::net::Ipv4Addr::UNSPECIFIED.into(),
+            sent_bytes: 0,
+            sent_packets,
+            lost_packets,
+        };
+        node.outbox.packets.borrow().iter().map(path).collect()
     }
 
     fn announce_overload(&self) {

@@ -5,6 +5,7 @@
 mod archive;
 mod models;
 mod mutations;
+mod progress;
 mod regions;
 mod seeds;
 mod unit;

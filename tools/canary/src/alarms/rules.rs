@@ -186,6 +186,8 @@ mod tests {
                 "max by (table) (evenkeel_global_table_tombstones) > 10000000",
                 "30m",
             ),
+            ("EvenkeelNodeIsSlow", "max by (instance, node) (evenkeel_slow) > 0", "1m"),
+            ("EvenkeelPathIsBroken", "max by (instance, node) (evenkeel_path_broken) > 0", "1m"),
             (
                 "EvenkeelBackgroundJobFails",
                 "max by (instance, node, kind) (evenkeel_background_jobs_failing) > 0",

@@ -145,6 +145,12 @@ impl Core for Model {
         if let Ok(queries) = decode::<LookUps>(&request) {
             return self.outbox.answer(client, reply(id, &self.map.look_up(queries)));
         }
+        if request.header.kind == evenkeel_wire::Kind::Detour as u16 {
+            return self.outbox.answer(
+                client,
+                reply(id, &Refusal::new(RefusalCode::Unsupported, "as in an earlier release")),
+            );
+        }
         let call = Call::decode(&self.shape, client, &request);
         let members = members(&self.shape, call.partition);
         let at_home = members[0] == self.place;

@@ -1,0 +1,166 @@
+//! Host name resolution.
+//!
+//! Names are re-resolved regularly, because a machine may return with a new address. Separate threads resolve them,
+//! since that can take seconds and cores must not block. During a DNS outage the last result stays in use.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// How long a result is cached.
+const FRESH: Duration = Duration::from_secs(2);
+/// How long to wait for a new result when a stale one exists.
+const TIMEOUT: Duration = Duration::from_millis(200);
+/// Polling interval for the result.
+const LOOK_PAUSE: Duration = Duration::from_millis(2);
+
+/// The system resolver.
+type Resolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
+
+/// A process's name cache.
+pub struct DnsCache {
+    known: Mutex<HashMap<String, DnsEntry>>,
+    look_up: Box<Resolver>,
+    fresh: Duration,
+}
+
+/// A cache entry.
+#[derive(Default)]
+struct DnsEntry {
+    /// The last successful result.
+    addresses: Vec<IpAddr>,
+    /// The last error.
+    fault: String,
+    /// When the last resolution finished.
+    answered: Option<Instant>,
+    is_asked: bool,
+}
+
+impl Default for DnsCache {
+    fn default() -> DnsCache {
+        DnsCache::new(FRESH, |name| Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
+    }
+}
+
+impl DnsCache {
+    fn new(
+        fresh: Duration,
+        look_up: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
+    ) -> DnsCache {
+        DnsCache { known: Mutex::default(), look_up: Box::new(look_up), fresh }
+    }
+
+    /// The addresses of a host, which may be an address itself. Has no timeout of its own.
+    ///
+    /// # Errors
+    /// A human-readable reason.
+    pub async fn resolve<F: Future>(
+        self: &Arc<Self>,
+        host: &str,
+        sleep: impl Fn(Duration) -> F,
+    ) -> Result<Vec<IpAddr>, String> {
+        if let Ok(address) = host.parse() {
+            return Ok(vec![address]);
+        }
+        let began = Instant::now();
+        loop {
+            if let Some(result) = self.look(host, began.elapsed()) {
+                return result;
+            }
+            sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// The cached result, or `None` if the caller should keep waiting.
+    fn look(self: &Arc<Self>, name: &str, waited: Duration) -> Option<Result<Vec<IpAddr>, String>> {
+        let mut all = self.lock();
+        let known = all.entry(name.to_owned()).or_default();
+        let is_fresh = known.answered.is_some_and(|answered| answered.elapsed() < self.fresh);
+        if !is_fresh && !known.is_asked {
+            known.is_asked = true;
+            let (names, asked) = (Arc::clone(self), name.to_owned());
+            let thread = std::thread::Builder::new().name("names".to_owned());
+            if let Err(error) = thread.spawn(move || names.ask(&asked)) {
+                known.take(Err(error));
+            }
+        }
+        match known.addresses.is_empty() {
+            false if is_fresh || waited >= TIMEOUT => Some(Ok(known.addresses.clone())),
+            true if is_fresh => Some(Err(format!("cannot resolve host {name}: {}", known.fault))),
+            _ => None,
+        }
+    }
+
+    fn ask(&self, name: &str) {
+        let answer = (self.look_up)(name);
+        self.lock().entry(name.to_owned()).or_default().take(answer);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<String, DnsEntry>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DnsEntry {
+    fn take(&mut self, answer: io::Result<Vec<IpAddr>>) {
+        match answer {
+            Ok(addresses) if addresses.is_empty() => "it has no address".clone_into(&mut self.fault),
+            Ok(addresses) => self.addresses = addresses,
+            Err(error) => self.fault = error.to_string(),
+        }
+        self.answered = Some(Instant::now());
+        self.is_asked = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc;
+
+    const ONE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const TWO: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
+
+    /// Longer than a test takes.
+    const LONG: Duration = Duration::from_secs(3600);
+
+    fn wait<T>(mut look: impl FnMut() -> Option<T>) -> T {
+        loop {
+            match look() {
+                Some(found) => return found,
+                None => std::thread::yield_now(),
+            }
+        }
+    }
+
+    #[test]
+    fn what_was_found_last_counts_until_there_is_a_better_answer() {
+        let (answers, next) = mpsc::channel();
+        let next = Mutex::new(next);
+        let names = Arc::new(DnsCache::new(LONG, move |_| next.lock().unwrap().recv().unwrap()));
+        let age = || names.lock().get_mut("db1").unwrap().answered = None;
+        assert_eq!(names.look("db1", TIMEOUT), None, "there is nothing yet, however long one has waited");
+        answers.send(Ok(vec![ONE])).unwrap();
+        assert_eq!(wait(|| names.look("db1", Duration::ZERO)), Ok(vec![ONE]));
+        age();
+        assert_eq!(names.look("db1", Duration::ZERO), None, "a new answer is waited for");
+        assert_eq!(names.look("db1", TIMEOUT), Some(Ok(vec![ONE])), "but not for long");
+        answers.send(Err(io::Error::other("the name server is away"))).unwrap();
+        assert_eq!(wait(|| names.look("db1", Duration::ZERO)), Ok(vec![ONE]));
+        age();
+        assert_eq!(names.look("db1", Duration::ZERO), None);
+        answers.send(Ok(vec![TWO])).unwrap();
+        assert_eq!(wait(|| names.look("db1", Duration::ZERO)), Ok(vec![TWO]), "the machine has moved");
+    }
+
+    #[test]
+    fn a_name_without_an_address_is_an_error_that_says_why() {
+        let names = Arc::new(DnsCache::new(LONG, |_| Err(io::Error::other("no such name"))));
+        let error = wait(|| names.look("db9", Duration::ZERO)).unwrap_err();
+        assert_eq!(error, "cannot resolve host db9: no such name");
+        let names = Arc::new(DnsCache::new(LONG, |_| Ok(Vec::new())));
+        assert!(wait(|| names.look("db9", Duration::ZERO)).is_err());
+    }
+}

@@ -1,0 +1,154 @@
+//! Passes on the requests of clients that cannot reach a leader.
+//!
+//! The leader authorizes, charges, audits and deduplicates such a request as the client's own. A request is passed on
+//! only to a shard that has just responded, so a dead leader neither delays it nor makes its outcome unknown.
+
+use crate::access::rules::{Rule, rule};
+use crate::limits::PEER_CALL_TIMEOUT;
+use crate::mutants::DETOUR_DECLINED;
+use crate::relay::seal;
+use crate::response::{Rejection, malformed, reply};
+use crate::service::Service;
+use crate::session::{Principal, Session};
+use bytes::Bytes;
+use evenkeel_control::DropGuard;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::{NodeId, ShardAddr};
+use evenkeel_partition::Job;
+use evenkeel_wire::frame::{BODY_BYTES_MAX, open_whole};
+use evenkeel_wire::message::{AskClock, Detour, Detoured, LocateNode, NodeLocation};
+use evenkeel_wire::{Frame, Kind, RefusalCode, decode};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// A destination in use is probed at this interval.
+const PROBE_INTERVAL_NS: u64 = 100_000_000;
+/// How long its response counts: longer than a client's backoff, and shorter than a client takes to give up on a shard.
+const CONFIRMED_NS: u64 = 350_000_000;
+/// No further request is passed on while this much is in flight. Heartbeats share the connection.
+const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
+/// Leaves room for the client's identity.
+const REQUEST_BYTES_MAX: usize = BODY_BYTES_MAX - 4096;
+
+/// The detours through one shard.
+#[derive(Default)]
+pub(crate) struct Detours {
+    destinations: RefCell<BTreeMap<ShardAddr, Rc<Destination>>>,
+    in_flight_bytes: Cell<usize>,
+}
+
+/// A probe in flight holds a reference.
+#[derive(Default)]
+struct Destination {
+    responded_ns: Cell<Option<u64>>,
+}
+
+fn declined(reason: String) -> Rejection {
+    Rejection::new(RefusalCode::Unsupported, reason)
+}
+
+impl<D: Disk, R: Runtime> Service<D, R> {
+    /// Handles the first leg.
+    pub(crate) async fn detour(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        let request = decode::<Detour>(frame).map_err(malformed)?;
+        let (to, bytes) = (ShardAddr::from(&request.to), request.frame.len());
+        if bytes > REQUEST_BYTES_MAX
+            || !self.is_responding(to)
+            || self.runtime.mutant_enabled(DETOUR_DECLINED)
+        {
+            return Err(declined(format!("cannot pass the request on to {to}")));
+        }
+        let in_flight = &self.detours.in_flight_bytes;
+        if in_flight.get() >= IN_FLIGHT_BYTES_MAX {
+            return Err(declined(format!("too many requests are being passed on to {to}")));
+        }
+        in_flight.update(|total| total + bytes);
+        let _end = DropGuard(|| in_flight.update(|total| total - bytes));
+        let Principal { is_router, is_admin, is_client, .. } = session.principal;
+        let detoured = Detoured {
+            is_router,
+            is_admin,
+            is_client,
+            user: session.user().map(str::to_owned),
+            fingerprint: session.fingerprint,
+            address: session.address(),
+            frame: &request.frame,
+        };
+        match self.transport.ask(to, &detoured).await {
+            Ok(response) => Ok(seal(&response, frame.header.request_id).into()),
+            Err(error) => Err(Rejection::new(RefusalCode::Unknown, error.to_string())),
+        }
+    }
+
+    /// Whether a peer has answered a recent probe. Starts the next one if it is due.
+    fn is_responding(&self, to: ShardAddr) -> bool {
+        if !self.shard.is_peer(to) {
+            return false;
+        }
+        let mut destinations = self.detours.destinations.borrow_mut();
+        let destination = destinations.entry(to).or_default();
+        let age_ns = destination
+            .responded_ns
+            .get()
+            .map_or(u64::MAX, |at_ns| self.runtime.now_ns().saturating_sub(at_ns));
+        if age_ns >= PROBE_INTERVAL_NS && Rc::strong_count(destination) == 1 {
+            let (destination, transport, runtime) =
+                (destination.clone(), self.transport.clone(), self.runtime.clone());
+            self.runtime.spawn(async move {
+                let response = transport.ask(to, &AskClock {}).await;
+                destination.responded_ns.set(response.ok().map(|_| runtime.now_ns()));
+            });
+        }
+        age_ns < CONFIRMED_NS
+    }
+
+    /// Handles the second leg.
+    pub(crate) async fn detoured(
+        self: &Rc<Self>,
+        sender: &Session,
+        frame: &Frame,
+    ) -> Result<Bytes, Rejection> {
+        let detoured = decode::<Detoured>(frame).map_err(malformed)?;
+        let mut request = open_whole(frame.body.slice_ref(&detoured.frame))
+            .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
+        if !Kind::from_number(request.header.kind).is_some_and(|kind| self.may_pass_on(sender, kind)) {
+            return Err(declined("this request needs a direct connection to the leader".to_owned()));
+        }
+        let (is_router, is_admin, is_client) = (detoured.is_router, detoured.is_admin, detoured.is_client);
+        let address = detoured.address.as_ref().map(|address| address.as_socket_addr());
+        let client =
+            Session::established(Principal { is_router, is_admin, is_client, ..Principal::default() })
+                .with_peer(detoured.user.as_ref().map(ToString::to_string), address)
+                .with_fingerprint(detoured.fingerprint.as_ref().copied());
+        let at = address.map(|address| format!(" at {}", address.ip().to_canonical())).unwrap_or_default();
+        let problem =
+            format!("{}{at} cannot reach it, and sends through {}", client.caller(), sender.caller());
+        self.shard.health().record(Job::Path, None, &Err::<(), _>(problem));
+        request.header.request_id = frame.header.request_id;
+        request.header.timeout_us = request.header.timeout_us.min(PEER_CALL_TIMEOUT.as_micros() as u64);
+        let response = Rc::clone(self).serve_one(client, request).await;
+        response.ok_or_else(|| Rejection::new(RefusalCode::Unknown, "the leader is shutting down"))
+    }
+
+    /// A node gains no permission by naming a client. It may pass on what it could send itself, and changes of tables if
+    /// it holds the catalogue.
+    fn may_pass_on(&self, sender: &Session, kind: Kind) -> bool {
+        match rule(kind) {
+            _ if matches!(kind, Kind::Detour | Kind::Hello) => false,
+            Rule::Anyone | Rule::Items | Rule::Monitor | Rule::RouterOrNode => true,
+            Rule::Tables | Rule::Router | Rule::RouterOnly => {
+                self.catalogue().iter().any(|holder| Some(holder.node) == sender.principal.node)
+            }
+            Rule::Admin | Rule::Node | Rule::Never => false,
+        }
+    }
+
+    /// Helps a client whose DNS fails or is stale.
+    pub(crate) fn locate_node(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+        let node = NodeId::from(&decode::<LocateNode>(frame).map_err(malformed)?.node);
+        let paths = self.transport.paths().into_iter().filter(|path| path.to.node == node);
+        let addresses: BTreeSet<_> = paths.map(|path| path.address.to_canonical()).collect();
+        Ok(reply(&frame.header, &NodeLocation { addresses: addresses.into_iter().collect() }))
+    }
+}

@@ -1,0 +1,42 @@
+//! Tells writers when to wait, before the engine would have to reject them.
+
+use super::Engine;
+use super::append::can_move;
+use crate::Refused;
+use crate::wal::log::Class;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::PartitionId;
+
+/// A write's approximate bytes, and how close to the limits it may go.
+#[derive(Clone, Copy, Debug)]
+pub enum WriteDemand {
+    /// Up to the limits.
+    Light(u64),
+    /// It leaves part of the memtables and of the WAL queue to others.
+    Heavy(u64),
+}
+
+impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// Whether a new write should wait for a flush or for WAL writes. False on a full disk, where waiting cannot help.
+    #[inline]
+    pub fn is_congested(&self, id: PartitionId, demand: WriteDemand) -> bool {
+        let (partitions, log) = (self.inner.partitions.borrow(), self.inner.log.borrow());
+        let (WriteDemand::Light(bytes) | WriteDemand::Heavy(bytes)) = demand;
+        let is_heavy = matches!(demand, WriteDemand::Heavy(_));
+        let is_queue_long = |divisor| log.queued_frames() > log.config().frames_queued_max / divisor;
+        let has_backlog = || !partitions.get(id).is_none_or(can_move);
+        let lacks_segments = || {
+            partitions.check_log_share(id, bytes, log.config().wal_bytes_max).is_err()
+                || matches!(log.admit(Class::Entry, bytes as usize), Err(Refused::LogFull { .. }))
+        };
+        let is_congested = is_queue_long(1)
+            || (is_heavy && is_queue_long(2) || self.has_many_pending()) && has_backlog()
+            || partitions.awaits_flush(id, bytes, is_heavy)
+            || log.ring.is_nearly_full() && lacks_segments();
+        if !is_congested || self.inner.upkeep.is_out_of_space() || log.ring.is_starved() {
+            return false;
+        }
+        self.wake_upkeep();
+        true
+    }
+}

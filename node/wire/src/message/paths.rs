@@ -1,0 +1,92 @@
+//! Messages that work around a broken path or a slow shard. Earlier releases reject them as unsupported.
+
+use evenkeel_model::{NodeId, ShardAddr};
+use rkyv::with::InlineAsBox;
+use rkyv::{Archive, Serialize};
+use std::net::{IpAddr, SocketAddr};
+
+/// Asks a shard to pass a request on to one that the client cannot reach. The response is that of the inner request, or
+/// `Unsupported` if nothing was passed on.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Detour<'a> {
+    /// The destination.
+    pub to: ShardAddr,
+    /// The request, a whole frame.
+    #[rkyv(with = InlineAsBox)]
+    pub frame: &'a [u8],
+}
+
+/// The second leg of a [`Detour`]: the request, and the client as the sending node has authenticated it.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Detoured<'a> {
+    /// Whether the client is a router.
+    pub is_router: bool,
+    /// Whether it is an administrator.
+    pub is_admin: bool,
+    /// Whether it is an application or an operator's tool.
+    pub is_client: bool,
+    /// The user of its certificate.
+    pub user: Option<String>,
+    /// The hash of its public key.
+    pub fingerprint: Option<[u8; 32]>,
+    /// Its address.
+    pub address: Option<SocketAddr>,
+    /// The request, a whole frame.
+    #[rkyv(with = InlineAsBox)]
+    pub frame: &'a [u8],
+}
+
+/// Requests the IP address at which the receiver is connected to a node.
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct LocateNode {
+    /// The node.
+    pub node: NodeId,
+}
+
+/// The response to [`LocateNode`].
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct NodeLocation {
+    /// One address per connection, without duplicates.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// Sent by a shard that is slow, or suspects itself or the receiver. The response is the receiver's [`Performance`].
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct ComparePerformance {
+    /// The sender.
+    pub from: ShardAddr,
+    /// Whether it has found itself slow, and must not be given leadership.
+    pub is_slow: bool,
+    /// Whether it loses packets to the receiver.
+    pub is_path_lossy: bool,
+}
+
+/// A shard's measurements of the last second.
+#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct Performance {
+    /// The latency of drive reads, if there were any.
+    pub read_us: Option<u64>,
+    /// The latency of WAL writes, if there were any.
+    pub write_us: Option<u64>,
+    /// The percentage of packets lost to each node.
+    pub loss: Vec<(NodeId, u8)>,
+}
+
+impl From<&ArchivedPerformance> for Performance {
+    fn from(archived: &ArchivedPerformance) -> Performance {
+        Performance {
+            read_us: archived.read_us.as_ref().map(Into::into),
+            write_us: archived.write_us.as_ref().map(Into::into),
+            loss: archived.loss.iter().map(|path| ((&path.0).into(), path.1)).collect(),
+        }
+    }
+}
+
+crate::kinds!(
+    Detour<'_> => Detour,
+    Detoured<'_> => Detoured,
+    LocateNode => LocateNode,
+    NodeLocation => NodeLocation,
+    ComparePerformance => ComparePerformance,
+    Performance => Performance,
+);

@@ -1,0 +1,198 @@
+//! Credit in bytes. A request takes some before it is sent, and its response returns it.
+//!
+//! Excess load therefore waits at the sender, where it costs the cluster nothing and delays no other table. A burst or a
+//! failover only makes requests wait. They are rejected once the queue has stood for a while although requests complete.
+
+#[cfg(test)]
+mod tests;
+mod window;
+
+use crate::lock;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Mutex;
+use std::task::{Poll, Waker};
+use window::Window;
+
+/// A queue that has stood for this long means overload.
+const STANDING_US: u64 = 500_000;
+/// A pause between completions counts for at most this much of that.
+const PAUSE_US_MAX: u64 = 50_000;
+
+/// The credit of one destination, and the requests that wait for it. Times are monotonic microseconds.
+#[derive(Debug)]
+pub struct Credit(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    window: Window,
+    used_bytes: u64,
+    in_flight: u32,
+    /// By ticket.
+    waiting: BTreeMap<u64, Waiter>,
+    /// Requests that have left the queue and do not know it yet, each with the time of its grant, if any.
+    decided: BTreeMap<u64, Option<u64>>,
+    next_ticket: u64,
+    standing_us: u64,
+    completed_us: u64,
+    /// The latest time that a caller has passed.
+    now_us: u64,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    bytes: u64,
+    arrived_us: u64,
+    /// Under overload it is not sent after this time, because it might not complete.
+    stale_us: u64,
+    /// The length of the queue when it arrived, including itself.
+    position: u64,
+    waker: Option<Waker>,
+}
+
+/// Credit, or a place in the queue for it. Dropping it returns either.
+pub struct CreditPermit<'a> {
+    credit: &'a Credit,
+    bytes: u64,
+    stage: Stage,
+    completed_us: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    Waiting { ticket: u64 },
+    Granted { at_us: u64 },
+    Rejected,
+}
+
+impl Credit {
+    /// Credit that never falls below this many bytes, or two requests.
+    pub fn new(bytes_min: u64) -> Credit {
+        Credit(Mutex::new(State {
+            window: Window::new(bytes_min),
+            used_bytes: 0,
+            in_flight: 0,
+            waiting: BTreeMap::new(),
+            decided: BTreeMap::new(),
+            next_ticket: 0,
+            standing_us: 0,
+            completed_us: 0,
+            now_us: 0,
+        }))
+    }
+
+    /// Takes credit, or joins the queue.
+    #[inline]
+    pub fn request(&self, bytes: u64, now_us: u64, deadline_us: u64) -> CreditPermit<'_> {
+        let mut state = lock(&self.0);
+        state.now_us = state.now_us.max(now_us);
+        let stage = if state.waiting.is_empty() && state.has_room() {
+            state.take(bytes);
+            Stage::Granted { at_us: now_us }
+        } else {
+            let (ticket, position) = (state.next_ticket, state.waiting.len() as u64 + 1);
+            let stale_us = now_us.midpoint(deadline_us);
+            state
+                .waiting
+                .insert(ticket, Waiter { bytes, arrived_us: now_us, stale_us, position, waker: None });
+            state.next_ticket += 1;
+            Stage::Waiting { ticket }
+        };
+        CreditPermit { credit: self, bytes, stage, completed_us: None }
+    }
+
+    /// The number of waiting requests.
+    pub fn waiting_count(&self) -> usize {
+        lock(&self.0).waiting.len()
+    }
+
+    /// How long a new request would wait, by the progress of the oldest one; 0 unless there is overload.
+    pub fn overload_wait_us(&self, now_us: u64) -> u64 {
+        let state = lock(&self.0);
+        let oldest = state.waiting.values().next().filter(|_| state.standing_us >= STANDING_US);
+        oldest.map_or(0, |oldest| {
+            now_us.saturating_sub(oldest.arrived_us) * state.waiting.len() as u64 / oldest.position
+        })
+    }
+}
+
+impl State {
+    fn has_room(&self) -> bool {
+        self.used_bytes < self.window.bytes || self.in_flight < 2
+    }
+
+    fn take(&mut self, bytes: u64) {
+        (self.used_bytes, self.in_flight) = (self.used_bytes + bytes, self.in_flight + 1);
+    }
+
+    fn complete(&mut self, granted_us: u64, now_us: u64) {
+        self.window.record(now_us.saturating_sub(granted_us), self.used_bytes, now_us);
+        self.standing_us += now_us.saturating_sub(self.completed_us).min(PAUSE_US_MAX);
+        (self.completed_us, self.now_us) = (now_us, self.now_us.max(now_us));
+    }
+
+    fn release(&mut self, bytes: u64) {
+        (self.used_bytes, self.in_flight) = (self.used_bytes - bytes, self.in_flight - 1);
+        while self.has_room()
+            && let Some((ticket, waiter)) = self.waiting.pop_first()
+        {
+            let is_granted = self.standing_us < STANDING_US || self.now_us < waiter.stale_us;
+            if is_granted {
+                self.take(waiter.bytes);
+            }
+            self.decided.insert(ticket, is_granted.then_some(self.now_us));
+            waiter.waker.into_iter().for_each(Waker::wake);
+        }
+        if self.waiting.is_empty() {
+            self.standing_us = 0;
+        }
+    }
+
+    fn take_decision(&mut self, ticket: u64) -> Option<Stage> {
+        Some(self.decided.remove(&ticket)?.map_or(Stage::Rejected, |at_us| Stage::Granted { at_us }))
+    }
+}
+
+impl CreditPermit<'_> {
+    /// Whether the request may be sent.
+    #[inline]
+    pub fn is_granted(&self) -> bool {
+        matches!(self.stage, Stage::Granted { .. })
+    }
+
+    /// Waits for the request's turn. Returns false if it is rejected.
+    pub fn granted(&mut self) -> impl Future<Output = bool> {
+        poll_fn(|context| {
+            if let Stage::Waiting { ticket } = self.stage {
+                let mut state = lock(&self.credit.0);
+                let Some(stage) = state.take_decision(ticket) else {
+                    state.waiting.get_mut(&ticket).expect("it is undecided").waker =
+                        Some(context.waker().clone());
+                    return Poll::Pending;
+                };
+                self.stage = stage;
+            }
+            Poll::Ready(self.is_granted())
+        })
+    }
+
+    /// Returns the credit of a request that was served.
+    #[inline]
+    pub fn complete(mut self, now_us: u64) {
+        self.completed_us = Some(now_us);
+    }
+}
+
+impl Drop for CreditPermit<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.credit.0);
+        if let Stage::Waiting { ticket } = self.stage {
+            state.waiting.remove(&ticket);
+            self.stage = state.take_decision(ticket).unwrap_or(Stage::Rejected);
+        }
+        if let Stage::Granted { at_us } = self.stage {
+            self.completed_us.into_iter().for_each(|now_us| state.complete(at_us, now_us));
+            state.release(self.bytes);
+        }
+    }
+}

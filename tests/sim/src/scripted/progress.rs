@@ -1,0 +1,192 @@
+//! Scenes in which clients must make progress while a fault lasts.
+
+use super::ScriptedCluster;
+use crate::client::ClientEvent;
+use crate::client::operation::Operation;
+use crate::client::transport::{Environment, Faults, SimTransport};
+use crate::cluster::{CoreAddr, REPLICAS, Shape};
+use crate::network::End;
+use crate::world::Occurrence;
+use evenkeel_history::{Consistency, Outcome, Request};
+use evenkeel_host::memory::TestRuntime;
+use evenkeel_host::{Mutant, Runtime};
+use evenkeel_partition::Job;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Clients that send a request about every [`THINK_TIME`].
+const QUIET_CLIENTS: u64 = 8;
+const THINK_TIME: Duration = Duration::from_millis(100);
+/// Keys per partition, and their size: several times a core's memory.
+const KEYS: usize = 60;
+const PADDING_BYTES: usize = 2_000;
+
+/// A lasting fault of one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impairment {
+    /// Clients cannot reach it, but its peers can.
+    BrokenPath,
+    /// Its drive serves ten reads per second.
+    SlowReads,
+    /// All operations of its drive take a hundred times as long.
+    SlowDrive,
+    /// It loses a fifth of its packets.
+    PacketLoss,
+}
+
+/// What happened in a period.
+#[derive(Debug, Default)]
+pub struct Period {
+    /// Operations that succeeded.
+    pub succeeded: u64,
+    /// Operations that failed or timed out.
+    pub failed: u64,
+    /// Attempts that a node rejected, by the message without its figures.
+    pub rejected: BTreeMap<String, u64>,
+    /// The slowest operation.
+    pub latency_max: Duration,
+    /// The nodes that reported being slow at any time.
+    pub slow: BTreeSet<usize>,
+    /// The same for a broken path.
+    pub unreachable: BTreeSet<usize>,
+}
+
+/// A cluster under a steady load from real clients.
+pub struct Scene {
+    cluster: ScriptedCluster,
+    env: Rc<Environment>,
+    clients: Vec<Rc<SimTransport>>,
+    period: Rc<RefCell<Period>>,
+}
+
+impl Scene {
+    /// Fills a table and starts the quiet clients.
+    pub fn new(seed: u64, mutants: &'static [Mutant]) -> Scene {
+        let shape = Shape { keys: KEYS, padding_bytes: PADDING_BYTES, ..super::shape(REPLICAS) };
+        let mut cluster = ScriptedCluster::with_shape(shape, seed, false, mutants);
+        cluster.write_all(0);
+        let (world, runtime) = (&cluster.world, TestRuntime::new(seed));
+        let (shape, seen, watch) = (world.shape.clone(), world.seen.clone(), world.watch.clone());
+        let env = Rc::new(Environment { runtime, shape, seen, watch, outgoing: RefCell::default() });
+        let mut scene = Scene { cluster, env, clients: Vec::new(), period: Rc::default() };
+        let [strong, eventual] =
+            [Consistency::Strong, Consistency::Eventual].map(|consistency| Request::Get { consistency });
+        for client in 0..QUIET_CLIENTS as usize {
+            scene.add_client(
+                [strong, eventual, strong, Request::Put { value: 1 }][client % 4],
+                THINK_TIME,
+                u64::MAX,
+            );
+        }
+        scene.run(2);
+        scene
+    }
+
+    /// Adds writers that do not pause for this many seconds.
+    pub fn overload(&mut self, writers: usize, seconds: u64) {
+        let end_ns = self.cluster.world.now_ns() + seconds * 1_000_000_000;
+        (0..writers).for_each(|_| self.add_client(Request::Put { value: 2 }, Duration::ZERO, end_ns));
+    }
+
+    fn add_client(&mut self, request: Request, think_time: Duration, end_ns: u64) {
+        let faults =
+            Faults { silence: Duration::from_millis(1_200), remembers_losses: true, ..Faults::default() };
+        let (client, period) =
+            (SimTransport::new(self.clients.len() as u64, &self.env, faults), self.period.clone());
+        self.clients.push(client.clone());
+        self.env.runtime.spawn(async move {
+            let Environment { runtime, shape, .. } = &*client.env;
+            while runtime.now_ns() < end_ns {
+                let (key, began_ns) = (runtime.random() as usize % shape.key_count(), runtime.now_ns());
+                let is_ok = matches!(
+                    Operation::new(shape, key, request, 0).run(&client, false).await,
+                    Outcome::Ok { .. }
+                );
+                {
+                    let period = &mut *period.borrow_mut();
+                    *(if is_ok { &mut period.succeeded } else { &mut period.failed }) += 1;
+                    period.latency_max =
+                        period.latency_max.max(Duration::from_nanos(runtime.now_ns() - began_ns));
+                }
+                runtime.sleep(think_time).await;
+            }
+        });
+    }
+
+    /// Starts a fault.
+    pub fn impair(&mut self, node: usize, impairment: Impairment) {
+        let (world, core) = (&mut self.cluster.world, CoreAddr { node, core: 0 });
+        match impairment {
+            Impairment::BrokenPath => world.network.cut(End::Clients, End::Node(node)),
+            Impairment::SlowReads => world.slot_mut(core).read_interval_ns = 100_000_000,
+            Impairment::SlowDrive => world.slot_mut(core).slow_until = u64::MAX,
+            Impairment::PacketLoss => world.network.lose_packets(node),
+        }
+    }
+
+    /// Ends all faults.
+    pub fn heal(&mut self) {
+        self.cluster.world.heal();
+        self.clients.iter().for_each(|client| drop(client.suspected.take()));
+    }
+
+    /// The number of groups that each node leads.
+    pub fn leaders(&self) -> Vec<usize> {
+        self.cluster
+            .world
+            .cores()
+            .map(|(_, core)| core.shard().map_or(0, |shard| shard.leader_count()))
+            .collect()
+    }
+
+    /// Lets this many seconds pass.
+    pub fn run(&mut self, seconds: u64) -> Period {
+        for _ in 0..seconds {
+            let end_ns = self.cluster.world.now_ns() + 1_000_000_000;
+            while self.cluster.world.now_ns() < end_ns {
+                self.step();
+            }
+            let period = &mut *self.period.borrow_mut();
+            for (at, core) in self.cluster.world.cores() {
+                for failure in core.shard().iter().flat_map(|shard| shard.health().failing_jobs()) {
+                    period.slow.extend((failure.job == Job::Slow).then_some(at.node));
+                    period.unreachable.extend((failure.job == Job::Path).then_some(at.node));
+                }
+            }
+        }
+        self.period.take()
+    }
+
+    fn step(&mut self) {
+        let (world, runtime) = (&mut self.cluster.world, &self.env.runtime);
+        if let Some(at_ns) = runtime.next_timer_ns().filter(|at_ns| Some(*at_ns) < world.next_ns()) {
+            world.advance_to(at_ns.max(world.now_ns()));
+        } else if let Some(Occurrence::Client(ClientEvent::Reply(client, reply))) = world.step() {
+            if let Some((_, message)) = evenkeel_caller::refusal(&reply) {
+                *self
+                    .period
+                    .borrow_mut()
+                    .rejected
+                    .entry(message.replace(char::is_numeric, ""))
+                    .or_default() += 1;
+            }
+            self.clients[client as usize].receive(reply);
+        }
+        runtime.advance_to(world.now_ns());
+        runtime.run_ready();
+        self.env
+            .outgoing
+            .take()
+            .into_iter()
+            .for_each(|(client, to, request)| world.call(client, to, request));
+    }
+}
+
+impl Drop for Scene {
+    /// Breaks a cycle: tasks hold the environment, which holds their executor.
+    fn drop(&mut self) {
+        self.env.runtime.stop();
+    }
+}

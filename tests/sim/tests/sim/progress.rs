@@ -1,0 +1,77 @@
+//! Progress during lasting faults and overload, in virtual time. The seed also selects the node.
+
+use evenkeel_host::Mutant;
+use evenkeel_node_service::mutants::{DETOUR_DECLINED, SLOWNESS_IGNORED, WRITES_NOT_PACED};
+use evenkeel_sim::scripted::progress::{Impairment, Period, Scene};
+use std::time::Duration;
+
+const NORMAL_LATENCY: Duration = Duration::from_millis(100);
+
+/// Impairs a node that leads, and returns the five seconds after the grace period.
+fn impaired(node: usize, fault: Impairment, grace_s: u64, mutants: &'static [Mutant]) -> (Scene, Period) {
+    let mut scene = Scene::new(node as u64, mutants);
+    assert!(scene.leaders()[node] > 0);
+    scene.impair(node, fault);
+    scene.run(grace_s);
+    let period = scene.run(5);
+    println!("seed={node} {fault:?} {mutants:?}: {period:?}, leaders {:?}", scene.leaders());
+    (scene, period)
+}
+
+#[test]
+fn no_request_fails_behind_a_broken_path_and_the_leader_stays() {
+    for node in 0..3 {
+        let (mut scene, period) = impaired(node, Impairment::BrokenPath, 5, &[]);
+        assert!(period.failed == 0 && period.succeeded > 300 && scene.leaders()[node] > 0);
+        assert_eq!((period.unreachable, period.slow), ([node].into(), [].into()));
+        scene.heal();
+        scene.run(6);
+        assert_eq!(scene.run(1).unreachable, [].into());
+    }
+    assert!(impaired(0, Impairment::BrokenPath, 5, &[DETOUR_DECLINED]).1.failed > 0);
+}
+
+#[test]
+fn a_slow_node_leads_nothing_until_it_has_recovered() {
+    for fault in [Impairment::SlowReads, Impairment::PacketLoss] {
+        for node in 0..3 {
+            let (mut scene, first) = impaired(node, fault, 10, &[]);
+            assert_eq!((first.failed, first.slow, scene.leaders()[node]), (0, [node].into(), 0));
+            assert_eq!((scene.run(40).failed, scene.leaders()[node]), (0, 0), "it does not flap");
+            scene.heal();
+            assert_eq!((scene.run(10).failed, scene.leaders()[node]), (0, 0), "it does not return at once");
+            assert_eq!(scene.run(15).failed, 0);
+            assert_eq!(scene.run(1).slow, [].into());
+        }
+        assert!(impaired(0, fault, 5, &[SLOWNESS_IGNORED]).0.leaders()[0] > 0);
+    }
+}
+
+#[test]
+fn no_leader_moves_when_all_nodes_are_slow() {
+    for fault in [Impairment::SlowDrive, Impairment::PacketLoss] {
+        let mut scene = Scene::new(1, &[]);
+        let leaders = scene.leaders();
+        (0..3).for_each(|node| scene.impair(node, fault));
+        let period = scene.run(20);
+        assert_eq!((period.failed, period.slow, scene.leaders()), (0, [].into(), leaders), "{fault:?}");
+    }
+}
+
+#[test]
+fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
+    let overloaded = |mutants, seconds| {
+        let mut scene = Scene::new(1, mutants);
+        scene.overload(24, seconds);
+        let period = scene.run(seconds);
+        println!("{mutants:?}: {period:?}");
+        (scene, period)
+    };
+    let (mut scene, paced) = overloaded(&[], 6);
+    assert!(paced.failed == 0 && paced.slow.is_empty());
+    scene.run(5);
+    assert!(scene.run(2).latency_max < NORMAL_LATENCY);
+    let (_, unpaced) = overloaded(&[WRITES_NOT_PACED], 2);
+    let rejects_often = |period: &Period| period.rejected.values().sum::<u64>() * 100 > period.succeeded;
+    assert!(!rejects_often(&paced) && rejects_often(&unpaced));
+}
