@@ -70,6 +70,8 @@ pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
 pub const KEPT_PART: u64 = 8;
 /// Heavy writers wait when less than 1/N of the memtable budget is available to them.
 pub const PACED_PART: u64 = 32;
+/// A partition with pending entries waits while all such entries exceed 1/N of the memtable budget.
+pub const PENDING_MEMORY_PART: u64 = 4;
 /// Backoff before flushing a partition again after an unreadable page.
 pub const STUCK_AGAIN_NS: u64 = 10 * 1_000_000_000;
 /// Polling interval while an install waits for a flush.

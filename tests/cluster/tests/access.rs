@@ -108,7 +108,7 @@ async fn a_detour_has_the_permissions_of_its_sender() {
     dev.json_of(&["user", "create", "reader", "--allow", "read:orders"]);
     let (admin, reader) =
         (Peer::connect(&dev.client_file()).await, Peer::connect(&issue(&dev, Some("reader")).await).await);
-    let key = &evenkeel_client::encode_key(&evenkeel_client::KeyValue::S("a".to_owned()), None);
+    let key = &encode_key(&KeyValue::S("a".to_owned()), None);
     let (partition, generation) = admin.route("orders", key).await;
     let to = ShardAddr { node: NodeId(2), shard: ShardId(0) };
     let detour = |frame: &[u8]| request(&Detour { to, frame });

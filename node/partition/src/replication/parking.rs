@@ -61,12 +61,44 @@ impl Append {
         self.entries.iter().map(super::payload_bytes).sum()
     }
 
+    /// Splits an accept after `count` entries, whose last has this checksum. Returns the first part.
+    fn split_to(&mut self, count: usize, end: u128) -> Append {
+        let first = Append { entries: self.entries.drain(..count).collect(), end, ..*self };
+        if let Message::Accept { after, .. } = &mut self.message {
+            (after.slot.0, after.checksum) = (after.slot.0 + count as u64, end);
+        }
+        first
+    }
+
     fn follows(&self, other: &Append) -> bool {
         matches!(self.message, Message::Accept { after, .. } if after.checksum == other.end)
     }
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
+    /// Appends as much of a message as the engine admits, and returns the rest.
+    ///
+    /// A batch may be larger than the space that flushes keep free. And only the commit index that it carries may allow
+    /// a flush at all.
+    fn append_what_fits(self, append: Append) -> Option<Append> {
+        let mut rest = self.receive_entries(append)?;
+        let Message::Accept { after, chosen, .. } = rest.message else { return Some(rest) };
+        let (row, applied) = (self.partition.row(), self.partition.applied());
+        let is_anchored = after.slot <= applied
+            || self.engine().position(row.id, after.slot).is_some_and(|here| here.checksum == after.checksum);
+        let mut count = rest.entries.len() / 2;
+        while count > 0 && self.engine().admits(row.id, &rest.entries[..count]).is_err() {
+            count /= 2;
+        }
+        if is_anchored && (count > 0 || applied < chosen.min(after.slot)) {
+            let chain = |checksum, entry: &Entry| entry.checksum(row.id, row.generation, checksum);
+            let end = rest.entries[..count].iter().fold(after.checksum, chain);
+            // Only an empty part can be refused.
+            self.receive_entries(rest.split_to(count, end));
+        }
+        Some(rest)
+    }
+
     /// Appends the entries of a message, or parks it.
     pub(super) fn append_or_park(self, append: Append) {
         let parked = self.group.borrow().parked.upgrade();
@@ -77,7 +109,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             // The leader has started again from an earlier slot.
             self.hub().parked.discard(&parked);
         }
-        if let Some(refused) = self.receive_entries(append) {
+        if let Some(refused) = self.append_what_fits(append) {
             let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), ParkedMessages::default());
             self.hub().parked.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
@@ -106,7 +138,8 @@ async fn retry<D: Disk, R: Runtime>(
             }
             let append = parked.borrow_mut().pop_front()?;
             let bytes = append.bytes();
-            if let Some(refused) = this.replication().receive_entries(append) {
+            if let Some(refused) = this.replication().append_what_fits(append) {
+                this.hub.parked.release(bytes - refused.bytes());
                 parked.borrow_mut().push_front(refused);
                 break;
             }

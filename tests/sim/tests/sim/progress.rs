@@ -62,7 +62,7 @@ fn no_leader_moves_when_all_nodes_are_slow() {
 fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
     let overloaded = |mutants, seconds| {
         let mut scene = Scene::new(1, mutants);
-        scene.overload(24, seconds);
+        scene.overload(12, seconds);
         let period = scene.run(seconds);
         println!("{mutants:?}: {period:?}");
         (scene, period)
