@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const PACED_REQUESTS_MAX: usize = 16;
 const PACED_BATCHES_MAX: usize = 512;
 /// Under overload, further requests are rejected if they would wait longer than this.
-const OVERLOAD_WAIT_US_MAX: u64 = 300_000;
+const OVERLOAD_WAIT_US_MAX: u64 = 200_000;
 /// After this wait, a client that has closed its connection has given up. Earlier it may have closed only its own side.
 const ABANDONED_AFTER_US: u64 = 500_000;
 

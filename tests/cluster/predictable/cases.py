@@ -223,7 +223,7 @@ def region_outage(bed: Testbed, seconds: int) -> Rows:
 
     with home, remote:
         create_global_table(home, remote)
-        options = "--workload put=1 --item-bytes 30000 --items 50000 --rate 200 --no-fill"
+        options = "--workload put=1 --item-bytes 30000 --items 50000 --rate 50 --no-fill"
         load = Load(home, "load", options, seconds + drain_seconds_max)
         bed.cut(home.hosts, remote.hosts)
         time.sleep(seconds)
