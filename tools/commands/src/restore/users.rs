@@ -67,7 +67,18 @@ pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> 
     // First, so that the user never exists without a Deny, even if the run is interrupted.
     restore_user_policies(client, lost, &user.name).await?;
     let (rights, pass) = (Some(user.rights.clone()), user.pass);
-    client.set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await?;
+    let first_id = first.id.clone();
+    if let Err(error) = client.set_user(&user.name, UserSettings { create: Some(first), rights, pass }).await
+    {
+        // A `dev` that has just started, or a canary, may create its user at this moment.
+        let is_namesake =
+            |other: &UserRow| other.name == user.name && other.keys.iter().all(|key| key.id != first_id);
+        if !client.users().await?.iter().any(is_namesake) {
+            return Err(error.into());
+        }
+        tell(format_args!("user {} was created meanwhile, and keeps its new keys", user.name));
+        return Ok(());
+    }
     for key in keys {
         client.change_user(&user.name, UserAction::Rotate(key)).await?;
     }
