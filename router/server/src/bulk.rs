@@ -27,6 +27,10 @@ const OVERLOAD_WAIT_US_MAX: u64 = 200_000;
 /// After this wait, a client that has closed its connection has given up. Earlier it may have closed only its own side.
 const ABANDONED_AFTER_US: u64 = 500_000;
 
+/// A request returns its credit after this long. It then waits for some partition, not for the worker, and must not
+/// hold up the table's other partitions.
+const HOLD_MAX: Duration = Duration::from_millis(250);
+
 /// The queues of one worker.
 pub struct BulkQueues {
     queues: Vec<Credit>,
@@ -91,6 +95,19 @@ impl BulkQueues {
         let is_abandoned = self.now_us() > now_us + ABANDONED_AFTER_US && peer.has_closed();
         if is_granted && !is_abandoned { Ok(permit) } else { Err(overloaded()) }
     }
+    /// Runs a request that has been admitted.
+    pub async fn run<T>(
+        &self,
+        permit: CreditPermit<'_>,
+        mut request: impl Future<Output = Result<T, ApiError>> + Unpin,
+    ) -> Result<T, ApiError> {
+        let response = tokio::time::timeout(HOLD_MAX, &mut request).await.ok().transpose()?;
+        permit.complete(self.now_us());
+        match response {
+            Some(response) => Ok(response),
+            None => request.await,
+        }
+    }
 }
 
 fn overloaded() -> ApiError {
@@ -109,6 +126,18 @@ fn first_table(operation: Operation, body: &[u8]) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn requests_that_wait_for_a_partition_return_their_credit() {
+        let queues = BulkQueues::new();
+        let [first, _second, mut third] =
+            [0; 3].map(|_| queues.queues[0].request(MANY_ITEMS_BYTES, 0, u64::MAX));
+        assert!(!third.is_granted());
+        tokio::select! {
+            _ = queues.run::<()>(first, std::future::pending()) => unreachable!(),
+            granted = tokio::time::timeout(TIMEOUT, third.granted()) => assert_eq!(granted, Ok(true)),
+        }
+    }
 
     #[test]
     fn batches_of_one_table_delay_neither_other_tables_nor_small_requests() {

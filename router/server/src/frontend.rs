@@ -229,9 +229,11 @@ impl Frontend {
             asked,
             archive: self.archive.as_ref(),
         };
-        let response = operations::run(&call, scratch).await?;
-        permit.into_iter().for_each(|permit| permit.complete(self.bulk.now_us()));
-        Ok(response)
+        let running = std::pin::pin!(operations::run(&call, scratch));
+        match permit {
+            Some(permit) => Box::pin(self.bulk.run(permit, running)).await,
+            None => running.await,
+        }
     }
 
     fn bad_host(&self, began: Instant, id: &RequestId) -> Response {
