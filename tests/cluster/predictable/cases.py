@@ -165,7 +165,7 @@ def open_loop(bed: Testbed, puts: str, writers: int, required_percent: int | Non
         # Flushes rewrite more as the table fills, so capacity falls during the case even without overload.
         later = Load(cluster, "capacity-after", closed, 10, native=native, warm_up=5).results().per_second
         percent = 200 * results.per_second / (capacity + later)
-        goodput = f"{percent:.0f} %: {results.per_second:,.0f} per second, of {capacity:,.0f} before, {later:,.0f} after"
+        goodput = f"{percent:.0f} %: {results.per_second:,.0f} per second, of {capacity:,.0f} and {later:,.0f}"
         if required_percent:
             yield Row(f"{required_percent} % of capacity succeeds", goodput, percent >= required_percent)
         else:

@@ -1,3 +1,5 @@
+//! The window, and the records of a frame.
+
 use super::*;
 use crate::codec_tests::{BALLOT, anchor, commit, entry, group, plain, put};
 use crate::decode_frame;
