@@ -2,7 +2,6 @@
 
 pub mod bytes;
 pub mod entry_metadata;
-mod payload;
 pub mod record;
 mod view;
 

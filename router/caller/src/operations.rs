@@ -111,8 +111,6 @@ pub struct GetItem<'a> {
     pub key: &'a [u8],
     /// The read consistency.
     pub consistency: Consistency,
-    /// An encoded `Selection`; empty for the whole item.
-    pub selection: &'a [u8],
 }
 
 impl Request for GetItem<'_> {
@@ -133,7 +131,7 @@ impl Request for GetItem<'_> {
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
         let get = Get { partition, generation, consistent: !self.is_eventual(), key: self.key };
-        out.write_with_hint(self.selection, &get);
+        out.write(&get);
     }
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<Option<StoredItem>, DecodeError> {

@@ -36,7 +36,6 @@ pub mod focus;
 pub mod healing;
 mod interruptions;
 pub mod items;
-mod links;
 pub mod machine;
 pub mod maps;
 pub mod minimise;

@@ -2,8 +2,7 @@
 
 use super::Local;
 use crate::cluster;
-use crate::links::{FramedLinks, messages};
-use crate::names::partition_number;
+use crate::names::{partition_number, there};
 use crate::watch::PromiseChecker;
 use evenkeel_model::catalogue::{PartitionRow, partitions_prefix};
 use evenkeel_model::{ItemView, MemberKind, PartitionId, ShardAddr};
@@ -24,7 +23,7 @@ pub struct Envelope {
 /// What cores say to each other.
 #[derive(Clone, Debug)]
 pub enum Payload {
-    Link(Frame),
+    Core(CoreMessage),
     Request(Frame),
     Response(Frame),
     /// The sender has no CPU headroom.
@@ -35,7 +34,6 @@ pub enum Payload {
 pub struct ObservedOutbox {
     pub from: ShardAddr,
     pub outbox: cluster::Outbox<Envelope>,
-    pub links: std::rc::Rc<FramedLinks>,
     /// The disk was restored from an older copy.
     pub is_old: bool,
 }
@@ -48,7 +46,7 @@ impl Outbox for ObservedOutbox {
             let from = self.from;
             self.outbox.watch().report(format!("{from} takes part with an older copy of its disk"));
         }
-        self.links.send(to, message);
+        self.outbox.send(there(to), Envelope { from: self.from, to, said: Payload::Core(message) });
     }
 }
 
@@ -106,14 +104,12 @@ pub fn check_read(member: &Local, item: Option<&[u8]>, watch: &PromiseChecker) {
 impl fmt::Display for Envelope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.said {
-            Payload::Link(frame) => messages(frame).iter().try_for_each(|message| match message {
-                CoreMessage::Support { support, chosen } => {
-                    write!(f, "support {support:?}")?;
-                    chosen.iter().try_for_each(|message| write!(f, "; {}", Description(message)))
-                }
-                CoreMessage::Group(message) => write!(f, "[{}]", Description(message)),
-                CoreMessage::Log(report) => write!(f, "WAL position: {report:?}"),
-            }),
+            Payload::Core(CoreMessage::Support { support, chosen }) => {
+                write!(f, "support {support:?}")?;
+                chosen.iter().try_for_each(|message| write!(f, "; {}", Description(message)))
+            }
+            Payload::Core(CoreMessage::Group(message)) => Description(message).fmt(f),
+            Payload::Core(CoreMessage::Log(word)) => write!(f, "of logs: {word:?}"),
             Payload::Request(frame) | Payload::Response(frame) => {
                 let kind = Kind::from_number(frame.header.kind).expect("all nodes run one version");
                 write!(f, "{kind:?} #{:x}", frame.header.request_id)?;
