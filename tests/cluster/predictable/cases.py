@@ -162,10 +162,8 @@ def open_loop(bed: Testbed, puts: str, writers: int, required_percent: int | Non
         load = Load(cluster, "load", options, OVERLOAD_SECONDS, native=native)
         rows = watch_overload(cluster, load, before, native=native)
         results = load.results()
-        # Flushes rewrite more as the table fills, so capacity falls during the case even without overload.
-        later = Load(cluster, "capacity-after", closed, 10, native=native, warm_up=5).results().per_second
-        percent = 200 * results.per_second / (capacity + later)
-        goodput = f"{percent:.0f} %: {results.per_second:,.0f} per second, of {capacity:,.0f} and {later:,.0f}"
+        percent = 100 * results.per_second / capacity
+        goodput = f"{percent:.0f} % of {capacity:,.0f} per second"
         if required_percent:
             yield Row(f"{required_percent} % of capacity succeeds", goodput, percent >= required_percent)
         else:
