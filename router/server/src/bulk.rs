@@ -95,6 +95,7 @@ impl BulkQueues {
         let is_abandoned = self.now_us() > now_us + ABANDONED_AFTER_US && peer.has_closed();
         if is_granted && !is_abandoned { Ok(permit) } else { Err(overloaded()) }
     }
+
     /// Runs a request that has been admitted.
     pub async fn run<T>(
         &self,

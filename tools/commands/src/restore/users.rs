@@ -76,7 +76,7 @@ pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> 
         if !client.users().await?.iter().any(is_namesake) {
             return Err(error.into());
         }
-        tell(format_args!("user {} was created meanwhile, and keeps its new keys", user.name));
+        tell(format_args!("user {} was created meanwhile; only its policies were restored", user.name));
         return Ok(());
     }
     for key in keys {
