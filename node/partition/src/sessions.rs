@@ -59,7 +59,7 @@ impl RequestToken {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u64)]
 pub(crate) enum Marker {
-    /// It follows the retry's write, and only matters once its outcome is evicted.
+    /// It precedes the retry's write, and stops the first attempt once the outcome is evicted.
     Retried = 0xFFFF_FFFF_6D72_6B00,
     /// The retry was rejected because of the item that it found.
     Rejected = 0xFFFF_FFFF_6D72_6B01,
@@ -152,13 +152,16 @@ impl Sessions {
                 .recorded(kept)
                 .map_or(TokenStatus::Forgotten, |found| TokenStatus::Rejected(found.old));
         }
-        let was_retried = self.marker_count > 0 && self.find(token.marker(Marker::Retried)).is_some();
-        if was_retried || self.evicted.as_ref().is_some_and(|evicted| evicted.may_contain(token, is_repeated))
-        {
+        if self.evicted.as_ref().is_some_and(|evicted| evicted.may_contain(token, is_repeated)) {
             TokenStatus::Forgotten
         } else {
             TokenStatus::Fresh
         }
+    }
+
+    /// Whether this write has a [`Marker::Retried`] that is not evicted.
+    pub fn was_retried(&self, token: RequestToken) -> bool {
+        self.find(token.marker(Marker::Retried)).is_some()
     }
 
     fn find(&self, token: RequestToken) -> Option<&CompactOutcome> {

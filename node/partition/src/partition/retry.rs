@@ -59,13 +59,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    /// Marks a retry whose write was just proposed. Sessions that acknowledge their writes need no marker.
+    /// Marks a retry whose write is about to be proposed. The marker comes first, so that no log has only the write.
     #[inline]
-    pub(super) fn mark_retry(&self, options: &WriteOptions<'_>, term: u64) {
-        if options.is_repeated && options.token.is_some_and(|token| token.lowest == 0) {
-            // The write stands either way, and its outcome stops the first attempt until it is evicted.
-            self.propose_marker(Marker::Retried, options, None, term).ok();
-        }
+    pub(super) fn mark_retry(&self, options: &WriteOptions<'_>, term: u64) -> Result<(), WriteError> {
+        let Some(token) = options.token.filter(|_| options.is_repeated) else { return Ok(()) };
+        let is_marked = pending_slot(&self.group, token.marker(Marker::Retried)).is_some()
+            || self.group.borrow().meta.sessions.was_retried(token);
+        if is_marked { Ok(()) } else { self.propose_marker(Marker::Retried, options, None, term).map(drop) }
     }
 
     /// Marks a retry whose condition failed on `old`. Returns the slot that the response must wait for.

@@ -341,13 +341,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let old = terms.token.and_then(|_| returned(old.cloned(), terms.return_old));
         let note =
             terms.token.map(|token| TokenMetadata { token, new: terms.return_new, old: old.as_deref() });
-        let proposed =
-            self.propose(key, item, before, note, term).map_err(|error| match (error, change) {
-                (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
-                (error, _) => error,
-            })?;
-        self.mark_retry(terms, term);
-        Ok(proposed)
+        self.propose(key, item, before, note, terms, term).map_err(|error| match (error, change) {
+            (WriteError::IndexKey(fault), Change::Update { .. }) => fault.of_update().into(),
+            (error, _) => error,
+        })
     }
 
     /// Assigns a slot and passes the write to consensus, which persists and sends it concurrently. Nothing is awaited,
@@ -358,6 +355,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         item: Option<(&[u8], StoredHeader)>,
         before: PreviousItem<'_>,
         note: Option<TokenMetadata<'_>>,
+        options: &WriteOptions<'_>,
         term: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         self.check_open()?;
@@ -386,6 +384,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             _ => DerivedRows::default(),
         };
         self.engine.admits_new_write(self.row.id)?;
+        self.mark_retry(options, term)?;
         let change_bytes = more.change_bytes();
         let mut group = self.group.borrow_mut();
         let mut image = None;
