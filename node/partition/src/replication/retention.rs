@@ -27,8 +27,10 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-/// Minimum interval between a log replica's backlog reports.
+/// Interval between a log replica's backlog reports.
 const REPORTED_AGAIN_AFTER_NS: u64 = 20_000_000;
+/// It reports earlier if the backlog has grown by 1/N of its limit. Large writes can fill it within one interval.
+const REPORTED_GROWTH_PART: u64 = 32;
 /// Maximum write delay while a log replica has a large backlog.
 const HELD_UP_MAX: Duration = Duration::from_millis(50);
 
@@ -42,6 +44,8 @@ pub(crate) struct RetainedLog {
     members: Membership,
     /// When this log replica may next report its backlog.
     report_from: Time,
+    /// The backlog that it reported last.
+    reported_bytes: u64,
     /// The last such report, on the leader.
     report: Option<Report>,
 }
@@ -62,7 +66,7 @@ impl RetainedLog {
     /// The state at startup, with the membership as of the last applied entry.
     pub fn new(members: Membership) -> RetainedLog {
         let (upto, report_from) = (Slot(0), Time::default());
-        RetainedLog { upto, kept_behind: None, members, report_from, report: None }
+        RetainedLog { upto, kept_behind: None, members, report_from, reported_bytes: 0, report: None }
     }
 
     /// Handles a log reset with this membership.
@@ -169,12 +173,14 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// Reports to the leader if this is a log replica with a large backlog.
     pub(super) fn report_held(self) {
         let (mut group, now) = (self.group.borrow_mut(), self.hub().now());
-        if !group.is_log_replica() || now < group.retained.report_from {
+        if !group.is_log_replica() {
             return;
         }
         let ReplicaRole::Follower(Some(leader)) = group.replica.standing() else { return };
         let (bytes, bytes_max) = self.engine().waiting(self.id());
-        if bytes > bytes_max / 2 {
+        let has_grown = bytes >= group.retained.reported_bytes + bytes_max / REPORTED_GROWTH_PART;
+        if bytes > bytes_max / 2 && (has_grown || now >= group.retained.report_from) {
+            group.retained.reported_bytes = bytes;
             group.retained.report_from = now.after(REPORTED_AGAIN_AFTER_NS);
             let behind = self.engine().applied(self.id()).slot;
             self.partition.replication().send_body(
