@@ -268,8 +268,11 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         };
         crate::debug::record_admin_address(&data, cluster.admin());
         crate::migrate::record_endpoint(&data, connectable(cluster.endpoint()), &region);
+        // A script that waits for the first line may use or restore this user at once.
+        let key = first_user(&cluster).await;
         announce_cluster(&cluster, &data, began.elapsed());
-        let beside = match announce_rest(&cluster, arguments, region_index.unwrap_or(0)).await {
+        let rest = async { announce_rest(&cluster, arguments, region_index.unwrap_or(0), &key?).await };
+        let beside = match rest.await {
             Ok(beside) => beside,
             Err(error) => {
                 cluster.stop()?;
@@ -315,6 +318,7 @@ async fn announce_rest(
     cluster: &LocalCluster,
     arguments: &DevArguments,
     region_index: u16,
+    key: &AccessKey,
 ) -> Result<Sidecars, DevError> {
     let beside = Sidecars::start(&arguments.beside, cluster, region_index).await?;
     let region =
@@ -322,21 +326,13 @@ async fn announce_rest(
     if let Some(address) = beside.console() {
         announce(format_args!("console:     http://{address}"));
     }
-    if let Err(error) = announce_access(cluster, arguments.authentication, region).await {
-        beside.stop().await;
-        return Err(error);
-    }
+    announce_access(cluster, arguments.authentication, region, key);
     Ok(beside)
 }
 
 /// Prints connection instructions with the first user's access key.
-async fn announce_access(
-    cluster: &LocalCluster,
-    mode: AuthenticationMode,
-    region: &str,
-) -> Result<(), DevError> {
+fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode, region: &str, key: &AccessKey) {
     let endpoint = format!("http://{}", connectable(cluster.endpoint()));
-    let key = first_user(cluster).await?;
     match mode {
         AuthenticationMode::Off => announce("signatures:  not verified, any credentials are accepted"),
         AuthenticationMode::Warn => {
@@ -353,12 +349,11 @@ async fn announce_access(
     announce("  aws dynamodb list-tables");
     announce("");
     if mode == AuthenticationMode::Enforce {
-        return Ok(());
+        return;
     }
     announce(format_args!("  curl -s {endpoint} -H 'X-Amz-Target: DynamoDB_20120810.ListTables' \\"));
     announce(format_args!("    -H 'Content-Type: application/x-amz-json-1.0' -d '{{}}'"));
     announce("");
-    Ok(())
 }
 
 /// The newest access key of the user that `dev` makes.
