@@ -4,6 +4,7 @@
 
 mod cluster;
 mod meter;
+mod operations;
 mod probe;
 mod report;
 
@@ -15,7 +16,8 @@ use cluster::{Cluster, Storage};
 use futures_util::future::try_join_all;
 use meter::{Load, Meter};
 use probe::Probe;
-use report::{Metric, Report, Role, Sample};
+use report::{Metric, Report, Sample};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -59,6 +61,9 @@ pub struct CostArguments {
     /// Give the nodes little memory, so that most gets read a page and puts include flushes.
     #[arg(long)]
     cold: bool,
+    /// Partitions of the table of flat items [default: one per node].
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u64).range(1..=64))]
+    partitions: Option<u64>,
     /// Number of rounds; medians are reported.
     #[arg(long, value_name = "ROUNDS", default_value_t = 7)]
     rounds: u32,
@@ -88,6 +93,33 @@ enum Request {
     /// GetItem with TLS and verified signatures.
     #[value(name = "GetItem-TLS")]
     SecureGetItem,
+    /// PutItem of a nested item, as all following requests use.
+    #[value(name = "PutItem-nested")]
+    PutNested,
+    /// PutItem with a KEYS_ONLY stream.
+    #[value(name = "PutItem-keys")]
+    PutKeysOnly,
+    /// PutItem with a NEW_IMAGE stream.
+    #[value(name = "PutItem-image")]
+    PutNewImage,
+    /// PutItem with a global index of all attributes.
+    #[value(name = "PutItem-index")]
+    PutIndexed,
+    /// A transaction of two puts.
+    #[value(name = "TransactWriteItems")]
+    Transaction,
+    /// A query of 100 items.
+    #[value(name = "Query")]
+    Query,
+    /// The same with Select=COUNT.
+    #[value(name = "Query-count")]
+    Count,
+    /// The same with a projection of two attributes.
+    #[value(name = "Query-projection")]
+    Projection,
+    /// A batch of 100 gets.
+    #[value(name = "BatchGetItem")]
+    BatchGet,
 }
 
 impl fmt::Display for Request {
@@ -136,8 +168,11 @@ pub fn run(arguments: &CostArguments) -> Result<(), BenchError> {
     for path in [&binary].into_iter().chain(&arguments.against) {
         let program =
             path.canonicalize().map_err(|source| BenchError::File { path: path.clone(), source })?;
-        let storage =
-            Storage { is_encrypted: arguments.encrypt && sides.is_empty(), is_cold: arguments.cold };
+        let storage = Storage {
+            is_encrypted: arguments.encrypt && sides.is_empty(),
+            is_cold: arguments.cold,
+            partitions: arguments.partitions,
+        };
         sides.push(Side { program, storage, rounds: vec![Vec::new(); plan.cases.len()] });
     }
     // Each HTTP request in flight has its own connection.
@@ -145,7 +180,12 @@ pub fn run(arguments: &CostArguments) -> Result<(), BenchError> {
     let mut metrics = Vec::new();
     if arguments.only != Some(Part::Cpu) {
         sides.iter_mut().try_for_each(|side| plan.count(side))?;
-        metrics.extend(probe::COUNTERS.into_iter().chain([Metric::WalWrites, Metric::Lookups]));
+        metrics.extend(
+            probe::COUNTERS
+                .into_iter()
+                .chain(cluster::EXPORTED.map(|(metric, _)| metric))
+                .chain([Metric::Lookups]),
+        );
     }
     if arguments.only != Some(Part::Counts) {
         plan.time(&mut sides)?;
@@ -183,7 +223,13 @@ impl Plan<'_> {
     fn start(&self, program: &Path, storage: Storage, probe: Option<Probe>) -> Result<Cluster, BenchError> {
         let directory = temporary_directory(self.data)?;
         eprintln!("starting {} in {}", program.display(), directory.path().display());
-        Cluster::start(program, storage, directory, probe)
+        let cluster = Cluster::start(program, storage, directory, probe)?;
+        for table in BTreeSet::from_iter(self.cases.iter().filter_map(|case| case.request.table())) {
+            crate::harness::with_client(&cluster.table.config, async |client| {
+                table.create(client, cluster.plain_router.1).await
+            })?;
+        }
+        Ok(cluster)
     }
 
     /// Takes the counts of one binary.
@@ -192,29 +238,34 @@ impl Plan<'_> {
             Probe::new(program).map_err(|source| BenchError::File { path: program.clone(), source })?;
         let cluster = self.start(program, *storage, Some(probe))?;
         block_on(async {
-            // WAL writes are too slow to read for each round, so they are read once per case.
-            let mut last = (cluster.wal_writes().await, Instant::now());
-            let mut new_wal_writes = async || {
-                let (before, since) =
-                    std::mem::replace(&mut last, (cluster.wal_writes().await, Instant::now()));
-                Some((last.0? - before?, since.elapsed().as_secs_f64()))
-            };
             let meter = Meter::new(&cluster).await?;
-            let idle = new_wal_writes().await.map(|(writes, seconds)| writes / seconds);
+            // The nodes' metrics are too slow to read for each round, so they are read once per case.
+            let mut last = (cluster.exported().await, Instant::now());
+            let mut increases = async || {
+                let (before, since) =
+                    std::mem::replace(&mut last, (cluster.exported().await, Instant::now()));
+                (
+                    meter::combine(&last.0, &before, |after, before| after - before),
+                    since.elapsed().as_secs_f64(),
+                )
+            };
+            let (idle, idle_seconds) = increases().await;
             for (case, rounds) in self.cases.iter().zip(rounds) {
                 eprintln!("counting: {}, {} in flight", case.request, case.in_flight);
+                let waves = (ROUND_REQUESTS / case.in_flight).min(WAVES_MAX) / self.wave_divisor;
                 let load = match self.counts_in_waves {
-                    true => Load::Waves((ROUND_REQUESTS / case.in_flight).min(WAVES_MAX) / self.wave_divisor),
+                    true => Load::Waves(waves.div_ceil(case.request.weight())),
                     false => Load::ClosedLoop(self.round_duration),
                 };
                 let mut workers = meter.connect(*case).await?;
                 for _ in 0..self.rounds {
                     rounds.push(meter.round(&mut workers, load).await?);
                 }
-                if let Some(((writes, seconds), idle)) = new_wal_writes().await.zip(idle) {
-                    let per_request = (writes - idle * seconds).max(0.0) / workers.sent as f64;
-                    rounds[0].insert((Role::Nodes, Metric::WalWrites), per_request);
-                }
+                let (totals, seconds) = increases().await;
+                let per_request = |total: f64, idle: f64| {
+                    (total - idle * seconds / idle_seconds).max(0.0) / workers.sent as f64
+                };
+                rounds[0].extend(meter::combine(&totals, &idle, per_request));
             }
             Ok(())
         })

@@ -6,6 +6,7 @@ use crate::items::{self, Numbers, Template, Versions};
 use crate::load::{self, Outcome, RunLength, Slot};
 use crate::tables;
 use crate::tally::PhaseResult;
+use evenkeel_client::model::catalogue::Throughput;
 use evenkeel_client::{
     Client, ClientConfig, Consistency, CreateTable, FeaturesChange, IndexChange, TableChange,
 };
@@ -44,6 +45,7 @@ pub fn config(file: &Path) -> Result<ClientConfig, BenchError> {
 /// The benchmark's table, with all items.
 #[derive(Clone)]
 pub struct Preloaded {
+    pub name: &'static str,
     pub config: ClientConfig,
     pub versions: Arc<Versions>,
     /// Idle time before each operation.
@@ -53,12 +55,23 @@ pub struct Preloaded {
 impl Preloaded {
     /// Creates and fills the table in the cluster of this client configuration.
     pub fn create(client_file: &Path) -> Result<Preloaded, BenchError> {
+        Preloaded::create_as(client_file, items::TABLE, None)
+    }
+
+    /// The same for any name, with up to 64 partitions instead of one per core.
+    pub fn create_as(
+        client_file: &Path,
+        name: &'static str,
+        partitions: Option<u64>,
+    ) -> Result<Preloaded, BenchError> {
         const SLOTS: u32 = 64;
         let config = config(client_file)?;
-        let table = CreateTable::new(items::TABLE, items::schema());
+        // A new table gets a partition for each 1,000 write units.
+        let throughput = partitions.map(|count| Throughput { read_units: 1, write_units: 1000 * count });
+        let table = CreateTable { throughput, ..CreateTable::new(name, items::schema()) };
         with_client(&config, async |client| tables::create_one(client, table).await)?;
         let table =
-            Preloaded { config, versions: Arc::new(Versions::of(items::ITEMS)), pause: Duration::ZERO };
+            Preloaded { name, config, versions: Arc::new(Versions::of(items::ITEMS)), pause: Duration::ZERO };
         let each = RunLength::Operations(items::ITEMS / SLOTS);
         table.measure(Access::Put, SLOTS, each)?.checked().phase("filling the table")?;
         Ok(table)
@@ -83,7 +96,7 @@ impl Preloaded {
         operation: Access,
         in_flight: u32,
     ) -> Result<Vec<NativeSlot>, BenchError> {
-        let table = client.table(items::TABLE).await.phase(PHASE)?;
+        let table = client.table(self.name).await.phase(PHASE)?;
         let keys: Rc<[Vec<u8>]> = (0..items::ITEMS).map(items::encoded_key).collect();
         let slots = (0..in_flight).map(|slot| NativeSlot {
             client: client.clone(),

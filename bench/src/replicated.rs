@@ -45,7 +45,14 @@ struct Phase {
 /// The operation of a phase, and the system that does it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
-    Own { copies: u16, operation: Access },
+    Own {
+        copies: u16,
+        operation: Access,
+    },
+    /// Native puts on three replicas of this many partitions, instead of three.
+    Partitions(u64),
+    /// PutItem through the router, on three replicas.
+    Http,
     Other(System),
 }
 
@@ -53,6 +60,7 @@ const ONE_PUT: Work = Work::Own { copies: 1, operation: Access::Put };
 const THREE_PUT: Work = Work::Own { copies: 3, operation: Access::Put };
 const THREE_GET: Work = Work::Own { copies: 3, operation: Access::Get };
 const THREE_GET_ANY: Work = Work::Own { copies: 3, operation: Access::GetAny };
+const PARTITIONED: [(&str, u64); 2] = [("single", 1), ("many", 48)];
 const ETCD: Work = Work::Other(System::Etcd);
 const REDIS: Work = Work::Other(System::Redis);
 const POSTGRESQL: Work = Work::Other(System::Postgresql);
@@ -62,19 +70,28 @@ const fn phase(name: &'static str, in_flight: u32, work: Work) -> Phase {
 }
 
 /// Phases that are compared are next to each other, so that a machine that slows down affects all of them.
-const PHASES: [Phase; 19] = [
+const PHASES: [Phase; 28] = [
     phase("one replica: put, 1 KiB", 1, ONE_PUT),
     phase("three replicas: put, 1 KiB", 1, THREE_PUT),
+    phase("  1 partition instead of 3", 1, Work::Partitions(1)),
+    phase("  48 partitions", 1, Work::Partitions(48)),
+    phase("  PutItem over HTTP", 1, Work::Http),
     phase("etcd: put, 1 KiB", 1, ETCD),
     phase("Redis: put, 1 KiB", 1, REDIS),
     phase("PostgreSQL: put, 1 KiB", 1, POSTGRESQL),
     phase("one replica: put, 1 KiB", 32, ONE_PUT),
     phase("three replicas: put, 1 KiB", 32, THREE_PUT),
+    phase("  1 partition instead of 3", 32, Work::Partitions(1)),
+    phase("  48 partitions", 32, Work::Partitions(48)),
+    phase("  PutItem over HTTP", 32, Work::Http),
     phase("etcd: put, 1 KiB", 32, ETCD),
     phase("Redis: put, 1 KiB", 32, REDIS),
     phase("PostgreSQL: put, 1 KiB", 32, POSTGRESQL),
     phase("one replica: put, 1 KiB", 256, ONE_PUT),
     phase("three replicas: put, 1 KiB", 256, THREE_PUT),
+    phase("  1 partition instead of 3", 256, Work::Partitions(1)),
+    phase("  48 partitions", 256, Work::Partitions(48)),
+    phase("  PutItem over HTTP", 256, Work::Http),
     phase("etcd: put, 1 KiB", 256, ETCD),
     phase("Redis: put, 1 KiB", 256, REDIS),
     phase("PostgreSQL: put, 1 KiB", 256, POSTGRESQL),
@@ -183,6 +200,11 @@ fn measure(
     let clusters = [Preloaded::create(&one.client_file())?, Preloaded::create(&three.client_file())?];
     let mut peers = Peers::start(&arguments.peers, directory, &System::ALL);
     let seconds = arguments.seconds;
+    let lasting = RunLength::Time(Duration::from_secs_f64(seconds));
+    let mut partitioned = std::collections::BTreeMap::new();
+    for (name, count) in PARTITIONED {
+        partitioned.insert(count, Preloaded::create_as(&three.client_file(), name, Some(count))?);
+    }
     let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
     for _ in 0..arguments.rounds {
         for (phase, rounds) in PHASES.iter().zip(&mut measured) {
@@ -190,10 +212,27 @@ fn measure(
                 Work::Own { copies, operation } => {
                     let mut table = clusters[usize::from(copies > 1)].clone();
                     table.config.zone = (operation == Access::GetAny).then(|| ZONE.to_owned());
-                    let lasting = RunLength::Time(Duration::from_secs_f64(seconds));
                     rounds.push(
                         table.measure(operation, phase.in_flight, lasting)?.checked().phase(phase.name)?,
                     );
+                }
+                Work::Partitions(count) => {
+                    rounds.push(
+                        partitioned[&count]
+                            .measure(Access::Put, phase.in_flight, lasting)?
+                            .checked()
+                            .phase(phase.name)?,
+                    );
+                }
+                Work::Http => {
+                    let result = crate::http::measure(
+                        three.endpoint(),
+                        Access::Put,
+                        phase.in_flight,
+                        lasting,
+                        &clusters[1].versions,
+                    );
+                    rounds.push(result?.checked().phase(phase.name)?);
                 }
                 Work::Other(system) => {
                     let load = Load { in_flight: phase.in_flight, seconds, per_second: None };

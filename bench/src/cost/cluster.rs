@@ -4,7 +4,7 @@
 //! uses only keys that earlier releases know, unless it encrypts.
 
 use super::probe::{Counters, Probe, cpu_us};
-use super::report::Metric;
+use super::report::{Metric, Role, Sample};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{block_on, with_client};
 use crate::native::{self, Preloaded};
@@ -42,11 +42,20 @@ scrub_bytes_per_second = 0
 const WARM_MEMORY: &str = "table_bytes_max = 234881024\npage_cache_bytes = 234881024\n";
 const COLD_MEMORY: &str = "table_bytes_max = 16777216\npage_cache_bytes = 1048576\n";
 
+/// The columns that come from the nodes' own counters.
+pub const EXPORTED: [(Metric, &str); 4] = [
+    (Metric::PeerFrames, "link_messages_sent_total"),
+    (Metric::SentBytes, "quic_sent_bytes_total"),
+    (Metric::WalWrites, "wal_frames_total"),
+    (Metric::WalBytes, "wal_written_bytes_total"),
+];
+
 /// How the nodes store the table.
 #[derive(Clone, Copy)]
 pub struct Storage {
     pub is_encrypted: bool,
     pub is_cold: bool,
+    pub partitions: Option<u64>,
 }
 
 /// A running cluster with a preloaded table.
@@ -91,18 +100,23 @@ impl Cluster {
         let client_file =
             launcher.write("client.toml", &format!("{}\n{}", launcher.seeds(), tls("client")))?;
         wait_for_catalogue(&client_file)?;
-        let table = Preloaded::create(&client_file)?;
+        let table = Preloaded::create_as(&client_file, crate::items::TABLE, storage.partitions)?;
         let (router, url) = launcher.start_router("router", "[authentication]\nmode = 'off'")?;
         let plain_router = (router, url.trim_start_matches("http://").parse().phase(PHASE)?);
         let secure_router = launcher.start_secure_router(&table)?;
         Ok(Cluster { nodes, plain_router, secure_router, table, storage, launcher })
     }
 
-    /// The WAL writes of all nodes so far. Takes up to a second, because that is how often nodes publish metrics.
-    pub async fn wal_writes(&self) -> Option<f64> {
-        let of_node = async |port| Metrics::next(port).await?.sum("wal_frames_total").ok();
-        let all = futures_util::future::join_all(self.launcher.ports.clone().map(of_node));
-        timeout(TIMEOUT, all).await.ok()?.into_iter().sum()
+    /// The [`EXPORTED`] totals of all nodes. Takes up to a second, because that is how often nodes publish metrics.
+    pub async fn exported(&self) -> Sample {
+        let all =
+            timeout(TIMEOUT, futures_util::future::join_all(self.launcher.ports.clone().map(Metrics::next)))
+                .await;
+        let all: Option<Metrics> = all.ok().and_then(|pages| pages.into_iter().collect());
+        EXPORTED
+            .into_iter()
+            .filter_map(|(metric, name)| Some(((Role::Nodes, metric), all.as_ref()?.sum(name).ok()?)))
+            .collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sends requests to a cluster and attributes its servers' work to them.
 
 use super::cluster::{Cluster, Server};
+use super::operations::OperationSlot;
 use super::report::{Metric, Role, Sample};
 use super::{Case, Request};
 use crate::error::{BenchError, InPhase};
@@ -56,6 +57,7 @@ pub struct Workers {
 enum Worker {
     Native(NativeSlot),
     Http(HttpSlot),
+    Nested(OperationSlot, Request),
     Secure { connections: Rc<Connections>, numbers: Numbers, request: Template },
 }
 
@@ -103,6 +105,14 @@ impl<'a> Meter<'a> {
                     request: Template::new(items::get_body(items::TABLE)),
                 };
                 (0..in_flight).map(worker).collect()
+            }
+            _ => {
+                let table = request.table().expect("the other requests work on nested items");
+                let slots = try_join_all(
+                    (0..in_flight).map(|worker| OperationSlot::connect(*address, table, worker)),
+                )
+                .await?;
+                slots.into_iter().map(|slot| Worker::Nested(slot, request)).collect()
             }
         };
         let mut workers = Workers { is_secure: request == Request::SecureGetItem, workers, sent: 0 };
@@ -154,7 +164,7 @@ impl<'a> Meter<'a> {
 }
 
 /// Combines the values that both sides have.
-fn combine<K: Ord + Copy>(
+pub fn combine<K: Ord + Copy>(
     left: &BTreeMap<K, f64>,
     right: &BTreeMap<K, f64>,
     with: impl Fn(f64, f64) -> f64,
@@ -198,6 +208,9 @@ impl Worker {
         match self {
             Worker::Native(slot) => slot.operate().await,
             Worker::Http(slot) => slot.operate().await,
+            Worker::Nested(slot, request) => {
+                slot.send(*request).await.map_or_else(Outcome::Failed, |()| Outcome::Right)
+            }
             Worker::Secure { connections, numbers, request } => {
                 match connections.ask("GetItem", request.fill(numbers.take(), 0).to_vec()).await {
                     Ok(body) if body.starts_with(br#"{"Item":"#) => Outcome::Right,

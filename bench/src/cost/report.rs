@@ -17,7 +17,10 @@ pub enum Metric {
     SystemCalls,
     ClockReads,
     Datagrams,
+    PeerFrames,
+    SentBytes,
     WalWrites,
+    WalBytes,
     Lookups,
     CpuUs,
 }
@@ -69,14 +72,25 @@ impl Metric {
             Metric::SystemCalls => "system calls",
             Metric::ClockReads => "clock reads",
             Metric::Datagrams => "datagrams",
+            Metric::PeerFrames => "peer frames",
+            Metric::SentBytes => "bytes sent",
             Metric::WalWrites => "WAL writes",
+            Metric::WalBytes => "WAL bytes",
             Metric::Lookups => "lookups",
             Metric::CpuUs => "CPU time, us",
         }
     }
 
     fn applies_to(self, role: Role) -> bool {
-        role != Role::Router || !matches!(self, Metric::WalWrites | Metric::Lookups)
+        role != Role::Router
+            || !matches!(
+                self,
+                Metric::PeerFrames
+                    | Metric::SentBytes
+                    | Metric::WalBytes
+                    | Metric::WalWrites
+                    | Metric::Lookups
+            )
     }
 
     fn value(self, role: Role, sample: &Sample) -> Option<f64> {
@@ -127,11 +141,12 @@ impl Report {
     }
 
     fn table(&self, title: &str, figures: impl Fn(&Row) -> Option<&Figures>) -> String {
-        let mut text = format!("{title}\nrequest      in flight  servers");
+        let width = self.rows.iter().map(|row| row.request.len()).fold(11, usize::max);
+        let mut text = format!("{title}\n{:<width$}  in flight  servers", "request");
         text.extend(self.metrics.iter().map(|metric| format!("  {}", metric.heading())));
         for row in &self.rows {
             let servers = format!("{:?}", row.servers).to_lowercase();
-            text += &format!("\n{:<11}  {:>9}  {servers:<7}", row.request, row.in_flight);
+            text += &format!("\n{:<width$}  {:>9}  {servers:<7}", row.request, row.in_flight);
             for metric in &self.metrics {
                 let cell = match figures(row).and_then(|figures| figures.get(metric)) {
                     None => "-".to_owned(),
@@ -147,8 +162,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let title =
-            |binary: &PathBuf| format!("per request of 1 KiB, without idle work: {}", binary.display());
+        let title = |binary: &PathBuf| format!("per request, without idle work: {}", binary.display());
         writeln!(f, "{}", self.table(&title(&self.binary), |row| Some(&row.figures)))?;
         if let Some(against) = &self.against {
             writeln!(f, "\n{}", self.table(&title(against), |row| row.against.as_ref()))?;

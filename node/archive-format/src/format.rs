@@ -198,6 +198,7 @@ fn open_as(kind: ObjectKind, folder: Folder, object: &Bytes) -> Result<Bytes, Fo
 /// Appends an entry's record in archive format.
 pub fn add_record(records: &mut Vec<u8>, record: &RecordView<'_>) {
     let RecordView { header, checksum, payload } = *record;
+    let payload = &*evenkeel_record::record::canonical(payload);
     let header = RecordHeader { ballot: Ballot::default(), chosen: header.slot, again: false, ..header };
     let (from, bytes) = (records.len(), record_bytes(payload.len()));
     records.resize(from + bytes, 0);

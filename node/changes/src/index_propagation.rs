@@ -35,6 +35,8 @@ use std::time::Duration;
 
 /// Maximum changes per read.
 const CHANGES_AT_ONCE: usize = 500;
+/// Without a backlog, batches start this far apart, because each costs a log entry in every index partition.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum immediate attempts to send rows to their current owner before backing off.
 const ROUNDS_MAX: usize = 4;
 /// Delay while the index is being deleted. The next version of the table row removes it.
@@ -121,11 +123,16 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 self.reach(upto);
                 continue;
             }
+            let (applied, began_ns) = (self.partition.applied(), self.shared.runtime.now_ns());
             match self.send_next(&shape, upto).await {
                 Ok(next) => {
                     upto = next;
                     pause.end();
                     self.reach(upto);
+                    if upto >= applied {
+                        let elapsed = Duration::from_nanos(self.shared.runtime.now_ns() - began_ns);
+                        self.shared.runtime.sleep(BATCH_INTERVAL.saturating_sub(elapsed)).await;
+                    }
                 }
                 Err(DeliveryError::Later(error)) => {
                     pause.wait(&self.shared.runtime, format!("index {}: {error}", self.index.name)).await;

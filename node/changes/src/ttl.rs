@@ -83,7 +83,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 if !is_left && rest_ms != Some(0) {
                     until(|| self.partition.applied() > applied && self.partition.ttl().may_have_due()).await;
                 }
-                self.shared.runtime.sleep(look).await;
+                unless(self.until_floor_catches_up(is_left), self.shared.runtime.sleep(look)).await;
             };
             match rest_ms.filter(|rest_ms| *rest_ms > 0) {
                 Some(rest_ms) => {
@@ -93,6 +93,19 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 }
                 None => another_look.await,
             }
+        }
+    }
+
+    /// Resolves if items were left for a global table's floor, and that has passed them. In an idle table it advances only
+    /// after a sweep has asked for it.
+    async fn until_floor_catches_up(&self, is_left: bool) {
+        let due_ns =
+            self.partition.wall_ns().saturating_sub((self.shared.pace.expiry_delay)().as_nanos() as u64);
+        let is_behind = || self.partition.global().state().is_some_and(|state| state.floor().0 < due_ns);
+        if is_left && is_behind() {
+            self.partition.global().until(|| !is_behind()).await
+        } else {
+            std::future::pending().await
         }
     }
 

@@ -8,10 +8,11 @@
 //! |---|---|
 //! | `membership`, `progress` | the protocol, as functions on the row |
 //! | `template` | the shared settings, as functions on the descriptor |
-//! | `reconciler`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
+//! | `reconciler`, `activity`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
 //! | `requests`, `ordering`, `capacity` | users' changes, and how they reach the ordering replica |
 //! | `inbound`, `authorization` | calls from other regions |
 
+mod activity;
 mod authorization;
 mod capacity;
 mod final_backup;

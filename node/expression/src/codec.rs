@@ -32,7 +32,7 @@ pub enum ProgramError {
     Invalid,
 }
 
-fn encode(
+pub(crate) fn encode(
     program: &impl for<'a> Serialize<HighSerializer<Vec<u8>, ArenaHandle<'a>, rancor::Panic>>,
 ) -> Vec<u8> {
     let result: Result<Vec<u8>, rancor::Panic> = rkyv::api::high::to_bytes_in(program, Vec::new());
@@ -41,7 +41,7 @@ fn encode(
     }
 }
 
-fn access<T>(bytes: &[u8]) -> Result<&T, ProgramError>
+pub(crate) fn access<T>(bytes: &[u8]) -> Result<&T, ProgramError>
 where
     T: Portable + for<'a> CheckBytes<HighValidator<'a, rancor::Error>>,
 {

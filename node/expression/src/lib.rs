@@ -16,6 +16,7 @@ mod apply;
 mod codec;
 mod condition;
 mod path;
+mod selection;
 mod update;
 mod value;
 
@@ -23,5 +24,7 @@ pub use apply::UpdateError;
 pub use codec::{ConditionView, ProgramError, UpdateView};
 pub use condition::{Comparator, Condition, Logic, OPERATORS_MAX, Operand, Test};
 pub use path::{Path, Step};
+#[doc(hidden)]
+pub use selection::{Selection, SelectionView};
 pub use update::{Action, SetOperand, Update};
 pub use value::size_of_constant;

@@ -6,6 +6,7 @@ use std::fmt;
 
 /// One step into a document.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[rkyv(derive(PartialEq, PartialOrd))]
 pub enum Step {
     /// The attribute of an item, or the entry of a map, of this name.
     Name(String),
@@ -59,6 +60,10 @@ impl fmt::Display for Path {
 }
 
 impl ArchivedPath {
+    pub(crate) fn steps(&self) -> &[ArchivedStep] {
+        &self.0
+    }
+
     /// Whether it begins with a name; everything here relies on that.
     pub(crate) fn is_valid(&self) -> bool {
         matches!(self.0.first(), Some(ArchivedStep::Name(_)))

@@ -59,11 +59,11 @@ pub struct Change<'a> {
     pub index: TableId,
     /// The encoded key of the item.
     pub key: &'a [u8],
-    /// The item before, or those of its attributes that indexes need.
+    /// The item before, or those of its attributes that indexes need. Empty if neither they nor the stream's view need any.
     pub old: Option<&'a [u8]>,
     /// Whether `old` is the complete item.
     pub old_is_whole: bool,
-    /// The item after, or those of its attributes that indexes need.
+    /// The item after, or those of its attributes that indexes need. Empty if neither they nor the stream's view need any.
     pub new: Option<&'a [u8]>,
     /// Whether `new` is the complete item.
     pub new_is_whole: bool,
@@ -80,7 +80,10 @@ impl<'a> Change<'a> {
             (NEW_IS_WHOLE, self.new_is_whole),
         ];
         let images: u8 = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum();
-        let mut body = Vec::with_capacity(FIELDS_BYTES + self.key.len() + old.len() + new.len());
+        let mut body =
+            Vec::with_capacity(HEADER_BYTES + FIELDS_BYTES + self.key.len() + old.len() + new.len());
+        body.extend(crate::item::outline(0));
+        crate::item::set_aside(&mut body);
         body.extend([self.cause as u8, images]);
         body.extend(u16::try_from(self.key.len()).expect("keys have a limit").to_le_bytes());
         body.extend(u32::try_from(old.len()).expect("items have a limit").to_le_bytes());
@@ -89,7 +92,7 @@ impl<'a> Change<'a> {
         for bytes in [self.key, old, new] {
             body.extend_from_slice(bytes);
         }
-        system_row_image(&body)
+        body
     }
 
     /// Parses a stored image into its header and change; `None` if it is not a change.

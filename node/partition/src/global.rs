@@ -48,6 +48,7 @@ struct LeaderState {
     purged: Timestamp,
     /// The TTL sweep has found only paused items between the floor and this Unix time.
     paused_until_ms: u64,
+    awaits_floor: bool,
 }
 
 impl ActiveReplication {
@@ -55,7 +56,14 @@ impl ActiveReplication {
     pub fn begin_term(&self, state: Option<Rc<GlobalState>>, end: Slot) {
         self.0.replace(state.map(|state| {
             let purged = state.floor();
-            Box::new(LeaderState { state, outgoing_end: end, outgoing_bytes: 0, purged, paused_until_ms: 0 })
+            Box::new(LeaderState {
+                state,
+                outgoing_end: end,
+                outgoing_bytes: 0,
+                purged,
+                paused_until_ms: 0,
+                awaits_floor: false,
+            })
         }));
     }
 
@@ -125,10 +133,21 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         if has_passed && state.config.is_serving {
             return None;
         }
+        self.request_floor();
         self.active.with(|leader| {
             leader.paused_until_ms = leader.paused_until_ms.max(at_ms);
             leader.paused_until_ms
         })
+    }
+
+    /// Records that work waits for the floor, which does not advance while the table is idle.
+    pub fn request_floor(self) {
+        self.active.with(|leader| leader.awaits_floor = true);
+    }
+
+    /// Whether that has happened since the last call.
+    pub fn take_floor_request(self) -> bool {
+        self.active.with(|leader| std::mem::take(&mut leader.awaits_floor)).unwrap_or(false)
     }
 
     /// Replicates a configuration, unless the group has it or a newer one. Chosen on return. Returns an upper bound of the

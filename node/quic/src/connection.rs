@@ -74,6 +74,7 @@ pub struct ConnectionState {
     pub class: Cell<ConnectionClass>,
     /// Whether it is in the work queue.
     pub queued: Cell<bool>,
+    pub wants_flush: Cell<bool>,
     pub work: Rc<Work>,
     pub lane_outgoing_bytes_max: usize,
 }
@@ -157,6 +158,13 @@ impl Connection {
         count(&self.state.work.counters.frames_sent, 1);
         self.state.work.add(&self.state);
         Ok(())
+    }
+
+    /// Schedules a call of [`Handler::flush`](crate::Handler::flush) at the end of this event loop turn.
+    pub fn request_flush(&self) {
+        if self.is_open() && !self.state.wants_flush.replace(true) {
+            self.state.work.add(&self.state);
+        }
     }
 
     /// How much it can send in this time, at its current congestion window and round trip.

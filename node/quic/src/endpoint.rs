@@ -37,6 +37,11 @@ pub trait Handler {
         let _ = (connection, frame);
     }
 
+    /// A connection is about to send, after [`Connection::request_flush`]. What is queued now leaves in this turn.
+    fn flush(&self, connection: ConnectionId) {
+        let _ = connection;
+    }
+
     /// A connection is established, whichever side opened it.
     fn opened(&self, connection: &Connection);
 
@@ -210,6 +215,7 @@ impl EndpointState {
             lost: RefCell::default(),
             class: Cell::new(class),
             queued: Cell::new(false),
+            wants_flush: Cell::new(false),
             work: Rc::clone(&self.work),
             lane_outgoing_bytes_max: self.limits.lane_outgoing_bytes_max,
         });

@@ -236,6 +236,9 @@ impl<H: Handler> EventLoop<H> {
         for rounds in 1.. {
             let mut round = mem::take(&mut self.round);
             for connection in round.drain(..) {
+                if connection.wants_flush.take() {
+                    self.handler.flush(connection.id);
+                }
                 connection.queued.set(false);
                 self.write(&connection);
                 self.transmit(&connection, now);

@@ -2,6 +2,7 @@
 
 pub mod bytes;
 pub mod entry_metadata;
+mod payload;
 pub mod record;
 mod view;
 

@@ -20,54 +20,34 @@
 //!     64         payload, then zeros up to a multiple of 16
 //! ```
 //!
-//! An entry's payload is a list of operations plus entry metadata (the note). The payload of kinds 2, 9 and 10 is the
+//! An entry's payload is a list of operations plus entry metadata (`payload.rs`). The payload of kinds 2, 9 and 10 is the
 //! partition's description. A *begin* record carries the partition's state: the log continues after its slot, without
 //! any items. For splits see `wal/split.rs`. Other kinds have no payload.
 //!
 //! Every record with a ballot also promises it. *Accepted again* accepts everything up to its slot under its ballot; an
 //! entry does the same for all earlier entries.
 //!
-//! ```text
-//! offset  bytes  field of an entry's payload
-//!      0      4  number of operations
-//!      4      4  bytes of the note
-//!      8         operations, one behind the other:
-//!                   1  kind           1 put, 2 delete
-//!                   1  0
-//!                   2  key bytes
-//!                   4  image bytes    0 for a delete
-//!                      key, then image
-//!                then the note
-//! ```
-//!
 //! The entry checksum chains a partition's entries. It is xxh3-128 over partition, generation, the flags except bit 1,
-//! slot, timestamp, the previous entry's checksum (0 for the first) and the payload. It excludes the ballot, so a
+//! slot, timestamp, the previous entry's checksum (0 for the first) and the canonical payload. It excludes the ballot, so a
 //! re-accepted entry keeps its identity.
 
 use crate::Operation;
 use crate::bytes::{u16_at, u32_at, u64_at, u128_at};
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
-use std::rc::Rc;
 use xxhash_rust::xxh3::Xxh3Default;
+
+pub use crate::payload::*;
 
 /// Bytes of a record before its payload.
 pub const RECORD_HEADER_BYTES: usize = 64;
 /// Records begin at multiples of this.
 pub const RECORD_ALIGN_BYTES: usize = 16;
-/// Bytes of an entry's payload before its operations.
-pub const OPERATIONS_HEADER_BYTES: usize = 8;
-/// Bytes of an operation before its key.
-pub const OPERATION_HEADER_BYTES: usize = 8;
-
 const CHECKSUM_AT: usize = 48;
 const _: () = assert!(CHECKSUM_AT + size_of::<u128>() == RECORD_HEADER_BYTES);
 const _: () = assert!(RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN_BYTES));
 
 /// The lag value for an unknown chosen slot.
 const LAG_UNKNOWN: u16 = u16::MAX;
-
-const OPERATION_PUT: u8 = 1;
-const OPERATION_DELETE: u8 = 2;
 
 /// The kind of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,28 +124,11 @@ pub const fn record_bytes(payload_bytes: usize) -> usize {
     RECORD_HEADER_BYTES + payload_bytes.next_multiple_of(RECORD_ALIGN_BYTES)
 }
 
-/// Bytes of the payload of an entry.
-#[inline]
-pub fn payload_bytes(operations: &[Operation], note: &[u8]) -> usize {
-    let each = |operation: &Operation| {
-        let (_, key, image) = operation_parts(operation);
-        OPERATION_HEADER_BYTES + key.len() + image.len()
-    };
-    OPERATIONS_HEADER_BYTES + operations.iter().map(each).sum::<usize>() + note.len()
-}
-
-/// The checksum that chains an entry to the one before it. The payload is hashed as it will be written.
+/// The checksum that chains an entry to the one before it.
 pub fn entry_checksum(header: &RecordHeader, previous: u128, operations: &[Operation], note: &[u8]) -> u128 {
     let mut hasher = Xxh3Default::new();
     hasher.update(&chained_fields(header, previous));
-    hasher.update(&operations_header(operations, note));
-    for operation in operations {
-        let (_, key, image) = operation_parts(operation);
-        hasher.update(&operation_header(operation));
-        hasher.update(key);
-        hasher.update(image);
-    }
-    hasher.update(note);
+    Payload { operations, note, shares_images: false }.emit(|part| hasher.update(part));
     hasher.digest128()
 }
 
@@ -173,7 +136,7 @@ pub fn entry_checksum(header: &RecordHeader, previous: u128, operations: &[Opera
 pub fn stored_checksum(header: &RecordHeader, previous: u128, payload: &[u8]) -> u128 {
     let mut hasher = Xxh3Default::new();
     hasher.update(&chained_fields(header, previous));
-    hasher.update(payload);
+    hasher.update(&canonical(payload));
     hasher.digest128()
 }
 
@@ -228,53 +191,6 @@ fn lag(header: &RecordHeader) -> u16 {
     u16::try_from(lag).unwrap_or(LAG_UNKNOWN)
 }
 
-/// Writes the payload of an entry into `bytes`, which must be exactly as long as [`payload_bytes`] says.
-#[inline]
-pub fn write_payload(bytes: &mut [u8], operations: &[Operation], note: &[u8]) {
-    let mut rest = place(bytes, &operations_header(operations, note));
-    for operation in operations {
-        let (_, key, image) = operation_parts(operation);
-        rest = place(rest, &operation_header(operation));
-        rest = place(rest, key);
-        rest = place(rest, image);
-    }
-    rest = place(rest, note);
-    assert!(rest.is_empty(), "an entry fills the space made for it");
-}
-
-/// Copies `content` to the beginning of `bytes`; returns the rest of `bytes`.
-fn place<'a>(bytes: &'a mut [u8], content: &[u8]) -> &'a mut [u8] {
-    let (at, behind) = bytes.split_at_mut(content.len());
-    at.copy_from_slice(content);
-    behind
-}
-
-fn operations_header(operations: &[Operation], note: &[u8]) -> [u8; OPERATIONS_HEADER_BYTES] {
-    let length = |of: usize| u32::try_from(of).expect("an entry fits into a frame").to_le_bytes();
-    let mut header = [0; OPERATIONS_HEADER_BYTES];
-    header[0..4].copy_from_slice(&length(operations.len()));
-    header[4..8].copy_from_slice(&length(note.len()));
-    header
-}
-
-fn operation_header(operation: &Operation) -> [u8; OPERATION_HEADER_BYTES] {
-    let (kind, key, image) = operation_parts(operation);
-    let key_bytes = u16::try_from(key.len()).expect("the engine refuses keys above the model's limit");
-    let image_bytes = u32::try_from(image.len()).expect("an entry fits into a frame");
-    let mut header = [0; OPERATION_HEADER_BYTES];
-    header[0] = kind;
-    header[2..4].copy_from_slice(&key_bytes.to_le_bytes());
-    header[4..8].copy_from_slice(&image_bytes.to_le_bytes());
-    header
-}
-
-fn operation_parts(operation: &Operation) -> (u8, &[u8], &[u8]) {
-    match operation {
-        Operation::Put { key, image } => (OPERATION_PUT, key, image),
-        Operation::Delete { key } => (OPERATION_DELETE, key, &[]),
-    }
-}
-
 /// Reads the record at the beginning of `bytes`; also returns its length with padding.
 pub fn read_record(bytes: &[u8]) -> Result<(RecordView<'_>, usize), RecordFault> {
     if bytes.len() < RECORD_HEADER_BYTES {
@@ -324,61 +240,11 @@ pub fn read_record(bytes: &[u8]) -> Result<(RecordView<'_>, usize), RecordFault>
     Ok((RecordView { header, checksum: u128_at(bytes, CHECKSUM_AT), payload }, total))
 }
 
-/// Splits an entry's payload into operation count, metadata length, and the remaining bytes (operations, then
-/// metadata).
-pub(super) fn payload_parts(payload: &[u8]) -> Result<(usize, usize, &[u8]), RecordFault> {
-    if payload.len() < OPERATIONS_HEADER_BYTES {
-        return Err(RecordFault { what: "entry length", found: payload.len() as u64 });
-    }
-    let (count, note_bytes) = (u32_at(payload, 0) as usize, u32_at(payload, 4) as usize);
-    let rest = &payload[OPERATIONS_HEADER_BYTES..];
-    if count > rest.len() / OPERATION_HEADER_BYTES {
-        return Err(RecordFault { what: "operation count", found: count as u64 });
-    }
-    Ok((count, note_bytes, rest))
-}
-
-/// Takes an operation from the front: the key, and the image unless the item is deleted.
-pub(super) fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), RecordFault> {
-    if rest.len() < OPERATION_HEADER_BYTES {
-        return Err(RecordFault { what: "operation length", found: rest.len() as u64 });
-    }
-    let (head, behind) = rest.split_at(OPERATION_HEADER_BYTES);
-    let key_bytes = usize::from(u16_at(head, 2));
-    let image_bytes = u32_at(head, 4) as usize;
-    if key_bytes + image_bytes > behind.len() {
-        return Err(RecordFault { what: "operation length", found: (key_bytes + image_bytes) as u64 });
-    }
-    let (key, behind) = behind.split_at(key_bytes);
-    let (image, behind) = behind.split_at(image_bytes);
-    *rest = behind;
-    match head[0] {
-        OPERATION_PUT => Ok((key, Some(image))),
-        OPERATION_DELETE => Ok((key, None)),
-        other => Err(RecordFault { what: "operation kind", found: other.into() }),
-    }
-}
-
-/// Decodes the operations and metadata of an entry's payload.
-pub fn read_payload(payload: &[u8]) -> Result<(Vec<Operation>, &[u8]), RecordFault> {
-    let (count, note_bytes, mut rest) = payload_parts(payload)?;
-    let mut operations = Vec::with_capacity(count);
-    for _ in 0..count {
-        operations.push(match take_operation(&mut rest)? {
-            (key, Some(image)) => Operation::Put { key: Rc::from(key), image: Rc::from(image) },
-            (key, None) => Operation::Delete { key: Rc::from(key) },
-        });
-    }
-    if rest.len() != note_bytes {
-        return Err(RecordFault { what: "bytes after the operations", found: rest.len() as u64 });
-    }
-    Ok((operations, rest))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::rc::Rc;
 
     fn header(kind: RecordKind) -> RecordHeader {
         RecordHeader {

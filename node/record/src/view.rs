@@ -11,7 +11,7 @@ pub struct PayloadView<'a> {
 }
 
 impl<'a> PayloadView<'a> {
-    /// Parses an entry's payload.
+    /// Parses an entry's [canonical](crate::record::canonical) payload.
     ///
     /// # Errors
     /// The first unsupported field, which a newer version must have written.
@@ -19,7 +19,9 @@ impl<'a> PayloadView<'a> {
         let (count, note_bytes, behind) = payload_parts(payload)?;
         let mut rest = behind;
         for _ in 0..count {
-            take_operation(&mut rest)?;
+            if let Some(source) = take_operation(&mut rest)?.source {
+                return Err(RecordFault { what: "image source", found: source.into() });
+            }
         }
         if rest.len() != note_bytes {
             return Err(RecordFault { what: "bytes after the operations", found: rest.len() as u64 });
@@ -38,6 +40,7 @@ impl<'a> PayloadView<'a> {
         std::iter::from_fn(move || {
             let next = !rest.is_empty();
             next.then(|| take_operation(&mut rest).expect("it was read before"))
+                .map(|one| (one.key, one.image))
         })
     }
 }

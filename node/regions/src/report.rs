@@ -21,7 +21,10 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
     /// Leadership or membership has changed, or the change log cannot be read.
     pub async fn report(&self, close_after_ms: u64) -> Result<PartitionReport, RequestError> {
         let partition = &self.partition;
-        if partition.wall_ns().saturating_sub(partition.last_timestamp().0) / 1_000_000 >= close_after_ms {
+        let age_ms = partition.wall_ns().saturating_sub(partition.last_timestamp().0) / 1_000_000;
+        // The entry changes the report, which ends the pause of an idle table.
+        let wakes_table = close_after_ms == u64::MAX && partition.global().take_floor_request();
+        if age_ms >= close_after_ms || wakes_table {
             // A full log must not hide the backlog that may have filled it.
             let _ = partition.global().close_time(self.term).await;
         }

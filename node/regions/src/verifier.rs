@@ -214,6 +214,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let page = self.compare_page(from, read_bytes).await?;
         let Comparison { in_flight, differences, .. } = &page.comparison;
         if in_flight.iter().any(|&time| time <= run.started) {
+            self.partition.global().request_floor();
             return Err("earlier writes have not reached all regions yet".into());
         }
         if let Some(repair) = &run.repair {

@@ -367,6 +367,11 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         s.links.counts().sent.get()
     }),
     counter(
+        "evenkeel_link_records_sent_total",
+        "Accepts, votes and commit notices sent to other cores. Several share a message.",
+        |s| s.links.counts().records.get(),
+    ),
+    counter(
         "evenkeel_link_messages_received_total",
         "Messages received from other cores of the cluster.",
         |s| s.links.counts().received.get(),

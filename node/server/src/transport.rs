@@ -182,11 +182,13 @@ impl Handler for ShardHandler {
     }
 
     fn datagram(&self, connection: &Connection, frame: Frame) {
-        if Links::takes(frame.header.kind)
-            && let Some((from, message)) = self.links.receive(connection, frame)
-        {
-            self.service.receive(from, message);
+        if Links::takes(frame.header.kind) {
+            self.links.receive(connection, frame, |from, message| self.service.receive(from, message));
         }
+    }
+
+    fn flush(&self, connection: ConnectionId) {
+        self.links.flush(connection);
     }
 
     fn closed(&self, connection: ConnectionId) {

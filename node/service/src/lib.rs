@@ -19,7 +19,6 @@ mod headroom;
 mod heartbeat;
 pub mod limits;
 pub mod lookups;
-pub mod membership;
 mod metadata;
 pub mod meters;
 pub mod mutants;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::Runtime;
 use evenkeel_metadata::LookupBuffers;
-use evenkeel_wire::message::{CompareMaps, LookUps, MetadataState};
+use evenkeel_wire::message::{CompareMaps, LookUps, MetadataState, RoutesUnchanged};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -31,7 +31,10 @@ pub(crate) fn look_up_inline<R: Runtime>(
     answered.set(answered.get() + lookups.asked.len() as u64);
     map_updater.read(|map| {
         let response = BUFFERS.with_borrow_mut(|buffers| map.look_up_in(lookups, buffers));
-        channel.reply(&frame.header, &response);
+        match lookups.knows(frame, &response) {
+            true => channel.reply(&frame.header, &RoutesUnchanged {}),
+            false => channel.reply(&frame.header, &response),
+        }
         BUFFERS.with_borrow_mut(|buffers| buffers.recycle(response));
     });
     true
@@ -67,7 +70,10 @@ pub async fn look_up<R: Runtime>(
         }
     }
     answered.set(answered.get() + count as u64);
-    Ok(map_updater.read(|map| reply(&frame.header, &map.look_up(questions))))
+    Ok(map_updater.read(|map| match map.look_up(questions) {
+        response if questions.knows(frame, &response) => reply(&frame.header, &RoutesUnchanged {}),
+        response => reply(&frame.header, &response),
+    }))
 }
 
 /// Returns what another core's map lacks.

@@ -1,10 +1,10 @@
 //! Responses to requests that were not executed: errors and redirects.
 
-use crate::membership::encode_members;
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_control::ControlError;
 use evenkeel_expression::ProgramError;
+use evenkeel_link::membership::encode_members;
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline};
 use evenkeel_partition::{CreateError, Outcome, ReadError, RecoverError, WriteError, WriteOptions};
 use evenkeel_storage::{PartitionError, Refused, SharedResource};

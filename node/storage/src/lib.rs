@@ -47,6 +47,7 @@ pub use history::LogEnd;
 pub use partition::Missing;
 pub use tree::{Limits, TreeError, item_hash};
 pub use wal::frame::{
-    FEATURES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN, SPLITS_FROM,
+    COMPACT_CHANGES_FROM, FEATURES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN,
+    SPLITS_FROM,
 };
 pub use wal::{Durable, Gap, WalConfig, refuse_later, split::read_split};

@@ -45,8 +45,20 @@ impl<E> Writer<E> for FrameWriter {
 /// # Panics
 /// If the message exceeds [`frame::BODY_BYTES_MAX`]; senders keep their own limits.
 pub fn encode_into<M: Message>(buffer: &mut BytesMut, message: &M, request_id: u64, timeout_us: u64) {
+    encode_with_hint(buffer, &[], message, request_id, timeout_us);
+}
+
+/// Like [`encode_into`], with a [hint](crate::hint).
+pub fn encode_with_hint<M: Message>(
+    buffer: &mut BytesMut,
+    hint: &[u8],
+    message: &M,
+    request_id: u64,
+    timeout_us: u64,
+) {
     let start = buffer.len();
     buffer.extend_from_slice(&[0; HEADER_BYTES]);
+    buffer.extend_from_slice(hint);
     let Ok(writer) =
         rkyv::api::high::to_bytes_in::<_, rancor::Panic>(message, FrameWriter(std::mem::take(buffer)));
     *buffer = writer.0;

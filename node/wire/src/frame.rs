@@ -27,14 +27,14 @@
 use bytes::{Buf, Bytes};
 use rkyv::{Archive, Serialize};
 use std::ops::RangeInclusive;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Bytes of a frame's header.
 pub const HEADER_BYTES: usize = 48;
 /// Largest body: a page of items at DynamoDB's page limit, in its worst archive, with keys.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The versions of requests and responses.
-pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 5, written: 2 };
+pub const REQUESTS: VersionSupport = VersionSupport { lowest: 2, highest: 6, written: 2 };
 /// The highest protocol version that this program speaks.
 pub const PROTOCOL_VERSION: u16 = REQUESTS.highest;
 /// The lowest protocol version that this program speaks.
@@ -209,18 +209,6 @@ pub fn seal(frame: &mut [u8], kind: u16, request_id: u64, timeout_us: u64) {
     head.copy_from_slice(&header);
 }
 
-/// The header of a one-way frame whose body is these parts, one after the other.
-///
-/// # Panics
-/// As [`seal`].
-pub fn header_of_parts(parts: &[&[u8]], kind: u16) -> [u8; HEADER_BYTES] {
-    let mut header = unsealed_header(kind, 0, 0, parts.iter().map(|part| part.len()).sum());
-    let mut hasher = Xxh3::with_seed(xxh3_64(&header));
-    parts.iter().for_each(|part| hasher.update(part));
-    header[CHECKSUM_AT..CHECKSUM_AT + 8].copy_from_slice(&hasher.digest().to_le_bytes());
-    header
-}
-
 fn unsealed_header(kind: u16, request_id: u64, timeout_us: u64, body_bytes: usize) -> [u8; HEADER_BYTES] {
     assert!(body_bytes <= BODY_BYTES_MAX, "a body of {body_bytes} bytes exceeds the limit");
     let mut header = [0u8; HEADER_BYTES];
@@ -323,13 +311,13 @@ mod tests {
             assert!(open(frame.into()).is_ok(), "{kind:#x}");
         }
         let mut frame = sealed();
-        for (version, understood) in [(0, false), (1, false), (2, true), (3, true), (5, true), (6, false)] {
+        for (version, understood) in [(0, false), (1, false), (2, true), (3, true), (6, true), (7, false)] {
             frame[4..6].copy_from_slice(&u16::to_le_bytes(version));
             let header = parse_header(frame[..HEADER_BYTES].try_into().unwrap());
             assert_eq!(header.is_ok(), understood, "{version}");
             let error = header.err().map(|error| error.to_string()).unwrap_or_default();
             let expected =
-                format!("frame of protocol version {version}; this program speaks versions 2 to 5");
+                format!("frame of protocol version {version}; this program speaks versions 2 to 6");
             assert!(understood || error == expected, "{error}");
         }
     }
@@ -376,17 +364,6 @@ mod tests {
         for bytes in [&frame[..0], &frame[..HEADER_BYTES - 1], &frame[..frame.len() - 1], &longer[..]] {
             let refused = open_whole(Bytes::copy_from_slice(bytes)).err();
             assert_eq!(refused, Some(FrameError::Length { found: bytes.len() }));
-        }
-    }
-
-    #[test]
-    fn a_body_in_parts_has_the_same_header() {
-        // The hash has different algorithms by length, and processes long inputs in blocks of 1 KiB.
-        for bytes in (0..2400).chain([8192, 65_536]) {
-            let mut frame: Vec<u8> = (0..HEADER_BYTES + bytes).map(|at| (at % 251) as u8).collect();
-            seal(&mut frame, 0x0042, 0, 0);
-            let (first, second) = frame[HEADER_BYTES..].split_at(bytes.saturating_sub(bytes % 301));
-            assert_eq!(header_of_parts(&[first, second], 0x0042), frame[..HEADER_BYTES], "{bytes} bytes");
         }
     }
 

@@ -11,11 +11,12 @@ mod numbered;
 mod encoder;
 pub mod frame;
 pub mod frame_decoder;
+pub mod hint;
 pub mod message;
 pub mod refusal;
 mod send_buffer;
 
-pub use encoder::{FrameWriter, encode_into, encode_with};
+pub use encoder::{FrameWriter, encode_into, encode_with, encode_with_hint};
 pub use frame::{
     BODY_BYTES_MAX, Frame, FrameError, FrameHeader, HEADER_BYTES, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN,
 };

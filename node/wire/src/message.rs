@@ -150,7 +150,7 @@ numbered! {
         PassLead = 0x0032,
         /// [`SplitPartition`].
         SplitPartition = 0x0033,
-        /// Opens a link between two cores. `node/server` defines this and all link messages, because they contain
+        /// Opens a link between two cores. `node/link` defines this and all link messages, because they contain
         /// consensus types.
         Join = 0x0040,
         /// The support heartbeat between two cores.
@@ -167,6 +167,8 @@ numbered! {
         WalReport = 0x0046,
         /// A core has no CPU headroom. Handled like [`Inspection`](Kind::Inspection).
         NoRoom = 0x0047,
+        /// Accepts, votes and commit notices of several groups.
+        Records = 0x0048,
         /// [`ShardReport`].
         ShardReport = 0x0050,
         /// [`ChangeNode`].
@@ -325,6 +327,10 @@ numbered! {
         ConditionFailed = 0x8004,
         /// [`Page`], for table and local index range reads.
         Page = 0x8005,
+        /// [`CountedPage`].
+        CountedPage = 0x8280,
+        /// [`RoutesUnchanged`].
+        RoutesUnchanged = 0x8281,
         /// [`Changed`].
         Changed = 0x8006,
         /// [`PartitionCounts`].
@@ -477,6 +483,7 @@ kinds!(
     Put<'_> => Put, Delete<'_> => Delete, Update<'_> => Update, Written<'_> => Written,
     ConditionFailed<'_> => ConditionFailed,
     Range<'_> => Range, Page<'_> => Page,
+    CountedPage<'_> => CountedPage, RoutesUnchanged => RoutesUnchanged,
     Watch => Watch, Changed => Changed,
     PartitionStatistics => PartitionStatistics, PartitionCounts => PartitionCounts,
     PartitionState => PartitionState, ReplicaState => ReplicaState,
@@ -617,6 +624,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (186, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (189, Some(Kind::Refusal)));
     }
 }

@@ -52,15 +52,6 @@ impl SendBuffer {
         result
     }
 
-    /// Like [`append`](Self::append), and returns a view of the appended bytes, of which there must be some.
-    pub fn append_shared(&mut self, encode: impl FnOnce(&mut BytesMut)) -> Bytes {
-        let before = self.bytes;
-        self.append(encode);
-        self.seal();
-        let chunk = self.chunks.back().expect("bytes were appended");
-        chunk.slice(chunk.len() - (self.bytes - before)..)
-    }
-
     /// Queues encoded bytes. Only small ones are copied.
     pub fn push(&mut self, bytes: Bytes) {
         if bytes.len() <= FREE_BYTES_MIN {

@@ -15,9 +15,10 @@ use crate::replicas::Target;
 use crate::route::Route;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::{ItemView, NodeId, ShardAddr, ShardId, TableId};
+use evenkeel_wire::hint::RouteDigest;
 use evenkeel_wire::message::{
-    ArchivedLookupResponse, ArchivedNodeAddress, ArchivedPartitionLocation, LookupTarget, NodeAddress,
-    PartitionLocation, RouteVersion,
+    ArchivedLookupResponse, ArchivedNodeAddress, ArchivedPartitionLocation, Lookup, LookupTarget,
+    NodeAddress, PartitionLocation, RouteVersion,
 };
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, HashMap};
@@ -111,6 +112,31 @@ impl RouteCache {
             self.routes.touch(place);
             route
         })
+    }
+
+    /// The cached result of a lookup.
+    pub fn outcome(&mut self, lookup: Lookup<'_>) -> Option<LookupOutcome> {
+        let table = self.table(lookup.table)?;
+        Some(LookupOutcome {
+            route: Some(self.find(table.id, lookup.sought, lookup.key)?),
+            table: Some(table),
+        })
+    }
+
+    /// The digest of the results of these lookups, if all are cached.
+    pub fn digest<'a>(&mut self, lookups: impl IntoIterator<Item = Lookup<'a>>) -> Option<RouteDigest> {
+        let (mut digest, mut name, mut id) = (RouteDigest::default(), None, TableId::default());
+        for Lookup { table, sought, key } in lookups {
+            if name.replace(table) != Some(table) {
+                id = *self.names.get(table)?;
+                digest.add_table(&self.tables.get(&id)?.stored);
+            }
+            let route = self.find(id, sought, key)?;
+            let nodes =
+                route.replicas.targets().iter().filter_map(|target| self.nodes.get(&target.place.node));
+            digest.add_route(route.word(), nodes.map(|node| &node.address));
+        }
+        Some(digest)
     }
 
     /// The address of a shard, if its node is known.

@@ -111,6 +111,8 @@ pub struct GetItem<'a> {
     pub key: &'a [u8],
     /// The read consistency.
     pub consistency: Consistency,
+    /// An encoded `Selection`; empty for the whole item.
+    pub selection: &'a [u8],
 }
 
 impl Request for GetItem<'_> {
@@ -131,7 +133,7 @@ impl Request for GetItem<'_> {
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
         let get = Get { partition, generation, consistent: !self.is_eventual(), key: self.key };
-        out.write(&get);
+        out.write_with_hint(self.selection, &get);
     }
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<Option<StoredItem>, DecodeError> {

@@ -6,7 +6,7 @@ use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
 use evenkeel_wire::message::{Lookup, LookupTarget};
-use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame, Message, encode_into};
+use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame, Message, encode_with_hint};
 
 /// Maximum bytes of items, keys and expressions per request. The rest of a frame is for other fields.
 const PAYLOAD_BYTES_MAX: usize = BODY_BYTES_MAX - 64 * 1024;
@@ -56,7 +56,12 @@ pub struct RequestWriter<'a> {
 impl RequestWriter<'_> {
     /// Encodes the message in place.
     pub fn write(self, message: &impl Message) {
-        encode_into(self.buffer, message, self.request_id, self.timeout_us);
+        self.write_with_hint(&[], message);
+    }
+
+    /// Encodes the message after a [hint](evenkeel_wire::hint).
+    pub fn write_with_hint(self, hint: &[u8], message: &impl Message) {
+        encode_with_hint(self.buffer, hint, message, self.request_id, self.timeout_us);
     }
 }
 

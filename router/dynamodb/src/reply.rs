@@ -284,6 +284,8 @@ pub fn condition_failed(stored: Option<&[u8]>) -> Result<ApiError, ItemError> {
 pub struct PageReply<'a> {
     /// The request.
     pub request: &'a ReadPage,
+    /// How many items passed the filter.
+    pub count: usize,
     /// How many items were examined.
     pub scanned: u64,
     /// The last evaluated key, if more items may follow.
@@ -305,22 +307,16 @@ pub fn write_page<'a>(
     out.push(b'{');
     if !request.count_only {
         out.extend_from_slice(b"\"Items\":[");
-    }
-    let mut count = 0u64;
-    for stored in items {
-        if !request.count_only {
-            if count > 0 {
+        for (index, stored) in items.into_iter().enumerate() {
+            if index > 0 {
                 out.push(b',');
             }
             write_item(out, &ItemView::parse(stored)?, request.projection.as_ref());
         }
-        count += 1;
-    }
-    if !request.count_only {
         out.push(b']');
     }
     member(out, "Count");
-    push(out, format_args!("{count},\"ScannedCount\":{}", reply.scanned));
+    push(out, format_args!("{},\"ScannedCount\":{}", reply.count, reply.scanned));
     if let Some(next) = reply.next {
         member(out, "LastEvaluatedKey");
         write_model(out, next);

@@ -139,3 +139,25 @@ async fn ineffective_protections_are_accepted_and_shown_if_configured() {
     assert_eq!(dev.json_of(&["policy", "list"])[0]["Enforced"], false);
     dev.stop();
 }
+
+#[tokio::test]
+async fn a_batch_get_returns_the_large_items_that_fit_and_the_other_keys_as_unprocessed() {
+    let dev = Dev::temporary(&[]);
+    let http = &mut dev.http().await;
+    http.create_table("mixed", &[("pk", "N")]).await;
+    let key = |number: usize| json!({ "pk": { "N": number.to_string() } });
+    for number in 0..50 {
+        let mut item = key(number);
+        item["text"] = json!({ "S": "x".repeat(if number < 44 { 399_000 } else { 10 }) });
+        http.put("mixed", &item).await;
+    }
+    let mut request = json!({ "mixed": { "Keys": Value::from_iter((0..100).map(key)), "ProjectionExpression": "pk", "ConsistentRead": true } });
+    let mut counts = Vec::new();
+    while request != json!({}) && counts.len() < 3 {
+        let mut response = http.call("BatchGetItem", json!({ "RequestItems": request })).await;
+        counts.push(response["Responses"]["mixed"].as_array().unwrap().len());
+        request = response["UnprocessedKeys"].take();
+    }
+    assert_eq!(counts, [48, 2]);
+    dev.stop();
+}

@@ -4,6 +4,7 @@ mod allocations;
 mod batches;
 mod catch_up;
 mod catch_up_cost;
+mod change_images;
 mod closed_time;
 mod commit_notices;
 mod compare;

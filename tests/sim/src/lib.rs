@@ -36,6 +36,7 @@ pub mod focus;
 pub mod healing;
 mod interruptions;
 pub mod items;
+mod links;
 pub mod machine;
 pub mod maps;
 pub mod minimise;

@@ -9,6 +9,7 @@ mod admin;
 mod checks;
 mod client;
 mod coverage;
+mod idle;
 mod lost_drives;
 mod node;
 #[doc(hidden)]
@@ -18,6 +19,7 @@ mod rules;
 mod simulation;
 mod wan;
 
+pub use idle::pause_and_resume;
 pub use lost_drives::lose_two_drives;
 pub use rules::{RULES, Rule};
 
@@ -53,6 +55,7 @@ pub struct Setup {
     backlog_bytes_max: u64,
     backlog_ms_max: u64,
     batch_rows_max: usize,
+    verifies_continuously: bool,
     resync_bytes_per_second: u64,
 }
 

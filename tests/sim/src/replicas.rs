@@ -247,7 +247,7 @@ impl Core for Replicas {
         // The message may be for a node that is gone.
         let Some(node) = self.node.get().filter(|_| to == self.own) else { return };
         match said {
-            Payload::Core(message) => {
+            Payload::Link(frame) => {
                 // A real replication link begins with an exchange of addresses.
                 if self.linked.borrow_mut().insert(from.node) {
                     let (nodes, mut peer) =
@@ -255,9 +255,11 @@ impl Core for Replicas {
                     peer.shards = nodes.get(from.node).map_or(peer.shards, |known| known.shards);
                     nodes.learn(peer);
                 }
-                self.note_arrival(from, &message);
-                node.note_half(&message);
-                node.service.receive(from, message);
+                for message in node.links.receive(from, &frame) {
+                    self.note_arrival(from, &message);
+                    node.note_half(&message);
+                    node.service.receive(from, message);
+                }
             }
             Payload::Request(request) if node.calls.is_new(&request) => {
                 let calls = Rc::clone(&node.calls);

@@ -3,6 +3,7 @@
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::{Cause, Change};
 use evenkeel_model::index::project;
+use evenkeel_model::item::{HEADER_BYTES, outline};
 use evenkeel_model::{ItemView, KeySchema, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +59,11 @@ impl<'a> Shape<'a> {
     fn row(&self, table_key: &[u8], image: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let item = ItemView::parse(image).ok()?;
         let values = self.index.key.values(&self.index.name, &item).ok()??;
-        Some((self.index.key.global(&values, table_key), project(&item, self.held.as_ref())))
+        let row = match &self.held {
+            Some(names) => project(&item, Some(names)),
+            None => [&outline(item.header().item_bytes), &image[HEADER_BYTES..]].concat(),
+        };
+        Some((self.index.key.global(&values, table_key), row))
     }
 }
 

@@ -4,12 +4,14 @@
 //! are kept between rounds, because in a large table some partition is always electing a leader or splitting.
 
 use super::ReplicaController;
+use super::activity::{Activity, PAUSE_INTERVALS_MAX};
 use super::progress::{self, LinkTotals};
 use crate::limits::GROUPS_AT_ONCE;
 use crate::{ControlError, StepError, mutants};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::global::GlobalTableRow;
+use evenkeel_model::catalogue::global::{Link, MemberState};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
 use evenkeel_model::global::ReplicationConfig;
 use evenkeel_model::{PartitionId, Timestamp};
@@ -17,7 +19,36 @@ use evenkeel_wire::message::{AskPartitionReport, ConfigureReplication, Partition
 use std::collections::BTreeMap;
 
 /// The latest responses of a table's partitions.
-pub(super) type Responses = BTreeMap<PartitionId, PartitionState>;
+#[derive(Default)]
+pub(super) struct Responses {
+    pub partitions: BTreeMap<PartitionId, PartitionState>,
+    /// Whether all of them responded in the last full round.
+    is_complete: bool,
+    activity: Activity,
+    /// Whether the last round was skipped.
+    pub is_idle: bool,
+}
+
+impl Responses {
+    fn reports(&self) -> impl Iterator<Item = &PartitionReport> {
+        self.partitions.values().filter_map(|state| state.report.as_ref())
+    }
+}
+
+/// Whether the row shows nothing that waits for a watermark.
+fn is_steady(row: &GlobalTableRow) -> bool {
+    let is_current = |link: &Link| {
+        link.fault.is_none()
+            && link.error.is_none()
+            && link.lag_ms == 0
+            && link.backlog_bytes == 0
+            && link.inbound.min(link.outbound).is_some()
+    };
+    row.delivered == row.version
+        && row.tombstones == 0
+        && row.descriptor.members.iter().all(|member| member.state == MemberState::Active)
+        && row.links.iter().all(is_current)
+}
 
 #[derive(Default)]
 pub(super) struct PartitionState {
@@ -88,7 +119,7 @@ impl ReplicaController<'_> {
         sent.await.into_iter().try_for_each(|result| result.map(drop))
     }
 
-    /// Brings every partition up to date and collects its report.
+    /// Brings every partition up to date and collects its report. The totals of an idle table are empty.
     pub(super) async fn poll_partitions(
         self,
         table: &TableRow,
@@ -100,7 +131,17 @@ impl ReplicaController<'_> {
             config.closed = Timestamp(0);
         }
         let (config, partitions) = (&config, self.catalogue.partitions_of(table).await?);
-        let mut previous = std::mem::take(responses);
+        let is_unchanged =
+            responses.is_complete && is_steady(row) && self.are_unchanged(&partitions, responses).await;
+        let floor = responses.reports().map(|report| report.floor).min().unwrap_or_default();
+        let pause_ms_max = (self.regions()?.interval() * PAUSE_INTERVALS_MAX).as_millis() as u64;
+        responses.is_idle = is_unchanged
+            && responses.activity.may_skip(floor, row.links.iter().map(|link| link.inbound).collect())
+            && self.control.now_ms().abs_diff(row.measured_ms) < pause_ms_max;
+        if responses.is_idle {
+            return Ok(Totals::default());
+        }
+        let mut previous = std::mem::take(&mut responses.partitions);
         let polls = partitions.iter().map(|partition| {
             let mut state = previous.remove(&partition.id).unwrap_or_default();
             async move { (partition.id, self.poll(partition, config, &mut state).await, state) }
@@ -110,10 +151,30 @@ impl ReplicaController<'_> {
         for (id, result, state) in at_most(GROUPS_AT_ONCE, polls).await {
             totals.add(row, &state);
             totals.error = totals.error.or(result.err());
-            responses.insert(id, state);
+            responses.partitions.insert(id, state);
             self.runtime.yield_if_due().await;
         }
+        responses.is_complete = totals.error.is_none();
+        if !is_unchanged {
+            let newest =
+                responses.reports().flat_map(|report| &report.peers).filter_map(|peer| peer.watermark).max();
+            responses.activity.changed(newest.unwrap_or_default());
+        }
         Ok(totals)
+    }
+
+    /// Whether every partition repeats its last report when it is not asked to log anything.
+    async fn are_unchanged(self, partitions: &[PartitionRow], responses: &Responses) -> bool {
+        let is_unchanged = async |partition: &PartitionRow| {
+            let last = responses.partitions.get(&partition.id).and_then(|state| state.report.as_ref());
+            last.is_some() && self.report(partition, u64::MAX).await.ok().as_ref() == last
+        };
+        for group in partitions.chunks(GROUPS_AT_ONCE) {
+            if at_most(GROUPS_AT_ONCE, group.iter().map(&is_unchanged)).await.contains(&false) {
+                return false;
+            }
+        }
+        true
     }
 
     async fn poll(
@@ -132,13 +193,21 @@ impl ReplicaController<'_> {
             return result;
         }
         // A partition with a full log takes no configuration, but must still report its backlog.
+        state.report =
+            Some(self.report(partition, self.regions()?.interval().as_millis() as u64 / 10).await?);
+        result
+    }
+
+    async fn report(
+        self,
+        partition: &PartitionRow,
+        close_after_ms: u64,
+    ) -> Result<PartitionReport, StepError> {
         let regions = self.regions()?;
-        let close_after_ms = regions.interval().as_millis() as u64 / 10;
         let request =
             AskPartitionReport { partition: partition.id, generation: partition.generation, close_after_ms };
         let ask = async |at| Ok(regions.report(at, &request).await?);
-        state.report = Some(self.control.groups().ask_leader(partition, ask).await?);
-        result
+        self.control.groups().ask_leader(partition, ask).await
     }
 
     async fn configure(self, row: &PartitionRow, config: &ReplicationConfig) -> Result<Timestamp, StepError> {

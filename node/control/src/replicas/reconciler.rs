@@ -81,21 +81,27 @@ impl ReplicaController<'_> {
         let count = |partitions| total.set(total.get() + partitions - counted.replace(partitions));
         let _uncount = DropGuard(|| count(0));
         let pause_min = interval / ROUNDS_PER_INTERVAL_MAX;
-        let (retry, mut responses, mut pause) = (self.control.retry(), Responses::new(), pause_min);
+        let (retry, mut responses, mut pause) = (self.control.retry(), Responses::default(), pause_min);
         while !self.control.is_closing() && self.catalogue.check(term).is_ok() {
             match self.round(name, signal, &mut responses).await {
                 Ok(true) if !signal.is_woken.get() => return,
                 Ok(_) => retry.succeeded(),
                 Err(error) => retry.failed(format_args!("replicas of table {name}: {error}")),
             }
-            count(responses.len());
+            count(responses.partitions.len());
             let load =
                 total.get() / PARTITIONS_PER_INTERVAL + self.state.tasks.borrow().len() / TABLES_PER_INTERVAL;
             pause =
                 (pause * 3 / 2).min(interval * load.clamp(PERIOD_INTERVALS_MIN, PERIOD_INTERVALS_MAX) as u32);
             self.runtime.sleep(pause_min).await;
             if !signal.is_woken.get() {
-                self.runtime.within(pause.saturating_sub(pause_min), signal.notify.notified()).await;
+                let mut wait_ns = pause.saturating_sub(pause_min).as_nanos() as u64;
+                let tick_ns = interval.as_nanos() as u64 * PERIOD_INTERVALS_MIN as u64;
+                if responses.is_idle && pause >= Duration::from_nanos(tick_ns) {
+                    // Idle tables start their rounds together, so that their rows share WAL writes.
+                    wait_ns = wait_ns.saturating_sub((self.runtime.now_ns() + wait_ns) % tick_ns.max(1));
+                }
+                self.runtime.within(Duration::from_nanos(wait_ns), signal.notify.notified()).await;
             }
             if signal.is_woken.take() {
                 pause = pause_min;

@@ -11,6 +11,7 @@ use crate::partition::write::stamped;
 use crate::partition::{Change as ItemChange, Image};
 use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, TableFeatures};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
 use evenkeel_model::global::mark_outgoing;
@@ -19,6 +20,7 @@ use evenkeel_model::item::{set_aside, stored_item_bytes, system_row_image};
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::{ItemError, ItemView, KeyValue, Slot, StoredHeader, TableId, Timestamp, stamp_item};
+use evenkeel_storage::COMPACT_CHANGES_FROM;
 use evenkeel_storage::{Operation, Operations};
 use std::rc::Rc;
 
@@ -60,6 +62,11 @@ impl<'a> Item<'a> {
     /// An item that is to be stored.
     fn new(bytes: &'a [u8]) -> Result<Item<'a>, ItemError> {
         Ok(Item { bytes, view: ItemView::check(bytes)? })
+    }
+
+    /// Its encoded attributes.
+    fn attributes(self) -> &'a [u8] {
+        &self.bytes[evenkeel_model::item::HEADER_BYTES..]
     }
 
     /// Its index projection, encoded but not stamped.
@@ -127,43 +134,51 @@ fn new_fault(
     (before.as_ref() != Some(&found)).then_some(found)
 }
 
-/// The change image for global indexes and the stream, if the write affects them.
+/// The complete images that readers other than global indexes need.
+#[derive(Clone, Copy)]
+struct NeededImages {
+    old: bool,
+    new: bool,
+}
+
+/// The change image for global indexes and the stream, if the write affects them. An item of which no reader needs
+/// anything has an empty image.
 fn change_of(
     task: &Task,
     key: &[u8],
-    old: Option<Item<'_>>,
-    new: Option<Item<'_>>,
+    [old, new]: [Option<Item<'_>>; 2],
     cause: Cause,
+    needed: NeededImages,
 ) -> Option<Vec<u8>> {
     let (stream, duties) = (task.stream(), &task.table.duties);
-    if stream == 0 && duties.followed().next().is_none() {
+    let is_indexed = [old, new].iter().flatten().any(|item| {
+        duties.followed().any(|index| matches!(index.key.values(&index.name, &item.view), Ok(Some(_))))
+    });
+    if (stream == 0 && !is_indexed) || old.map(Item::attributes) == new.map(Item::attributes) {
         return None;
     }
-    let whole = Projection::All;
-    let held = if stream == 0 { &task.global } else { &whole };
-    let (mut before, after) = (old.map(|item| item.held(held)), new.map(|item| item.held(held)));
-    if before == after {
+    let indexed = |item: Option<Item<'_>>| item.map(|item| item.held(&task.global));
+    let changes_index = is_indexed && (task.global == Projection::All || indexed(old) != indexed(new));
+    if stream == 0 && !changes_index {
         return None;
     }
-    if stream == 0 {
-        let is_in = |index: &GlobalIndex, item: &Item<'_>| {
-            index.key.values(&index.name, &item.view).is_ok_and(|values| values.is_some())
-        };
-        let is_in_any = |item: &Item<'_>| duties.followed().any(|index| is_in(index, item));
-        if ![old, new].iter().flatten().any(is_in_any) {
-            return None;
-        }
-        before = old.map(|item| item.held(&task.global_keys));
-    }
+    // Given one image, an index needs the other to see that its row is unchanged.
+    let index_compares = is_indexed && !changes_index && (needed.old || needed.new);
+    let (all, needs_old) = (Projection::All, needed.old || index_compares);
+    let of_old = if needs_old { Some(&all) } else { changes_index.then_some(&task.global_keys) };
+    let of_new =
+        if needed.new { Some(&all) } else { (changes_index || index_compares).then_some(&task.global) };
+    let [before, after] = [(old, of_old), (new, of_new)]
+        .map(|(item, kept)| item.map(|item| kept.map_or_else(Vec::new, |kept| item.held(kept))));
     let change = Change {
         cause,
         stream,
         index: TableId::default(),
         key,
         old: before.as_deref(),
-        old_is_whole: stream > 0,
+        old_is_whole: needs_old,
         new: after.as_deref(),
-        new_is_whole: *held == Projection::All,
+        new_is_whole: of_new == Some(&all),
     };
     Some(change.encode())
 }
@@ -332,7 +347,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             }
         }
         let cause = if let Source::Validated(cause) = source { cause } else { Cause::Request };
-        let mut change = change_of(task, key, old, new, cause);
+        let mut change = change_of(task, key, [old, new], cause, self.needed_images(task));
         if source == Source::Remote {
             let images =
                 found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(new.map(|new| new.bytes));
@@ -363,6 +378,18 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             found.add_due(&self.partition.margin, key, old.and_then(due), new.and_then(due), now_ms);
         }
         Ok(found)
+    }
+
+    fn needed_images(self, task: &Task) -> NeededImages {
+        let (old, new) =
+            match task.table.duties.stream.filter(|stream| stream.is_on).map(|stream| stream.view) {
+                Some(_) if self.engine().log_version() < COMPACT_CHANGES_FROM => (true, true),
+                None | Some(StreamView::KeysOnly) => (false, false),
+                Some(StreamView::NewImage) => (false, true),
+                Some(StreamView::OldImage) => (true, false),
+                Some(StreamView::NewAndOldImages) => (true, true),
+            };
+        NeededImages { old, new: new || self.partition.global().has_peers() }
     }
 
     /// Reports a wrongly typed index key even if the write's condition fails, as DynamoDB does. The result of an update

@@ -101,7 +101,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     pub(crate) fn is_below_floor(self, item: &[u8]) -> bool {
         let state =
             self.proposed().filter(|_| self.has_peers() && !self.mutant_enabled(mutants::TTL_IGNORES_FLOOR));
-        state.is_none_or(|state| Version::of(item).is_ok_and(|version| version.time < state.floor()))
+        let is_below =
+            state.is_none_or(|state| Version::of(item).is_ok_and(|version| version.time < state.floor()));
+        if !is_below {
+            self.request_floor();
+        }
+        is_below
     }
 
     /// [`versioning`](Self::versioning) for a table with peers; `None` if it would have to wait.

@@ -10,8 +10,9 @@ use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::{Message, Time};
 use std::collections::VecDeque;
 
-/// How long a leader waits for an accept to carry the chosen slot. A follower is notified within twice this time.
-const TIMEOUT_NS: u64 = 10_000_000;
+/// How long a leader waits for an accept to carry the chosen slot. A notice is sent within twice this time, and a busy
+/// link may hold it for another 2 ms.
+const TIMEOUT_NS: u64 = 9_000_000;
 
 /// Locally led groups that may owe a commit notice, in deadline order.
 #[derive(Default)]

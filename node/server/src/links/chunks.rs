@@ -7,8 +7,8 @@
 //! This module knows no sockets, and sees only a message's group and bytes.
 
 use super::limits::{CHUNKED_MESSAGES_MAX, CHUNKS_IN_FLIGHT_BYTES_MAX, QUEUE_BYTES_MAX};
-use super::message::{ArchivedChunk, CHUNK_BYTES, Chunk};
 use bytes::{Bytes, BytesMut};
+use evenkeel_link::message::{ArchivedChunk, CHUNK_BYTES, Chunk};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::frame_decoder::FRAME_RESERVED_BYTES_MAX;
 use evenkeel_wire::{BODY_BYTES_MAX, Frame, FrameHeader, HEADER_BYTES, Kind, encode};

@@ -2,8 +2,8 @@
 //! to each partition's allocated capacity, because every write loads that core too.
 
 use super::Links;
-use super::message::NoRoom;
 use evenkeel_host::Runtime;
+use evenkeel_link::message::NoRoom;
 use evenkeel_model::ShardAddr;
 use evenkeel_wire::encode;
 use std::time::Duration;

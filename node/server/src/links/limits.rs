@@ -1,6 +1,6 @@
 //! Limits of the links between cores, with their units.
 
-use super::message::CHUNK_BYTES;
+use evenkeel_link::message::CHUNK_BYTES;
 use evenkeel_wire::BODY_BYTES_MAX;
 use std::time::Duration;
 
@@ -14,10 +14,6 @@ pub const QUEUE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 pub const LANE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The same for the snapshot lane, which must take the windows that the receiver announces.
 pub const BULK_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Largest entry frame cached for the next follower.
-pub const REPEATED_BYTES_MAX: usize = 256 * 1024;
-/// From this size on, followers share such a frame. A smaller one is copied, or it could pin many times its size.
-pub const SHARED_BYTES_MIN: usize = 8 * 1024;
 /// Initial reconnect backoff. It doubles with each failure.
 pub const RECONNECT_FIRST: Duration = Duration::from_millis(20);
 /// Maximum backoff; half of it is jitter.

@@ -10,42 +10,33 @@
 //! - A joining core must present the certificate of the node it claims to be. The two use the lower of their WAL format
 //!   versions; the join fails if either cannot read it.
 //!
-//! This module does not interpret messages.
+//! `node/link` defines the frames.
 
+mod active;
 mod chunks;
-mod codec;
-#[cfg(test)]
-mod codec_tests;
-mod frame_cache;
 mod headroom;
-mod inspection;
 mod limits;
-mod message;
 #[cfg(test)]
 mod tests;
 mod versions;
 
 use crate::peers::Peers;
-use bytes::{Bytes, BytesMut};
-use chunks::{Incoming, Outgoing};
-use codec::{CodecError, append_group, decode_message, encode_log_word, encode_support, frame_bytes};
+use active::ActiveLink;
 use evenkeel_control::{CallError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
+use evenkeel_link::encode_wal_report;
+use evenkeel_link::message::{self, Join, Joined};
 use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
-use evenkeel_paxos::Message;
 use evenkeel_quic::{CloseCode, Connection, ConnectionId, Lane, Role};
 use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, SPLITS_FROM};
 use evenkeel_wire::message::NodeAddress;
-use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode, encode_with};
-use frame_cache::{FrameCache, append_readdressed, share_readdressed};
+use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use limits::{
-    BULK_BYTES_MAX, BULK_PRIORITY, CONNECT_TIMEOUT, FIRST_JOIN_TIMEOUT, JOIN_TIMEOUT, LANE_BYTES_MAX,
-    RECONNECT_FIRST, RECONNECT_MAX, SHARED_BYTES_MIN, SILENCE_MAX,
+    CONNECT_TIMEOUT, FIRST_JOIN_TIMEOUT, JOIN_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, SILENCE_MAX,
 };
-use message::{Chunk, ChunksTaken, Join, Joined, NoRoom};
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -63,8 +54,11 @@ pub struct Links {
     closed: Cell<bool>,
     /// The WAL format version that this core advertises.
     log_version: Cell<u16>,
-    counts: LinkCounts,
-    repeats: RefCell<FrameCache>,
+    counts: Rc<LinkCounts>,
+    /// The last message with entries. The next follower usually gets the same.
+    last_accept: RefCell<Option<GroupMessage>>,
+    /// A reusable buffer for the messages of a frame.
+    decoded: RefCell<Vec<CoreMessage>>,
     /// The cores without CPU headroom, and when they reported it.
     busy: RefCell<FxHashMap<ShardAddr, u64>>,
 }
@@ -72,9 +66,11 @@ pub struct Links {
 /// Link counters since the core started.
 #[derive(Default)]
 pub struct LinkCounts {
-    /// Messages handed to a connection.
+    /// Frames handed to a connection. The chunks of a message count once.
     pub sent: Cell<u64>,
-    /// Messages received.
+    /// Records added to shared frames.
+    pub records: Cell<u64>,
+    /// Frames received, counted in the same way.
     pub received: Cell<u64>,
     /// Messages that were dropped because a link was down or full.
     pub dropped: Cell<u64>,
@@ -100,30 +96,8 @@ struct Link {
     log_version: Cell<u16>,
 }
 
-/// A link that is up.
-struct ActiveLink {
-    connection: Connection,
-    lane: Lane,
-    bulk: Lane,
-    outgoing: Outgoing,
-    incoming: Incoming,
-    /// Whether anything has arrived since `heard_ns`, which only heartbeats update.
-    is_heard: bool,
-    heard_ns: u64,
-}
-
 fn add(count: &Cell<u64>) {
     count.set(count.get() + 1);
-}
-
-/// Whether a message uses the low-priority lane.
-fn is_bulk(body: &Body) -> bool {
-    match body {
-        // One without items tells a log replica where to begin.
-        Body::Piece(piece) => !piece.items.is_empty() || piece.delta.is_some(),
-        Body::Page(_) | Body::Consensus { message: Message::Entries { .. }, .. } => true,
-        _ => false,
-    }
 }
 
 impl Links {
@@ -139,8 +113,9 @@ impl Links {
             joined: RefCell::default(),
             closed: Cell::new(false),
             log_version: Cell::new(LOG_VERSION_MIN),
-            counts: LinkCounts::default(),
-            repeats: RefCell::default(),
+            counts: Rc::default(),
+            last_accept: RefCell::default(),
+            decoded: RefCell::default(),
             busy: RefCell::default(),
         })
     }
@@ -175,56 +150,35 @@ impl Links {
 
     /// Whether frames of this kind are for links.
     pub fn takes(kind: u16) -> bool {
-        (Kind::CoreSupport as u16..=Kind::NoRoom as u16).contains(&kind)
+        (Kind::CoreSupport as u16..=Kind::Records as u16).contains(&kind)
     }
 
-    /// Handles a frame from a joined connection. Returns its sender and message.
-    pub fn receive(&self, connection: &Connection, frame: Frame) -> Option<(ShardAddr, CoreMessage)> {
-        let link = self.joined.borrow().get(&connection.id()).cloned()?;
-        match self.read(&link, frame) {
-            Ok(message) => {
-                let message = message?;
-                add(&self.counts.received);
-                Some((link.to, message))
-            }
-            Err(reason) => {
-                tracing::warn!(peer = %link.to, reason, "link closed after an invalid message");
-                connection.close(CloseCode::MalformedFrame, &reason);
-                None
-            }
+    /// Handles a frame from a joined connection, and passes on its messages with their sender.
+    pub fn receive(
+        &self,
+        connection: &Connection,
+        frame: Frame,
+        mut deliver: impl FnMut(ShardAddr, CoreMessage),
+    ) {
+        let Some(link) = self.joined.borrow().get(&connection.id()).cloned() else { return };
+        if frame.header.kind == Kind::NoRoom as u16 {
+            return self.hear_no_room(link.to);
         }
+        let mut messages = self.decoded.take();
+        let result = link.up.borrow_mut().as_mut().map(|up| up.read(frame, &mut messages));
+        if let Some(Err(reason)) = result {
+            tracing::warn!(peer = %link.to, %reason, "link closed after an invalid message");
+            return connection.close(CloseCode::MalformedFrame, &reason.to_string());
+        }
+        messages.drain(..).for_each(|message| deliver(link.to, message));
+        self.decoded.replace(messages);
     }
 
-    fn read(&self, link: &Link, frame: Frame) -> Result<Option<CoreMessage>, String> {
-        let mut up = link.up.borrow_mut();
-        let Some(up) = up.as_mut() else { return Ok(None) };
-        up.is_heard = true;
-        let text = |error: CodecError| error.to_string();
-        let malformed = |error: evenkeel_wire::DecodeError| error.to_string();
-        let frame = match Kind::from_number(frame.header.kind) {
-            Some(Kind::Chunk) => {
-                let chunk = decode::<Chunk>(&frame).map_err(malformed)?;
-                let whole = up.incoming.push(chunk).map_err(|error| error.to_string())?;
-                if let Some(bytes) = up.incoming.untold() {
-                    // A closed lane needs no acknowledgement.
-                    let _ = up.lane.send(encode(&ChunksTaken { bytes }, 0, 0));
-                }
-                let Some(whole) = whole else { return Ok(None) };
-                whole
-            }
-            Some(Kind::NoRoom) => {
-                decode::<NoRoom>(&frame).map_err(malformed)?;
-                self.hear_no_room(link.to);
-                return Ok(None);
-            }
-            Some(Kind::ChunksTaken) => {
-                up.outgoing.taken(decode::<ChunksTaken>(&frame).map_err(malformed)?.bytes.into());
-                up.pump();
-                return Ok(None);
-            }
-            _ => frame,
-        };
-        decode_message(&frame).map(Some).map_err(text)
+    /// Sends the records that are due on a connection.
+    pub fn flush(&self, connection: ConnectionId) {
+        if let Some(link) = self.joined.borrow().get(&connection) {
+            link.up.borrow_mut().iter_mut().for_each(ActiveLink::flush);
+        }
     }
 
     /// Accepts another core's join. The connection then carries messages in both directions.
@@ -295,19 +249,8 @@ impl Links {
 
     fn install(&self, link: &Rc<Link>, lane: Lane, log_version: u16) -> Result<(), String> {
         let connection = lane.connection();
-        let bulk = connection.open_lane().map_err(|error| error.to_string())?;
-        bulk.set_priority(BULK_PRIORITY);
-        let heard_ns = self.core.runtime().now_ns();
-        let (outgoing, incoming) = (Outgoing::default(), Incoming::default());
-        let up = ActiveLink {
-            connection: connection.clone(),
-            lane,
-            bulk,
-            outgoing,
-            incoming,
-            is_heard: false,
-            heard_ns,
-        };
+        let up = ActiveLink::new(self.core.runtime(), self.counts.clone(), lane, log_version)
+            .map_err(|error| error.to_string())?;
         tracing::debug!(peer = %link.to, log_version, "link established");
         self.joined.borrow_mut().insert(connection.id(), link.clone());
         let before = link.up.replace(Some(up));
@@ -316,7 +259,7 @@ impl Links {
             before.connection.close(CloseCode::Unwanted, "replaced by a newer link");
         }
         link.log_version.set(link.log_version.get().max(log_version));
-        link.used_ns.set(Some(heard_ns));
+        link.used_ns.set(Some(self.core.runtime().now_ns()));
         link.failures.set(0);
         link.wanted_since_ns.set(None);
         link.reported.borrow_mut().clear();
@@ -421,94 +364,11 @@ impl Links {
     fn reads(&self, to: ShardAddr, log_version: u16) -> bool {
         self.links.borrow().get(&to).is_some_and(|link| link.log_version.get() >= log_version)
     }
-
-    fn send_support(
-        &self,
-        up: &mut ActiveLink,
-        support: &evenkeel_paxos::Support,
-        chosen: Vec<GroupMessage>,
-    ) {
-        let room = up.connection.datagram_bytes_max().unwrap_or(0);
-        let (frame, rest) = encode_support(support, chosen, room);
-        // A closed connection is re-established.
-        let _ = match frame.len() <= room {
-            true => up.connection.send_datagram(frame),
-            false => up.lane.send(frame),
-        };
-        add(&self.counts.sent);
-        rest.iter().for_each(|message| self.send_group(up, message));
-    }
-
-    fn send_group(&self, up: &mut ActiveLink, message: &GroupMessage) {
-        let frame =
-            self.send_frame(up, message, frame_bytes(message), &|buffer| append_group(buffer, message));
-        frame.into_iter().for_each(|frame| self.repeats.borrow_mut().insert(message, frame));
-    }
-
-    /// Sends the frame that `append` encodes, unless the queue is full. One of a known, small size is built in the send
-    /// buffer. Returns the frame if the message has entries.
-    fn send_frame(
-        &self,
-        up: &mut ActiveLink,
-        message: &GroupMessage,
-        bytes: Option<usize>,
-        append: &dyn Fn(&mut BytesMut),
-    ) -> Option<Bytes> {
-        let (lane, bytes_max) =
-            if is_bulk(&message.body) { (&up.bulk, BULK_BYTES_MAX) } else { (&up.lane, LANE_BYTES_MAX) };
-        if lane.outgoing_bytes() > bytes_max {
-            add(&self.counts.dropped);
-            return None;
-        }
-        add(&self.counts.sent);
-        let has_entries = matches!(&message.body, Body::Consensus { entries, .. } if !entries.is_empty());
-        if let Some(bytes) = bytes.filter(|bytes| up.outgoing.is_immediate(message.partition, *bytes)) {
-            let frame = lane.encode(|outgoing| {
-                outgoing.reserve(bytes);
-                if has_entries {
-                    return Some(outgoing.append_shared(append));
-                }
-                outgoing.append(append);
-                None
-            });
-            lane.flush();
-            return frame.ok().flatten();
-        }
-        let frame = encode_with(&|buffer| {
-            buffer.reserve(bytes.unwrap_or(0));
-            append(buffer);
-        });
-        let shared = has_entries.then(|| frame.clone());
-        let immediate =
-            if is_bulk(&message.body) { Some(frame) } else { up.outgoing.offer(message.partition, frame) };
-        if let Some(frame) = immediate {
-            let _ = lane.send(frame);
-        }
-        up.pump();
-        shared
-    }
 }
 
 impl Link {
     fn is_up(&self) -> bool {
         self.up.borrow().as_ref().is_some_and(|up| up.connection.is_open())
-    }
-}
-
-impl ActiveLink {
-    /// How long nothing has arrived, to within the interval between calls.
-    fn silence(&mut self, now_ns: u64) -> Duration {
-        if std::mem::take(&mut self.is_heard) {
-            self.heard_ns = now_ns;
-        }
-        Duration::from_nanos(now_ns.saturating_sub(self.heard_ns))
-    }
-
-    /// Sends as many chunks as flow control allows.
-    fn pump(&mut self) {
-        while let Some(frame) = self.outgoing.next() {
-            let _ = self.lane.send(frame);
-        }
     }
 }
 
@@ -539,21 +399,20 @@ impl Outbox for Links {
     }
 
     fn repeat(&self, to: ShardAddr, outline: &GroupMessage) -> bool {
-        let Some(frame) = self.repeats.borrow().find(outline) else { return false };
-        let link = self.link(to);
+        let identity = |group: &GroupMessage| match group.body {
+            Body::Consensus { message, end, .. } => {
+                Some((group.partition, group.generation, group.from, message, end))
+            }
+            _ => None,
+        };
+        let (link, mut last) = (self.link(to), self.last_accept.borrow_mut());
+        let Some(last) = last.as_mut().filter(|last| identity(last) == identity(outline)) else {
+            return false;
+        };
         let mut up = link.up.borrow_mut();
         let Some(up) = up.as_mut().filter(|up| up.connection.is_open()) else { return false };
-        let is_direct = !is_bulk(&outline.body)
-            && up.lane.outgoing_bytes() <= LANE_BYTES_MAX
-            && up.outgoing.is_immediate(outline.partition, frame.len());
-        if is_direct && frame.len() >= SHARED_BYTES_MIN {
-            add(&self.counts.sent);
-            let _ = up.lane.encode(|outgoing| share_readdressed(outgoing, &frame, outline.to));
-            up.lane.flush();
-        } else {
-            let append = |buffer: &mut BytesMut| append_readdressed(buffer, &frame, outline.to);
-            self.send_frame(up, outline, Some(frame.len()), &append);
-        }
+        last.to = outline.to;
+        up.send_group(last);
         true
     }
 
@@ -571,15 +430,16 @@ impl Outbox for Links {
             up.connection.close(CloseCode::Unwanted, "heartbeat timeout");
         }
         match message {
-            CoreMessage::Group(message) => self.send_group(up, &message),
-            CoreMessage::Log(word) => {
-                add(&self.counts.sent);
-                // If the lane is closed, the message is resent over the next link.
-                let _ = up.lane.send(encode_log_word(word));
+            CoreMessage::Group(message) => {
+                up.send_group(&message);
+                if matches!(&message.body, Body::Consensus { entries, .. } if !entries.is_empty()) {
+                    *self.last_accept.borrow_mut() = Some(message);
+                }
             }
+            CoreMessage::Log(report) => up.send_frame(encode_wal_report(report)),
             CoreMessage::Support { support, chosen } => {
                 link.used_ns.set(Some(self.core.runtime().now_ns()));
-                self.send_support(up, &support, chosen);
+                up.send_support(&support, chosen);
             }
         }
     }

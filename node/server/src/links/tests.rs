@@ -4,9 +4,11 @@ use super::versions::common_version;
 use super::*;
 use evenkeel_driver::{CoreConfig, run_core};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Slot, Timestamp, item};
+use evenkeel_paxos::Message;
 use evenkeel_paxos::{Anchor, MemberId, Support, Time};
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits, Handler, SERVER_NAME, node_name};
 use evenkeel_storage::{Entry, LOG_VERSION, Operation};
+use evenkeel_wire::encode;
 use evenkeel_wire::message::{Hello, NodeAddress, Welcome};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::net::SocketAddr;
@@ -79,14 +81,19 @@ impl Handler for TestHandler {
                     Ok(joined) => encode(&joined, id, 0),
                     Err(refusal) => encode(&refusal, id, 0),
                 },
-                _ => return self.arrived.borrow_mut().extend(self.links.receive(&lane.connection(), frame)),
+                _ => return self.datagram(&lane.connection(), frame),
             };
             lane.send(answer).unwrap();
         });
     }
 
     fn datagram(&self, connection: &Connection, frame: Frame) {
-        self.arrived.borrow_mut().extend(self.links.receive(connection, frame));
+        self.links
+            .receive(connection, frame, |from, message| self.arrived.borrow_mut().push((from, message)));
+    }
+
+    fn flush(&self, connection: ConnectionId) {
+        self.links.flush(connection);
     }
 
     fn opened(&self, _: &Connection) {}
@@ -231,10 +238,33 @@ fn on_a_core<Run: Future<Output = ()> + 'static>(test: impl FnOnce(Core) -> Run 
 }
 
 #[test]
-fn messages_of_every_size_arrive_both_ways_over_one_connection() {
+fn records_that_get_no_vote_still_arrive_in_shared_frames() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        [&one, &two].iter().for_each(|side| side.links.write_log_in(LOG_VERSION));
+        one.knows(&two);
+        joined(&core, &one, &two).await;
+        let before = one.links.counts().sent.get();
+        for slot in 1..=10 {
+            (1..=48).for_each(|partition| one.send(&two, accept(partition, slot, 10)));
+            core.sleep(Duration::from_micros(100)).await;
+        }
+        repeat(&core, || {}, || seen(&two.arrived.borrow()).len() == 480).await;
+        assert!(one.links.counts().sent.get() - before <= 10);
+    });
+}
+
+#[test]
+fn messages_of_every_size_arrive_both_ways_over_one_connection() {
+    [LOG_VERSION_MIN, LOG_VERSION].into_iter().for_each(exchange_all_sizes);
+}
+
+fn exchange_all_sizes(log_version: u16) {
+    on_a_core(move |core| async move {
+        let authority = Authority::new();
+        let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
+        [&one, &two].iter().for_each(|side| side.links.write_log_in(log_version));
         one.knows(&two);
         joined(&core, &one, &two).await;
         for (from, to) in [(&one, &two), (&two, &one)] {

@@ -44,7 +44,7 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         // The destination authorizes the request within a detour.
         Detour | LocateNode => Rule::Anyone,
         Detoured | ComparePerformance => Rule::Node,
-        NodeLocation | Performance => Rule::Never,
+        NodeLocation | Performance | CountedPage | RoutesUnchanged => Rule::Never,
         ExpelReplica => Rule::Admin,
         ReplicaCall | AskKeyProof => Rule::Node,
         GlobalTable | ReplicaReply | CatchUp | KeyProof | Rejoining => Rule::Never,
@@ -68,7 +68,7 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         CreatePartition | DropPartition | RegisterNode | ReplaceMember | Rejoin | GrowGroup | TakeBack
         | PassLead | SplitPartition | ShardReport | HealthReport | ShardWishes | RequestBatch | ArchiveUpTo
         | BeginWithContent | RenewSettings | RenewDuties | ConfigureReplication | TakeChanges | Join | CoreSupport | Group | Chunk
-        | ChunksTaken | Inspection | WalReport | NoRoom => Rule::Node,
+        | ChunksTaken | Inspection | WalReport | NoRoom | Records => Rule::Node,
         ArchiveState | AuditAck | AuditPage | Changed | Changes | ChangesAck | ReplicationConfigured | Clock | ClusterHealth
         | ClusterState | CollectionWeight | CompareResponse | ConditionFailed | CredentialReports | Done
         | EncryptionState | FeedState | GetResponse | HealthReportAck | Heat | Joined | KnownSettings

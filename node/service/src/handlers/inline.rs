@@ -12,6 +12,7 @@ use crate::service::Service;
 use crate::session::Channel;
 use evenkeel_admission::AccessKind;
 use evenkeel_control::DropGuard;
+use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
@@ -89,19 +90,24 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let get = decode::<Get>(frame).ok()?;
         let request = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
         let owner = self.owner(&request).ok()?;
+        let selection = SelectionView::check(get.hint(frame)).ok()?;
         owner.try_get(&get.key, get.consistent, |item| {
             let admitted =
                 self.try_admit(channel.session(), &owner, AccessKind::Read, read_units(0, get.consistent))?;
             self.counts.items_wanted(request.id);
             match admitted {
                 Ok(Some(charge)) => {
-                    charge.pay(&get.key, read_units(item.map_or(0, stored_item_bytes), get.consistent))
+                    let bytes = item.filter(|item| !selection.omits(item)).map_or(0, stored_item_bytes);
+                    charge.pay(&get.key, read_units(bytes, get.consistent))
                 }
                 Ok(None) => {}
                 Err(rejection) => return Some(Served::Rejected(rejection)),
             }
             owner.count_request();
-            channel.reply(&frame.header, &GetResponse { item });
+            channel.reply(
+                &frame.header,
+                &GetResponse { item: item.map(|item| selection.apply(item)).as_deref() },
+            );
             Some(Served::Done)
         })?
     }

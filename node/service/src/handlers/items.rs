@@ -13,7 +13,7 @@ use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::AccessKind;
-use evenkeel_expression::{ConditionView, UpdateView};
+use evenkeel_expression::{ConditionView, SelectionView, UpdateView};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::{read_units, write_units};
@@ -212,6 +212,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     pub(super) async fn get(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
         let get = decode::<Get>(frame).map_err(malformed)?;
+        let selection = SelectionView::check(get.hint(frame)).map_err(bad_program)?;
         let asked = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
         let asked = KeyRequest { of_leader: get.consistent, ..asked };
         self.counts.items_wanted(asked.id);
@@ -227,10 +228,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             self.check_ledger_read(session, row)?;
         }
         if let Some(bill) = bill {
-            let bytes = image.as_deref().map_or(0, stored_item_bytes);
+            let bytes = image.as_deref().filter(|item| !selection.omits(item)).map_or(0, stored_item_bytes);
             bill.pay(asked.key, read_units(bytes, asked.of_leader));
         }
-        Ok(reply(&frame.header, &GetResponse { item: image.as_deref() }))
+        let item = image.as_deref().map(|item| selection.apply(item));
+        Ok(reply(&frame.header, &GetResponse { item: item.as_deref() }))
     }
 
     /// Deletes free space, and the writes of nodes finish transactions, so neither waits for room.

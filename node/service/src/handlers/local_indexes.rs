@@ -16,7 +16,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| {
             owner.range_of_index(index, whole, request, strong).await
         };
-        self.span(session, &frame.header, &asked.range, read).await
+        self.span(session, frame, &asked.range, read).await
     }
 
     pub(super) async fn weigh_collection(&self, frame: &Frame) -> Result<Bytes, Rejection> {

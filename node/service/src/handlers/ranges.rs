@@ -10,14 +10,14 @@ use crate::service::Service;
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_admission::AccessKind;
-use evenkeel_expression::ConditionView;
+use evenkeel_expression::{ConditionView, SelectionView};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::units::read_units;
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_partition::{Page, Partition, RangeRequest, ReadError};
 use evenkeel_wire::message::{self, ArchivedRange, Range, Row};
-use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
+use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,18 +35,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             true => owner.range(request).await,
             false => owner.range_eventual(request).await,
         };
-        self.span(session, &frame.header, range, read).await
+        self.span(session, frame, range, read).await
     }
 
     /// Reads a range from one partition after the other.
     pub(super) async fn span(
         &self,
         session: &Session,
-        header: &FrameHeader,
+        frame: &Frame,
         range: &ArchivedRange<'_>,
         read: impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
     ) -> Result<Bytes, Rejection> {
         let (id, generation) = ((&range.partition).into(), (&range.generation).into());
+        let (header, selection) =
+            (&frame.header, SelectionView::check(range.hint(frame)).map_err(bad_program)?);
         self.counts.items_wanted(id);
         let of_leader = range.consistent;
         let max_wait = || if of_leader { leader_timeout(header) } else { Duration::ZERO };
@@ -87,6 +89,17 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             // What follows the last item is read next.
             let key = page.last.as_deref().unwrap_or(&range.lower);
             bill.pay(key, read_units(page.scanned_bytes, of_leader));
+        }
+        if selection.is_count() {
+            let count = std::mem::take(&mut page.items).len() as u32;
+            return Ok(reply(header, &message::CountedPage { page: answer(&page), count }));
+        }
+        for (_, item) in &mut page.items {
+            let selected = selection.apply(item);
+            if selected.len() < item.len() {
+                *item = Rc::from(selected);
+                self.runtime.yield_if_due().await;
+            }
         }
         Ok(reply(header, &answer(&page)))
     }

@@ -1,12 +1,12 @@
 //! The control plane's RPC client for replicas on other shards.
 
 use crate::archive::{NoArchive, ShardArchive};
-use crate::membership::decode_members;
 use crate::service::CATALOGUE_GENERATION;
 use crate::transport::Transport;
 use evenkeel_archive::ArchiverError;
 use evenkeel_control::{CallError, MemberState, Members, Nodes, Reply};
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_link::membership::decode_members;
 use evenkeel_model::catalogue::partition_key;
 use evenkeel_model::{PartitionId, ShardAddr};
 use evenkeel_partition::Shard;

@@ -13,7 +13,7 @@ use crate::{
     wal::{
         Durable,
         log::{Class, Log},
-        record::{RecordHeader, RecordKind, payload_bytes, record_bytes, write_payload},
+        record::{Payload, RecordHeader, RecordKind, payload_bytes, record_bytes},
         recovery::RecordLocation,
     },
 };
@@ -129,11 +129,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let slots = partition.tail.applied().slot.next()..=partition.tail.end().slot.next();
         assert!(slots.contains(&entry.slot), "slots of partition {id} have no holes, and applied ones stay");
         let header = entry.header(id, partition.standing.generation());
-        let bytes = payload_bytes(&entry.operations, &entry.note);
-        let (frame, segment) = write(&mut log, &header, checksum, bytes, |payload| {
-            write_payload(payload, &entry.operations, &entry.note)
-        })
-        .map_err(|refused| self.refuse(refused))?;
+        let (frame, segment) =
+            write_entry(&mut log, &header, checksum, entry).map_err(|refused| self.refuse(refused))?;
         let slot = entry.slot;
         partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, slot);
@@ -365,11 +362,7 @@ pub(super) fn rewrite_pending<D: Disk>(
     let mut places = Vec::with_capacity(pending.len());
     for (entry, checksum) in &pending {
         let header = RecordHeader { again: true, ..entry.header(id, partition.standing.generation()) };
-        let bytes = payload_bytes(&entry.operations, &entry.note);
-        let written = write(log, &header, *checksum, bytes, |payload| {
-            write_payload(payload, &entry.operations, &entry.note)
-        });
-        let (frame, segment) = written?;
+        let (frame, segment) = write_entry(log, &header, *checksum, entry)?;
         pin(log, partition, segment, entry.slot);
         places.push((entry.slot, RecordLocation { segment, frame }));
     }
@@ -404,6 +397,17 @@ pub(super) fn blocks_wal<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
 
 fn pending_record_bytes(partition: &Partition) -> usize {
     partition.tail.pending_bytes() as usize + partition.tail.pending().count() * record_bytes(0)
+}
+
+fn write_entry<D: Disk>(
+    log: &mut Log<D>,
+    header: &RecordHeader,
+    checksum: u128,
+    entry: &Entry,
+) -> Result<(u64, u32), Refused> {
+    let shares_images = log.version() >= crate::COMPACT_CHANGES_FROM;
+    let payload = Payload { operations: &entry.operations, note: &entry.note, shares_images };
+    write(log, header, checksum, payload.bytes(), |bytes| payload.write(bytes))
 }
 
 /// Puts a record into the frame being built. Returns the frame and the earliest segment that it can be in.

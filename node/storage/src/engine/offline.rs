@@ -142,7 +142,10 @@ impl Replay for ObservedReplay<'_, '_> {
 
     fn record(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         if record.header.kind == RecordKind::Entry {
-            (self.observer)(&record.header, &PayloadView::read(record.payload)?);
+            (self.observer)(
+                &record.header,
+                &PayloadView::read(&crate::wal::record::canonical(record.payload))?,
+            );
         }
         self.partitions.record(at, record)
     }

@@ -45,7 +45,7 @@ pub const FRAME_HEADER_BYTES: usize = 128;
 /// The first four bytes of a frame.
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
 /// The latest version, used for new WALs.
-pub const FRAME_VERSION: u16 = 5;
+pub const FRAME_VERSION: u16 = 6;
 /// The earliest version that this release reads and writes.
 pub const FRAME_VERSION_MIN: u16 = 2;
 /// The first version in which a partition can be split.
@@ -54,6 +54,8 @@ pub const SPLITS_FROM: u16 = 3;
 pub const FEATURES_FROM: u16 = 4;
 /// The first version whose page file may have bookmarks, manifest deltas and holes.
 pub const BOOKMARKS_FROM: u16 = 5;
+/// The first version in which the rows of an entry share images, and changes omit those that no reader needs.
+pub const COMPACT_CHANGES_FROM: u16 = 6;
 /// Flag of the first frame of a run.
 pub const FLAG_RUN_START: u16 = 1;
 /// Flag of the first frame of a run that resumes the segment of the run before.
@@ -326,6 +328,7 @@ mod tests {
             (3, "76ddb1075951fc4cf1c3853e9ef696a2"),
             (4, "6044c93cce3ca0af43dcca98de335361"),
             (5, "68ee6eab49776c492cb92e3fe6c79cb4"),
+            (6, "38573e743b1921ec1b546d166a18ad21"),
         ] {
             let header = FrameHeader { version, ..header(4096) };
             let checksum = seal(&header, &mut frame);

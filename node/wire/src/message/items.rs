@@ -204,6 +204,15 @@ pub struct Page<'a> {
     pub rows: Vec<Row<'a>>,
 }
 
+/// The response to a [`Range`] whose [hint](crate::hint) selects only the count.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct CountedPage<'a> {
+    /// The page, without rows.
+    pub page: Page<'a>,
+    /// How many items passed the filter.
+    pub count: u32,
+}
+
 /// Waits until the partition has applied past a slot, or half the timeout has elapsed.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Watch {

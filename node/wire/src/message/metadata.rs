@@ -100,6 +100,10 @@ pub struct LookupResponse<'a> {
     pub answers: Vec<LookupResult>,
 }
 
+/// The response to [`LookUps`] whose [hint](crate::hint) matches the results.
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct RoutesUnchanged {}
+
 /// The result of one look-up.
 #[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct LookupResult {

@@ -79,6 +79,25 @@ fn cache(routes: impl IntoIterator<Item = PartitionLocation>) -> RouteCache {
 }
 
 #[test]
+fn the_digest_matches_until_the_table_the_route_or_an_address_changes() {
+    let route = |round| told(5, 8, ("c", Some("m")), round, 2);
+    let of_server = |status, round, host| {
+        let (row, nodes) = (table(5, status), (1..=3).map(|id| Cow::Owned(node(id, host))).collect());
+        let answers = vec![LookupResult { table: Some(0), route: Some(route(round)) }; 2];
+        RouteDigest::of(&LookupResponse { tables: vec![Table { row: &row }], nodes, answers }).unwrap()
+    };
+    let lookup =
+        |key: &'static str| Lookup { table: "berths", sought: LookupTarget::Owner, key: key.as_bytes() };
+    let mut cache = cache([route(1)]);
+    let cached = cache.digest(["c", "d"].map(lookup)).unwrap();
+    assert_eq!(cached, of_server(TableStatus::Active, 1, "db"));
+    assert_ne!(cached, of_server(TableStatus::Deleting, 1, "db"));
+    assert_ne!(cached, of_server(TableStatus::Active, 2, "db"));
+    assert_ne!(cached, of_server(TableStatus::Active, 1, "moved"));
+    assert_eq!(cache.digest(["c", "z"].map(lookup)), None);
+}
+
+#[test]
 fn what_was_looked_up_is_found_again_and_nothing_else() {
     let mut cache = cache([told(5, 8, ("c", Some("m")), 1, 2)]);
     assert_eq!(

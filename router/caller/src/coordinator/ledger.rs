@@ -93,7 +93,7 @@ pub(super) async fn decide(
 async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<State>, Error> {
     let Attempt { host, options, number, .. } = *attempt;
     let (table, key) = (host.ledger(options).await?, ledger::key(number));
-    let get = GetItem { table: &table, key: &key, consistency: Consistency::Strong };
+    let get = GetItem { table: &table, key: &key, consistency: Consistency::Strong, selection: &[] };
     let Some(found) = host.caller().call(&get, options).await? else { return Ok(None) };
     let row = found.view().map_err(Error::internal)?.to_attributes();
     LedgerRow::from_attributes(&row).map(|row| Some(row.state)).map_err(Error::internal)

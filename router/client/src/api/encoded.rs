@@ -44,11 +44,23 @@ impl Client {
         key: &[u8],
         consistency: Consistency,
     ) -> Result<Option<StoredItem>, Error> {
+        self.get_selected(table, key, consistency, &[]).await
+    }
+
+    /// Like [`Client::get_encoded`], with an encoded `Selection` that nodes may ignore. For routers.
+    #[doc(hidden)]
+    pub async fn get_selected(
+        &self,
+        table: &TableRow,
+        key: &[u8],
+        consistency: Consistency,
+        selection: &[u8],
+    ) -> Result<Option<StoredItem>, Error> {
         let _begun = self.inner().in_flight.begin()?;
         let inner = self.inner();
         let timed = inner.timing.begin(Operation::Get, table.id);
         let options = self.options_at(Some(timed.began));
-        let found = self.caller().get(GetItem { table, key, consistency }, options).await;
+        let found = self.caller().get(GetItem { table, key, consistency, selection }, options).await;
         timed.end();
         inner.count(table, READS, &found);
         found
@@ -119,42 +131,40 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was changed.
     pub async fn range_encoded(&self, table: &TableRow, request: &RangeRequest) -> Result<ItemPage, Error> {
-        self.range_in(table, None, request).await
+        self.range_selected(table, None, request, &[]).await
     }
 
-    /// Reads a range of a table or local index.
-    pub(crate) async fn range_in(
+    /// Reads a range with an encoded `Selection` that nodes may ignore. `index` has the arguments of
+    /// [`Client::range_of_index`]. For routers.
+    #[doc(hidden)]
+    pub async fn range_selected(
         &self,
         table: &TableRow,
-        index: Option<LocalRows>,
+        index: Option<(u8, bool)>,
         request: &RangeRequest,
+        selection: &[u8],
     ) -> Result<ItemPage, Error> {
         if request.items_max == 0 || request.bytes_max == 0 {
             return Err(Error::invalid("a range read's item and byte limits must be above 0"));
         }
         let _begun = self.inner().in_flight.begin()?;
         let timed = self.inner().timing.begin(Operation::Range, table.id);
-        let page = self.read_range(table, index, request).await;
+        let page = self.read_range(RangeStep { table, index, range: request, selection }).await;
         timed.end();
         self.inner().count(table, READS, &page);
         page
     }
 
-    async fn read_range(
-        &self,
-        table: &TableRow,
-        index: Option<LocalRows>,
-        request: &RangeRequest,
-    ) -> Result<ItemPage, Error> {
+    async fn read_range(&self, whole: RangeStep<'_>) -> Result<ItemPage, Error> {
         let options = self.options();
         let mut page = ItemPage::default();
-        let mut rest = request.clone();
-        rest.consistency = self.caller().effective_consistency(request.consistency);
+        let mut rest = whole.range.clone();
+        rest.consistency = self.caller().effective_consistency(rest.consistency);
         loop {
             if rest.upper.as_ref().is_some_and(|upper| *upper <= rest.lower) {
                 return Ok(page);
             }
-            let request = RangeStep { table, index, range: &rest };
+            let request = RangeStep { range: &rest, ..whole };
             let step = self.caller().call(&request, options).await?;
             let bytes = u32::try_from(step.part.scanned_bytes).unwrap_or(u32::MAX);
             rest.items_max = rest.items_max.saturating_sub(step.part.scanned);
@@ -172,19 +182,12 @@ impl Client {
     }
 }
 
-/// Which rows of a local index are read.
-#[derive(Clone, Copy)]
-pub(crate) struct LocalRows {
-    /// The id of the index.
-    pub(crate) index: u8,
-    /// Whether to return full table items instead of the index's projection.
-    pub(crate) whole: bool,
-}
-
 /// The part of a range that lies in the partition where it begins.
 struct RangeStep<'a> {
     table: &'a TableRow,
-    index: Option<LocalRows>,
+    /// The id of a local index, and whether to return full table items instead of its projection.
+    index: Option<(u8, bool)>,
+    selection: &'a [u8],
     range: &'a RangeRequest,
 }
 
@@ -223,7 +226,7 @@ impl Request for RangeStep<'_> {
 
     fn payload_bytes(&self) -> usize {
         let RangeRequest { lower, upper, filter, .. } = self.range;
-        lower.len() + upper.iter().chain(filter).map(Vec::len).sum::<usize>()
+        self.selection.len() + lower.len() + upper.iter().chain(filter).map(Vec::len).sum::<usize>()
     }
 
     fn destination(&self) -> Destination<'_> {
@@ -250,9 +253,9 @@ impl Request for RangeStep<'_> {
             filter: self.range.filter.as_deref(),
         };
         match self.index {
-            None => out.write(&range),
-            Some(LocalRows { index, whole }) => {
-                out.write(&RangeOfIndex { range, index, whole });
+            None => out.write_with_hint(self.selection, &range),
+            Some((index, whole)) => {
+                out.write_with_hint(self.selection, &RangeOfIndex { range, index, whole })
             }
         }
     }

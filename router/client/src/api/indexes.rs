@@ -2,7 +2,7 @@
 
 use crate::admin::control::control_requests;
 use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, table_row};
-use crate::api::encoded::{LocalRows, RangeRequest};
+use crate::api::encoded::RangeRequest;
 use crate::api::page::ItemPage;
 use crate::client::Client;
 use bytes::Bytes;
@@ -148,7 +148,7 @@ impl Client {
         whole: bool,
         request: &RangeRequest,
     ) -> Result<ItemPage, Error> {
-        self.range_in(table, Some(LocalRows { index, whole }), request).await
+        self.range_selected(table, Some((index, whole)), request, &[]).await
     }
 
     /// The size of an item collection by DynamoDB's rules, including local index rows. `key` is the encoded key of one

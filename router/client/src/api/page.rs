@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_caller::StoredItem;
-use evenkeel_wire::message::Page;
+use evenkeel_wire::message::{CountedPage, Kind, Page};
 use evenkeel_wire::{DecodeError, Frame, decode};
 use std::ops::Range;
 
@@ -57,7 +57,7 @@ impl ItemPage {
 
     pub(crate) fn push(&mut self, part: Part) {
         if part.scanned > 0 {
-            self.items += part.rows.len();
+            self.items += part.count;
             self.scanned += u64::from(part.scanned);
             self.scanned_bytes += part.scanned_bytes;
             self.parts.push(part);
@@ -70,6 +70,8 @@ impl ItemPage {
 pub(crate) struct Part {
     body: Bytes,
     rows: Vec<Row>,
+    /// The number of items, even if only that was requested.
+    count: usize,
     last: Option<Range<usize>>,
     /// How many items were examined.
     pub(crate) scanned: u32,
@@ -86,12 +88,17 @@ struct Row {
 impl Part {
     /// Decodes a response's rows, and whether its partition has more.
     pub(crate) fn read(frame: &Frame) -> Result<(Part, bool), DecodeError> {
-        let page = decode::<Page>(frame)?;
+        let (page, count) = match frame.header.kind == Kind::CountedPage as u16 {
+            true => decode::<CountedPage>(frame)
+                .map(|counted| (&counted.page, u32::from(counted.count) as usize))?,
+            false => decode::<Page>(frame).map(|page| (page, page.rows.len()))?,
+        };
         let row =
             |key: &[u8], item: &[u8]| Row { key: place(&frame.body, key), item: place(&frame.body, item) };
         let rows = page.rows.iter().map(|read| row(&read.key, &read.item)).collect();
         let part = Part {
             body: frame.body.clone(),
+            count,
             rows,
             last: page.last.as_ref().map(|last| place(&frame.body, last)),
             scanned: page.scanned.into(),

@@ -53,6 +53,8 @@ struct LookupQueries {
     keys: Vec<u8>,
     /// Whether to respond immediately: a caller is waiting, or the response accompanies a read's.
     is_urgent: bool,
+    /// Whether a caller needs more than a confirmation of its cached route.
+    needs_results: bool,
     /// The latest deadline of any query.
     deadline: Instant,
 }
@@ -130,6 +132,7 @@ impl Lookups {
         let (batch, questions) = &mut gathering[at];
         let asked = PendingLookup { batch: batch.clone(), place: questions.add(look_up, deadline) };
         questions.is_urgent |= is_urgent;
+        questions.needs_results |= !matches!(mode, LookupMode::Piggyback(..));
         drop(gathering);
         if open.is_none() {
             self.send(asked.batch.clone());
@@ -142,7 +145,7 @@ impl Lookups {
         spare.each.clear();
         spare.tables.clear();
         spare.keys.clear();
-        LookupQueries { is_urgent: false, deadline, ..spare }
+        LookupQueries { is_urgent: false, needs_results: false, deadline, ..spare }
     }
 
     fn batch(self: &Arc<Self>, server: Option<Arc<Link>>, is_sure: bool) -> Arc<Batch> {
@@ -178,8 +181,11 @@ impl Lookups {
         });
     }
 
-    /// Applies a response to the cache.
+    /// Applies a response to the cache. Returns no outcomes if the cached ones are current.
     fn read(&self, frame: &Frame, asked: &LookupQueries) -> Result<Vec<LookupOutcome>, Failure> {
+        if frame.header.kind == evenkeel_wire::Kind::RoutesUnchanged as u16 {
+            return Ok(Vec::new());
+        }
         if let Some((_, message)) = refusal(frame) {
             // The server is still loading, or no longer serves metadata. Try another.
             return Err(unanswered(message));
@@ -249,7 +255,13 @@ impl InlineRequest for Batch {
     fn encode(&self, buffer: &mut BytesMut, request_id: u64, now: Instant) {
         let queries = self.questions();
         let out = RequestWriter { buffer, request_id, timeout_us: queries.left_us(now) };
-        out.write(&LookUps { is_sure: self.is_sure, asked: queries.look_ups().collect() });
+        let digest =
+            if queries.needs_results { None } else { lock(&self.lookups.cache).digest(queries.look_ups()) };
+        let hint = digest.map(|digest| digest.to_bytes());
+        out.write_with_hint(
+            hint.as_slice().as_flattened(),
+            &LookUps { is_sure: self.is_sure, asked: queries.look_ups().collect() },
+        );
     }
 
     fn deadline(&self) -> Instant {
@@ -274,6 +286,7 @@ impl LookupQueries {
             tables: String::new(),
             keys: Vec::new(),
             is_urgent: false,
+            needs_results: false,
             deadline,
         }
     }
@@ -319,7 +332,10 @@ impl PendingLookup {
             let mut are_there = pin!(self.batch.are_there.notified());
             are_there.as_mut().enable();
             if let Some(answers) = self.batch.answers.get() {
-                return answers.as_ref().map(|all| all[self.place].clone()).map_err(Failure::clone);
+                let Batch { lookups, questions, .. } = &*self.batch;
+                let cached = || lock(&lookups.cache).outcome(questions.get()?.look_ups().nth(self.place)?);
+                let received = answers.as_ref().map_err(Failure::clone)?.get(self.place).cloned();
+                return received.or_else(cached).ok_or_else(|| unanswered("the confirmed route was evicted"));
             }
             are_there.await;
         }

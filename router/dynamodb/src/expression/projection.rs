@@ -31,6 +31,27 @@ impl Projection {
         tree
     }
 
+    /// The paths to the projected values.
+    pub fn paths(&self) -> Vec<Path> {
+        self.paths_below(None)
+    }
+
+    fn paths_below(&self, parent: Option<&Path>) -> Vec<Path> {
+        let mut paths = Vec::new();
+        for (step, part) in &self.parts {
+            let path = match (parent, step) {
+                (Some(parent), step) => parent.clone().then(step.clone()),
+                (None, Step::Name(name)) => Path::attribute(name),
+                (None, Step::Index(_)) => unreachable!("a path begins with a name"),
+            };
+            match part {
+                Part::Whole => paths.push(path),
+                Part::Parts(tree) => paths.extend(tree.paths_below(Some(&path))),
+            }
+        }
+        paths
+    }
+
     fn insert(&mut self, steps: &[Step]) {
         let Some((first, rest)) = steps.split_first() else { return };
         let at = match self.parts.binary_search_by(|(step, _)| step.cmp(first)) {

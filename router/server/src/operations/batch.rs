@@ -1,9 +1,11 @@
 //! Batch operations. Items are processed independently and concurrently.
 
+use super::items::selection;
 use super::items::{wanted_for, weigh};
 use super::{ANSWER_BYTES, Call, OpenTable, consistency, respond};
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed, told};
+use evenkeel_client::model::item::HEADER_BYTES;
 use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
 use evenkeel_dynamodb::reply::{self, BatchGetResult, CapacityParts, CollectionSize};
@@ -19,9 +21,6 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
-
-/// Maximum in-flight reads per batch. Bounds the items buffered for the response.
-const READS_AT_ONCE: usize = 25;
 
 /// One write of a batch, ready to be sent.
 struct EncodedWrite {
@@ -245,10 +244,25 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         wanted.push((opened, keys));
     }
     check_distinct(wanted.iter().map(|(opened, keys)| (&opened.table, keys.iter())))?;
+    let mut outcomes = read_all(call, &request.tables, &wanted).await.into_iter();
     let (mut bytes, mut progress) = (0, Progress::default());
     let mut found = Vec::with_capacity(wanted.len());
     for ((opened, keys), asked) in wanted.iter().zip(&request.tables) {
-        found.push(get_of_table(call, opened, keys, asked, &mut bytes, &mut progress).await?);
+        let mut got =
+            BatchGetResult { items: Vec::with_capacity(keys.len()), half_units: 0, left: Vec::new() };
+        for (place, outcome) in outcomes.by_ref().take(keys.len()).enumerate() {
+            let fits = |item: &Option<StoredItem>| {
+                !is_omitted(item) && bytes + item_bytes(item) <= BATCH_GET_BYTES_MAX
+            };
+            let Some(item) = progress.take(&opened.table, outcome)?.filter(fits) else {
+                got.left.push(place);
+                continue;
+            };
+            bytes += item_bytes(&item);
+            got.half_units += reply::read_half_units(item_bytes(&item), asked.consistent);
+            got.items.extend(item);
+        }
+        found.push(got);
     }
     progress.check(|table, error| call.item_error(table, error))?;
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -260,45 +274,48 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     sized(bytes, answer).await
 }
 
-/// Reads one table's items with bounded concurrency until the response is full; `bytes` tracks its size.
-async fn get_of_table<'a>(
+fn item_bytes(item: &Option<StoredItem>) -> u64 {
+    item.as_deref().map_or(0, stored_item_bytes)
+}
+
+/// Whether a node has returned only the size of an item.
+fn is_omitted(item: &Option<StoredItem>) -> bool {
+    item.as_deref().is_some_and(|item| item.len() == HEADER_BYTES)
+}
+
+/// Reads all keys at once, and returns their outcomes in order. To bound memory, nodes omit the items that exceed an
+/// equal share of the response. A second round reads those of them that fit.
+async fn read_all(
     call: &Call<'_>,
-    OpenTable { client, table }: &'a OpenTable,
-    keys: &[Vec<u8>],
-    asked: &BatchKeys,
-    bytes: &mut u64,
-    progress: &mut Progress<'a>,
-) -> Result<BatchGetResult<StoredItem>, ApiError> {
-    let mut got = BatchGetResult { items: Vec::with_capacity(keys.len()), half_units: 0, left: Vec::new() };
-    for (chunk, keys) in keys.chunks(READS_AT_ONCE).enumerate() {
-        let places = chunk * READS_AT_ONCE..;
-        if *bytes >= BATCH_GET_BYTES_MAX {
-            got.left.extend(places.take(keys.len()));
-            continue;
-        }
-        let consistency = consistency(asked.consistent);
-        let size = |item: &Option<StoredItem>| item.as_deref().map_or(0, stored_item_bytes);
-        let outcomes = all(keys.iter().map(|key| {
-            let reading = client.get_encoded(table, key, consistency);
-            call.throughput.read(table, call.began, asked.consistent, reading, size)
-        }))
-        .await;
-        for (outcome, place) in outcomes.into_iter().zip(places) {
-            let Some(item) = progress.take(table, outcome)? else {
-                got.left.push(place);
-                continue;
-            };
-            let size = size(&item);
-            if *bytes + size > BATCH_GET_BYTES_MAX {
-                got.left.push(place);
-                continue;
-            }
-            *bytes += size;
-            got.half_units += reply::read_half_units(size, asked.consistent);
-            got.items.extend(item);
+    requests: &[BatchKeys],
+    tables: &[(OpenTable, Vec<Vec<u8>>)],
+) -> Vec<Result<Option<StoredItem>, Error>> {
+    let keys: Vec<_> =
+        tables.iter().enumerate().flat_map(|(at, (_, keys))| keys.iter().map(move |key| (at, key))).collect();
+    let share = BATCH_GET_BYTES_MAX / keys.len() as u64;
+    let selections = requests.iter().map(|request| selection(request.projection.as_ref()));
+    let selections: Vec<_> =
+        selections.map(|needed| [needed.clone().up_to(share).encode(), needed.encode()]).collect();
+    let read = |number: usize, round: usize| {
+        let (at, key) = keys[number];
+        let (OpenTable { client, table }, consistent) = (&tables[at].0, requests[at].consistent);
+        let reading = client.get_selected(table, key, consistency(consistent), &selections[at][round]);
+        let charged = |item: &Option<StoredItem>| if is_omitted(item) { 0 } else { item_bytes(item) };
+        call.throughput.read(table, call.began, consistent, reading, charged)
+    };
+    let mut outcomes = all((0..keys.len()).map(|number| read(number, 0))).await;
+    let (mut bytes, mut large) = (0, Vec::new());
+    for (number, outcome) in outcomes.iter().enumerate() {
+        if let Ok(item) = outcome
+            && bytes + item_bytes(item) <= BATCH_GET_BYTES_MAX
+        {
+            bytes += item_bytes(item);
+            large.extend(is_omitted(item).then_some(number));
         }
     }
-    Ok(got)
+    let second_round = all((0..large.len()).map(|at| read(large[at], 1))).await;
+    large.into_iter().zip(second_round).for_each(|(number, outcome)| outcomes[number] = outcome);
+    outcomes
 }
 
 /// A future, and its result once it has one.

@@ -6,6 +6,7 @@ pub mod simple;
 use super::{Call, OpenTable, consistency};
 use crate::offload::sized;
 use crate::response::{ApiResponse, malformed};
+use evenkeel_client::expression::{Path, Selection, Step};
 use evenkeel_client::{Change, Error, ItemPage, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::ApiError;
 use evenkeel_dynamodb::expression::Projection;
@@ -20,6 +21,9 @@ use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::{Attributes, encode_item};
 use std::pin::pin;
+
+/// A longer projection is not worth sending with every request to a node.
+const SELECTION_BYTES_MAX: usize = 8 * 1024;
 
 pub struct GetResult {
     pub item: Option<StoredItem>,
@@ -65,7 +69,19 @@ async fn answer_get(
 pub async fn run_get(call: &Call<'_>, request: &request::GetItem) -> Result<GetResult, ApiError> {
     let opened = call.open(&request.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;
-    read(call, &opened, &key, request.consistent).await
+    read(call, &opened, &key, request.consistent, &selection(request.projection.as_ref()).encode()).await
+}
+
+/// What nodes must return for a projection. The response applies the projection again.
+pub fn selection(projection: Option<&Projection>) -> Selection {
+    let paths = projection.map(Projection::paths);
+    let bytes = |path: &Path| {
+        let step_bytes =
+            |step: &Step| size_of::<Step>() + if let Step::Name(name) = step { name.len() } else { 0 };
+        path.steps().iter().map(step_bytes).sum::<usize>()
+    };
+    let is_short = |paths: &Vec<Path>| paths.iter().map(bytes).sum::<usize>() <= SELECTION_BYTES_MAX;
+    paths.filter(is_short).map(Selection::paths).unwrap_or_default()
 }
 
 async fn read(
@@ -73,8 +89,9 @@ async fn read(
     OpenTable { client, table }: &OpenTable,
     key: &[u8],
     consistent: bool,
+    selection: &[u8],
 ) -> Result<GetResult, ApiError> {
-    let reading = pin!(client.get_encoded(table, key, consistency(consistent)));
+    let reading = pin!(client.get_selected(table, key, consistency(consistent), selection));
     let size = |stored: &Option<StoredItem>| stored.as_deref().map_or(0, stored_item_bytes);
     let item = call.throughput.read(table, call.began, consistent, reading, size).await;
     let item = item.map_err(|error| call.item_error(table, error))?;
@@ -238,17 +255,21 @@ async fn answer(
 /// Query.
 pub async fn query(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::Query::parse).await?;
-    let found = run_query(call, &request).await?;
+    let found = run_query(call, &request, request.page.projection.as_ref()).await?;
     pages::answer(request.page, found).await
 }
 
-/// Reads consecutive items of one partition key.
-pub async fn run_query(call: &Call<'_>, request: &request::Query) -> Result<PageResult, ApiError> {
+/// Reads consecutive items of one partition key. Nodes may reduce them to `needed`.
+pub async fn run_query(
+    call: &Call<'_>,
+    request: &request::Query,
+    needed: Option<&Projection>,
+) -> Result<PageResult, ApiError> {
     let opened = call.open(&request.page.table, || KeyHint::among(&request.known_key())).await?;
     let source = Source::of(&opened.table, &request.page)?;
     let range = query_range(&source, request)?;
     request.check_filter(&source)?;
-    pages::read_page(call, &opened, &source, &request.page, range).await
+    pages::read_page(call, &opened, &source, &request.page, range, needed).await
 }
 
 /// Scan.
@@ -268,5 +289,5 @@ pub async fn run_scan(call: &Call<'_>, request: &request::Scan) -> Result<PageRe
     let source = Source::of(&opened.table, &request.page)?;
     let range = scan_range(&source, request)?;
     request.check_filter(&source)?;
-    pages::read_page(call, &opened, &source, &request.page, range).await
+    pages::read_page(call, &opened, &source, &request.page, range, request.page.projection.as_ref()).await
 }

@@ -112,7 +112,8 @@ async fn read(
             Read::Query(query) => {
                 let mut query = query.clone();
                 (query.page.limit, query.page.start) = (left, start.take());
-                selected.take(items::run_query(call, &query).await?)
+                // The WHERE clause is evaluated again here, so it needs whole items.
+                selected.take(items::run_query(call, &query, None).await?)
             }
             Read::Scan(scan) => {
                 let mut scan = scan.clone();

@@ -51,7 +51,7 @@ const BY_ROLE: [(&str, &str); 10] = [
     ),
 ];
 /// These get no response. Replication messages are dropped unless their connection has passed `Join`.
-const ONE_WAY: &str = "Ping CoreSupport Group Chunk ChunksTaken Inspection WalReport NoRoom";
+const ONE_WAY: &str = "Ping CoreSupport Group Chunk ChunksTaken Inspection WalReport NoRoom Records";
 
 /// Who may send a request, and the request. An allowed one may still be invalid.
 type Case = (&'static str, Bytes);

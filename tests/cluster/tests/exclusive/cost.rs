@@ -7,10 +7,10 @@ const ALLOCATIONS_MAX: [(&str, &str, f64); 3] =
     [("get", "nodes", 2.0), ("put", "nodes", 8.0), ("GetItem", "router", 8.0)];
 
 #[tokio::test]
-async fn a_request_makes_one_lookup_and_few_allocations() {
+async fn a_request_makes_one_lookup_few_allocations_and_a_short_response() {
     let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
-    let command = "bench cost --quick --only counts --in-flight 64 --rows get,put,GetItem --json --data";
+    let command = "bench cost --quick --only counts --in-flight 64 --rows get,put,GetItem,Query-count,Query-projection --json --data";
     let arguments: Vec<&str> = command.split(' ').chain(directory.path().to_str()).collect();
     let report: Value = serde_json::from_str(&binary::printed(&arguments).await).unwrap();
     let count = |request: &str, servers: &str, metric: &str| {
@@ -26,6 +26,10 @@ async fn a_request_makes_one_lookup_and_few_allocations() {
         }
     }
     assert!(count("put", "nodes", "wal_writes") > count("get", "nodes", "wal_writes"), "{report:#}");
+    // The 100 items of a query take over 100 KB.
+    for (request, max) in [("Query-count", 1000.0), ("Query-projection", 25_000.0)] {
+        assert!(count(request, "nodes", "sent_bytes") < max, "bytes per {request}: {report:#}");
+    }
     // Allocations cannot be counted on other architectures.
     if cfg!(target_arch = "x86_64") {
         for (request, servers, max) in ALLOCATIONS_MAX {

@@ -59,7 +59,8 @@ fn one_right_copy_against_two() {
         judge.right.replace(world.engines[right].clone());
         // Both get the same wrong item, so the majority is wrong.
         wrong.into_iter().for_each(|core| world.falsify(core, &items[50].0, &items[51].1));
-        begin_comparison(&mut world, leader);
+        // A leader that such a comparison found wrong has stepped down, and starts no other.
+        try_begin_comparison(&mut world, leader);
         let are_repaired =
             |world: &World| wrong.into_iter().all(|core| world.shard(core).repaired_count() > 0);
         assert!(world.until(60 * SECOND, are_repaired), "{:?}", world.partition(leader).scrub().comparison());

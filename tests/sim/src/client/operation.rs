@@ -159,7 +159,7 @@ impl Operation {
             Request::Get { consistency: Consistency::Strong } => caller::Consistency::Strong,
             _ => caller::Consistency::Eventual,
         };
-        GetItem { table, key: &self.key, consistency }
+        GetItem { table, key: &self.key, consistency, selection: &[] }
     }
 
     /// The request, if it is a write.

@@ -186,7 +186,12 @@ impl Simulation {
     /// Reads an item consistently.
     pub async fn read(&self, region: usize, key: usize) -> Checked<Value> {
         let (client, (table, replica)) = (&*self.regions[region].application, self.open(region).await?);
-        let get = GetItem { table: &table, key: &self.items.encoded(key), consistency: Consistency::Strong };
+        let get = GetItem {
+            table: &table,
+            key: &self.items.encoded(key),
+            consistency: Consistency::Strong,
+            selection: &[],
+        };
         let start_ns = self.now_ns();
         let item =
             Caller(client).get(get, options(client)).await.map_err(|error| self.failed(region, &error))?;

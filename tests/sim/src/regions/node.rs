@@ -3,6 +3,7 @@
 use super::wan::{Hop, HopKind};
 use super::{NAMES, Setup};
 use crate::cluster::{Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaState, Start};
+use crate::links::FramedLinks;
 use crate::names::{addresses, catalogue_replicas, place};
 use crate::replicas::message_tap::{Envelope, Payload};
 use crate::replicas::node::Exchange;
@@ -51,6 +52,7 @@ struct Links {
     region: usize,
     nodes: Rc<Nodes>,
     calls: Calls,
+    framed: Rc<FramedLinks>,
     /// Calls to other regions, by request id.
     remote_calls: RefCell<BTreeMap<u64, oneshot::Sender<Frame>>>,
 }
@@ -78,7 +80,7 @@ fn region_settings(setup: &Setup) -> evenkeel_regions::Settings {
         backlog_bytes_max: setup.backlog_bytes_max,
         backlog_ms_max: setup.backlog_ms_max,
         resync_bytes_per_second: setup.resync_bytes_per_second,
-        verify_bytes_per_second: 1 << 20,
+        verify_bytes_per_second: if setup.verifies_continuously { 1 << 20 } else { 0 },
         batch_rows_max: setup.batch_rows_max,
     }
 }
@@ -156,6 +158,7 @@ impl Core for RegionCore {
             region,
             nodes: Rc::new(Nodes::new(addresses(&start.shape, &start.incarnations), holders)),
             calls: Calls::new(place(start.place, 0), start.runtime.clone(), start.outbox.clone()),
+            framed: FramedLinks::new(place(start.place, 0), start.runtime.clone(), start.outbox.clone()),
             remote_calls: RefCell::default(),
             start,
         });
@@ -172,7 +175,13 @@ impl Core for RegionCore {
     fn receive(&self, _: CoreAddr, Envelope { from, said, .. }: Envelope) {
         let (Some(running), links) = (self.running(), self.links.clone()) else { return };
         match said {
-            Payload::Core(message) => running.service.receive(from, message),
+            Payload::Link(frame) => {
+                links
+                    .framed
+                    .receive(from, &frame)
+                    .into_iter()
+                    .for_each(|message| running.service.receive(from, message));
+            }
             Payload::Request(request) if links.calls.is_new(&request) => {
                 let send = move |response| links.calls.send(from, Payload::Response(response));
                 running.serve(Principal::node(from.node), request, send);
@@ -220,7 +229,7 @@ impl Core for RegionCore {
 
 impl Outbox for Links {
     fn send(&self, to: ShardAddr, message: CoreMessage) {
-        self.calls.send(to, Payload::Core(message));
+        self.framed.send(to, message);
     }
 }
 

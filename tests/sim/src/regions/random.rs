@@ -91,6 +91,7 @@ pub fn setup(seed: u64) -> Setup {
         backlog_bytes_max: if random.once_in(3) { 2 << 10 } else { 1 << 20 },
         backlog_ms_max: if random.once_in(6) { 2_000 } else { 86_400_000 },
         batch_rows_max: 2 << random.below(4),
+        verifies_continuously: true,
         resync_bytes_per_second: if random.once_in(2) { 8 << 10 } else { 1 << 20 },
     }
 }

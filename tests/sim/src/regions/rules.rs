@@ -99,12 +99,13 @@ pub fn setup() -> Setup {
         backlog_bytes_max: 4 << 10,
         backlog_ms_max: 86_400_000,
         batch_rows_max: 4,
+        verifies_continuously: true,
         resync_bytes_per_second: 1 << 20,
     }
 }
 
 /// Creates a table in A with an item at [`KEY`], and adds replicas. Returns the item's mark.
-async fn start(sim: &Simulation, others: &[usize]) -> Checked<u64> {
+pub async fn start(sim: &Simulation, others: &[usize]) -> Checked<u64> {
     sim.wan.borrow_mut().delay_ms = 10;
     sim.create_table().await?;
     let mark = sim.write(A, KEY, Put).await?;

@@ -2,7 +2,8 @@
 
 use super::Local;
 use crate::cluster;
-use crate::names::{partition_number, there};
+use crate::links::{FramedLinks, messages};
+use crate::names::partition_number;
 use crate::watch::PromiseChecker;
 use evenkeel_model::catalogue::{PartitionRow, partitions_prefix};
 use evenkeel_model::{ItemView, MemberKind, PartitionId, ShardAddr};
@@ -23,7 +24,7 @@ pub struct Envelope {
 /// What cores say to each other.
 #[derive(Clone, Debug)]
 pub enum Payload {
-    Core(CoreMessage),
+    Link(Frame),
     Request(Frame),
     Response(Frame),
     /// The sender has no CPU headroom.
@@ -34,6 +35,7 @@ pub enum Payload {
 pub struct ObservedOutbox {
     pub from: ShardAddr,
     pub outbox: cluster::Outbox<Envelope>,
+    pub links: std::rc::Rc<FramedLinks>,
     /// The disk was restored from an older copy.
     pub is_old: bool,
 }
@@ -46,7 +48,7 @@ impl Outbox for ObservedOutbox {
             let from = self.from;
             self.outbox.watch().report(format!("{from} takes part with an older copy of its disk"));
         }
-        self.outbox.send(there(to), Envelope { from: self.from, to, said: Payload::Core(message) });
+        self.links.send(to, message);
     }
 }
 
@@ -104,12 +106,14 @@ pub fn check_read(member: &Local, item: Option<&[u8]>, watch: &PromiseChecker) {
 impl fmt::Display for Envelope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.said {
-            Payload::Core(CoreMessage::Support { support, chosen }) => {
-                write!(f, "support {support:?}")?;
-                chosen.iter().try_for_each(|message| write!(f, "; {}", Description(message)))
-            }
-            Payload::Core(CoreMessage::Group(message)) => Description(message).fmt(f),
-            Payload::Core(CoreMessage::Log(word)) => write!(f, "of logs: {word:?}"),
+            Payload::Link(frame) => messages(frame).iter().try_for_each(|message| match message {
+                CoreMessage::Support { support, chosen } => {
+                    write!(f, "support {support:?}")?;
+                    chosen.iter().try_for_each(|message| write!(f, "; {}", Description(message)))
+                }
+                CoreMessage::Group(message) => write!(f, "[{}]", Description(message)),
+                CoreMessage::Log(report) => write!(f, "WAL position: {report:?}"),
+            }),
             Payload::Request(frame) | Payload::Response(frame) => {
                 let kind = Kind::from_number(frame.header.kind).expect("all nodes run one version");
                 write!(f, "{kind:?} #{:x}", frame.header.request_id)?;

@@ -8,6 +8,7 @@ use super::transport::{Calls, Connections, ShardTransport, open_frame};
 use super::{Local, LocalEngine, LocalShard, RETRY};
 use crate::archives::{Archive, CLUSTER};
 use crate::cluster::{Outbox, Shape, Start, Throttle};
+use crate::links::FramedLinks;
 use crate::names::{address, addresses, catalogue_replicas, partition_number, place};
 use crate::tables::Feed;
 use bytes::Bytes;
@@ -40,6 +41,7 @@ pub struct Node {
     pub outbox: Outbox<Envelope>,
     pub start: Start<Envelope>,
     pub calls: Rc<Calls>,
+    pub links: Rc<FramedLinks>,
     /// The dedicated metadata server that runs beside this core, if any.
     pub dedicated: RefCell<Option<DedicatedServer>>,
     /// Partitions that were split before the restart, and whose pages are still shared.
@@ -96,9 +98,10 @@ impl Node {
         let (runtime, outbox) = (start.runtime.clone(), start.outbox.clone());
         let archive = start.archive.as_ref().map(|archive| connect(archive, &runtime));
         let archive = ShardArchive::new(archive, start.node.settings.clone(), &engine, runtime.clone());
+        let links = FramedLinks::new(own, runtime.clone(), outbox.clone());
         let mut config = super::core_config(
             own,
-            ObservedOutbox { from: own, outbox: outbox.clone(), is_old: start.is_old },
+            ObservedOutbox { from: own, outbox: outbox.clone(), links: links.clone(), is_old: start.is_old },
         );
         config.epoch = start.epoch;
         config.verifier = archive.verifier();
@@ -139,6 +142,7 @@ impl Node {
                     runtime.clone(),
                 ),
                 calls: Rc::new(Calls::new(own, runtime.clone(), outbox.clone())),
+                links,
                 dedicated: RefCell::default(),
                 uncut: RefCell::new(engine.uncut()),
                 awaited: RefCell::default(),

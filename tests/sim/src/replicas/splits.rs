@@ -25,7 +25,7 @@ impl Splits {
     /// Returns whether a turn's outgoing messages first propose a split.
     pub fn look_for_ends(&mut self, node: &Node, sent: &[Outgoing<Envelope>]) -> bool {
         let before = self.ending.len();
-        for partition in sent.iter().filter_map(changed_for_long) {
+        for partition in sent.iter().flat_map(link_messages).filter_map(changed_for_long) {
             let whole = node.local(partition).filter(|whole| whole.children_in_log().is_some());
             let is_new = |whole: &Rc<Local>| self.ending.iter().all(|known| !Rc::ptr_eq(known, whole));
             let whole = whole.filter(is_new);
@@ -74,14 +74,20 @@ impl Splits {
     }
 }
 
+fn link_messages(sent: &Outgoing<Envelope>) -> Vec<CoreMessage> {
+    match sent {
+        Outgoing::Message { message: Envelope { said: Payload::Link(frame), .. }, .. } => {
+            crate::links::messages(frame)
+        }
+        _ => Vec::new(),
+    }
+}
+
 /// The partition of a proposal with persistent entry metadata, such as a split entry.
-fn changed_for_long(sent: &Outgoing<Envelope>) -> Option<PartitionId> {
-    let Outgoing::Message { message: Envelope { said: Payload::Core(message), .. }, .. } = sent else {
-        return None;
-    };
+fn changed_for_long(message: CoreMessage) -> Option<PartitionId> {
     let CoreMessage::Group(GroupMessage { partition, body, .. }) = message else { return None };
     let Body::Consensus { entries, .. } = body else { return None };
-    entries.last().filter(|last| last.lasting).map(|_| *partition)
+    entries.last().filter(|last| last.lasting).map(|_| partition)
 }
 
 impl Node {

@@ -1,7 +1,7 @@
 //! Global tables in the simulator. `EVENKEEL_LONG=1` runs 2,000 seeds; `EVENKEEL_SEEDS=a..b` chooses others.
 
 use evenkeel_host::memory::seeds;
-use evenkeel_sim::regions::{RULES, lose_two_drives, run, sweep};
+use evenkeel_sim::regions::{RULES, lose_two_drives, pause_and_resume, run, sweep};
 use std::time::Instant;
 
 const SEEDS: u64 = 50;
@@ -24,6 +24,11 @@ fn every_rule_has_a_mutant_that_is_caught() {
     }
     let failures: Vec<String> = RULES.iter().filter_map(|rule| rule.check(0, false).err()).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn an_idle_table_logs_nothing_and_resumes_for_expiry_purging_and_verification() {
+    seeds(1).try_for_each(pause_and_resume).unwrap();
 }
 
 #[test]

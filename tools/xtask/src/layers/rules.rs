@@ -69,6 +69,7 @@ pub const RULES: Rules = Rules {
         level(4, "node/control", "evenkeel-control"),
         level(4, "node/changes", "evenkeel-changes"),
         level(4, "node/regions", "evenkeel-regions"),
+        level(4, "node/link", "evenkeel-link"),
         level(5, "node/service", "evenkeel-node-service"),
         level(6, "node/server", "evenkeel-node"),
         level(2, "router/authentication", "evenkeel-authentication"),

@@ -6,7 +6,9 @@ use crate::offload::sized;
 use crate::operations::items::PageResult;
 use crate::operations::{ANSWER_BYTES, Call, OpenTable, consistency};
 use crate::response::{ApiResponse, malformed};
+use evenkeel_client::expression::Selection;
 use evenkeel_client::{Consistency, Error, ItemPage, KeyHint, RangeRequest};
+use evenkeel_dynamodb::expression::Projection;
 use evenkeel_dynamodb::key::{Index, KeyRange, Source, no_such_index};
 use evenkeel_dynamodb::reply::{self, CapacityParts, PageReply, read_half_units};
 use evenkeel_dynamodb::request::ReadPage;
@@ -25,6 +27,7 @@ pub async fn read_page(
     source: &Source<'_>,
     asked: &ReadPage,
     range: KeyRange,
+    needed: Option<&Projection>,
 ) -> Result<PageResult, ApiError> {
     let needs_items = source.needs_items(asked)?;
     let request = RangeRequest {
@@ -36,16 +39,30 @@ pub async fn read_page(
         bytes_max: PAGE_BYTES_MAX as u32,
         filter: asked.filter.as_ref().map(evenkeel_dynamodb::Condition::encode),
     };
+    let selection = match asked.count_only {
+        // Each fetched item is charged by its size.
+        true if needs_items => Selection::paths(Vec::new()),
+        true => Selection::count(),
+        false => super::selection(needed),
+    };
+    let selection = &selection.encode();
     let page = match source.index() {
         None => {
-            let reading = pin!(opened.client.range_encoded(&opened.table, &request));
+            let reading = pin!(opened.client.range_selected(&opened.table, None, &request, selection));
             charged(call, &opened.table, asked, reading, ItemPage::scanned_bytes).await?
         }
         // Boxed, because most requests read tables.
-        Some(Index::Global(index)) => Box::pin(read_global(call, opened, index, asked, request)).await?,
+        Some(Index::Global(index)) => {
+            Box::pin(read_global(call, opened, index, asked, request, selection)).await?
+        }
         Some(Index::Local(index)) => {
             let table = &opened.table;
-            let reading = Box::pin(opened.client.range_of_index(table, index.id, needs_items, &request));
+            let reading = Box::pin(opened.client.range_selected(
+                table,
+                Some((index.id, needs_items)),
+                &request,
+                selection,
+            ));
             let bytes = |page: &ItemPage| {
                 if needs_items { bytes_with_items(page) } else { page.scanned_bytes() }
             };
@@ -102,6 +119,7 @@ async fn read_global(
     index: &GlobalIndex,
     asked: &ReadPage,
     mut request: RangeRequest,
+    selection: &[u8],
 ) -> Result<ItemPage, ApiError> {
     if call.consistent_index_reads {
         let caught_up = Box::pin(client.wait_for_index(table, &index.name)).await;
@@ -119,17 +137,23 @@ async fn read_global(
     if table.id != index.table {
         return Err(no_such_index(&index.name));
     }
-    let reading = pin!(client.range_encoded(&table, &request));
+    let reading = pin!(client.range_selected(&table, None, &request, selection));
     charged(call, &table, asked, reading, ItemPage::scanned_bytes).await
 }
 
 /// The response to Query and Scan.
 pub async fn answer(asked: ReadPage, found: PageResult) -> Result<ApiResponse, ApiError> {
-    let found_bytes = usize::try_from(found.page.scanned_bytes()).unwrap_or(usize::MAX);
+    let found_bytes = found.page.rows().map(|(_, item)| item.len()).sum();
     let answer = move || {
         let PageResult { page, next, used } = &found;
-        let reply = PageReply { request: &asked, scanned: page.scanned(), next: next.as_ref(), used };
-        let mut out = Vec::with_capacity(ANSWER_BYTES);
+        let reply = PageReply {
+            request: &asked,
+            count: page.len(),
+            scanned: page.scanned(),
+            next: next.as_ref(),
+            used,
+        };
+        let mut out = Vec::with_capacity(ANSWER_BYTES + found_bytes);
         reply::write_page(&mut out, &reply, page.rows().map(|(_, item)| item)).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };

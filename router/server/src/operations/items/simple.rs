@@ -24,7 +24,7 @@ pub async fn get(
     call.caller.check(call.operation, call.region, request)?;
     let opened = call.open(request.table, || KeyHint::among(&request.to_attributes())).await?;
     request.encode_key(&opened.table.schema, key)?;
-    let found = read(call, &opened, key, request.consistent).await?;
+    let found = read(call, &opened, key, request.consistent, &[]).await?;
     if found.item.as_ref().is_some_and(|item| item.len() > BUFFERED_ITEM_BYTES_MAX) {
         return answer_get(GetItem::parse(call.body)?, found).await;
     }

@@ -56,12 +56,17 @@ pub fn text_is(value: &str) -> Vec<u8> {
 
 /// Starts a consistency check on a leader. Returns its number.
 pub fn begin_comparison(world: &mut World, leader: usize) -> u64 {
+    try_begin_comparison(world, leader).unwrap()
+}
+
+/// The same, or `None` if it no longer leads after the previous check.
+pub fn try_begin_comparison(world: &mut World, leader: usize) -> Option<u64> {
     let is_idle = |world: &World| {
         let last = world.partition(leader).scrub().comparison();
         last.number == 0 || last.is_over
     };
     assert!(world.until(60 * SECOND, is_idle));
-    world.partition(leader).scrub().compare().unwrap()
+    world.partition(leader).scrub().compare()
 }
 
 /// The `count` of a stored item.

@@ -5,10 +5,10 @@
 //! chosen ones.
 
 use super::{inspection, message as wire};
+use crate::membership::{decode_members, encode_members};
 use bytes::{Bytes, BytesMut};
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
 use evenkeel_model::{Slot, Timestamp, item};
-use evenkeel_node_service::membership::{decode_members, encode_members};
 use evenkeel_partition::{
     Body, CoreMessage, GroupMessage, PieceDelta, SnapshotEnd, SnapshotPiece, WalReport,
 };
@@ -50,16 +50,27 @@ pub enum CodecError {
     /// A kind that no link carries.
     #[error("frame kind {0:#06x} is not a replication message")]
     Kind(u16),
+    /// A record with this invalid field.
+    #[error("a replication record has an invalid {0}")]
+    Record(&'static str),
+}
+
+impl From<bytes::TryGetError> for CodecError {
+    fn from(_: bytes::TryGetError) -> CodecError {
+        CodecError::Record("length")
+    }
 }
 
 /// Encodes a message between group members.
-#[cfg(test)]
 pub fn encode_group(message: &GroupMessage) -> Bytes {
-    evenkeel_wire::encode_with(&|to| append_group(to, message))
+    evenkeel_wire::encode_with(&|to| {
+        to.reserve(frame_bytes(message).unwrap_or(0));
+        append_group(to, message);
+    })
 }
 
 /// The size of the frame of an accept or an acknowledgement; `None` for messages with other attachments.
-pub fn frame_bytes(message: &GroupMessage) -> Option<usize> {
+fn frame_bytes(message: &GroupMessage) -> Option<usize> {
     let Body::Consensus { votes, entries, members: None, .. } = &message.body else { return None };
     let of_operation = |wire::Operation { key, image }: wire::Operation<'_>| {
         size_of::<wire::ArchivedOperation<'_>>() + key.len() + image.map_or(0, <[u8]>::len)
@@ -73,7 +84,7 @@ pub fn frame_bytes(message: &GroupMessage) -> Option<usize> {
 }
 
 /// Appends the frame of a message between group members.
-pub fn append_group(to: &mut BytesMut, message: &GroupMessage) {
+fn append_group(to: &mut BytesMut, message: &GroupMessage) {
     let head = head(message);
     match &message.body {
         Body::Consensus { message, votes, entries, end, members } => {
@@ -142,7 +153,7 @@ pub fn encode_support(
 }
 
 /// Encodes a WAL position message.
-pub fn encode_log_word(word: WalReport) -> Bytes {
+pub fn encode_wal_report(word: WalReport) -> Bytes {
     let end = |LogEnd { run, frame }| wire::LogEnd { run, frame };
     let word = match word {
         WalReport::Question { run } => wire::WalReport::Question(run),
@@ -152,7 +163,7 @@ pub fn encode_log_word(word: WalReport) -> Bytes {
     encode(&word, 0, 0)
 }
 
-fn read_log_word(word: &wire::ArchivedWalReport) -> WalReport {
+fn read_wal_report(word: &wire::ArchivedWalReport) -> WalReport {
     let end = |end: &wire::ArchivedLogEnd| LogEnd { run: end.run.into(), frame: end.frame.into() };
     match word {
         wire::ArchivedWalReport::Question(run) => WalReport::Question { run: (*run).into() },
@@ -166,12 +177,24 @@ fn read_log_word(word: &wire::ArchivedWalReport) -> WalReport {
 /// Size of a support frame without group announcements.
 const SUPPORT_BYTES: usize = evenkeel_wire::HEADER_BYTES + size_of::<wire::ArchivedCoreSupport>();
 
-/// The message in a frame.
+/// Appends the messages of a frame. After an error, the link must be closed and the messages discarded.
+pub fn decode_frame(frame: &Frame, messages: &mut Vec<CoreMessage>) -> Result<(), CodecError> {
+    if frame.header.kind != Kind::Records as u16 {
+        return decode_message(frame).map(|message| messages.push(message));
+    }
+    let mut rest = &frame.body[..];
+    while !rest.is_empty() {
+        messages.push(CoreMessage::Group(crate::record::read(&mut rest)?));
+    }
+    Ok(())
+}
+
+/// The message that has a frame to itself.
 pub fn decode_message(frame: &Frame) -> Result<CoreMessage, CodecError> {
     match Kind::from_number(frame.header.kind) {
         Some(Kind::CoreSupport) => Ok(read_support(decode::<wire::CoreSupport>(frame)?)),
         Some(Kind::Group) => Ok(CoreMessage::Group(read_group(decode::<wire::Group>(frame)?)?)),
-        Some(Kind::WalReport) => Ok(CoreMessage::Log(read_log_word(decode::<wire::WalReport>(frame)?))),
+        Some(Kind::WalReport) => Ok(CoreMessage::Log(read_wal_report(decode::<wire::WalReport>(frame)?))),
         Some(Kind::Inspection) => {
             let inspection = decode::<wire::Inspection>(frame)?;
             let body = inspection::read(&inspection.finding).ok_or(CodecError::Size)?;
@@ -197,9 +220,13 @@ fn entry(entry: &Entry) -> wire::Entry<'_> {
         timestamp: entry.timestamp,
         chosen: entry.chosen,
         operations: u32::try_from(entry.operations.len()).expect("an entry has less than 2^32 operations"),
-        note_flags: (u8::from(entry.lasting) * wire::LASTING) | (u8::from(entry.has_kind) * wire::HAS_KIND),
+        note_flags: metadata_flags(entry),
         note: &entry.note,
     }
+}
+
+pub fn metadata_flags(entry: &Entry) -> u8 {
+    (u8::from(entry.lasting) * wire::LASTING) | (u8::from(entry.has_kind) * wire::HAS_KIND)
 }
 
 fn operation(operation: &Operation) -> wire::Operation<'_> {
@@ -320,21 +347,31 @@ fn read_entries(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Vec<En
     Ok(entries)
 }
 
+fn check_key(key: &[u8]) -> Result<(), CodecError> {
+    if (1..=ENCODED_KEY_BYTES_MAX).contains(&key.len()) { Ok(()) } else { Err(CodecError::Size) }
+}
+
 fn read_key(key: &[u8]) -> Result<Rc<[u8]>, CodecError> {
-    if key.is_empty() || key.len() > ENCODED_KEY_BYTES_MAX {
-        return Err(CodecError::Size);
+    check_key(key).map(|()| Rc::from(key))
+}
+
+pub fn check_operation(operation: &Operation) -> Result<(), CodecError> {
+    match operation {
+        // A follower accepts every row that the leader's WAL does. A change record is larger than its item.
+        Operation::Put { image, .. } if !(item::HEADER_BYTES..=FRAME_BYTES_MAX).contains(&image.len()) => {
+            Err(CodecError::Size)
+        }
+        Operation::Put { key, .. } | Operation::Delete { key } => check_key(key),
     }
-    Ok(Rc::from(key))
 }
 
 fn read_operation(operation: &wire::ArchivedOperation<'_>) -> Result<Operation, CodecError> {
-    let key = read_key(&operation.key)?;
-    let Some(image) = operation.image.as_ref() else { return Ok(Operation::Delete { key }) };
-    // A follower accepts every row that the leader's WAL does. A change record is larger than its item.
-    if !(item::HEADER_BYTES..=FRAME_BYTES_MAX).contains(&image.len()) {
-        return Err(CodecError::Size);
-    }
-    Ok(Operation::Put { key, image: Rc::from(&**image) })
+    let key = Rc::from(&*operation.key);
+    let operation = match operation.image.as_deref() {
+        Some(image) => Operation::Put { key, image: Rc::from(image) },
+        None => Operation::Delete { key },
+    };
+    check_operation(&operation).map(|()| operation)
 }
 
 fn read_vote(vote: &Archived<Vote>) -> Result<Vote, CodecError> {

@@ -1,9 +1,7 @@
 //! Messages between cores round-trip, and no input crashes the decoder.
 
 use super::codec::*;
-use super::frame_cache::{FrameCache, append_readdressed, share_readdressed};
 use super::message as wire;
-use evenkeel_host::memory::allocations;
 use evenkeel_model::{
     Ballot, Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, Timestamp,
     hex::Hex, item,
@@ -18,9 +16,9 @@ use evenkeel_wire::message::Members;
 use evenkeel_wire::{Frame, HEADER_BYTES, encode, frame};
 use std::rc::Rc;
 
-const BALLOT: Ballot = Ballot { round: 77, replica: 3 };
+pub const BALLOT: Ballot = Ballot { round: 77, replica: 3 };
 
-fn anchor(slot: u64) -> Anchor {
+pub fn anchor(slot: u64) -> Anchor {
     Anchor { slot: Slot(slot), checksum: u128::from(slot) << 70 | 9 }
 }
 
@@ -38,11 +36,11 @@ fn members() -> Membership {
     ])
 }
 
-fn put(key: &[u8], bytes: usize) -> Operation {
+pub fn put(key: &[u8], bytes: usize) -> Operation {
     Operation::Put { key: Rc::from(key), image: Rc::from(vec![7; item::HEADER_BYTES + bytes]) }
 }
 
-fn entry(slot: u64, operations: Vec<Operation>) -> Entry {
+pub fn entry(slot: u64, operations: Vec<Operation>) -> Entry {
     Entry {
         slot: Slot(slot),
         ballot: BALLOT,
@@ -55,12 +53,12 @@ fn entry(slot: u64, operations: Vec<Operation>) -> Entry {
     }
 }
 
-fn group(body: Body) -> GroupMessage {
+pub fn group(body: Body) -> GroupMessage {
     let (from, to) = (MemberId(1), MemberId(2));
     GroupMessage { partition: PartitionId(7), generation: Generation(4), from, to, body }
 }
 
-fn plain(message: Message) -> Body {
+pub fn plain(message: Message) -> Body {
     Body::Consensus { message, votes: Vec::new(), entries: Vec::new(), end: 0, members: None }
 }
 
@@ -149,7 +147,7 @@ fn support() -> Support {
     Support { incarnation: 3, wish: Some(Time(1 << 50)), answer: Some(answer) }
 }
 
-fn commit(partition: u64) -> GroupMessage {
+pub fn commit(partition: u64) -> GroupMessage {
     let message = group(plain(Message::Commit { chosen: anchor(partition) }));
     GroupMessage { partition: PartitionId(partition), ..message }
 }
@@ -168,59 +166,6 @@ fn every_message_of_a_group_comes_back_as_it_was() {
     }
 }
 
-/// What a leader sends a follower: these entries, of which the last one has this checksum.
-fn accept(to: u32, entries: Vec<Entry>, end: u128) -> GroupMessage {
-    let (generation, after) = (Generation(4), anchor(6));
-    let message = Message::Accept { ballot: BALLOT, generation, after, chosen: Slot(5) };
-    let body = Body::Consensus { message, votes: Vec::new(), entries, end, members: None };
-    GroupMessage { to: MemberId(to), ..group(body) }
-}
-
-#[test]
-fn the_second_follower_is_sent_the_first_ones_frame_under_its_own_number() {
-    let entries = vec![entry(7, vec![put(b"key", 1000)])];
-    let outline = accept(3, Vec::new(), 9);
-    let mut repeats = FrameCache::default();
-    assert_eq!(repeats.find(&outline), None);
-    let first = accept(2, entries.clone(), 9);
-    repeats.insert(&first, encode_group(&first));
-    let mut buffer = bytes::BytesMut::from("earlier");
-    append_readdressed(&mut buffer, &repeats.find(&outline).unwrap(), outline.to);
-    assert_eq!(buffer[7..], encode_group(&accept(3, entries, 9)));
-    let (mut lane, mut sent) = (evenkeel_wire::SendBuffer::default(), Vec::new());
-    share_readdressed(&mut lane, &repeats.find(&outline).unwrap(), outline.to);
-    lane.drain(|chunk| std::io::Write::write_all(&mut sent, &std::mem::take(chunk))).unwrap();
-    assert_eq!(sent, buffer[7..]);
-    assert_eq!(frame_bytes(&first), Some(buffer.len() - 7));
-    assert_eq!(repeats.find(&accept(3, Vec::new(), 8)), None, "these are other entries");
-}
-
-#[test]
-fn a_put_takes_few_allocations_from_core_to_core() {
-    let first = accept(2, vec![entry(7, vec![put(b"key", 1000)])], 9);
-    let outline = accept(3, Vec::new(), 9);
-    let mut repeats = FrameCache::default();
-    let (mut taken, mut lane) = ([0; 3], evenkeel_wire::SendBuffer::default());
-    // The first round allocates reusable buffers.
-    for _ in 0..2 {
-        let begun = allocations();
-        let frame = lane.append_shared(|buffer| append_group(buffer, &first));
-        repeats.insert(&first, frame.clone());
-        let encoded = allocations();
-        let again = repeats.find(&outline).unwrap();
-        lane.append(|buffer| append_readdressed(buffer, &again, outline.to));
-        let repeated = allocations();
-        let frame = frame::open(frame).unwrap();
-        let opened = allocations();
-        let read = decode_message(&frame);
-        taken = [encoded - begun, repeated - encoded, allocations() - opened];
-        assert!(read.is_ok());
-    }
-    // Only decoding allocates: the entry list, the key and the item.
-    let most = [0, 0, 3];
-    assert!(taken.iter().zip(most).all(|(taken, most)| *taken <= most), "{taken:?}, at most {most:?}");
-}
-
 #[test]
 fn what_is_said_of_logs_comes_back_as_it_was() {
     let end = LogEnd { run: 1 << 60, frame: 9 };
@@ -230,7 +175,7 @@ fn what_is_said_of_logs_comes_back_as_it_was() {
         WalReport::Answer { run: 7, known: Some(end) },
         WalReport::Report(end),
     ] {
-        let frame = frame::open(encode_log_word(word)).unwrap();
+        let frame = frame::open(encode_wal_report(word)).unwrap();
         let CoreMessage::Log(found) = decode_message(&frame).unwrap() else { panic!("{word:?}") };
         assert_eq!(found, word);
     }
@@ -258,7 +203,11 @@ fn support_comes_back_with_as_much_as_its_datagram_has_room_for() {
 
 #[test]
 fn the_bytes_of_version_3_are_frozen() {
-    let accept = accept(2, vec![entry(7, vec![put(b"key", 1)])], 0x0123_4567_89ab_cdef);
+    let message =
+        Message::Accept { ballot: BALLOT, generation: Generation(4), after: anchor(6), chosen: Slot(5) };
+    let (entries, end) = (vec![entry(7, vec![put(b"key", 1)])], 0x0123_4567_89ab_cdef);
+    let body = Body::Consensus { message, votes: Vec::new(), entries, end, members: None };
+    let accept = GroupMessage { to: MemberId(2), ..group(body) };
     let bytes = encode_group(&accept);
     let image = "07".repeat(33);
     let hex = Hex(&bytes[HEADER_BYTES..]).to_string();

@@ -1,0 +1,18 @@
+//! The frames of the replication link between two cores.
+//!
+//! Accepts, votes and commit notices of all groups are [records](record) in shared frames, which a [`Batcher`] fills
+//! and releases. Every other [`message`] has its own frame.
+//!
+//! This crate knows no sockets or clocks. Nodes run it over QUIC, and the simulator over its lossy network.
+
+mod batcher;
+mod codec;
+#[cfg(test)]
+mod codec_tests;
+mod inspection;
+pub mod membership;
+pub mod message;
+pub mod record;
+
+pub use batcher::Batcher;
+pub use codec::{CodecError, decode_frame, encode_group, encode_support, encode_wal_report};

@@ -1,0 +1,191 @@
+//! A link that is up: puts messages on its lanes, and reads the peer's frames.
+
+use super::chunks::{Incoming, Outgoing};
+use super::limits::{BULK_BYTES_MAX, BULK_PRIORITY, LANE_BYTES_MAX};
+use super::{LinkCounts, add};
+use bytes::Bytes;
+use evenkeel_driver::CoreRuntime;
+use evenkeel_host::Runtime;
+use evenkeel_link::message::{Chunk, ChunksTaken};
+use evenkeel_link::record::RECORDS_FROM;
+use evenkeel_link::{Batcher, decode_frame, encode_group, encode_support};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage};
+use evenkeel_paxos::{Message, Support};
+use evenkeel_quic::{Closed, Connection, Lane};
+use evenkeel_wire::{Frame, Kind, decode, encode};
+use std::error::Error;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Errors of a closed connection are ignored: the link reconnects, and consensus retransmits.
+pub struct ActiveLink {
+    pub connection: Connection,
+    runtime: CoreRuntime,
+    counts: Rc<LinkCounts>,
+    lane: Lane,
+    bulk: Lane,
+    reads_records: bool,
+    batcher: Batcher,
+    /// When the timer for waiting records fires, or last fired.
+    timer_ns: u64,
+    outgoing: Outgoing,
+    incoming: Incoming,
+    /// Whether anything has arrived since `heard_ns`, which only heartbeats update.
+    is_heard: bool,
+    heard_ns: u64,
+}
+
+impl ActiveLink {
+    pub fn new(
+        runtime: CoreRuntime,
+        counts: Rc<LinkCounts>,
+        lane: Lane,
+        log_version: u16,
+    ) -> Result<Self, Closed> {
+        let connection = lane.connection();
+        let bulk = connection.open_lane()?;
+        bulk.set_priority(BULK_PRIORITY);
+        Ok(ActiveLink {
+            connection,
+            runtime,
+            counts,
+            lane,
+            bulk,
+            reads_records: log_version >= RECORDS_FROM,
+            batcher: Batcher::default(),
+            timer_ns: 0,
+            outgoing: Outgoing::default(),
+            incoming: Incoming::default(),
+            is_heard: false,
+            heard_ns: runtime.now_ns(),
+        })
+    }
+
+    /// How long nothing has arrived, to within the interval between calls.
+    pub fn silence(&mut self, now_ns: u64) -> Duration {
+        if std::mem::take(&mut self.is_heard) {
+            self.heard_ns = now_ns;
+        }
+        Duration::from_nanos(now_ns.saturating_sub(self.heard_ns))
+    }
+
+    /// Decodes the messages that a frame completes.
+    pub fn read(&mut self, mut frame: Frame, messages: &mut Vec<CoreMessage>) -> Result<(), Box<dyn Error>> {
+        self.is_heard = true;
+        if frame.header.kind == Kind::ChunksTaken as u16 {
+            self.outgoing.taken(decode::<ChunksTaken>(&frame)?.bytes.into());
+            self.send_chunks();
+            return Ok(());
+        }
+        if frame.header.kind == Kind::Chunk as u16 {
+            let complete = self.incoming.push(decode::<Chunk>(&frame)?)?;
+            if let Some(bytes) = self.incoming.untold() {
+                let _ = self.lane.send(encode(&ChunksTaken { bytes }, 0, 0));
+            }
+            let Some(complete) = complete else { return Ok(()) };
+            frame = complete;
+        }
+        decode_frame(&frame, messages)?;
+        add(&self.counts.received);
+        for message in messages {
+            if let CoreMessage::Group(message) = message {
+                self.batcher.observe(message);
+            }
+        }
+        if self.batcher.due_ns().is_some() {
+            self.connection.request_flush();
+        }
+        Ok(())
+    }
+
+    pub fn send_support(&mut self, support: &Support, chosen: Vec<GroupMessage>) {
+        let bytes_max = self.connection.datagram_bytes_max().unwrap_or(0);
+        let (frame, rest) = encode_support(support, chosen, bytes_max);
+        add(&self.counts.sent);
+        let _ = if frame.len() <= bytes_max {
+            self.connection.send_datagram(frame)
+        } else {
+            self.lane.send(frame)
+        };
+        rest.iter().for_each(|message| self.send_group(message));
+    }
+
+    /// Queues a message, unless its lane is full.
+    pub fn send_group(&mut self, message: &GroupMessage) {
+        let is_bulk = is_bulk(&message.body);
+        let (lane, bytes_max) =
+            if is_bulk { (&self.bulk, BULK_BYTES_MAX) } else { (&self.lane, LANE_BYTES_MAX) };
+        if lane.outgoing_bytes() > bytes_max {
+            return add(&self.counts.dropped);
+        }
+        if self.reads_records
+            && self.outgoing.is_immediate(message.partition, 0)
+            && self.batcher.push(message)
+        {
+            add(&self.counts.records);
+            return match self.batcher.is_full() {
+                true => self.send_records(self.runtime.now_ns()),
+                false => self.connection.request_flush(),
+            };
+        }
+        add(&self.counts.sent);
+        let frame = encode_group(message);
+        if is_bulk {
+            let _ = self.bulk.send(frame);
+            return;
+        }
+        // A group's messages stay in order.
+        self.send_records(self.runtime.now_ns());
+        if let Some(frame) = self.outgoing.offer(message.partition, frame) {
+            let _ = self.lane.send(frame);
+        }
+        self.send_chunks();
+    }
+
+    pub fn send_frame(&self, frame: Bytes) {
+        add(&self.counts.sent);
+        let _ = self.lane.send(frame);
+    }
+
+    /// Sends the waiting records if they are due, or else sets a timer.
+    pub fn flush(&mut self) {
+        let Some(due_ns) = self.batcher.due_ns() else { return };
+        let now_ns = self.runtime.now_ns();
+        if due_ns <= now_ns {
+            self.send_records(now_ns);
+        } else if self.timer_ns <= now_ns {
+            // Deadlines only rise, so a running timer is early enough.
+            self.timer_ns = due_ns;
+            let (runtime, connection) = (self.runtime, self.connection.clone());
+            runtime.spawn_unboxed(async move {
+                while let Some(left_ns @ 1..) = due_ns.checked_sub(runtime.now_ns()) {
+                    runtime.sleep(Duration::from_nanos(left_ns)).await;
+                }
+                connection.request_flush();
+            });
+        }
+    }
+
+    fn send_records(&mut self, now_ns: u64) {
+        if let Some(frame) = self.batcher.take(now_ns) {
+            self.send_frame(frame);
+        }
+    }
+
+    /// Sends as many chunks as flow control allows.
+    fn send_chunks(&mut self) {
+        while let Some(frame) = self.outgoing.next() {
+            let _ = self.lane.send(frame);
+        }
+    }
+}
+
+/// Whether a message uses the low-priority lane.
+fn is_bulk(body: &Body) -> bool {
+    match body {
+        // One without items tells a log replica where to begin.
+        Body::Piece(piece) => !piece.items.is_empty() || piece.delta.is_some(),
+        Body::Page(_) | Body::Consensus { message: Message::Entries { .. }, .. } => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,126 @@
+//! Hints: optional bytes before a request's archive, which let the server respond with less.
+//!
+//! An archive has its root at the end and relative pointers, so earlier releases ignore a hint and respond in full. A
+//! sender must therefore accept both responses. The hint ends where the data of the message's first borrowed field begins.
+//!
+//! | request | hint | shorter response |
+//! |---|---|---|
+//! | `Get`, `Range`, `RangeOfIndex` | an `expression::Selection` | reduced items, or `CountedPage` |
+//! | `LookUps` | the [`RouteDigest`] of the sender's cached results | `RoutesUnchanged` |
+
+use crate::Frame;
+use crate::message::{
+    ArchivedGet, ArchivedLookUps, ArchivedRange, LookupResponse, NodeAddress, RouteVersion,
+};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+fn before<'a>(frame: &'a Frame, first_field: &[u8]) -> &'a [u8] {
+    frame.body.get(..first_field.as_ptr().addr().wrapping_sub(frame.body.as_ptr().addr())).unwrap_or_default()
+}
+
+impl ArchivedGet<'_> {
+    /// The hint in this request's frame; empty if there is none.
+    pub fn hint<'a>(&self, frame: &'a Frame) -> &'a [u8] {
+        before(frame, &self.key)
+    }
+}
+
+impl ArchivedRange<'_> {
+    /// The hint in this request's frame; empty if there is none.
+    pub fn hint<'a>(&self, frame: &'a Frame) -> &'a [u8] {
+        before(frame, &self.lower)
+    }
+}
+
+impl ArchivedLookUps<'_> {
+    /// Whether the hint in this request's frame shows that the sender already has a response.
+    pub fn knows(&self, frame: &Frame, response: &LookupResponse<'_>) -> bool {
+        let hint = self.asked.first().map_or(&[][..], |first| before(frame, first.table.as_bytes()));
+        !hint.is_empty() && RouteDigest::of(response).is_some_and(|digest| digest.to_bytes() == hint)
+    }
+}
+
+/// A hash of the results of a batch of lookups, in order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RouteDigest(u64);
+
+impl RouteDigest {
+    /// The digest of a response, if it has a route for every lookup.
+    pub fn of(response: &LookupResponse<'_>) -> Option<RouteDigest> {
+        let (mut digest, mut previous) = (RouteDigest::default(), None);
+        for answer in &response.answers {
+            if previous.replace(answer.table?) != answer.table {
+                digest.add_table(response.tables.get(answer.table? as usize)?.row);
+            }
+            let route = answer.route.as_ref()?;
+            let nodes = route.copies.iter().chain(&route.logs).filter_map(|place| {
+                let at = response.nodes.binary_search_by_key(&place.node, |node| node.id).ok()?;
+                Some(&*response.nodes[at])
+            });
+            digest.add_route(route.word, nodes);
+        }
+        Some(digest)
+    }
+
+    /// Adds a table's row, before each run of its routes.
+    pub fn add_table(&mut self, row: &[u8]) {
+        self.0 = xxh3_64_with_seed(&xxh3_64(row).to_le_bytes(), self.0);
+    }
+
+    /// Adds a route, and the nodes of its replicas in any order.
+    pub fn add_route<'a>(&mut self, version: RouteVersion, nodes: impl Iterator<Item = &'a NodeAddress>) {
+        let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
+        let hash = |node: &NodeAddress| {
+            let seed = xxh3_64_with_seed(node.zone.as_bytes(), pair(node.id.0, node.port_base.into()));
+            xxh3_64_with_seed(node.host.as_bytes(), seed)
+        };
+        let RouteVersion { partition, generation, version, ballot } = version;
+        let nodes = nodes.map(hash).fold(0, u64::wrapping_add);
+        let fields =
+            [self.0, partition.0, pair(generation.0, version), ballot.round, ballot.replica.into(), nodes];
+        self.0 = xxh3_64(fields.map(u64::to_le_bytes).as_flattened());
+    }
+
+    /// The digest as a hint.
+    pub fn to_bytes(self) -> [u8; 8] {
+        self.0.to_le_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::message::{Get, Range, RangeOfIndex};
+    use crate::{Frame, Message, decode, encode_with_hint, frame};
+    use bytes::BytesMut;
+
+    fn framed(hint: &[u8], message: &impl Message) -> Frame {
+        let mut buffer = BytesMut::from("odd");
+        encode_with_hint(&mut buffer, hint, message, 1, 0);
+        frame::open(buffer.freeze().slice(3..)).unwrap()
+    }
+
+    #[test]
+    fn a_hint_arrives_and_leaves_its_request_unchanged() {
+        let (partition, generation) = Default::default();
+        for (hint, key) in [(&b""[..], &b""[..]), (b"", b"key"), (b"hint!", b""), (b"hint!", b"key")] {
+            let frame = framed(hint, &Get { partition, generation, consistent: true, key });
+            let get = decode::<Get>(&frame).unwrap();
+            assert_eq!((get.hint(&frame), &*get.key), (hint, key));
+            let (upper, filter) = (Some(&b"upper"[..]), Some(&b"filter"[..]));
+            let range = Range {
+                partition,
+                generation,
+                consistent: true,
+                reverse: false,
+                items_max: 1,
+                bytes_max: 1,
+                lower: key,
+                upper,
+                filter,
+            };
+            let frame = framed(hint, &RangeOfIndex { range, index: 1, whole: false });
+            let range = &decode::<RangeOfIndex>(&frame).unwrap().range;
+            assert_eq!((range.hint(&frame), &*range.lower), (hint, key));
+        }
+    }
+}
