@@ -198,26 +198,26 @@ fn after_evictions_a_new_retry_succeeds_and_an_old_one_is_not_applied_again() {
 
 #[test]
 fn a_first_attempt_that_arrives_after_its_retry_was_evicted_is_not_applied() {
-    // An SDK's request, and a native client's last write to this partition.
-    for lowest in [0, 1] {
-        holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| {
-            let mut world = forgetful_world(mutants);
-            let send = |world: &mut World, is_repeated| {
-                let (leader, token) = (world.leader(), RequestToken { session: 8, sequence: 1, lowest });
-                let options = WriteOptions { token: Some(token), is_repeated, ..WriteOptions::default() };
-                let partition = world.partition(leader);
-                world.run(5 * SECOND, async move { add_one(&partition, &[11], options).await }).unwrap()
-            };
-            let slot = send(&mut world, true).unwrap().slot;
-            (2..=40).all(|sequence| {
-                increment(&mut world, sequence, false).unwrap();
-                match send(&mut world, false) {
-                    Ok(written) => written.slot == slot,
-                    Err(error) => matches!(error, WriteError::Forgotten),
-                }
-            })
-        });
+    fn holds(mutants: &'static [evenkeel_host::Mutant], lowest: u64) -> bool {
+        let mut world = forgetful_world(mutants);
+        let send = |world: &mut World, is_repeated| {
+            let (leader, token) = (world.leader(), RequestToken { session: 8, sequence: 1, lowest });
+            let options = WriteOptions { token: Some(token), is_repeated, ..WriteOptions::default() };
+            let partition = world.partition(leader);
+            world.run(5 * SECOND, async move { add_one(&partition, &[11], options).await }).unwrap()
+        };
+        let slot = send(&mut world, true).unwrap().slot;
+        (2..=40).all(|sequence| {
+            increment(&mut world, sequence, false).unwrap();
+            match send(&mut world, false) {
+                Ok(written) => written.slot == slot,
+                Err(error) => matches!(error, WriteError::Forgotten),
+            }
+        })
     }
+    // An SDK's request, and a native client's last write to this partition.
+    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| holds(mutants, 0));
+    holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| holds(mutants, 1));
 }
 
 #[test]
