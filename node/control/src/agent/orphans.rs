@@ -314,8 +314,15 @@ async fn ask<D: Disk, R: Runtime>(
                     // It has no data that its group could need.
                     members.is_settled()
                 } else {
+                    // One that holds an abandoned swap in its favour takes itself for a voter until another member joins, so no
+                    // member can reuse its data, or even be created beside it.
+                    let blocks_shard = !members.has_removed(member) && partition.may_count(member);
                     // A replica without space for the snapshot has no more data than a log replica.
-                    let kind = if partition.is_out_of_space() { MemberKind::Log } else { partition.kind() };
+                    let kind = if partition.is_out_of_space() || blocks_shard {
+                        MemberKind::Log
+                    } else {
+                        partition.kind()
+                    };
                     let asked = TakeBack { partition: id, generation, member, kind, at: own };
                     reconfigurator.members.take_back(at, &asked).await.is_ok()
                 };
