@@ -21,7 +21,8 @@ const QUIET_CLIENTS: u64 = 8;
 const THINK_TIME: Duration = Duration::from_millis(100);
 /// Keys per partition, and their size: several times a core's memory.
 const KEYS: usize = 60;
-const PADDING_BYTES: usize = 2_000;
+/// A write's outcome must be able to keep the old item, or a retry after any leader change would fail.
+const PADDING_BYTES: usize = 1_700;
 
 /// A lasting fault of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
