@@ -126,15 +126,21 @@ pub struct EngineArguments {
     /// Binary that runs the other engines, built with `cargo build --release --manifest-path bench/peers/Cargo.toml`.
     #[arg(long, value_name = "FILE", default_value = "bench/peers/target/release/evenkeel-bench-peers")]
     pub(crate) peers: PathBuf,
-    /// Memory per engine, half of it for caches where configurable.
+    /// Memory per engine. Evenkeel divides it as a node does.
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     pub(crate) memory_mib: u64,
     /// Ratio of data to memory.
     #[arg(long, value_name = "TIMES", default_value_t = 4)]
     pub(crate) ratio: u64,
-    /// Size of each value; its key adds 16 bytes.
+    /// Size of each random value; its key adds 16 bytes.
     #[arg(long, visible_alias = "item-bytes", value_name = "BYTES", default_value_t = 1024)]
     pub(crate) value_bytes: usize,
+    /// The values: random (incompressible), orders (nested items) or events (flat items).
+    #[arg(long, value_name = "SHAPE", default_value = "random")]
+    pub(crate) shape: evenkeel_load::steps::Shape,
+    /// Overwrite at least this share of the items; the default takes two folds.
+    #[arg(long, value_name = "PERCENT", default_value_t = 60, conflicts_with = "quick")]
+    pub(crate) overwrite_percent: u16,
     /// Leaf page size of Evenkeel's trees.
     #[arg(long, value_name = "BYTES", default_value_t = evenkeel_storage::Limits::default().leaf_bytes)]
     pub(crate) leaf_bytes: usize,

@@ -1,7 +1,7 @@
 //! `evenkeel bench engine`: compares one shard's storage engine with other engines and the raw disk.
 //!
 //! ```text
-//! load ── for each round: puts, gets, scan ── merges ── overwrites ── (killed) ── restart
+//! load ── overwrites ── (killed) ── restart ── for each round: puts, gets, queries, scan ── merges
 //! ```
 //!
 //! All engines run a step before the next step begins, so that machine drift affects all alike. Each step has its own
@@ -58,6 +58,7 @@ struct Round {
     cold_get: Outcome,
     cold_gets: Outcome,
     warm_get: Outcome,
+    query: Outcome,
     scan: Outcome,
 }
 
@@ -99,6 +100,7 @@ struct Plan {
     seconds: f64,
     rounds: u32,
     overwrite_seconds: f64,
+    overwrites_min: u64,
 }
 
 impl Plan {
@@ -119,9 +121,13 @@ impl Plan {
         };
         check_span(seconds, rounds)?;
         check_seconds("--overwrite-seconds", overwrite_seconds)?;
-        let settings =
-            Settings::new(memory_mib << 20, arguments.ratio, arguments.value_bytes, arguments.leaf_bytes)?;
-        Ok(Plan { engines, settings, seconds, rounds, overwrite_seconds })
+        let value_bytes = arguments.shape.item_bytes().unwrap_or(arguments.value_bytes);
+        let mut settings =
+            Settings::new(memory_mib << 20, arguments.ratio, value_bytes, arguments.leaf_bytes)?;
+        settings.data.shape = arguments.shape;
+        let overwrites_min =
+            if quick { 0 } else { settings.data.items * u64::from(arguments.overwrite_percent) / 100 };
+        Ok(Plan { engines, settings, seconds, rounds, overwrite_seconds, overwrites_min })
     }
 
     fn items(&self) -> u64 {
@@ -159,6 +165,12 @@ fn measure(
             Ok::<(), BenchError>(())
         };
     all("load", &|_| Step::Load, &|measured, outcome| measured.load = outcome)?;
+    // These come first, so that reads find each engine in its steady state.
+    let overwrite =
+        Step::Overwrite { writers: MANY, seconds: plan.overwrite_seconds, puts: plan.overwrites_min };
+    all("overwrite", &|_| overwrite.clone(), &|measured, outcome| measured.overwrite = outcome)?;
+    let restart = |measured: &EngineResults| Step::Restart { expected: measured.overwrite.witnesses.clone() };
+    all("restart", &restart, &|measured, outcome| measured.restart = outcome)?;
     for _ in 0..plan.rounds {
         eprintln!("floors");
         disk.measure(plan.seconds, plan.items() / ITEMS_PER_COLD_GET)?;
@@ -174,13 +186,10 @@ fn measure(
         next("cold get", plan.cold_get(1), &|round, outcome| round.cold_get = outcome)?;
         next("cold gets", plan.cold_get(MANY), &|round, outcome| round.cold_gets = outcome)?;
         next("warm get", plan.warm_get(), &|round, outcome| round.warm_get = outcome)?;
+        next("query", Step::Query { seconds: plan.seconds }, &|round, outcome| round.query = outcome)?;
         next("scan", Step::Scan, &|round, outcome| round.scan = outcome)?;
     }
     all("merge", &|_| Step::Merge { seconds: plan.seconds }, &|measured, outcome| measured.merge = outcome)?;
-    let overwrite = Step::Put { writers: MANY, seconds: plan.overwrite_seconds };
-    all("overwrite", &|_| overwrite.clone(), &|measured, outcome| measured.overwrite = outcome)?;
-    let restart = |measured: &EngineResults| Step::Restart { expected: measured.overwrite.witnesses.clone() };
-    all("restart", &restart, &|measured, outcome| measured.restart = outcome)?;
     Ok(measured)
 }
 

@@ -4,7 +4,10 @@
 //! and exits without cleanup, like a crash. The process's memory and I/O are thus the engine's, and the next step must
 //! find every acknowledged write.
 
+mod data;
+
 pub use crate::random::Random;
+pub use data::{Data, ITEMS_MAX, KEY_BYTES, Shape, VALUE_BYTES_MIN, is_value_of, key};
 
 use crate::random::mix;
 use hdrhistogram::Histogram;
@@ -17,10 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Bytes of a key.
-pub const KEY_BYTES: usize = 16;
-/// Smallest value: the bytes that distinguish it from all others.
-pub const VALUE_BYTES_MIN: usize = 40;
 /// Acknowledged writes that a step records for the next step to verify.
 const WITNESSES_MAX: usize = 1024;
 /// Longer latencies are clamped to this.
@@ -52,15 +51,6 @@ pub struct Request {
     pub per_second: Option<f64>,
 }
 
-/// The dataset.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Data {
-    /// Number of items.
-    pub items: u64,
-    /// Size of each value.
-    pub value_bytes: usize,
-}
-
 /// One step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
@@ -71,6 +61,20 @@ pub enum Step {
     Put {
         /// Concurrent writers.
         writers: u64,
+        /// Duration.
+        seconds: f64,
+    },
+    /// Like `Put`, but it also lasts for a number of puts, and includes the compactions that they leave behind.
+    Overwrite {
+        /// Concurrent writers.
+        writers: u64,
+        /// Minimum duration.
+        seconds: f64,
+        /// Minimum number of puts.
+        puts: u64,
+    },
+    /// Reads 100 consecutive items from random keys, if the engine's driver can.
+    Query {
         /// Duration.
         seconds: f64,
     },
@@ -134,6 +138,10 @@ pub struct Outcome {
     pub disk_bytes: u64,
     /// Disk usage excluding preallocated space, if known.
     pub used_bytes: Option<u64>,
+    /// Its mean during overwrites.
+    pub mean_used_bytes: Option<u64>,
+    /// Completed folds per partition.
+    pub folds: Option<f64>,
     /// Peak memory in bytes.
     pub memory_max_bytes: u64,
     /// Current anonymous memory.
@@ -211,15 +219,16 @@ impl Outcome {
     /// Counts an item of a scan.
     pub fn scanned(&mut self, key: &[u8], value: &[u8]) {
         self.scanned += 1;
-        let number = read_u64_be(key, 8);
-        if !number.is_some_and(|number| is_value_of(value, number)) {
+        if !data::identity(value)
+            .is_some_and(|(number, _)| data::key(number) == key && is_value_of(value, number))
+        {
             self.fault(format!("key {key:02x?}: found {}", describe(Some(value))));
         }
     }
 
     /// Compares a value with the expected version.
-    pub fn found(&mut self, number: u64, version: u64, value: Option<&[u8]>, value_bytes: usize) {
-        if value.is_none_or(|value| value != self::value(number, version, value_bytes)) {
+    pub fn found(&mut self, number: u64, version: u64, value: Option<&[u8]>, data: Data) {
+        if value.is_none_or(|value| value != data.value(number, version)) {
             self.fault(format!("item {number}, version {version}: found {}", describe(value)));
         }
     }
@@ -381,11 +390,9 @@ impl Tally {
 
 /// Describes an unexpected value.
 pub fn describe(value: Option<&[u8]>) -> String {
-    match value.map(|value| (value.len(), read_u64(value, 16), read_u64(value, 8))) {
+    match value {
         None => "nothing".to_owned(),
-        Some((bytes, number, version)) => {
-            format!("{bytes} bytes of item {number:?}, version {version:?}")
-        }
+        Some(value) => format!("{} bytes of item and version {:?}", value.len(), data::identity(value)),
     }
 }
 
@@ -432,6 +439,7 @@ pub struct Pick {
 /// Picks items at random for one of several writers; each writer has the numbers of one residue class.
 pub struct Picker {
     random: Random,
+    owed: u64,
     items: u64,
     of: u64,
     at: u64,
@@ -439,11 +447,17 @@ pub struct Picker {
 }
 
 impl Picker {
+    /// Whether this writer has yet to make its share of the step's puts.
+    pub fn owes_puts(&self) -> bool {
+        self.owed > 0
+    }
+
     /// For writer `at` of `of`.
     pub fn new(request: &Request, at: u64, of: u64) -> Picker {
         let seed = (u64::from(request.epoch) << 32) | at;
         Picker {
             random: Random(mix(seed)),
+            owed: if let Step::Overwrite { puts, .. } = request.step { puts / of } else { 0 },
             items: request.data.items,
             of,
             at,
@@ -454,6 +468,7 @@ impl Picker {
     /// The next one.
     pub fn pick(&mut self) -> Pick {
         self.version += 1;
+        self.owed = self.owed.saturating_sub(1);
         let number = self.random.below(self.items / self.of) * self.of + self.at;
         Pick { number, version: self.version }
     }
@@ -464,53 +479,6 @@ impl Random {
     pub fn of(request: &Request, at: u64) -> Random {
         Random(mix((u64::from(request.epoch) << 32) | (1 << 31) | at))
     }
-}
-
-/// The key of an item: a hash, as the store's keys begin with, and the number.
-pub fn key(number: u64) -> [u8; KEY_BYTES] {
-    let mut key = [0; KEY_BYTES];
-    key[..8].copy_from_slice(&mix(number.wrapping_add(1)).to_be_bytes());
-    key[8..].copy_from_slice(&number.to_be_bytes());
-    key
-}
-
-/// The value of an item in a version. It does not compress.
-///
-/// | offset | bytes | field |
-/// |---|---|---|
-/// | 4 | 4 | the value's size, where a stored item has its own |
-/// | 8 | 8 | version |
-/// | 16 | 8 | number |
-/// | 32 | … | bits that look random, from number and version |
-pub fn value(number: u64, version: u64, value_bytes: usize) -> Vec<u8> {
-    let mut value = vec![0; value_bytes];
-    let size = u32::try_from(value_bytes).expect("an item is smaller than 4 GiB");
-    value[4..8].copy_from_slice(&size.to_le_bytes());
-    value[8..16].copy_from_slice(&version.to_le_bytes());
-    value[16..24].copy_from_slice(&number.to_le_bytes());
-    let mut random = filler(number, version);
-    for eight in value[32..].chunks_mut(8) {
-        eight.copy_from_slice(&random.draw().to_le_bytes()[..eight.len()]);
-    }
-    value
-}
-
-fn filler(number: u64, version: u64) -> Random {
-    Random(mix(number) ^ version)
-}
-
-/// Whether a value belongs to an item, in any version; checks only its beginning.
-pub fn is_value_of(value: &[u8], number: u64) -> bool {
-    let Some(version) = read_u64(value, 8) else { return false };
-    read_u64(value, 16) == Some(number) && read_u64(value, 32) == Some(filler(number, version).draw())
-}
-
-fn read_u64(bytes: &[u8], at: usize) -> Option<u64> {
-    bytes.get(at..at + 8).map(|eight| u64::from_le_bytes(eight.try_into().expect("eight bytes")))
-}
-
-fn read_u64_be(bytes: &[u8], at: usize) -> Option<u64> {
-    bytes.get(at..at + 8).map(|eight| u64::from_be_bytes(eight.try_into().expect("eight bytes")))
 }
 
 /// Moves this process into the request's cgroup.

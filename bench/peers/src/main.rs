@@ -43,6 +43,11 @@ pub trait Peer: Send + Sync {
     /// Makes what was loaded durable, and waits for the end of background work.
     fn settle(&self) -> Result<(), Fault>;
 
+    /// Waits for the compactions that are due, without flushing.
+    fn finish_compactions(&self) -> Result<(), Fault> {
+        Ok(())
+    }
+
     /// Runs a full compaction. Returns false if the engine has none.
     fn merge(&self) -> Result<bool, Fault>;
 

@@ -15,7 +15,8 @@ use std::time::Duration;
 const MEMTABLES: usize = 4;
 const BACKGROUND_JOBS: i32 = 2;
 const BLOOM_BITS: f64 = 10.0;
-const NO_COMPRESSION: i32 = 0;
+const LZ4: i32 = 4;
+const TWO_LEVEL_INDEX: i32 = 2;
 const SCAN_READ_AHEAD_BYTES: usize = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Properties that are all zero when background work has ended.
@@ -55,6 +56,9 @@ impl RocksDb {
             );
             rocksdb_block_based_options_set_cache_index_and_filter_blocks(table, 1);
             rocksdb_block_based_options_set_cache_index_and_filter_blocks_with_high_priority(table, 1);
+            // Whole indexes and filters would evict each other when the data is much larger than the cache.
+            rocksdb_block_based_options_set_index_type(table, TWO_LEVEL_INDEX);
+            rocksdb_block_based_options_set_partition_filters(table, 1);
             let options = rocksdb_options_create();
             rocksdb_options_set_create_if_missing(options, 1);
             rocksdb_options_set_write_buffer_size(options, half / MEMTABLES);
@@ -62,7 +66,11 @@ impl RocksDb {
             rocksdb_options_set_max_background_jobs(options, BACKGROUND_JOBS);
             rocksdb_options_set_use_direct_reads(options, 1);
             rocksdb_options_set_use_direct_io_for_flush_and_compaction(options, 1);
-            rocksdb_options_set_compression(options, NO_COMPRESSION);
+            rocksdb_options_set_compression(options, LZ4);
+            // The defaults suit memtables of 64 MiB. These keep their proportions at any budget.
+            rocksdb_options_set_target_file_size_base(options, (half / MEMTABLES) as u64);
+            rocksdb_options_set_max_bytes_for_level_base(options, half as u64);
+            rocksdb_options_set_level_compaction_dynamic_level_bytes(options, 1);
             rocksdb_options_set_block_based_table_factory(options, table);
             let db = checked(|fault| rocksdb_open(options, name.as_ptr(), fault))?;
             let durable = rocksdb_writeoptions_create();
@@ -135,6 +143,10 @@ impl Peer for RocksDb {
     fn settle(&self) -> Result<(), Fault> {
         // SAFETY: database and options are open.
         checked(|fault| unsafe { rocksdb_flush(self.db, self.flushes, fault) })?;
+        self.finish_compactions()
+    }
+
+    fn finish_compactions(&self) -> Result<(), Fault> {
         loop {
             let mut works = false;
             for name in WORK {
@@ -161,7 +173,7 @@ impl Peer for RocksDb {
 
     fn notes(&self) -> Vec<String> {
         vec![
-            "sync writes; half block cache, half memtables; direct IO, no compression, bloom filters"
+            "sync writes; half block cache, half memtables; direct IO, LZ4, partitioned Bloom filters"
                 .to_owned(),
         ]
     }

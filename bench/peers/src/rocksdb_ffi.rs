@@ -24,6 +24,11 @@ unsafe extern "C" {
     pub fn rocksdb_options_set_use_direct_io_for_flush_and_compaction(options: *mut Options, on: c_uchar);
     pub fn rocksdb_options_set_compression(options: *mut Options, kind: c_int);
     pub fn rocksdb_options_set_block_based_table_factory(options: *mut Options, table: *mut TableOptions);
+    pub fn rocksdb_options_set_target_file_size_base(options: *mut Options, bytes: u64);
+    pub fn rocksdb_options_set_max_bytes_for_level_base(options: *mut Options, bytes: u64);
+    pub fn rocksdb_options_set_level_compaction_dynamic_level_bytes(options: *mut Options, on: c_uchar);
+    pub fn rocksdb_block_based_options_set_index_type(table: *mut TableOptions, kind: c_int);
+    pub fn rocksdb_block_based_options_set_partition_filters(table: *mut TableOptions, on: c_uchar);
     pub fn rocksdb_cache_create_lru(bytes: usize) -> *mut Cache;
     pub fn rocksdb_block_based_options_create() -> *mut TableOptions;
     pub fn rocksdb_block_based_options_set_block_cache(table: *mut TableOptions, cache: *mut Cache);

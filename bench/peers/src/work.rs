@@ -18,7 +18,7 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
             peer.get(&steps::key(number), &mut |_| ())?;
         }
     }
-    if let Step::Put { .. } = request.step {
+    if let Step::Put { .. } | Step::Overwrite { .. } = request.step {
         // Do not charge this step for compaction left by an earlier one.
         peer.settle()?;
     }
@@ -37,6 +37,13 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
                 together((0..*readers).map(|at| reader(peer, request, at, *among, each, &span)));
             outcome.take(tallies, took);
         }
+        Step::Overwrite { writers, seconds, .. } => {
+            let span = Span::of(*seconds);
+            let (tallies, _) = together((0..*writers).map(|at| writer(peer, request, at, *writers, &span)));
+            peer.finish_compactions()?;
+            outcome.take(tallies, span.start.elapsed());
+        }
+        Step::Query { .. } => {}
         Step::Scan => {
             let began = Instant::now();
             peer.scan(&mut |key, value| outcome.scanned(key, value))?;
@@ -46,7 +53,7 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
         Step::Restart { expected } => {
             for &(number, version) in expected {
                 let found = &mut |value: Option<&[u8]>| {
-                    outcome.found(number, version, value, request.data.value_bytes);
+                    outcome.found(number, version, value, request.data);
                 };
                 peer.get(&steps::key(number), found)?;
             }
@@ -57,12 +64,12 @@ pub fn perform(peer: &dyn Peer, request: &Request, outcome: &mut Outcome) -> Res
 }
 
 fn load(peer: &dyn Peer, data: Data, outcome: &mut Outcome) -> Result<(), Fault> {
-    let Data { items, value_bytes } = data;
+    let Data { items, value_bytes, .. } = data;
     let began = Instant::now();
     let batch_items = (BATCH_BYTES / value_bytes).max(1);
     let mut batch = Vec::with_capacity(batch_items);
     for number in 0..items {
-        batch.push((steps::key(number), steps::value(number, 0, value_bytes)));
+        batch.push((steps::key(number), data.value(number, 0)));
         if batch.len() == batch_items || number + 1 == items {
             peer.load(&batch)?;
             batch.clear();
@@ -118,9 +125,9 @@ fn writer<'a>(
     move || {
         let mut tally = Tally::default();
         let mut picker = Picker::new(request, at, of);
-        while !span.is_over() {
+        while !span.is_over() || picker.owes_puts() {
             let pick = picker.pick();
-            let value = steps::value(pick.number, pick.version, request.data.value_bytes);
+            let value = request.data.value(pick.number, pick.version);
             let began = Instant::now();
             match peer.put(&steps::key(pick.number), &value) {
                 Ok(()) => tally.put(span.start, began, pick),

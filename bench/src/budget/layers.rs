@@ -109,7 +109,7 @@ impl Layers {
         }
         let settings = EngineSettings {
             memory_bytes: ENGINE_BYTES,
-            data: Data { items: ITEMS, value_bytes: ITEM_BYTES as usize },
+            data: Data { items: ITEMS, value_bytes: ITEM_BYTES as usize, shape: Default::default() },
             leaf_bytes: evenkeel_storage::Limits::default().leaf_bytes,
         };
         let mut engine = EngineChild::own(directory.join("engine"), settings)?;

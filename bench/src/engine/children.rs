@@ -54,7 +54,17 @@ impl Settings {
             );
         };
         let items = data_bytes / value_bytes as u64;
-        Ok(Settings { memory_bytes, data: Data { items, value_bytes }, leaf_bytes })
+        if items > super::steps::ITEMS_MAX {
+            return refuse(
+                "--ratio",
+                format!("that takes {items} items; the limit is {}", super::steps::ITEMS_MAX),
+            );
+        }
+        Ok(Settings {
+            memory_bytes,
+            data: Data { items, value_bytes, shape: Default::default() },
+            leaf_bytes,
+        })
     }
 }
 

@@ -30,8 +30,11 @@ const SEGMENT_BYTES: u64 = 8 << 20;
 const SEGMENTS_MIN: u64 = 4;
 /// WAL size relative to the memtable budget; the node default.
 const WAL_TO_MEMTABLES: u64 = 4;
-/// Memory reserved for code, frames and other overhead; reduced for small budgets.
-const OTHER_BYTES: u64 = 16 << 20;
+/// A node's default shares of its memory, in percent.
+const MEMTABLE_PERCENT: u64 = 18;
+const CACHE_PERCENT: u64 = 54;
+const QUERY_ITEMS: usize = 100;
+const SPACE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
 const PAGE_FILE_BYTES_MAX: u64 = 4 << 40;
 /// How long recovery would retain entry metadata; there is none here.
@@ -93,6 +96,8 @@ struct EvenkeelEngine {
     request: Request,
     /// The applied position of each partition.
     applied: Vec<Cell<Position>>,
+    /// Rejected writers queue here, as a node's do, so that only the first polls the engine.
+    rejected: tokio::sync::Mutex<()>,
 }
 
 fn text(error: impl std::fmt::Display) -> String {
@@ -100,8 +105,7 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 fn config(request: &Request) -> EngineConfig {
-    let rest = OTHER_BYTES.min(request.memory_bytes / 8);
-    let tables = (request.memory_bytes - rest) / 2;
+    let tables = request.memory_bytes * MEMTABLE_PERCENT / 100;
     let wal_bytes_max = (WAL_TO_MEMTABLES * tables).max(SEGMENTS_MIN * SEGMENT_BYTES);
     EngineConfig {
         cluster: ClusterId(1),
@@ -112,7 +116,7 @@ fn config(request: &Request) -> EngineConfig {
         pages: PageSettings {
             step_bytes: PAGE_FILE_STEP_BYTES,
             bytes_max: PAGE_FILE_BYTES_MAX,
-            cache_bytes: request.memory_bytes - rest - tables,
+            cache_bytes: request.memory_bytes * CACHE_PERCENT / 100,
             limits: Limits { leaf_bytes: request.leaf_bytes, ..Limits::default() },
         },
         notes_ns: NOTES_NS,
@@ -138,7 +142,7 @@ impl EvenkeelEngine {
             }
         }
         let applied = (0..PARTITIONS).map(|id| Cell::new(engine.end(PartitionId(id)))).collect();
-        Ok(EvenkeelEngine { core: core.clone(), engine, request, applied })
+        Ok(EvenkeelEngine { core: core.clone(), engine, request, applied, rejected: Default::default() })
     }
 
     async fn perform(self: &Rc<Self>, began: Instant) -> Result<Outcome, String> {
@@ -149,20 +153,18 @@ impl EvenkeelEngine {
         outcome.open_ms = began.elapsed().as_secs_f64() * 1000.0;
         match self.request.step {
             Step::Get { warm, .. } => self.warm(warm).await?,
+            Step::Query { .. } => self.warm(self.request.data.items / super::ITEMS_PER_WARMING_GET).await?,
             // Flush first, so that this step does not pay for an earlier one's writes.
-            Step::Put { .. } => self.checkpoint_all().await?,
+            Step::Put { .. } | Step::Overwrite { .. } => self.checkpoint_all().await?,
             _ => {}
         }
         let before = (Io::now(), self.page_reads(), self.written());
         match self.request.step.clone() {
             Step::Load => self.load(&mut outcome).await?,
-            Step::Put { writers, seconds } => {
-                self.core.spawn(run_checkpoints(self.engine.clone(), self.core.runtime()));
-                let span = Span::of(seconds);
-                let work = (0..writers).map(|at| self.writer(at, writers, &span));
-                let (tallies, took) = together(&self.core, work.collect()).await;
-                outcome.take(tallies, took);
+            Step::Put { writers, seconds } | Step::Overwrite { writers, seconds, .. } => {
+                self.put_all(&mut outcome, writers, seconds).await;
             }
+            Step::Query { seconds } => self.query(&mut outcome, seconds).await?,
             Step::Get { readers, seconds, gets_max, among, .. } => {
                 let (span, each) = (Span::of(seconds), gets_max / readers);
                 let work = (0..readers).map(|at| self.reader(at, among, each, &span));
@@ -177,8 +179,45 @@ impl EvenkeelEngine {
         outcome.page_reads = Some(self.page_reads() - before.1);
         outcome.engine_written = Some(self.written() - before.2);
         outcome.record_usage(&self.request.directory);
-        outcome.used_bytes = Some(self.engine.pages().used().used_blocks * BLOCK_BYTES as u64);
+        outcome.used_bytes = Some(self.used_bytes());
+        outcome.folds = Some(self.engine.pages().write_counts().folds as f64 / PARTITIONS as f64);
         Ok(outcome)
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.engine.pages().used().used_blocks * BLOCK_BYTES as u64
+    }
+
+    /// Runs the writers, and samples the space in use meanwhile.
+    async fn put_all(self: &Rc<Self>, outcome: &mut Outcome, writers: u64, seconds: f64) {
+        self.core.spawn(run_checkpoints(self.engine.clone(), self.core.runtime()));
+        let (span, mut samples) = (Span::of(seconds), vec![self.used_bytes()]);
+        let work = (0..writers).map(|at| self.writer(at, writers, &span));
+        let sample = async {
+            loop {
+                self.core.sleep(SPACE_SAMPLE_INTERVAL).await;
+                samples.push(self.used_bytes());
+            }
+        };
+        let written = evenkeel_host::join::unless(sample, together(&self.core, work.collect())).await;
+        let (tallies, took) = written.expect("sampling never ends");
+        outcome.take(tallies, took);
+        outcome.mean_used_bytes = Some(samples.iter().sum::<u64>() / samples.len() as u64);
+    }
+
+    async fn query(&self, outcome: &mut Outcome, seconds: f64) -> Result<(), String> {
+        let (span, mut random, mut tally) =
+            (Span::of(seconds), Random::of(&self.request, 0), Tally::default());
+        while !span.is_over() {
+            let (number, began) = (random.below(self.request.data.items), Instant::now());
+            let (lower, items_max) = (steps::key(number).to_vec(), QUERY_ITEMS);
+            let query =
+                RangeQuery { lower, upper: None, reverse: false, items_max, bytes_max: SCAN_PAGE_BYTES };
+            let page = self.engine.range(partition(&query.lower), query).await.map_err(text)?;
+            tally.get(began, number, page.items.first().map(|(_, value)| &value[..]));
+        }
+        outcome.take(vec![tally], span.start.elapsed());
+        Ok(())
     }
 
     fn page_reads(&self) -> u64 {
@@ -217,7 +256,10 @@ impl EvenkeelEngine {
                 Err(Refused::TooLarge { .. }) => return Err("an entry is too large".to_owned()),
                 Err(_) => {
                     *refused += 1;
-                    self.core.sleep(REJECTION_BACKOFF).await;
+                    let _turn = self.rejected.lock().await;
+                    while self.engine.admits(id, [&entry]).is_err() {
+                        self.core.sleep(REJECTION_BACKOFF).await;
+                    }
                 }
             }
         }
@@ -228,9 +270,8 @@ impl EvenkeelEngine {
     }
 
     async fn put(&self, pick: Pick, tally: &mut Tally) -> Result<(), String> {
-        let Data { value_bytes, .. } = self.request.data;
         let key = steps::key(pick.number);
-        let image = steps::value(pick.number, pick.version, value_bytes);
+        let image = self.request.data.value(pick.number, pick.version);
         let operations = vec![Operation::Put { key: key[..].into(), image: image.into() }];
         self.write(partition(&key), operations, &mut tally.refused).await
     }
@@ -256,7 +297,7 @@ impl EvenkeelEngine {
         let mut picker = Picker::new(&self.request, at, of);
         for put in 0.. {
             self.wait_for_turn(&span, put).await;
-            if span.is_over() {
+            if span.is_over() && !picker.owes_puts() {
                 break;
             }
             let pick = picker.pick();
@@ -322,14 +363,14 @@ impl EvenkeelEngine {
     /// Puts the items of one residue class.
     async fn loader(self: Rc<Self>, at: u64) -> Tally {
         let mut tally = Tally::default();
-        let Data { items, value_bytes } = self.request.data;
+        let Data { items, value_bytes, .. } = self.request.data;
         let entry_items = (LOAD_ENTRY_BYTES / value_bytes).clamp(1, LOAD_ENTRY_ITEMS_MAX);
         let mut waiting: Vec<Vec<Operation>> = (0..PARTITIONS).map(|_| Vec::new()).collect();
         let mut refused = 0;
         for number in (at..items).step_by(usize::try_from(LOAD_WRITERS).expect("a few")) {
             let key = steps::key(number);
             let id = partition(&key);
-            let image = steps::value(number, 0, value_bytes);
+            let image = self.request.data.value(number, 0);
             let entry = &mut waiting[usize::try_from(id.0).expect("a few")];
             entry.push(Operation::Put { key: key[..].into(), image: image.into() });
             if entry.len() < entry_items {
@@ -389,7 +430,7 @@ impl EvenkeelEngine {
         for &(number, version) in expected {
             let key = steps::key(number);
             let found = self.engine.get(partition(&key), &key).await.map_err(text)?;
-            outcome.found(number, version, found.as_deref(), self.request.data.value_bytes);
+            outcome.found(number, version, found.as_deref(), self.request.data);
         }
         Ok(())
     }

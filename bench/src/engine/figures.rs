@@ -2,7 +2,7 @@
 
 use super::baselines::Baselines;
 use super::children::{Child, Settings};
-use super::steps::{KEY_BYTES, Outcome};
+use super::steps::Outcome;
 use super::{EngineResults, MANY, OWN, Plan, Round};
 use crate::plot::Bars;
 use crate::report::{Aim, figure, median};
@@ -70,7 +70,7 @@ fn rounds(measured: &EngineResults, take: impl Fn(&Round) -> Option<f64>) -> Opt
 
 /// Logical size of this many puts or items.
 fn user_bytes(items: u64, settings: &Settings) -> f64 {
-    (items * (KEY_BYTES + settings.data.value_bytes) as u64) as f64
+    (items * settings.data.user_bytes() as u64) as f64
 }
 
 fn per_get(round: &Round, bytes_or_reads: f64) -> Option<f64> {
@@ -93,7 +93,7 @@ fn baseline(row: &str, disk: &Baselines) -> Option<f64> {
     })
 }
 
-const ROWS: [Metric; 29] = [
+const ROWS: [Metric; 33] = [
     ("durable put, 1 writer: p50", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p50_us))),
     ("durable put, 1 writer: p99", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p99_us))),
     ("durable put, 1 writer: p99.9", "us", |m, _| rounds(m, |round| Some(round.put.puts?.p999_us))),
@@ -145,6 +145,14 @@ const ROWS: [Metric; 29] = [
     }),
     ("get beside merges, p99.9 to idle", "times", |m, _| {
         Some(m.merge.merging?.1.p999_us / m.merge.gets?.p999_us)
+    }),
+    ("overwrites: mean pages in use", "a byte", |m, settings| {
+        per_byte(m.overwrite.mean_used_bytes?, settings.data.items, settings)
+    }),
+    ("overwrites: folds per partition", "times", |m, _| m.overwrite.folds),
+    ("cold query of 100: p50", "us", |m, _| rounds(m, |round| Some(round.query.gets?.p50_us))),
+    ("cold query of 100: device reads", "times", |m, _| {
+        rounds(m, |round| Some(round.query.page_reads? as f64 / round.query.gets?.count as f64))
     }),
 ];
 
@@ -281,13 +289,19 @@ impl<'a> Report<'a> {
         for row in &self.rows {
             let value = self.value(row.name, OWN);
             let bounds = match row.name {
-                "overwrites: refused" | "overwrites: slowest second" => 0.0..=f64::MAX,
+                "overwrites: refused" | "overwrites: slowest second" | "overwrites: folds per partition" => {
+                    0.0..=f64::MAX
+                }
                 // A few gets are answered from memory. With all inner pages in memory none takes
                 // more than one read.
                 "cold get: pages read" => 0.5..=1.1,
                 // Every write goes at least to the WAL.
                 "overwrites: bytes written" | "overwrites: by the engine's count" => 1.0..=f64::MAX,
-                "on disk after load" | "on disk after load, pages in use" => 1.0..=f64::MAX,
+                "on disk after load" | "on disk after load, pages in use"
+                    if self.settings.data.shape == super::steps::Shape::Random =>
+                {
+                    1.0..=f64::MAX
+                }
                 _ => f64::MIN_POSITIVE..=f64::MAX,
             };
             if !value.is_some_and(|value| bounds.contains(&value)) {
@@ -315,13 +329,14 @@ impl EngineResults {
 }
 
 impl Round {
-    fn outcomes(&self) -> [(&'static str, &Outcome); 6] {
+    fn outcomes(&self) -> [(&'static str, &Outcome); 7] {
         [
             ("put", &self.put),
             ("puts", &self.puts),
             ("cold get", &self.cold_get),
             ("cold gets", &self.cold_gets),
             ("warm get", &self.warm_get),
+            ("query", &self.query),
             ("scan", &self.scan),
         ]
     }
@@ -333,7 +348,7 @@ fn notes(children: &[Child], measured: &[EngineResults]) -> Vec<String> {
         let said = measured.load.notes.join("; ");
         match (child.engine == OWN, child.is_bounded()) {
             (true, _) => {
-                format!("{OWN}: half memtables, half page cache, less up to 16 MiB of overhead; direct IO")
+                format!("{OWN}: 18 % memtables and 54 % page cache, as on a node; direct IO")
             }
             (_, true) => {
                 format!("{}: {said}; a cgroup limits it to twice its memory plus 64 MiB", child.engine)
@@ -391,7 +406,7 @@ mod tests {
             kernel: String::new(),
             settings: Settings {
                 memory_bytes: 1 << 20,
-                data: Data { items: 1, value_bytes: 1 },
+                data: Data { items: 1, value_bytes: 1, shape: Default::default() },
                 leaf_bytes: 8192,
             },
             seconds: 1.0,

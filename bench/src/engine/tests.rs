@@ -11,7 +11,7 @@ fn request(items: u64) -> Request {
         engine: OWN.to_owned(),
         directory: PathBuf::from("nowhere"),
         step: Step::Scan,
-        data: Data { items, value_bytes: 100 },
+        data: Data { items, value_bytes: 101, shape: steps::Shape::Random },
         memory_bytes: 1 << 20,
         leaf_bytes: 4096,
         epoch: 3,
@@ -28,6 +28,8 @@ fn arguments() -> EngineArguments {
         memory_mib: 16,
         ratio: 4,
         value_bytes: 1024,
+        shape: steps::Shape::Random,
+        overwrite_percent: 0,
         leaf_bytes: 8192,
         seconds: 1.0,
         rounds: 1,
@@ -41,7 +43,8 @@ fn arguments() -> EngineArguments {
 
 #[test]
 fn a_value_is_known_as_that_of_its_item_in_any_version() {
-    let value = steps::value(7, 9, 101);
+    let data = request(8).data;
+    let value = data.value(7, 9);
     assert_eq!(value.len(), 101);
     assert!(steps::is_value_of(&value, 7) && !steps::is_value_of(&value, 8));
     assert!(!steps::is_value_of(&value[..steps::VALUE_BYTES_MIN - 1], 7));
@@ -49,11 +52,11 @@ fn a_value_is_known_as_that_of_its_item_in_any_version() {
     other[33] ^= 1;
     assert!(!steps::is_value_of(&other, 7));
     let mut outcome = Outcome::default();
-    outcome.found(7, 9, Some(&value), 101);
+    outcome.found(7, 9, Some(&value), data);
     assert_eq!(outcome.wrong, 0);
-    outcome.found(7, 8, Some(&value), 101);
-    outcome.found(7, 9, None, 101);
-    outcome.found(7, 9, Some(&other), 101);
+    outcome.found(7, 8, Some(&value), data);
+    outcome.found(7, 9, None, data);
+    outcome.found(7, 9, Some(&other), data);
     outcome.scanned(&steps::key(7), &value);
     outcome.scanned(&steps::key(8), &value);
     assert_eq!((outcome.wrong, outcome.scanned), (4, 2), "{:?}", outcome.first_fault);

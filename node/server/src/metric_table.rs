@@ -46,6 +46,8 @@ pub struct Sources<'a> {
     pub engine: EngineStatistics,
     /// Checkpoints.
     pub merges: FlushCounts,
+    /// Writes to the page file.
+    pub page_writes: evenkeel_storage::space::WriteCounts,
     /// The scrub.
     pub scrub: ScrubCounts,
     /// The page cache.
@@ -221,6 +223,18 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         "Writes rejected because memtable or WAL space was low and their partition exceeded its fair share.",
         |s| s.engine.refused_above_share,
     ),
+    counter(
+        "evenkeel_page_written_bytes_total",
+        "Bytes written to the page file by flushes, compactions, folds and checkpoints.",
+        |s| s.page_writes.bytes,
+    ),
+    counter("evenkeel_runs_written_total", "Sorted runs written by flushes.", |s| s.page_writes.runs),
+    counter("evenkeel_run_compactions_total", "Completed compactions of sorted runs.", |s| {
+        s.page_writes.compactions
+    }),
+    counter("evenkeel_run_folds_total", "Completed folds of sorted runs into a B-tree.", |s| {
+        s.page_writes.folds
+    }),
     counter("evenkeel_memtable_flushes_total", "Memtable flushes into the on-disk B-trees.", |s| {
         s.merges.merges
     }),

@@ -122,6 +122,7 @@ impl Reporter {
             endpoint,
             engine: shard.statistics(),
             merges: shard.checkpoints(),
+            page_writes: shard.write_counts(),
             scrub: shard.scrub_counts(),
             cache: shard.cache_counts(),
             disk: shard.disk_use(),

@@ -16,6 +16,7 @@ mod frames;
 mod freeze;
 pub mod inspect;
 mod install;
+mod layout;
 mod load;
 mod loss;
 mod memo;

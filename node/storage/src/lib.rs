@@ -45,7 +45,7 @@ pub use evenkeel_cipher::{DataKey, DataKeys, KeyError};
 pub use evenkeel_record::{PayloadView, entry_metadata};
 pub use history::LogEnd;
 pub use partition::Missing;
-pub use tree::{Limits, TreeError, item_hash};
+pub use tree::{Limits, RunLimits, TreeError, item_hash};
 pub use wal::frame::{
     COMPACT_CHANGES_FROM, FEATURES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN,
     SPLITS_FROM,

@@ -65,3 +65,11 @@ pub const REWRITE_NOT_AWAITED: Mutant = Mutant("a checkpoint does not wait for r
 
 /// Replay reads the original records of rewritten entries, whose predecessors may be gone.
 pub const SUPERSEDED_RECORDS_REPLAYED: Mutant = Mutant("replay reads superseded records");
+/// A flush leaves tombstones out of its run.
+pub const TOMBSTONE_DROPPED: Mutant = Mutant("a run has no tombstones");
+/// Range reads and compactions prefer a key's oldest entry.
+pub const RUNS_REORDERED: Mutant = Mutant("older runs hide newer ones");
+/// A filter lacks the first key of its leaf.
+pub const KEY_NOT_IN_FILTER: Mutant = Mutant("a filter has a false negative");
+/// A fold drops its runs after one step.
+pub const FOLD_INTERRUPTED: Mutant = Mutant("an unfinished fold drops its runs");

@@ -12,6 +12,8 @@ const PAUSE_TO_BURST: f64 = 3.0;
 const PAUSE_NS_MAX: u64 = 10 * BURST_NS;
 /// Shortest pause. A core that has nothing else to do falls asleep, and takes longer than this to wake up.
 const PAUSE_NS_MIN: u64 = 20_000;
+/// Memtable entries freed between clock checks.
+pub(crate) const FREED_AT_ONCE: usize = 64;
 
 /// The pacer of one background job.
 pub(crate) struct Pacer<D, R> {
@@ -46,6 +48,13 @@ impl<D: Disk, R: Runtime> Pacer<D, R> {
     pub(crate) fn new(disk: D, runtime: R, pressure: Pressure) -> Self {
         let since_ns = Cell::new(runtime.now_ns());
         Pacer { disk, slicer: Slicer::new(&runtime, Urgency::High), runtime, since_ns, pressure }
+    }
+
+    /// Frees memtable entries in small batches.
+    pub(crate) async fn free(&self, mut entries: impl Iterator<Item = ()>) {
+        while entries.by_ref().take(FREED_AT_ONCE).count() > 0 {
+            self.yield_if_due().await;
+        }
     }
 
     /// Yields or pauses if the slice is used up. Call it often: no other task runs between calls.

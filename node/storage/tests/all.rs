@@ -19,6 +19,7 @@ mod read_back;
 mod reads;
 mod replicated;
 mod restarts;
+mod runs;
 mod salvage;
 mod scale;
 mod scrub;

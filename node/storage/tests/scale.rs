@@ -51,7 +51,7 @@ fn the_choice_of_flushes_yields_among_many_partitions() {
 #[test]
 fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partition() {
     for puts in [20, 200] {
-        let shard = Shard::new(retaining(24));
+        let shard = Shard::new(EngineConfig { table_bytes_max: 1 << 20, ..retaining(24) });
         shard.start_flushing();
         shard.put(P2, 0, 10);
         for put in 1..=puts {
@@ -60,7 +60,7 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
                 shard.pass(1);
                 let restarted = shard.restarted();
                 let (before, read) = (shard.engine.statistics(), restarted.disk.bytes_read());
-                assert!(read <= 2 * before.table_bytes + 2 * SEGMENT_BYTES, "{read} after {put} puts");
+                assert!(read <= 2 * before.table_bytes_max + 2 * SEGMENT_BYTES, "{read} after {put} puts");
                 assert!(restarted.engine.statistics().startup_read_bytes.abs_diff(read) < 100_000);
                 assert!([P1, P2].iter().all(|&id| restarted.items(id) == shard.items(id)));
             }
@@ -69,6 +69,15 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
         let read = restarted.run(restarted.engine.read_log(0, u64::MAX, |_, _| records += 1));
         assert!(matches!(read, LogRead::Upto(_)) && records >= puts.min(110), "{records}");
     }
+}
+
+#[test]
+fn the_padding_of_lone_puts_forces_no_flush() {
+    let shard = Shard::new(EngineConfig { table_bytes_max: 16 << 20, ..retaining(24) });
+    shard.start_flushing();
+    (0..2500).for_each(|key| shard.put(P1, key, 200));
+    assert!(shard.engine.statistics().frame_bytes > 4 * SEGMENT_BYTES);
+    assert_eq!(shard.engine.flush_counts().merges, 0);
 }
 
 #[test]

@@ -152,7 +152,8 @@ pub(crate) fn config(
             step_bytes: 66 * 4096,
             bytes_max: 64 << 20,
             cache_bytes: shape.cache_bytes,
-            limits: Limits { leaf_bytes: 4096, inner_bytes: 4096 },
+            // Replicas with and without runs must agree.
+            limits: if place.node.0.is_multiple_of(2) { Limits::SMALL } else { Limits::EAGER },
         },
         notes_ns: OUTCOMES_KEPT_NS,
         // As much as may be.

@@ -148,6 +148,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.pages().cache_counts()
     }
 
+    /// Writes to the page file.
+    pub fn write_counts(&self) -> evenkeel_storage::space::WriteCounts {
+        self.core.engine.pages().write_counts()
+    }
+
     /// Whether a snapshot transfer recently ran out of space, with no success since.
     pub fn is_out_of_space(&self) -> bool {
         let hub = &self.core.hub;

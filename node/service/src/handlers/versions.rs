@@ -14,7 +14,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(5);
 
 // Nodes report the WAL version that they write. Clients infer the one that they can read from the request version.
 const _: () =
-    assert!(LOG_VERSION == 6, "raise `REQUESTS.highest` with each WAL version, then update this check");
+    assert!(LOG_VERSION == 7, "raise `REQUESTS.highest` with each WAL version, then update this check");
 
 impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) fn versions(&self, frame: &Frame) -> Result<Bytes, Rejection> {

@@ -32,7 +32,7 @@ use crate::{
     space::{
         Batch, Detached, FinishedBatch, ManifestRow, PageKind, Pin, RootReference, SpaceError, StateReference,
     },
-    tree::{self, TreeError, TreeLayout},
+    tree::{self, TreeError},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -47,8 +47,6 @@ use std::{
 /// Flushes trigger a checkpoint commit once they have released 1/N of the pages in use and the file would otherwise
 /// grow.
 const GIVEN_UP_PART: u64 = 8;
-/// Memtable entries freed between clock checks.
-const FREED_AT_ONCE: usize = 64;
 
 /// A checkpoint failed; nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -190,6 +188,8 @@ struct ActiveFlush<D: Disk, R: Runtime> {
     of: ContentVersion,
     frozen: Frozen,
     tree: Option<RootReference>,
+    /// Where tombstones in its runs slow reads.
+    purged: Option<tree::compare::KeyRange>,
     /// The previous flush's manifest row, if any.
     replaced: Option<ManifestRow>,
     /// Pins the pages that the flush reads, even if the partition is dropped.
@@ -205,12 +205,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Drops a memtable snapshot, in slices if that frees many entries.
     pub(super) fn free_in_background(&self, mut memtable: memtable::Pinned) {
         memtable.release_shared();
-        if memtable.len() <= FREED_AT_ONCE as u64 || std::thread::panicking() {
+        if memtable.len() <= pace::FREED_AT_ONCE as u64 || std::thread::panicking() {
             return;
         }
         let slicer = self.inner.pages.slicer();
         self.inner.runtime.spawn(async move {
-            for () in memtable.free().step_by(FREED_AT_ONCE) {
+            for () in memtable.free().step_by(pace::FREED_AT_ONCE) {
                 slicer.yield_if_due().await;
             }
         });
@@ -285,6 +285,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 of: ContentVersion::of(id, partition),
                 frozen,
                 tree: partition.content.tree(),
+                purged: partition.content.memtable().skips().in_runs.take().map(|range| *range),
                 replaced: partition.content.checkpoint().cloned(),
                 pin: self.inner.pages.pin_partition(id),
             })
@@ -309,14 +310,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         {
             batch.rewrite_bytes = self.inner.upkeep.rewrite_bytes.take();
         }
-        let root = if is_spilled || (merging.frozen.memtable.is_empty() && batch.rewrite_bytes == 0) {
+        let purged = merging.purged.take();
+        let root = if is_spilled
+            || (merging.frozen.memtable.is_empty() && batch.rewrite_bytes == 0 && purged.is_none())
+        {
             merging.tree
         } else {
-            let place = TreeLayout { partition: merging.of.id, limits: self.inner.limits };
+            let flush = tree::Flush { purged, ..self.tree_flush(merging.of.id, &mut batch, &pace) };
             let memtable = &merging.frozen.memtable;
             let room = ReclaimGuard::begin(self, memtable.len());
             let passed = || room.progress.pass();
-            tree::merge(pages, &mut batch, place, merging.tree, memtable, &pace, &passed).await?
+            flush.run(merging.tree, memtable, &passed).await?
         };
         self.inner.upkeep.rewrite_bytes.update(|bytes| bytes.max(batch.rewrite_bytes));
         let replaced = merging.replaced.as_ref();
@@ -333,7 +337,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let finished = batch.finish().await?;
         let merged = self.end_merge(merging, finished)?;
-        free_in_slices(merged.free(), &pace).await;
+        pace.free(merged.free()).await;
         Ok(())
     }
 
@@ -481,16 +485,6 @@ impl<D: Disk, R: Runtime> Drop for FlushGuard<D, R> {
         self.engine.inner.partitions.borrow_mut().end_merge(self.id, self.life);
         // A physical split may be waiting for this.
         self.engine.wake_upkeep();
-    }
-}
-
-/// Frees memtable entries in small batches.
-pub(super) async fn free_in_slices<D: Disk, R: Runtime>(
-    mut entries: impl Iterator<Item = ()>,
-    pace: &Pacer<D, R>,
-) {
-    while entries.by_ref().take(FREED_AT_ONCE).count() > 0 {
-        pace.yield_if_due().await;
     }
 }
 

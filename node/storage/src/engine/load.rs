@@ -7,7 +7,7 @@
 use super::{Engine, KeyAndImage, Position, checkpoint::CheckpointError, checkpoint::write_state};
 use crate::{
     space::{Batch, LogPosition, ManifestRow, RootReference},
-    tree::{self, LoadFault, TreeLayout},
+    tree::{self, LoadFault},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Timestamp};
@@ -128,7 +128,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         next: impl AsyncFnMut() -> Option<KeyAndImage>,
     ) -> Result<Content<D, R>, LoadError> {
         let mut batch = self.inner.pages.batch();
-        let place = TreeLayout { partition: id, limits: self.inner.limits };
+        let place = self.layout(id);
         let engine = self.clone();
         let pace = self.pace(move || engine.pressure().max(LOAD_PRESSURE));
         let root = tree::load(&mut batch, place, &pace, next).await.map_err(|fault| match fault {

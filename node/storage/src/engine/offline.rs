@@ -11,7 +11,7 @@ use crate::{
     error::OpenError,
     partitions::Partitions,
     space::{Pages, anchor},
-    tree::{TreeError, leaf_from},
+    tree::{Cursor, TreeError},
     wal::{
         log::Identity,
         record::{RecordHeader, RecordKind, RecordView},
@@ -111,7 +111,10 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
     pub async fn read(&self, id: PartitionId, lower: &[u8], upper: Option<&[u8]>) -> Chunk {
         let content = &self.partitions.get(id).expect("recovery has listed the partition").content;
         let (mut flushed, end) = match content.tree() {
-            Some(root) => leaf_from(&self.pages, &root, lower).await,
+            Some(root) => {
+                let mut cursor = Cursor::new(&self.pages, self.pages.pin(), root, false);
+                (cursor.next(lower.into()).await.map(|leaf| leaf.items), cursor.upper().map(<[u8]>::to_vec))
+            }
             None => (Ok(Vec::new()), None),
         };
         let is_inside = |key: &[u8]| upper.is_none_or(|upper| key < upper);

@@ -16,7 +16,7 @@ use crate::{
     mutants,
     partition::Partition,
     space::{self, RootReference},
-    tree::{self, Leaf, RangeHint, ReadAhead},
+    tree::{self, Cursor, Leaf, RangeHint, compare::KeyRange},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot, item::stored_item_bytes};
@@ -38,7 +38,7 @@ pub(super) struct PinnedTree<D: Disk, R: Runtime> {
 struct Leaves<D: Disk, R: Runtime> {
     edition: ContentVersion,
     root: RootReference,
-    ahead: ReadAhead<D, R>,
+    cursor: Cursor<D, R>,
 }
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
@@ -121,7 +121,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 let part = rest.within(&leaf);
                 let above = partition.content.memtable().range(part.lower, part.upper, reverse);
                 let step = page.take(&leaf, above, &part);
-                self.count_skips(id, partition, page.take_excess_skips());
+                page.skip_run_tombstones(leaf.tombstones, &part);
+                let excess = page.take_excess_skips();
+                if let Some(range) =
+                    page.skipped_in_runs.as_deref().filter(|_| excess > 0 && leaf.tombstones > 0)
+                {
+                    partition.content.memtable().skips().add_in_runs(range);
+                }
+                self.count_skips(id, partition, excess);
                 step
             };
             if self.advance(step, leaf, &mut rest).await.is_break() {
@@ -137,7 +144,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     async fn advance(&self, step: Step, leaf: Leaf, rest: &mut RemainingRange) -> ControlFlow<()> {
         match step {
             Step::PageFull => ControlFlow::Break(()),
-            Step::LeafDone => rest.leave(&leaf),
+            Step::LeafDone => {
+                if leaf.tombstones > leaf.items.len() as u64 {
+                    self.inner.pages.disk().give_way().await;
+                }
+                rest.leave(&leaf)
+            }
             Step::YieldAt(tombstone) => {
                 rest.resume_after(&tombstone, leaf);
                 self.inner.pages.disk().give_way().await;
@@ -147,9 +159,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     fn leaves(&self, tree: &PinnedTree<D, R>, is_scan: bool) -> Leaves<D, R> {
-        let mut ahead = ReadAhead::new(self.inner.pages.clone(), tree.pin.clone());
-        ahead.passes_through = is_scan;
-        Leaves { edition: tree.edition, root: tree.root, ahead }
+        let cursor = Cursor::new(&self.inner.pages, tree.pin.clone(), tree.root, is_scan);
+        Leaves { edition: tree.edition, root: tree.root, cursor }
     }
 
     /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page, except
@@ -163,11 +174,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if let Some(leaf) = rest.leaf.take() {
             return Ok(leaf);
         }
-        let Some(Leaves { edition, root, ahead }) = leaves else { return Ok(Leaf::default()) };
+        let Some(Leaves { edition, cursor, .. }) = leaves else { return Ok(Leaf::default()) };
         let (items, bytes) = page.room();
         let RemainingRange { lower, upper, reverse, .. } = rest;
         let wanted = RangeHint { lower, upper: upper.as_deref(), reverse: *reverse, items, bytes };
-        let found = tree::first_leaf(ahead, root, wanted).await;
+        let found = cursor.next(wanted).await;
         Ok(found.inspect_err(|error| self.meet(*edition, error))?)
     }
 
@@ -281,7 +292,7 @@ impl RemainingRange {
             true => self.upper = Some(key.to_vec()),
             false => self.lower = [key, &[0]].concat(),
         }
-        self.leaf = Some(leaf);
+        self.leaf = Some(Leaf { tombstones: 0, ..leaf });
     }
 
     /// Continues after the leaf, unless the range ends in it.
@@ -313,6 +324,8 @@ struct PageBuilder {
     /// Tombstones skipped, and how many of them were counted towards a flush.
     skips: u64,
     counted_skips: u64,
+    /// The range of those that were in runs.
+    skipped_in_runs: Option<Box<KeyRange>>,
 }
 
 impl PageBuilder {
@@ -328,6 +341,7 @@ impl PageBuilder {
             is_scan: false,
             skips: 0,
             counted_skips: 0,
+            skipped_in_runs: None,
         }
     }
 
@@ -343,6 +357,19 @@ impl PageBuilder {
             (items as u64).saturating_add(self.counted_skips),
             self.bytes_max.saturating_sub(self.item_bytes).min(memory_bytes as u64),
         )
+    }
+
+    fn skip_run_tombstones(&mut self, count: u64, part: &Part<'_>) {
+        if count == 0 {
+            return;
+        }
+        self.skips += count;
+        let (lower, upper) = (part.lower.to_vec(), part.upper.map(<[u8]>::to_vec));
+        match &mut self.skipped_in_runs {
+            Some(range) if part.reverse => range.lower = lower,
+            Some(range) => range.upper = upper,
+            None => self.skipped_in_runs = Some(Box::new(KeyRange { lower, upper })),
+        }
     }
 
     /// The skips beyond the [free ones](FREE_SKIPS), since the last call.

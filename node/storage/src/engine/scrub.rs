@@ -296,7 +296,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             let (mut from, mut end) = (from, None);
             clip.narrow(&mut from, &mut end);
             let began_ns = self.engine.inner.runtime.now_ns();
-            let mut walk = Walk::within(pages.clone(), &root, from, end);
+            let mut walk = Walk::within(pages.clone(), &root, from.clone(), end);
             while let Some((page, looked)) = walk.step().await {
                 self.engine.scrubbed().borrow_mut().counts.pages += 1;
                 let is_leaf = page.is_leaf;
@@ -309,7 +309,9 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 }
                 self.pay(page.extent.bytes()).await?;
                 let spent_ns = self.engine.inner.runtime.now_ns().saturating_sub(began_ns);
-                if is_leaf && spent_ns >= SCRUB_STRETCH_NS {
+                // Each layer has a leaf that begins before the stretch.
+                if is_leaf && spent_ns >= SCRUB_STRETCH_NS && walk.next_key().is_none_or(|next| *next > *from)
+                {
                     lower = walk.next_key().map(<[u8]>::to_vec);
                     break;
                 }

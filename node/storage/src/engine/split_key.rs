@@ -20,7 +20,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         };
         if let Some(tree) = tree.filter(|tree| tree.root.item_bytes >= bytes / 2) {
             let found = tree::middle(&self.inner.pages, &tree.root, &clip).await;
-            return Ok(found.inspect_err(|error| self.meet(tree.edition, error))?);
+            let found = found.inspect_err(|error| self.meet(tree.edition, error))?;
+            if found.is_some() || !tree.root.has_runs() {
+                return Ok(found);
+            }
         }
         self.middle_item(id, bytes / 2).await
     }

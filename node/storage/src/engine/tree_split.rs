@@ -12,7 +12,7 @@
 
 use super::{
     Engine,
-    checkpoint::{CheckpointError, FlushGuard, ReclaimGuard, Trim, free_in_slices, write_state},
+    checkpoint::{CheckpointError, FlushGuard, ReclaimGuard, Trim, write_state},
     damage::ContentVersion,
     freeze::{Frozen, freeze},
 };
@@ -21,7 +21,7 @@ use crate::{
     limits::STUCK_AGAIN_NS,
     memtable,
     space::{FinishedBatch, ManifestRow, Pin, RootReference},
-    tree::{self, TreeLayout},
+    tree,
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
@@ -126,7 +126,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     async fn carry_out(&self, mut cutting: ActiveTreeSplit<D, R>) -> Result<(), CheckpointError> {
-        let (pages, limits) = (&self.inner.pages, self.inner.limits);
+        let (pages, limits) = (&self.inner.pages, self.layout(cutting.parent).limits);
         let mut batch = pages.batch();
         batch.set_owner(cutting.parent);
         let engine = self.clone();
@@ -148,11 +148,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 continue;
             }
             let (of, Frozen { memtable, checkpoint, state, .. }) = (part.of, &mut part.frozen);
-            let place = TreeLayout { partition: of.id, limits };
+            let flush = self.tree_flush(of.id, &mut batch, &pace);
             let passed = || room.progress.pass();
-            let merged =
-                attributed(of.id, tree::merge(pages, &mut batch, place, piece, memtable, &pace, &passed))
-                    .await;
+            let merged = attributed(of.id, flush.run(piece, memtable, &passed)).await;
             checkpoint.root = merged.inspect_err(|error| self.meet(of, error))?;
             checkpoint.state = write_state(&mut batch, state).await?;
         }
@@ -168,7 +166,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let finished = batch.finish().await?;
         let merged = self.end_cut(cutting, finished)?;
-        free_in_slices(merged.into_iter().flat_map(memtable::Pinned::free), &pace).await;
+        pace.free(merged.into_iter().flat_map(memtable::Pinned::free)).await;
         Ok(())
     }
 

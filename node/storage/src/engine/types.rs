@@ -68,7 +68,7 @@ impl EngineConfig {
                 step_bytes: 1 << 20,
                 bytes_max: 1 << 30,
                 cache_bytes: 1 << 20,
-                limits: Limits { leaf_bytes: 4096, inner_bytes: 4096 },
+                limits: Limits::SMALL,
             },
             notes_ns,
             held_log_bytes: 0,

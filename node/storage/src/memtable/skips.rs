@@ -3,7 +3,8 @@
 //! A flush has a fixed cost and a cost per memtable entry. It is requested once reads have wasted work in proportion to
 //! both, so a few tombstones cannot force frequent flushes of a large memtable.
 
-use std::cell::Cell;
+use crate::tree::compare::KeyRange;
+use std::cell::{Cell, RefCell};
 
 /// Skips that justify the fixed cost of a flush. A queue that is read once per delete gets there with 256 tombstones.
 const SKIPS_MIN: u64 = 32 * 1024;
@@ -15,6 +16,8 @@ const REQUEST_INTERVAL_NS: u64 = 500_000_000;
 pub(crate) struct Skips {
     count: Cell<u64>,
     next_request_ns: Cell<u64>,
+    /// Where the last such read has skipped tombstones of runs. The next flush folds that range.
+    pub(crate) in_runs: RefCell<Option<Box<KeyRange>>>,
 }
 
 impl Skips {
@@ -22,9 +25,20 @@ impl Skips {
         self.count.set(self.count.get() + count);
     }
 
+    /// Records where a read has skipped tombstones of runs so far, unless an earlier read has covered that.
+    pub(crate) fn add_in_runs(&self, range: &KeyRange) {
+        let covers = |known: &KeyRange| {
+            known.lower <= range.lower
+                && (known.upper.is_none() || range.upper.is_some() && range.upper <= known.upper)
+        };
+        if !self.in_runs.borrow().as_deref().is_some_and(covers) {
+            self.in_runs.replace(Some(Box::new(range.clone())));
+        }
+    }
+
     /// Whether they justify flushing a memtable with this many entries.
     pub(super) fn justify_flush(&self, entries: u64) -> bool {
-        entries > 0 && self.count.get() >= SKIPS_MIN.max(entries / 2)
+        (entries > 0 || self.in_runs.borrow().is_some()) && self.count.get() >= SKIPS_MIN.max(entries / 2)
     }
 
     /// Whether the rate limit admits a flush request now. If so, it counts as made.

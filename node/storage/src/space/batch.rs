@@ -65,6 +65,10 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         }
     }
 
+    pub(crate) fn pages(&self) -> &Pages<D, R> {
+        &self.pages
+    }
+
     /// The oldest data key that its pages may use; 0 if they are not encrypted.
     pub(crate) fn key_id(&self) -> u32 {
         self.key_lease.as_deref().copied().unwrap_or(0)

@@ -8,7 +8,8 @@
 //! - Pages are reference-counted, so an evicted page stays valid for its readers.
 //! - Adjacent pages are prefetched in one read (`together`).
 //!
-//! The cache neither interprets pages nor tracks which are live.
+//! Leaves are cached decompressed. Once inner pages take a noticeable share, parents of leaves are cached without their
+//! sums. The cache does not track which pages are live.
 
 mod prefetch;
 
@@ -16,7 +17,12 @@ use super::{
     PageKind, PageReference, checksum,
     wait::{Detached, detach},
 };
-use crate::{encryption::Cipher, key_prefixes::KeyPrefixes, mutants};
+use crate::{
+    encryption::Cipher,
+    key_prefixes::KeyPrefixes,
+    mutants,
+    tree::{compression, inner},
+};
 use evenkeel_cipher::KeyError;
 use evenkeel_host::{Disk, DiskError, FileId, Histogram, HistogramSnapshot, Runtime};
 use quick_cache::{Lifecycle, Weighter, unsync};
@@ -34,6 +40,8 @@ const PAGE_OVERHEAD_BYTES: u64 = 192;
 const PAGE_TO_HEADS: usize = 32;
 /// 1/N of the budget is reserved for leaves.
 const LEAF_SHARE: u64 = 16;
+/// Inner pages are condensed once they take 1/N of the budget.
+const COMPLETE_SHARE: u64 = 16;
 /// Number of steps in which budget moves from leaves to inner pages. Each resize loses some eviction history.
 const STEPS: u64 = 32;
 
@@ -42,14 +50,25 @@ const STEPS: u64 = 32;
 pub struct Page<B>(Rc<Shared<B>>);
 
 #[derive(Debug)]
+enum Content<B> {
+    Stored(B),
+    /// Decompressed or condensed.
+    Derived(Box<[u8]>),
+}
+
+#[derive(Debug)]
 struct Shared<B> {
-    buffer: B,
+    content: Content<B>,
     sound: OnceCell<(PageKind, KeyPrefixes)>,
 }
 
 impl<B> Page<B> {
     pub(super) fn new(buffer: B) -> Self {
-        Page(Rc::new(Shared { buffer, sound: OnceCell::new() }))
+        Page(Rc::new(Shared { content: Content::Stored(buffer), sound: OnceCell::new() }))
+    }
+
+    fn derived(bytes: Box<[u8]>) -> Self {
+        Page(Rc::new(Shared { content: Content::Derived(bytes), sound: OnceCell::new() }))
     }
 
     /// The page's key heads, if it was already validated as this kind.
@@ -59,6 +78,11 @@ impl<B> Page<B> {
 }
 
 impl<B: Deref<Target = [u8]>> Page<B> {
+    /// The plain form of a tree's page.
+    pub(crate) fn decompressed(self) -> Self {
+        compression::decompress(&self).map_or(self, Page::derived)
+    }
+
     /// Marks the page as validated, with `count` keys.
     pub(crate) fn set_sound<'a>(&'a self, kind: PageKind, count: usize, key: impl Fn(usize) -> &'a [u8]) {
         let heads = || KeyPrefixes::of(count, key, self.len() / PAGE_TO_HEADS);
@@ -76,7 +100,10 @@ impl<B: Deref<Target = [u8]>> Deref for Page<B> {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.0.buffer
+        match &self.0.content {
+            Content::Stored(buffer) => buffer,
+            Content::Derived(bytes) => bytes,
+        }
     }
 }
 
@@ -157,7 +184,10 @@ struct Bytes;
 
 impl<B> Weighter<u64, Entry<B>> for Bytes {
     fn weight(&self, _first_block: &u64, entry: &Entry<B>) -> u64 {
-        page_cost(entry.reference.extent.bytes())
+        page_cost(match &entry.page.0.content {
+            Content::Stored(_) => entry.reference.extent.bytes(),
+            Content::Derived(bytes) => bytes.len(),
+        })
     }
 }
 
@@ -231,7 +261,7 @@ struct State<B> {
     read_latency: Histogram,
 }
 
-impl<B> State<B> {
+impl<B: Deref<Target = [u8]>> State<B> {
     fn new(bytes_max: u64) -> Self {
         // The number of pages only determines how many evicted ones are remembered: 8 KiB is a usual leaf.
         let pages = usize::try_from(bytes_max / 8192).unwrap_or(usize::MAX).max(8);
@@ -287,6 +317,8 @@ impl<B> State<B> {
     }
 
     fn insert(&mut self, reference: PageReference, kind: PageKind, page: Page<B>) {
+        let is_tight = kind == PageKind::Inner && self.inner.weight() > self.bytes_max / COMPLETE_SHARE;
+        let page = is_tight.then(|| inner::condense(&page)).flatten().map_or(page, Page::derived);
         let mut evicted = 0;
         let entry = Entry { reference, page };
         self.pages(kind).insert_with_lifecycle(reference.extent.first_block, entry, &mut evicted);
@@ -344,8 +376,7 @@ impl<D: Disk> PageCache<D> {
                 let (cache, owned) = (self.clone(), runtime.clone());
                 let reading = detach(runtime, async move {
                     let read = cache.read_from_device(&owned, reference).await;
-                    cache.keep(reference, kind, &read);
-                    read
+                    cache.keep(reference, kind, read)
                 });
                 state.reading.insert(reference, reading.clone());
                 PageRead::Reading(reading)
@@ -369,12 +400,15 @@ impl<D: Disk> PageCache<D> {
     }
 
     /// Completes a page read, caching the page if it is intact.
-    fn keep(&self, reference: PageReference, kind: PageKind, read: &Result<Page<D::Buffer>, PageError>) {
+    fn keep(
+        &self,
+        reference: PageReference,
+        kind: PageKind,
+        read: Result<Page<D::Buffer>, PageError>,
+    ) -> Result<Page<D::Buffer>, PageError> {
         let mut state = self.state.borrow_mut();
         state.reading.remove(&reference);
-        if let Ok(page) = read {
-            state.insert(reference, kind, page.clone());
-        }
+        read.map(Page::decompressed).inspect(|page| state.insert(reference, kind, page.clone()))
     }
 
     /// Reads the page from the device, bypassing the cache.

@@ -95,13 +95,16 @@ pub enum PageKind {
 }
 
 impl PageReference {
-    /// The page as it is sent to another replica. A decrypted page no longer matches the reference, so the difference of
+    /// The page as it is sent to another replica. A decoded page no longer matches the reference, so the difference of
     /// the checksums is appended.
     pub fn to_message(self, page: &[u8]) -> Rc<[u8]> {
-        match checksum(page) ^ self.checksum {
-            0 => page.into(),
-            difference => [page, &difference.to_le_bytes()].concat().into(),
+        let mut message = page.to_vec();
+        message.resize(page.len().next_multiple_of(BLOCK_BYTES), 0);
+        let difference = checksum(&message) ^ self.checksum;
+        if difference != 0 {
+            message.extend(difference.to_le_bytes());
         }
+        message.into()
     }
 
     /// Whether a [message](Self::to_message) starts with this page.

@@ -85,6 +85,12 @@ pub struct WriteCounts {
     pub manifest_bytes: u64,
     /// Times the file grew.
     pub growths: u64,
+    /// Runs that flushes have written.
+    pub runs: u64,
+    /// Completed compactions of runs.
+    pub compactions: u64,
+    /// Completed folds of runs into a base.
+    pub folds: u64,
 }
 
 /// A handle to a shard's page file. Clones share it.
@@ -151,7 +157,31 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     /// Reads a page from the cache or with one device read. It must have been synced, and the caller must keep it live,
     /// usually with a pin.
     pub async fn read(&self, reference: PageReference, kind: PageKind) -> Result<Page<D::Buffer>, PageError> {
+        let page = self.read_as_cached(reference, kind).await?;
+        // The complete form is needed briefly, so it competes with the leaves.
+        let is_condensed = kind == PageKind::Inner && crate::tree::inner::is_condensed(&page);
+        if is_condensed { self.read_as_cached(reference, PageKind::Leaf).await } else { Ok(page) }
+    }
+
+    /// The same, but an inner page may be condensed.
+    pub(crate) async fn read_as_cached(
+        &self,
+        reference: PageReference,
+        kind: PageKind,
+    ) -> Result<Page<D::Buffer>, PageError> {
         self.inner.cache.read(&self.inner.runtime, reference, kind).await
+    }
+
+    pub(crate) fn mutant_enabled(&self, mutant: evenkeel_host::Mutant) -> bool {
+        self.inner.runtime.mutant_enabled(mutant)
+    }
+
+    pub(crate) fn count(&self, change: impl FnOnce(&mut WriteCounts)) {
+        self.inner.count(change);
+    }
+
+    pub(crate) fn cache_bytes_max(&self) -> u64 {
+        self.inner.config.cache_bytes
     }
 
     pub(crate) fn cache(&self) -> &PageCache<D> {

@@ -8,9 +8,9 @@
 
 use super::{
     TreeError,
-    builder::{Subtree, sums_of},
     inner::{InnerView, Sums},
     leaf::LeafView,
+    subtree::Subtree,
 };
 use crate::space::{DecodeError, Page, PageKind, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
@@ -69,7 +69,8 @@ pub async fn differences<A: PageSource, B: PageSource>(
     if items(&one.root) >= items(&other.root) { guided(one, other).await } else { guided(other, one).await }
 }
 
-/// Adjacent pages of the guide, and the sums of the other tree before them and up to their end.
+/// Adjacent pages of the guide's oldest layer, and the sums that this layer should have before them and up to their end:
+/// those of the other tree, less those of the guide's newer layers.
 struct Span {
     pages: Vec<Subtree>,
     before: Sums,
@@ -82,8 +83,17 @@ async fn guided<A: PageSource, B: PageSource>(
 ) -> Result<Vec<KeyRange>, TreeError> {
     let mut found: Vec<KeyRange> = Vec::new();
     let Some(root) = &guide.root else { return Ok(found) };
-    let root = Subtree::of_root(root);
+    if other
+        .root
+        .is_some_and(|other| Subtree::of_root(&other).child.sums == Subtree::of_root(root).child.sums)
+    {
+        return Ok(found);
+    }
+    let mut newer = layers(guide).await?;
+    let root = newer.remove(0);
     let upto = other.root.as_ref().map_or(Sums::default(), |root| Subtree::of_root(root).child.sums);
+    let upto = newer.iter().fold(upto, |sums, layer| sums.minus(layer.child.sums));
+    let other_layers = layers(other).await?;
     let mut rest = vec![Span { pages: vec![root], before: Sums::default(), upto }];
     while let Some(Span { mut pages, before, upto }) = rest.pop() {
         let sums = pages.iter().fold(Sums::default(), |sums, page| sums.plus(page.child.sums));
@@ -92,7 +102,8 @@ async fn guided<A: PageSource, B: PageSource>(
         }
         if pages.len() > 1 {
             let behind = pages.split_off(pages.len() / 2);
-            let middle = sums_before(other, &behind[0].lower).await?;
+            let middle = sums_in(other.pages, &other_layers, &behind[0].lower).await?;
+            let middle = middle.minus(sums_in(guide.pages, &newer, &behind[0].lower).await?);
             rest.push(Span { pages: behind, before: middle, upto });
             rest.push(Span { pages, before, upto: middle });
             continue;
@@ -117,25 +128,40 @@ fn add(found: &mut Vec<KeyRange>, range: KeyRange) {
     }
 }
 
-/// The sums of everything in a tree before a key. This reads one path.
-pub(super) async fn sums_before<S: PageSource>(tree: &Side<'_, S>, key: &[u8]) -> Result<Sums, TreeError> {
-    let Some(root) = &tree.root else { return Ok(Sums::default()) };
-    let mut sums = Sums::default();
-    let mut reference = root.page;
-    for _ in 0..root.height {
-        let bytes = tree.pages.page(reference, PageKind::Inner).await?;
-        let view = inner(&bytes, reference)?;
-        let index = view.find(key);
-        sums = (0..index).fold(sums, |sums, index| sums.plus(view.child(index).sums));
-        reference = view.child(index).page;
+/// A tree's base and runs, oldest first.
+async fn layers<S: PageSource>(tree: &Side<'_, S>) -> Result<Vec<Subtree>, TreeError> {
+    match tree.root.as_ref().map(Subtree::of_root) {
+        Some(root) if root.is_stack() => {
+            let bytes = tree.pages.page(root.child.page, PageKind::Inner).await?;
+            Ok(root.below(&inner(&bytes, root.child.page)?))
+        }
+        root => Ok(root.into_iter().collect()),
     }
-    let bytes = tree.pages.page(reference, PageKind::Leaf).await?;
-    let (_, view) = LeafView::open(&bytes).map_err(|fault| malformed(reference, fault))?;
-    let item = |index| {
-        let (prefix, rest, image) = view.item(index);
-        sums_of(&[prefix, rest].concat(), image)
-    };
-    Ok((0..view.first_at(key)).fold(sums, |sums, index| sums.plus(item(index))))
+}
+
+/// The sums of everything in a tree before a key. This reads one path per layer.
+pub(super) async fn sums_before<S: PageSource>(tree: &Side<'_, S>, key: &[u8]) -> Result<Sums, TreeError> {
+    sums_in(tree.pages, &layers(tree).await?, key).await
+}
+
+async fn sums_in<S: PageSource>(pages: &S, layers: &[Subtree], key: &[u8]) -> Result<Sums, TreeError> {
+    let (mut sums, mut item_key) = (Sums::default(), Vec::new());
+    for layer in layers {
+        let mut reference = layer.child.page;
+        for _ in 0..layer.level {
+            let bytes = pages.page(reference, PageKind::Inner).await?;
+            let view = inner(&bytes, reference)?;
+            let index = view.find(key);
+            sums = (0..index).fold(sums, |sums, index| sums.plus(view.child(index).sums));
+            reference = view.child(index).page;
+        }
+        let bytes = pages.page(reference, PageKind::Leaf).await?;
+        let (_, view) = LeafView::open(&bytes).map_err(|fault| malformed(reference, fault))?;
+        for index in 0..view.first_at(key) {
+            sums = sums.plus(view.change(index, &mut item_key).sums(&item_key));
+        }
+    }
+    Ok(sums)
 }
 
 fn inner(bytes: &[u8], reference: PageReference) -> Result<InnerView<'_>, TreeError> {

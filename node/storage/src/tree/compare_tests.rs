@@ -43,7 +43,7 @@ fn holds(range: &KeyRange, key: &[u8]) -> bool {
 /// A tree with the same items, flushed in a different order with a different page size.
 fn twin(of: &World, seed: u64) -> World {
     let mut twin = World::on(of.runtime.clone(), seed + 1000);
-    twin.place.limits = Limits { leaf_bytes: 8192, inner_bytes: 4096 };
+    twin.place.limits = Limits { leaf_bytes: 8192, ..Limits::SMALL };
     let all: Vec<_> = of.model.iter().map(|(key, image)| (key.clone(), Some(image.clone()))).collect();
     for part in 0..3 {
         let part: Vec<_> = all.iter().skip(part).step_by(3).cloned().collect();

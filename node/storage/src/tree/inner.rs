@@ -9,6 +9,7 @@
 //!     24      8  item count           below it
 //!     32      8  item bytes
 //!     40     16  content hash         sum of the items' hashes, modulo 2^128
+//!     56         extra                the filter of a run's leaf, or the fields of a stack's layer
 //! ```
 //!
 //! The key of an entry separates the keys below it from those below the previous entry. It is the shortest
@@ -17,13 +18,26 @@
 
 use super::{
     View,
-    page::{KEY_LENGTH_BYTES, KIND_INNER, OFFSET_BYTES, PageHeader, PageView, PageWriter, common_bytes},
+    filter::{BITS_PER_ENTRY, Probe},
+    page::{
+        KEY_LENGTH_BYTES, KIND_CONDENSED, KIND_INNER, OFFSET_BYTES, PAGE_MAGIC, PageHeader, PageView,
+        PageWriter, common_bytes, used_bytes,
+    },
 };
 use crate::{
     bytes::{u32_at, u64_at, u128_at},
     key_prefixes::KeyPrefixes,
     space::{DecodeError, Extent, HEAD_BLOCKS, PageKind, PageReference},
 };
+use evenkeel_model::item::{is_system_row, stored_item_bytes};
+
+/// The level of a page whose children are a base and its runs.
+pub(super) const STACK_LEVEL: u8 = u8::MAX;
+const LAYER_FIELDS_BYTES: usize = 11;
+/// A condensed reference has a first block, a length and an item count in 64 bits, and the checksum.
+const CONDENSED_BYTES: usize = 16;
+const LENGTH_BITS: u32 = 11;
+const ITEMS_BITS: u32 = 13;
 
 /// Bytes of a child reference.
 pub const CHILD_BYTES: usize = 56;
@@ -42,6 +56,21 @@ pub struct Sums {
 }
 
 impl Sums {
+    /// An item's sums. Its hash covers key and stored image, which are identical on all replicas. System rows are hashed
+    /// but not counted as items.
+    pub(super) fn of_item(key: &[u8], image: &[u8]) -> Sums {
+        let hash = evenkeel_record::item_hash(key, image);
+        Sums { items: u64::from(!is_system_row(image)), bytes: stored_item_bytes(image), hash }
+    }
+
+    pub(super) fn minus(self, Sums { items, bytes, hash }: Sums) -> Sums {
+        self.plus(Sums {
+            items: items.wrapping_neg(),
+            bytes: bytes.wrapping_neg(),
+            hash: hash.wrapping_neg(),
+        })
+    }
+
     /// The sums of both together.
     pub fn plus(self, other: Sums) -> Sums {
         Sums {
@@ -80,7 +109,11 @@ impl<'a> InnerView<'a> {
         for index in 0..view.count() {
             let (_, child) = view.entry(index);
             let blocks = u32_at(child, 8);
-            let fits = child.len() == CHILD_BYTES && u64_at(child, 0).checked_add(blocks.into()).is_some();
+            let has_valid_extra = match (header.level, &child[CHILD_BYTES..]) {
+                (STACK_LEVEL, fields) => fields.len() == LAYER_FIELDS_BYTES && fields[0] != STACK_LEVEL,
+                (level, filter) => level == 1 || filter.is_empty(),
+            };
+            let fits = has_valid_extra && u64_at(child, 0).checked_add(blocks.into()).is_some();
             if !fits || u64_at(child, 0) < HEAD_BLOCKS || blocks == 0 {
                 return Err(DecodeError { what: "page address", at: index, found: u64_at(child, 0) });
             }
@@ -93,14 +126,56 @@ impl<'a> InnerView<'a> {
         self.0.count()
     }
 
+    fn is_condensed(&self) -> bool {
+        self.0.kind() == KIND_CONDENSED
+    }
+
+    /// Where a child is.
+    pub(super) fn reference(&self, index: usize) -> PageReference {
+        let (_, child) = self.0.entry(index);
+        if self.is_condensed() {
+            let packed = u64_at(child, 0) >> ITEMS_BITS;
+            let extent =
+                Extent { first_block: packed >> LENGTH_BITS, blocks: packed as u32 % (1 << LENGTH_BITS) };
+            return PageReference { extent, checksum: u64_at(child, 8) };
+        }
+        let extent = Extent { first_block: u64_at(child, 0), blocks: u32_at(child, 8) };
+        PageReference { extent, checksum: u64_at(child, 16) }
+    }
+
+    /// What follows a child's reference.
+    pub(super) fn extra(&self, index: usize) -> &'a [u8] {
+        &self.0.entry(index).1[if self.is_condensed() { CONDENSED_BYTES } else { CHILD_BYTES }..]
+    }
+
+    /// The approximate number and size of the items in a leaf.
+    pub(super) fn size_hint(&self, index: usize) -> (u64, u64) {
+        let (child, stored_bytes) = (self.0.entry(index).1, self.reference(index).extent.bytes() as u64);
+        match self.extra(index) {
+            [] if self.is_condensed() => (u64_at(child, 0) % (1 << ITEMS_BITS), stored_bytes),
+            [] => (u64_at(child, 24), u64_at(child, 32)),
+            filter => ((filter.len() * 8 / BITS_PER_ENTRY) as u64, stored_bytes),
+        }
+    }
+
+    /// The child that covers a key, unless its filter excludes the probe.
+    pub(super) fn route(&self, key: &[u8], probe: Option<Probe>) -> Option<PageReference> {
+        let index = self.find(key);
+        probe.is_none_or(|probe| probe.passes(self.extra(index))).then(|| self.reference(index))
+    }
+
+    /// The root page and height of each layer of a stack, oldest first.
+    pub(super) fn layers(self) -> impl DoubleEndedIterator<Item = (PageReference, u32)> + use<'a> {
+        (0..self.count())
+            .map(move |at| (self.reference(at), self.extra(at).first().map_or(0, |&height| height.into())))
+    }
+
     /// A child.
     pub fn child(&self, index: usize) -> Child {
+        assert!(!self.is_condensed(), "only a complete page has sums");
         let (_, child) = self.0.entry(index);
         Child {
-            page: PageReference {
-                extent: Extent { first_block: u64_at(child, 0), blocks: u32_at(child, 8) },
-                checksum: u64_at(child, 16),
-            },
+            page: self.reference(index),
             key_id: u32_at(child, 12),
             sums: Sums { items: u64_at(child, 24), bytes: u64_at(child, 32), hash: u128_at(child, 40) },
         }
@@ -126,6 +201,10 @@ impl<'a> View<'a> for InnerView<'a> {
     const KIND: PageKind = PageKind::Inner;
 
     fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
+        if is_condensed(bytes) {
+            return PageView::open(bytes, KIND_CONDENSED, CONDENSED_BYTES)
+                .map(|(header, view)| (header, InnerView(view)));
+        }
         InnerView::open(bytes)
     }
 
@@ -142,13 +221,13 @@ impl<'a> View<'a> for InnerView<'a> {
 /// ignored.
 pub fn encode<'a>(
     header: PageHeader,
-    children: impl ExactSizeIterator<Item = (&'a [u8], Child)> + Clone,
+    children: impl ExactSizeIterator<Item = (&'a [u8], Child, &'a [u8])> + Clone,
 ) -> Vec<u8> {
-    let second = children.clone().nth(1).map_or(&[][..], |(separator, _)| separator);
-    let last = children.clone().skip(1).last().map_or(&[][..], |(separator, _)| separator);
+    let second = children.clone().nth(1).map_or(&[][..], |(separator, ..)| separator);
+    let last = children.clone().skip(1).last().map_or(&[][..], |(separator, ..)| separator);
     let prefix = &second[..common_bytes(second, last)];
     let mut writer = PageWriter::new(KIND_INNER, header, children.len(), prefix);
-    for (index, (separator, child)) in children.enumerate() {
+    for (index, (separator, child, extra)) in children.enumerate() {
         let rest = if index == 0 { &[][..] } else { &separator[prefix.len()..] };
         writer.entry(rest, |bytes| {
             bytes.extend(child.page.extent.first_block.to_le_bytes());
@@ -158,7 +237,31 @@ pub fn encode<'a>(
             bytes.extend(child.sums.items.to_le_bytes());
             bytes.extend(child.sums.bytes.to_le_bytes());
             bytes.extend(child.sums.hash.to_le_bytes());
+            bytes.extend(extra);
         });
     }
     writer.finish()
+}
+
+/// A parent of leaves without its sums, which reads do not need. That leaves about two fifths. `None` for other pages.
+pub(crate) fn condense(page: &[u8]) -> Option<Box<[u8]>> {
+    let (header, view) = InnerView::open(page).ok().filter(|(header, _)| header.level == 1)?;
+    let mut writer = PageWriter::new(KIND_CONDENSED, header, view.count(), view.0.prefix());
+    for index in 0..view.count() {
+        let PageReference { extent, checksum } = view.reference(index);
+        let start = extent.first_block.checked_mul(1 << (LENGTH_BITS + ITEMS_BITS))?;
+        let length = Some(u64::from(extent.blocks)).filter(|blocks| *blocks < 1 << LENGTH_BITS)?;
+        let items = view.size_hint(index).0.min((1 << ITEMS_BITS) - 1);
+        writer.entry(view.0.entry(index).0, |bytes| {
+            bytes.extend((start | length << ITEMS_BITS | items).to_le_bytes());
+            bytes.extend(checksum.to_le_bytes());
+            bytes.extend(view.extra(index));
+        });
+    }
+    Some(used_bytes(&writer.finish()).into())
+}
+
+/// Whether a page is a result of [`condense`].
+pub(crate) fn is_condensed(page: &[u8]) -> bool {
+    page.get(6) == Some(&KIND_CONDENSED) && u32_at(page, 0) == PAGE_MAGIC
 }

@@ -5,9 +5,10 @@
 
 use super::{
     View,
+    change::Change,
     page::{
-        KEY_LENGTH_BYTES, KIND_LEAF, OFFSET_BYTES, PAGE_HEADER_BYTES, PageHeader, PageView, PageWriter,
-        common_bytes,
+        KEY_LENGTH_BYTES, KIND_LEAF, KIND_RUN_LEAF, OFFSET_BYTES, PAGE_HEADER_BYTES, PageHeader, PageView,
+        PageWriter, common_bytes,
     },
 };
 use crate::{
@@ -28,7 +29,11 @@ impl<'a> LeafView<'a> {
     /// # Errors
     /// The first field with an impossible value.
     pub fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
-        let (header, view) = PageView::open(bytes, KIND_LEAF, 0)?;
+        let is_run = bytes.get(6) == Some(&KIND_RUN_LEAF);
+        let (header, view) = PageView::open(bytes, if is_run { KIND_RUN_LEAF } else { KIND_LEAF }, 0)?;
+        if is_run && let Some(at) = (0..view.count()).find(|&at| Change::decode(view.entry(at).1).is_none()) {
+            return Err(DecodeError { what: "entry of a run", at, found: view.entry(at).1.len() as u64 });
+        }
         if header.level != 0 || view.count() == 0 {
             return Err(DecodeError { what: "level of a leaf", at: 7, found: header.level.into() });
         }
@@ -51,6 +56,30 @@ impl<'a> LeafView<'a> {
         let at = self.first_at(key);
         let (prefix, rest, image) = (at < self.count()).then(|| self.item(at))?;
         (key.strip_prefix(prefix) == Some(rest)).then_some(image)
+    }
+
+    pub(super) fn is_run(&self) -> bool {
+        self.0.kind() == KIND_RUN_LEAF
+    }
+
+    /// What this layer holds for a key.
+    pub(super) fn find(&self, key: &[u8]) -> Option<Change<'a>> {
+        self.get(key).map(|value| Change::of_value(value, self.is_run()))
+    }
+
+    /// The entry at an index. Its key replaces the content of `key`.
+    pub(super) fn change(&self, index: usize, key: &mut Vec<u8>) -> Change<'a> {
+        let (prefix, rest, value) = self.item(index);
+        key.clear();
+        key.extend_from_slice(prefix);
+        key.extend_from_slice(rest);
+        Change::of_value(value, self.is_run())
+    }
+
+    /// The indexes of the entries in a key range.
+    pub(super) fn indexes(&self, lower: &[u8], upper: Option<&[u8]>) -> std::ops::Range<usize> {
+        let first = self.first_at(lower);
+        first..upper.map_or(self.count(), |upper| self.first_at(upper).max(first))
     }
 
     /// Index of the first item whose key is `key` or greater.
@@ -77,13 +106,14 @@ impl<'a> View<'a> for LeafView<'a> {
 
 /// The bytes of a leaf with these items, which must be in order; there must be at least one.
 pub fn encode<'a>(
+    kind: u8,
     header: PageHeader,
     items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])> + Clone,
 ) -> Vec<u8> {
     let first = items.clone().next().map_or(&[][..], |(key, _)| key);
     let last = items.clone().last().map_or(&[][..], |(key, _)| key);
     let prefix = &first[..common_bytes(first, last)];
-    let mut writer = PageWriter::new(KIND_LEAF, header, items.len(), prefix);
+    let mut writer = PageWriter::new(kind, header, items.len(), prefix);
     for (key, image) in items {
         writer.entry(&key[prefix.len()..], |bytes| bytes.extend(image));
     }

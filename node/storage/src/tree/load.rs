@@ -30,7 +30,7 @@ pub(crate) async fn load<D: Disk, R: Runtime>(
     pace: &Pacer<D, R>,
     mut next: impl AsyncFnMut() -> Option<KeyAndImage>,
 ) -> Result<Option<RootReference>, LoadFault> {
-    let mut builder = Builder::new(batch, place.partition, place.limits);
+    let mut builder = Builder::new(batch, place);
     let mut last: Option<Rc<[u8]>> = None;
     while let Some((key, image)) = next().await {
         if last.as_ref().is_some_and(|last| *last >= key) {

@@ -1,24 +1,23 @@
 //! Flushes a memtable into a tree, rewriting only the changed pages and, during a key rotation, some with old keys.
 
 use super::{
-    TreeError, TreeLayout,
-    builder::{Builder, Subtree},
-    inner_page,
-    read_ahead::ReadAhead,
+    TreeError, TreeLayout, builder::Builder, inner_page, leaf_page, read_ahead::ReadAhead, subtree::Subtree,
 };
 use crate::{
     memtable::{self, MemtableEntry, held_bytes},
     pace::Pacer,
-    space::{Batch, Pages, RootReference},
+    space::{Batch, PageReference, Pages, RootReference},
     tree::leaf::LeafView,
 };
 use evenkeel_host::{Disk, Runtime};
-use std::{cmp::Ordering, iter::from_fn, rc::Rc};
+use std::{cmp::Ordering, collections::VecDeque, iter::from_fn, rc::Rc};
 
 /// Any number of changes may fall into one leaf, as in a queue. The flush may yield after this many bytes of them.
 const BYTES_PER_PACE_CHECK: u64 = 8 * 1024;
 /// Leaves looked up in the memtable between two chances to yield.
 const LEAVES_PER_PACE_CHECK: usize = 32;
+/// If 1/N of some adjacent compressed leaves change, all are packed anew. Rewritten alone, many would split in two.
+const REPACKED_PART: usize = 4;
 
 /// Applies `changes` to the tree at `root` and returns the new tree; `None` if nothing is left. Pages that
 /// are no longer part of it are released. `passed` is called for each change when its leaf is in memory.
@@ -32,7 +31,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     passed: &dyn Fn(),
 ) -> Result<Option<RootReference>, TreeError> {
     let key_id = batch.key_id();
-    let mut builder = Builder::new(batch, place.partition, place.limits);
+    let mut builder = Builder::new(batch, place);
     let Some(root) = root else {
         add_all(&mut builder, changes.range(&[], None), pace, passed).await?;
         return Ok(builder.finish().await?);
@@ -41,8 +40,10 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     let mut ahead = ReadAhead::new(pages.clone(), pages.pin_partition(place.partition));
     // Subtrees come in key order, so one pass over the changes is enough.
     let mut held = changes.range(&[], None).peekable();
+    let mut announced = VecDeque::new();
     while let Some(subtree) = rest.pop() {
-        let is_changed = held.peek().is_some_and(|(key, _)| subtree.ends_behind(key));
+        let is_changed = announced.pop_front_if(|next| *next == subtree.child.page).is_some()
+            || held.peek().is_some_and(|(key, _)| subtree.ends_behind(key));
         let is_rotated = claim_rewrite(&subtree, key_id, &mut builder.batch().rewrite_bytes);
         if !is_changed && !is_rotated && builder.can_take(subtree.level) {
             builder.take(subtree).await?;
@@ -65,7 +66,11 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
                     changed.extend(leaves.iter().filter(&mut is_changed).map(|leaf| leaf.child.page));
                     pace.yield_if_due().await;
                 }
-                ahead.want(changed.into_iter());
+                if place.limits.compressed_leaf_bytes.is_some() {
+                    changed = with_repacked(pages, &below, changed).await?;
+                }
+                ahead.want(changed.iter().copied());
+                announced = changed.into();
             }
             rest.extend(below.into_iter().rev());
         } else {
@@ -76,6 +81,20 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
         pace.yield_if_due().await;
     }
     Ok(builder.finish().await?)
+}
+
+/// The changed leaves of a parent, and those between them if they are [packed anew](REPACKED_PART).
+async fn with_repacked<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    leaves: &[Subtree],
+    changed: Vec<PageReference>,
+) -> Result<Vec<PageReference>, TreeError> {
+    let [first, .., last] = changed[..] else { return Ok(changed) };
+    let from_first = leaves.iter().map(|leaf| leaf.child.page).skip_while(|page| *page != first);
+    let span: Vec<_> = from_first.take_while(|page| *page != last).chain([last]).collect();
+    let is_dense = changed.len() < span.len() && changed.len() * REPACKED_PART >= span.len();
+    let is_repacked = is_dense && leaf_page(pages, first).await?.0.page.len() > first.extent.bytes();
+    Ok(if is_repacked { span } else { changed })
 }
 
 /// Whether a page is rewritten because its subtree has a key older than `key_id`. Leaves are charged to `budget`.

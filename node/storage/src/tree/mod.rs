@@ -3,8 +3,9 @@
 //! - [`page`] is the common page format; [`leaf`] and [`inner`] are the two kinds.
 //! - `merge` flushes a memtable, copying only changed pages; `builder` assembles pages, `load` builds a tree from a
 //!   stream, and `split` splits one.
-//! - `read` looks up keys and ranges, `ahead` prefetches leaves, [`verify`] checks every page, [`compare`] diffs two
-//!   trees, and `middle` finds the split key.
+//! - `get` and `cursor` read keys and ranges, [`verify`] checks every page, [`compare`] diffs two trees, and `split_key`
+//!   finds the middle.
+//! - `runs` keeps sparse changes in front of a large tree. One root covers both.
 //!
 //! A tree is identified by its root reference, and each page by its parent's reference: location, checksum and subtree
 //! sums. Pages never change, so readers need no latches and a tree stays valid while pinned.
@@ -12,24 +13,36 @@
 //! This module is unaware of logs and slots, and does not interpret images.
 
 mod builder;
+mod change;
 pub mod compare;
+pub mod compression;
+mod cursor;
+mod filter;
+mod get;
 pub mod inner;
 pub mod leaf;
 mod load;
 mod merge;
+mod packer;
 pub mod page;
 mod read;
 mod read_ahead;
+mod remove;
+mod runs;
 mod split;
 mod split_key;
+mod subtree;
 #[cfg(test)]
 mod tests;
 pub mod verify;
 
+pub(crate) use cursor::{Cursor, Leaf};
+pub(crate) use get::{get, try_get};
 pub(crate) use load::{LoadFault, load};
-pub(crate) use merge::merge;
-pub(crate) use read::{Leaf, RangeHint, first_leaf, get, leaf_from, release, try_get};
-pub(crate) use read_ahead::ReadAhead;
+use merge::merge;
+pub(crate) use read::{RangeHint, release};
+pub use runs::RunLimits;
+pub(crate) use runs::{Flush, run_count};
 pub(crate) use split::cut;
 pub(crate) use split_key::{middle, weigh};
 
@@ -52,11 +65,49 @@ pub struct Limits {
     pub leaf_bytes: usize,
     /// Size of an inner page, unless its separators are very long.
     pub inner_bytes: usize,
+    /// The size to which a compressed leaf is filled; `None` turns compression off.
+    pub compressed_leaf_bytes: Option<usize>,
+    /// When runs are written and merged.
+    pub runs: RunLimits,
+}
+
+impl Limits {
+    /// For tests: plain pages of one block.
+    pub const SMALL: Limits = Limits {
+        leaf_bytes: BLOCK_BYTES,
+        inner_bytes: BLOCK_BYTES,
+        compressed_leaf_bytes: None,
+        runs: RunLimits::DEFAULT,
+    };
+
+    /// For tests: the same with compression, and with runs on the smallest trees.
+    pub const EAGER: Limits =
+        Limits { compressed_leaf_bytes: Some(BLOCK_BYTES), runs: RunLimits::EAGER, ..Limits::SMALL };
+
+    /// Enlarges the leaves of a shard with much data, so that their references fit into half of its cache. One larger
+    /// read is faster than two.
+    pub(crate) fn scaled(self, stored_bytes: u64, cache_bytes: u64) -> Limits {
+        const CACHED_BYTES_PER_LEAF: u64 = 26;
+        const LEAF_BYTES_MAX: u64 = 16 * 1024;
+        let Some(compressed) = self.compressed_leaf_bytes else { return self };
+        let needed = stored_bytes.saturating_mul(2 * CACHED_BYTES_PER_LEAF) / cache_bytes.max(1);
+        let needed = (needed.min(LEAF_BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES);
+        Limits {
+            leaf_bytes: self.leaf_bytes.max(needed),
+            compressed_leaf_bytes: Some(compressed.max(needed)),
+            ..self
+        }
+    }
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { leaf_bytes: 8 * 1024, inner_bytes: 16 * 1024 }
+        Limits {
+            leaf_bytes: 8 * 1024,
+            inner_bytes: 16 * 1024,
+            compressed_leaf_bytes: Some(BLOCK_BYTES),
+            runs: RunLimits::DEFAULT,
+        }
     }
 }
 
@@ -65,6 +116,8 @@ impl Default for Limits {
 pub(crate) struct TreeLayout {
     pub(crate) partition: PartitionId,
     pub(crate) limits: Limits,
+    /// Whether the values are changes instead of items.
+    pub(crate) is_run: bool,
 }
 
 /// A tree could not be read or written.
@@ -104,11 +157,19 @@ async fn inner_page<D: Disk, R: Runtime>(
     Ok(InnerPage(TreePage { reference, page: pages.read(reference, PageKind::Inner).await? }))
 }
 
+/// Like [`inner_page`], but it may lack the sums.
+async fn routing_page<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    reference: PageReference,
+) -> Result<InnerPage<D>, TreeError> {
+    Ok(InnerPage(TreePage { reference, page: pages.read_as_cached(reference, PageKind::Inner).await? }))
+}
+
 async fn leaf_page<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     reference: PageReference,
 ) -> Result<LeafPage<D>, TreeError> {
-    Ok(LeafPage(TreePage { reference, page: pages.read(reference, PageKind::Leaf).await? }))
+    Ok(LeafPage(TreePage { reference, page: pages.read_as_cached(reference, PageKind::Leaf).await? }))
 }
 
 /// A typed view of a page of one kind.

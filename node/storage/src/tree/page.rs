@@ -5,7 +5,7 @@
 //! offset  bytes  field
 //!      0      4  magic                0x45_4B_50_47, "GPKE" on disk
 //!      4      2  format version       1
-//!      6      1  kind                 1: leaf, 2: inner page
+//!      6      1  kind                 1: leaf, 2: inner page, 3: leaf of a run
 //!      7      1  level                0 for leaves
 //!      8      8  partition
 //!     16      4  key id               0; an encrypted extent has it in its trailer
@@ -48,6 +48,10 @@ pub const KEY_LENGTH_BYTES: usize = 2;
 pub const KIND_LEAF: u8 = 1;
 /// The kind of a page that refers to others.
 pub const KIND_INNER: u8 = 2;
+/// The kind of a page that holds a run's changes.
+pub const KIND_RUN_LEAF: u8 = 3;
+/// The kind of an inner page without its sums. It exists only in the cache.
+pub(super) const KIND_CONDENSED: u8 = 4;
 
 /// A page with a validated directory.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +81,7 @@ impl<'a> PageView<'a> {
     /// Checks header and directory of a page of `kind`. Each entry must have at least `fixed_bytes` beside
     /// the rest of its key.
     pub fn open(bytes: &'a [u8], kind: u8, fixed_bytes: usize) -> Result<(PageHeader, Self), DecodeError> {
-        if bytes.len() < BLOCK_BYTES {
+        if bytes.len() < PAGE_HEADER_BYTES {
             return Err(fault("page length", 0, bytes.len() as u64));
         }
         for (what, at, found, expected) in [
@@ -147,6 +151,10 @@ impl<'a> PageView<'a> {
 
     fn end(&self, index: usize) -> usize {
         if index + 1 < self.count { self.start(index + 1) } else { self.used }
+    }
+
+    pub(super) fn kind(&self) -> u8 {
+        self.bytes[6]
     }
 
     /// Number of entries.
@@ -237,6 +245,16 @@ impl PageWriter {
         self.bytes.resize(self.bytes.len().next_multiple_of(BLOCK_BYTES), 0);
         self.bytes
     }
+}
+
+/// Usable bytes in a page of this size.
+pub(super) fn room(page_bytes: usize) -> usize {
+    page_bytes - PAGE_HEADER_BYTES
+}
+
+/// A page that was built here, without its padding.
+pub(super) fn used_bytes(page: &[u8]) -> &[u8] {
+    &page[..u32_at(page, 24) as usize]
 }
 
 /// Length of the common prefix of two keys, in bytes.

@@ -51,6 +51,14 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         }
     }
 
+    /// An empty queue for another layer of the same partition.
+    pub(super) fn sibling(&self) -> Self {
+        ReadAhead {
+            passes_through: self.passes_through,
+            ..ReadAhead::new(self.pages.clone(), self.pin.clone())
+        }
+    }
+
     /// The pages of the tree.
     pub(super) fn pages(&self) -> &Pages<D, R> {
         &self.pages

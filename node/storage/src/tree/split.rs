@@ -2,7 +2,13 @@
 //!
 //! Those pages may be nearly empty; the next flush that reaches them merges them with neighbours.
 
-use super::{Limits, TreeError, TreeLayout, builder::Builder, builder::Subtree, inner_page, leaf_page};
+use super::{
+    Limits, TreeError, TreeLayout,
+    builder::Builder,
+    inner_page, leaf_page,
+    runs::{Run, Stack},
+    subtree::Subtree,
+};
 use crate::{
     key_bounds::KeyBounds,
     space::{Batch, Pages, RootReference},
@@ -28,10 +34,40 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
     root: Option<RootReference>,
     parts: &[(PartitionId, KeyBounds)],
 ) -> Result<Pieces, TreeError> {
+    let stack = Stack::read(pages, root).await?;
+    let mut pieces = cut_layer(pages, batch, limits, stack.base, false, parts).await?;
+    let Some(root) = root.filter(RootReference::has_runs) else { return Ok(pieces) };
+    batch.release(root.page.extent);
+    let mut stacks: Vec<_> = pieces.of_parts.drain(..).map(|base| Stack { base, runs: Vec::new() }).collect();
+    for run in stack.runs {
+        let Pieces { of_parts, unowned } =
+            cut_layer(pages, batch, limits, Some(run.root), true, parts).await?;
+        let count = (of_parts.iter().flatten().count() + unowned.len()) as u64;
+        for (stack, piece) in stacks.iter_mut().zip(of_parts) {
+            stack.runs.extend(piece.map(|root| Run { root, weight: run.weight / count, ..run }));
+        }
+        pieces.unowned.extend(unowned);
+    }
+    for (stack, (partition, _)) in stacks.iter().zip(parts) {
+        pieces.of_parts.push(stack.write(batch, *partition).await?);
+    }
+    batch.flush().await?;
+    Ok(pieces)
+}
+
+/// The same for a base or one run.
+async fn cut_layer<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    batch: &mut Batch<D, R>,
+    limits: Limits,
+    root: Option<RootReference>,
+    is_run: bool,
+    parts: &[(PartitionId, KeyBounds)],
+) -> Result<Pieces, TreeError> {
     let (mut rest, mut begins) = (root, &[][..]);
     let mut pieces = Pieces { of_parts: Vec::with_capacity(parts.len()), unowned: Vec::new() };
     for (partition, clip) in parts {
-        let place = TreeLayout { partition: *partition, limits };
+        let place = TreeLayout { partition: *partition, limits, is_run };
         if *clip.lower != *begins {
             let [between, behind] = split(pages, batch, place, rest, &clip.lower).await?;
             pieces.unowned.extend(between);
@@ -88,7 +124,7 @@ async fn split<D: Disk, R: Runtime>(
         let (prefix, rest, image) = view.as_ref().expect("it is one of its items").item(index);
         ([prefix, rest].concat(), image)
     };
-    let mut builder = Builder::new(batch, place.partition, place.limits);
+    let mut builder = Builder::new(batch, place);
     for subtree in before {
         builder.take(subtree).await?;
     }
@@ -97,7 +133,7 @@ async fn split<D: Disk, R: Runtime>(
         builder.add(&key, image).await?;
     }
     let before = builder.finish().await?;
-    let mut builder = Builder::new(batch, place.partition, place.limits);
+    let mut builder = Builder::new(batch, place);
     for index in cut..view.as_ref().map_or(0, |view| view.count()) {
         let (key, image) = item(index);
         builder.add(&key, image).await?;

@@ -3,9 +3,10 @@
 
 use super::{
     TreeError,
-    builder::Subtree,
     compare::{Side, sums_before},
     inner_page, leaf_page,
+    runs::Stack,
+    subtree::Subtree,
 };
 use crate::{
     key_bounds::KeyBounds,
@@ -32,6 +33,8 @@ pub(crate) async fn middle<D: Disk, R: Runtime>(
     root: &RootReference,
     clip: &KeyBounds,
 ) -> Result<Option<Vec<u8>>, TreeError> {
+    // Runs are a small part, and are spread much like the base.
+    let Some(root) = &Stack::read(pages, Some(*root)).await?.base else { return Ok(None) };
     let side = Side { pages, root: Some(*root) };
     let begin = if clip.lower.is_empty() { 0 } else { sums_before(&side, &clip.lower).await?.bytes };
     let end = match &clip.upper {

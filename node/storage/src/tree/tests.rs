@@ -32,10 +32,6 @@ pub(super) struct World {
     pub(super) model: Model,
 }
 
-fn small() -> Limits {
-    Limits { leaf_bytes: 4096, inner_bytes: 4096 }
-}
-
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         World::on(TestRuntime::new(seed), seed)
@@ -54,7 +50,9 @@ impl World {
         };
         let opened = Pages::open(disk.clone(), runtime.clone(), config);
         let (pages, _) = runtime.block_on(&disk, opened).unwrap();
-        let place = TreeLayout { partition: ID, limits: small() };
+        let limits = [Limits::SMALL, Limits::EAGER, Limits { runs: RunLimits::EAGER, ..Limits::SMALL }]
+            [seed as usize % 3];
+        let place = TreeLayout { partition: ID, limits, is_run: false };
         World { random: Random::new(seed), disk, runtime, pages, place, root: None, model: Model::new() }
     }
 
@@ -73,11 +71,16 @@ impl World {
             }
         }
         let pinned = memtable.pin(Slot(1)).unwrap();
+        let purged =
+            self.random.once_in(5).then(|| compare::KeyRange { lower: self.key(), upper: Some(self.key()) });
+        let purged = purged.filter(|range| Some(&range.lower) < range.upper.as_ref());
         let (pages, place, root) = (&self.pages, self.place, self.root);
         let pace = Pacer::new(self.disk.clone(), self.runtime.clone(), Rc::new(|| 0.0));
         self.root = self.runtime.block_on(&self.disk, async {
             let mut batch = pages.batch();
-            let root = merge(pages, &mut batch, place, root, &pinned, &pace, &|| ()).await.unwrap();
+            let flush =
+                Flush { pages, batch: &mut batch, layout: place, pace: &pace, starts_runs: true, purged };
+            let root = flush.run(root, &pinned, &|| ()).await.unwrap();
             let finished = batch.finish().await.unwrap();
             pages.commit_checkpoint(&manifest(root), &mut vec![finished]).await.unwrap();
             root
@@ -105,7 +108,9 @@ impl World {
         self.check_space(walk.walked().bytes / BLOCK_BYTES as u64);
         let pages = walk.walked().leaves;
         let least = (bytes + self.model.len() * 20) as u64 / 4096;
-        assert!(pages <= 5 * least + 5, "{pages} leaves for {least} full ones");
+        let hashes = self.model.iter().map(|(key, image)| item_hash(key, image));
+        assert_eq!(root.content_hash, hashes.fold(0, u128::wrapping_add));
+        assert!(root.has_runs() || pages <= 5 * least + 5, "{pages} leaves for {least} full ones");
     }
 
     fn check_space(&self, blocks: u64) {
@@ -119,13 +124,13 @@ impl World {
         for reverse in [false, true] {
             let mut found = Model::new();
             let (mut lower, mut upper) = (Vec::new(), None);
-            let mut ahead = ReadAhead::new(pages.clone(), pages.pin());
+            let mut cursor = Cursor::new(pages, pages.pin(), root, false);
             loop {
                 // The limit affects read-ahead, but not the leaves returned.
                 let items = [1, 100, u64::MAX][self.random.below(3) as usize];
                 let wanted =
                     RangeHint { lower: &lower, upper: upper.as_deref(), reverse, items, bytes: u64::MAX };
-                let leaf = self.runtime.block_on(disk, first_leaf(&mut ahead, &root, wanted)).unwrap();
+                let leaf = self.runtime.block_on(disk, cursor.next(wanted)).unwrap();
                 found.extend(leaf.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())));
                 let Some(next) = (if reverse { leaf.lower } else { leaf.upper }) else { break };
                 match reverse {
@@ -137,12 +142,13 @@ impl World {
                 }
             }
             assert!(found == self.model, "the leaves from either side are the model");
-            assert!(ahead.is_empty(), "what was read ahead was used");
+            assert!(cursor.has_used_all_leaves(), "what was read ahead was used");
         }
         for _ in 0..50 {
             let key = self.key();
             let found = self.runtime.block_on(disk, get(pages, &root, &key)).unwrap();
             assert_eq!(found.as_deref(), self.model.get(&key).map(|image| &image[..]));
+            try_get(pages, &root, &key, |cached| assert_eq!(cached, found.as_deref()));
         }
     }
 
@@ -167,7 +173,19 @@ impl World {
                 let bytes = if self.random.once_in(300) { 30_000 } else { self.random.below(300) };
                 let deleted = [0, 20, 50, 95, 100, 0][manner as usize];
                 let kept = self.random.below(100) >= deleted;
-                (key, kept.then(|| vec![self.random.bits() as u8; bytes as usize]))
+                let mut image = vec![self.random.bits() as u8; bytes as usize];
+                // From constant to incompressible.
+                image
+                    .iter_mut()
+                    .skip(8)
+                    .take(start as usize % 4 * 100)
+                    .for_each(|byte| *byte = self.random.bits() as u8);
+                // The size in the header, by which runs are weighed.
+                image
+                    .get_mut(4..8)
+                    .into_iter()
+                    .for_each(|size| size.copy_from_slice(&(bytes as u32).to_le_bytes()));
+                (key, kept.then_some(image))
             })
             .collect()
     }
@@ -205,7 +223,7 @@ fn random_merges_keep_to_the_model_and_lose_no_page() {
         let all: Vec<_> = world.model.keys().map(|key| (key.clone(), None)).collect();
         world.merge(&all);
         world.check();
-        assert_eq!(world.root, None);
+        assert_eq!(world.root.filter(|root| !root.has_runs()), None);
     }
 }
 
@@ -231,7 +249,7 @@ fn a_cut_gives_each_part_its_items_and_loses_no_page() {
         let (pages, root) = (&world.pages, world.root);
         let roots = world.runtime.block_on(&world.disk, async {
             let mut batch = pages.batch();
-            let pieces = cut(pages, &mut batch, small(), root, &parts).await.unwrap();
+            let pieces = cut(pages, &mut batch, world.place.limits, root, &parts).await.unwrap();
             for piece in &pieces.unowned {
                 assert_eq!(release(pages, &mut batch, piece).await, 0);
             }

@@ -4,10 +4,11 @@
 
 use super::{
     TreeError,
-    builder::{Subtree, sums_of},
+    filter::Probe,
     inner::{InnerView, Sums},
     leaf::LeafView,
     page::PageHeader,
+    subtree::Subtree,
 };
 use crate::space::{DecodeError, Extent, Page, Pages, RootReference};
 use evenkeel_host::{Disk, FileId, Runtime};
@@ -113,13 +114,16 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
     async fn look(&mut self, subtree: &Subtree) -> Result<(), Fault> {
         let page = self.pages.read_from_device(subtree.child.page).await.map_err(TreeError::from)?;
         if subtree.level == 0 {
-            let items = Self::check_leaf(subtree, &page)?;
+            let items = Self::check_leaf(subtree, &page.decompressed())?;
             self.walked.leaves += 1;
-            self.walked.items += items;
+            // A run's count can be negative.
+            self.walked.items = self.walked.items.wrapping_add(items);
         } else {
             let below = Self::check_inner(subtree, &page)?;
             self.walked.inner_pages += 1;
-            self.rest.extend(below.into_iter().rev());
+            let wanted: Vec<_> = below.into_iter().rev().filter(|child| self.is_wanted(child)).collect();
+            self.rest.extend(wanted);
+            sort_descending(&mut self.rest);
         }
         Ok(())
     }
@@ -130,10 +134,19 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
         let mut sums = Sums::default();
         let mut last: Option<Vec<u8>> = None;
         for index in 0..view.count() {
-            let (prefix, rest, image) = view.item(index);
-            let key = [prefix, rest].concat();
+            let mut key = Vec::new();
+            let change = view.change(index, &mut key);
             check_key(subtree, last.as_deref(), &key)?;
-            sums = sums.plus(sums_of(&key, image));
+            let passes = |probe: Probe| probe.passes(&subtree.filter);
+            if view.is_run() && !(passes(Probe::of_key(&key)) && passes(Probe::of_prefix(&key))) {
+                let key = format!("key {}", key.escape_ascii());
+                return Err(out_of_place(
+                    subtree,
+                    &format_args!("keys that pass its filter"),
+                    &format_args!("{key}"),
+                ));
+            }
+            sums = sums.plus(change.sums(&key));
             last = Some(key);
         }
         check_sums(subtree, sums)?;
@@ -145,7 +158,7 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
         Self::check_header(subtree, header)?;
         let below = subtree.below(&view);
         let mut last: Option<&[u8]> = None;
-        for child in below.iter().skip(1) {
+        for child in below.iter().skip(1).filter(|_| !subtree.is_stack()) {
             check_key(subtree, last, &child.lower)?;
             last = Some(&child.lower);
         }
@@ -158,6 +171,11 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
         let expected = PageHeader { level: subtree.level as u8, ..header };
         if header == expected { Ok(()) } else { Err(out_of_place(subtree, &expected, &header)) }
     }
+}
+
+/// Interleaves the pages of a base and its runs, so that a key describes the position of a walk.
+fn sort_descending(pages: &mut [Subtree]) {
+    pages.sort_by(|one, other| other.lower.cmp(&one.lower));
 }
 
 fn malformed(subtree: &Subtree, fault: DecodeError) -> Fault {

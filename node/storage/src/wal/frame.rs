@@ -45,7 +45,7 @@ pub const FRAME_HEADER_BYTES: usize = 128;
 /// The first four bytes of a frame.
 pub const FRAME_MAGIC: u32 = 0x454B_5746;
 /// The latest version, used for new WALs.
-pub const FRAME_VERSION: u16 = 6;
+pub const FRAME_VERSION: u16 = 7;
 /// The earliest version that this release reads and writes.
 pub const FRAME_VERSION_MIN: u16 = 2;
 /// The first version in which a partition can be split.
@@ -56,6 +56,8 @@ pub const FEATURES_FROM: u16 = 4;
 pub const BOOKMARKS_FROM: u16 = 5;
 /// The first version in which the rows of an entry share images, and changes omit those that no reader needs.
 pub const COMPACT_CHANGES_FROM: u16 = 6;
+/// The first version whose page file may have compressed leaves and runs.
+pub const RUNS_FROM: u16 = 7;
 /// Flag of the first frame of a run.
 pub const FLAG_RUN_START: u16 = 1;
 /// Flag of the first frame of a run that resumes the segment of the run before.

@@ -59,7 +59,7 @@ pub fn config() -> EngineConfig {
             step_bytes: 66 * 4096,
             bytes_max: 1 << 30,
             cache_bytes: 64 * 1024,
-            limits: Limits { leaf_bytes: 4096, inner_bytes: 4096 },
+            limits: Limits::SMALL,
         },
         notes_ns: 1_000,
         held_log_bytes: 0,

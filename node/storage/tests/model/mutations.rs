@@ -9,9 +9,10 @@ use super::{
 use evenkeel_host::{BLOCK_BYTES, FileId, Mutant, memory::TestRuntime};
 use evenkeel_model::PartitionId;
 use evenkeel_storage::mutants::{
-    ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, GAP_IGNORED,
-    INSTALLED_UNCOMMITTED, MARK_OVERRUN, ONE_PAIR, PAGE_UNCHECKED, REMOVAL_OMITTED, REPLAY_STARTS_LATE,
-    RUN_LEFT_OUT, SPLIT_RECORD_IGNORED, SUPERBLOCK_FIRST,
+    ACKNOWLEDGED_UNFLUSHED, CHAIN_IGNORED, CLIP_FORGOTTEN, DURABLE_MARK_IGNORED, FOLD_INTERRUPTED,
+    GAP_IGNORED, INSTALLED_UNCOMMITTED, KEY_NOT_IN_FILTER, MARK_OVERRUN, ONE_PAIR, PAGE_UNCHECKED,
+    REMOVAL_OMITTED, REPLAY_STARTS_LATE, RUN_LEFT_OUT, RUNS_REORDERED, SPLIT_RECORD_IGNORED,
+    SUPERBLOCK_FIRST, TOMBSTONE_DROPPED,
 };
 use evenkeel_storage::space::anchor::COPY_BLOCKS;
 use std::time::Duration;
@@ -24,7 +25,7 @@ const SILENT_LOSS: &str = "changed and what was acknowledged is gone";
 const NO_CREATION: &str = "expected the creation of partition";
 
 /// Each mutant, a part of the message of its violation, and the operation that its runs favour.
-static MUTANTS: [([Mutant; 1], &str, Option<Step>); 11] = [
+static MUTANTS: [([Mutant; 1], &str, Option<Step>); 15] = [
     ([ACKNOWLEDGED_UNFLUSHED], NO_PREFIX, None),
     ([DURABLE_MARK_IGNORED], SILENT_LOSS, None),
     ([SUPERBLOCK_FIRST], "expected a manifest chunk", None),
@@ -36,6 +37,10 @@ static MUTANTS: [([Mutant; 1], &str, Option<Step>); 11] = [
     ([SPLIT_RECORD_IGNORED], NO_CREATION, Some(split_and_read)),
     ([REMOVAL_OMITTED], "free extent", None),
     ([REPLAY_STARTS_LATE], NO_CREATION, None),
+    ([TOMBSTONE_DROPPED], "is not what was appended", Some(flush_and_read)),
+    ([RUNS_REORDERED], "is not what was appended", Some(flush_and_read)),
+    ([KEY_NOT_IN_FILTER], "a get returns", Some(flush_and_read)),
+    ([FOLD_INTERRUPTED], "content hash of merged runs", Some(flush_and_read)),
 ];
 
 fn flush_past_a_consistency_point(world: &mut World, id: PartitionId) -> Result<(), End> {
@@ -44,6 +49,13 @@ fn flush_past_a_consistency_point(world: &mut World, id: PartitionId) -> Result<
     world.checkpoint(id);
     world.runtime.pass(&world.disk, Duration::from_millis(20));
     Ok(())
+}
+
+fn flush_and_read(world: &mut World, id: PartitionId) -> Result<(), End> {
+    world.apply_and_compare(id)?;
+    world.checkpoint(id);
+    world.runtime.pass(&world.disk, Duration::from_millis(20));
+    world.apply_and_compare(id)
 }
 
 fn split_and_read(world: &mut World, id: PartitionId) -> Result<(), End> {
@@ -58,7 +70,8 @@ fn every_mutant_causes_its_violation() {
     for (mutant, violation, favoured) in &MUTANTS {
         let run = |seed, mutants| run(seed, FaultProfile::Calm, mutants, *favoured).err();
         let detects = |seed: &u64| {
-            let error = std::panic::catch_unwind(|| run(*seed, mutant)).ok().flatten();
+            let error = std::panic::catch_unwind(|| run(*seed, mutant))
+                .unwrap_or_else(|panic| panic.downcast_ref().cloned());
             println!("{mutant:?}, seed={seed}: {error:?}");
             error.is_some_and(|error| error.contains(violation))
         };

@@ -164,6 +164,10 @@ impl World {
 
     fn open(&mut self) -> Result<(), End> {
         let mut config = configured(&mut self.random);
+        // Independent of the fault profile.
+        if self.seed / 4 % 2 == 1 {
+            config.pages.limits = evenkeel_storage::Limits::EAGER;
+        }
         // A storm has no checkpoints, and so no bookmarks.
         config.wal.retains = self.fault_profile != FaultProfile::Storm && !self.seed.is_multiple_of(3);
         self.disk.set_lying(self.fault_profile == FaultProfile::Lies);
@@ -262,7 +266,9 @@ impl World {
         for _ in 0..=self.random.below(3) {
             let key = self.some_key(generation);
             let bytes = if self.random.once_in(15) { 9000 } else { self.random.below(600) };
-            let image = (!self.random.once_in(4)).then(|| vec![self.random.bits() as u8; bytes as usize]);
+            let mut image = (!self.random.once_in(4)).then(|| vec![self.random.bits() as u8; bytes as usize]);
+            // A huge size in the header would make every run due for a fold.
+            image.iter_mut().flatten().take(8).skip(5).for_each(|byte| *byte = 0);
             changes.push((key, image));
         }
         let operation = |(key, image): &(Vec<u8>, Option<Vec<u8>>)| match image {
@@ -354,6 +360,13 @@ impl World {
             Ok(_) => return Err(End::Broken(format!("partition {id} is not what was appended up to {to}"))),
             Err(ReadError::Tree(error)) => self.excuse(&error)?,
             Err(error) => return Err(broken(error)),
+        }
+        if let Some((key, image)) = expected.get(to.0 as usize % expected.len().max(1)) {
+            match self.runtime.block_on(&self.disk, engine.get(id, key)) {
+                Err(ReadError::Tree(error)) => self.excuse(&error)?,
+                Ok(Some(found)) if *found == **image => {}
+                _ => return Err(broken("a get returns something else than a range")),
+            }
         }
         if !self.checkpointed.contains(&id) {
             // The memtable's effect on the tree's counts is an estimate.
@@ -479,6 +492,10 @@ impl World {
         self.coverage.all_files += u64::from(self.disk.file_ids().len() == 8);
         self.coverage.wraps += engine.statistics().segments_recycled;
         self.coverage.evictions += engine.pages().cache_counts().evictions;
+        let written = engine.pages().write_counts();
+        self.coverage.sorted_runs += written.runs;
+        self.coverage.compactions += written.compactions;
+        self.coverage.folds += written.folds;
         self.pins.clear();
     }
 

@@ -9,7 +9,7 @@ use crate::{
 };
 use evenkeel_host::{Disk, Runtime};
 
-/// The closed segments to replay may exceed twice the memtables by 1/N of a segment. With the current segment and the
+/// The closed segments to replay may exceed twice the memtable budget by 1/N of a segment. With the current segment and the
 /// probes of free files, a start then reads less than two segments beyond that.
 const SLACK_PART: u64 = 4;
 
@@ -47,12 +47,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         log.ring.is_retaining() && log.version() >= BOOKMARKS_FROM && log.ring.first_needed() > start
     }
 
-    /// Whether a replay from `segment` would be out of proportion to the unflushed data.
+    /// Whether a replay from `segment` would read more than twice the memtable budget.
     pub(super) fn is_replay_long(&self, segment: u32) -> bool {
         let (log, partitions) = (self.inner.log.borrow(), self.inner.partitions.borrow());
-        // Without the second term, flushes could keep each other due on an idle shard.
-        let unflushed = partitions.bytes() + partitions.relocation_bytes();
-        let allowed = 2 * unflushed + log.config().segment_bytes / SLACK_PART;
+        // Without the relocations, flushes could keep each other due on an idle shard.
+        let unflushed = partitions.bytes_max().max(partitions.bytes() + partitions.relocation_bytes());
+        let allowed = unflushed.saturating_mul(2).saturating_add(log.config().segment_bytes / SLACK_PART);
         log.ring.is_retaining() && log.ring.closed_bytes_from(segment) > allowed
     }
 

@@ -91,8 +91,7 @@ impl<D: Disk> PageCache<D> {
                 // The page has no neighbours, or the combined read failed, possibly because of another page.
                 None => self.read_from_device(runtime, reference).await,
             };
-            self.keep(reference, kind, &read);
-            reading.end(read);
+            reading.end(self.keep(reference, kind, read));
         }
     }
 

@@ -1,0 +1,171 @@
+//! Reads a range of a base and its runs together, in *windows*: key ranges that lie within one leaf of each layer.
+
+use super::{
+    LeafPage, TreeError,
+    change::Change,
+    read::{RangeHint, seek},
+    read_ahead::ReadAhead,
+    runs::Stack,
+    subtree::Subtree,
+};
+use crate::{
+    engine::KeyAndImage,
+    mutants,
+    space::{Pages, Pin, RootReference},
+};
+use evenkeel_host::{BURST_BYTES, Disk, Runtime, join};
+use std::rc::Rc;
+
+/// The visible items of a window, as far as they were requested.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Leaf {
+    /// The window's lower bound, inclusive; `None` if there is none.
+    pub(crate) lower: Option<Vec<u8>>,
+    /// Its upper bound, exclusive; `None` if there is none.
+    pub(crate) upper: Option<Vec<u8>>,
+    /// Keys and images, in order.
+    pub(crate) items: Vec<KeyAndImage>,
+    /// The keys that runs have deleted.
+    pub(crate) tombstones: u64,
+}
+
+/// One layer's entry for a key.
+pub(super) struct Version<'a> {
+    pub key: Rc<[u8]>,
+    pub layer: usize,
+    pub change: Change<'a>,
+}
+
+/// A reader that moves through one range in one direction.
+pub(crate) struct Cursor<D: Disk, R: Runtime> {
+    /// Oldest first. Until the first read, the only one may be a stack.
+    layers: Vec<Layer<D, R>>,
+}
+
+struct Layer<D: Disk, R: Runtime> {
+    root: RootReference,
+    ahead: ReadAhead<D, R>,
+    /// A run is expected to hold 1/N of what is read.
+    part: Option<u64>,
+    /// The current leaf, or the page that could not be read.
+    at: Option<Subtree>,
+    /// `None` if its filter excludes the range.
+    leaf: Option<LeafPage<D>>,
+}
+
+impl<D: Disk, R: Runtime> Layer<D, R> {
+    fn new(root: RootReference, ahead: ReadAhead<D, R>, part: Option<u64>) -> Self {
+        Layer { root, ahead, part, at: None, leaf: None }
+    }
+
+    fn is_at(&self, wanted: &RangeHint<'_>) -> bool {
+        self.at.as_ref().is_some_and(|at| match wanted.reverse {
+            false => at.ends_behind(wanted.lower),
+            true => wanted.upper.is_none_or(|upper| *at.lower < *upper),
+        })
+    }
+
+    async fn seek(&mut self, mut wanted: RangeHint<'_>) -> Result<(), TreeError> {
+        if let Some(part) = self.part {
+            (wanted.items, wanted.bytes) =
+                (wanted.items / part, wanted.bytes.min(4 * BURST_BYTES as u64) / part);
+        }
+        let at = self.at.insert(Subtree::of_root(&self.root));
+        self.leaf = seek(&mut self.ahead, &self.root, at, wanted).await?;
+        self.leaf.iter().try_for_each(|leaf| leaf.view().map(drop))
+    }
+}
+
+impl<D: Disk, R: Runtime> Cursor<D, R> {
+    /// A cursor over a partition's tree, which `pin` must cover. A scan's cache hits do not count as uses.
+    pub(crate) fn new(pages: &Pages<D, R>, pin: Pin<D, R>, root: RootReference, is_scan: bool) -> Self {
+        let mut ahead = ReadAhead::new(pages.clone(), pin);
+        ahead.passes_through = is_scan;
+        Cursor { layers: vec![Layer::new(root, ahead, None)] }
+    }
+
+    /// A cursor over some runs, oldest first.
+    pub(super) fn of_runs(
+        ahead: &ReadAhead<D, R>,
+        runs: impl ExactSizeIterator<Item = RootReference>,
+    ) -> Self {
+        let part = Some(runs.len() as u64);
+        Cursor { layers: runs.map(|root| Layer::new(root, ahead.sibling(), part)).collect() }
+    }
+
+    /// The window in which the rest of the range begins.
+    pub(crate) async fn next(&mut self, wanted: RangeHint<'_>) -> Result<Leaf, TreeError> {
+        self.seek(wanted).await?;
+        let (mut versions, mut tombstones) = (self.versions(wanted)?.into_iter().peekable(), 0);
+        let mut items = Vec::with_capacity(versions.len());
+        while let Some(Version { key, change, .. }) = versions.next() {
+            match change.image {
+                _ if self.layers.len() > 1 && versions.peek().is_some_and(|newer| newer.key == key) => {}
+                Some(image) => items.push((key, Rc::from(image))),
+                None => tombstones += 1,
+            }
+        }
+        let lower = Some(self.lower().to_vec()).filter(|lower| !lower.is_empty());
+        Ok(Leaf { lower, upper: self.upper().map(<[u8]>::to_vec), items, tombstones })
+    }
+
+    /// Moves to that window, reading the layers' leaves concurrently.
+    pub(super) async fn seek(&mut self, wanted: RangeHint<'_>) -> Result<(), TreeError> {
+        if self.layers[0].root.has_runs() {
+            Box::pin(self.open_stack()).await?;
+        }
+        if let [only] = &mut self.layers[..] {
+            return only.seek(wanted).await;
+        }
+        let behind = self.layers.iter_mut().filter(|layer| !layer.is_at(&wanted));
+        join::all(behind.map(|layer| layer.seek(wanted))).await.into_iter().collect()
+    }
+
+    async fn open_stack(&mut self) -> Result<(), TreeError> {
+        let Layer { root, ahead, .. } = &self.layers[0];
+        let Stack { base, runs } = Stack::read(ahead.pages(), Some(*root)).await?;
+        let runs = runs.iter().map(|run| (run.root, Some(root.item_bytes / run.weight.max(1) + 1)));
+        let layers = base.map(|base| (base, None)).into_iter().chain(runs);
+        self.layers = layers.map(|(root, part)| Layer::new(root, ahead.sibling(), part)).collect();
+        Ok(())
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_used_all_leaves(&self) -> bool {
+        self.layers.iter().all(|layer| layer.ahead.is_empty())
+    }
+
+    fn lower(&self) -> &[u8] {
+        self.layers.iter().filter_map(|layer| Some(&layer.at.as_ref()?.lower[..])).max().unwrap_or_default()
+    }
+
+    /// The end of the current window. After an error, a new cursor can continue there.
+    pub(crate) fn upper(&self) -> Option<&[u8]> {
+        self.layers.iter().filter_map(|layer| layer.at.as_ref()?.upper.as_deref()).min()
+    }
+
+    /// The entries in both the window and the range, by key and then oldest first.
+    pub(super) fn versions(&self, wanted: RangeHint<'_>) -> Result<Vec<Version<'_>>, TreeError> {
+        let (lower, upper) =
+            (self.lower().max(wanted.lower), self.upper().into_iter().chain(wanted.upper).min());
+        let (mut versions, mut key) = (Vec::new(), Vec::new());
+        for (layer, Layer { leaf, .. }) in self.layers.iter().enumerate() {
+            let Some(leaf) = leaf.as_ref().map(LeafPage::view).transpose()? else { continue };
+            versions.extend(leaf.indexes(lower, upper).map(|index| {
+                let change = leaf.change(index, &mut key);
+                Version { key: Rc::from(&key[..]), layer, change }
+            }));
+        }
+        if self.layers.len() > 1 {
+            if self.layers[0].ahead.pages().mutant_enabled(mutants::RUNS_REORDERED) {
+                versions.reverse();
+            }
+            sort(&mut versions);
+        }
+        Ok(versions)
+    }
+}
+
+fn sort(versions: &mut [Version<'_>]) {
+    versions.sort_by(|one, other| one.key.cmp(&other.key));
+}

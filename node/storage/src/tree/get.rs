@@ -1,0 +1,82 @@
+//! Point reads. They search the runs from the newest, then the base, and read only leaves whose filter passes.
+
+use super::{
+    InnerPage, LeafPage, TreeError, TreePage, filter::Probe, inner::STACK_LEVEL, leaf_page, routing_page,
+};
+use crate::space::{PageKind, PageReference, Pages, RootReference};
+use evenkeel_host::{Disk, Runtime};
+use std::rc::Rc;
+
+/// The image of a key.
+pub(crate) async fn get<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    root: &RootReference,
+    key: &[u8],
+) -> Result<Option<Rc<[u8]>>, TreeError> {
+    if !root.has_runs() {
+        return get_in(pages, &mut [(root.page, root.height)].into_iter(), key, None).await;
+    }
+    let stack = routing_page(pages, root.page).await?;
+    get_in(pages, &mut stack.view()?.layers().rev(), key, Some(Probe::of_key(key))).await
+}
+
+/// The image of a key in the first of these trees that has an entry for it.
+pub(super) async fn get_in<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    layers: &mut dyn Iterator<Item = (PageReference, u32)>,
+    key: &[u8],
+    probe: Option<Probe>,
+) -> Result<Option<Rc<[u8]>>, TreeError> {
+    'layers: for (mut reference, height) in layers {
+        for _ in 0..height {
+            let Some(child) = routing_page(pages, reference).await?.view()?.route(key, probe) else {
+                continue 'layers;
+            };
+            reference = child;
+        }
+        if let Some(change) = leaf_page(pages, reference).await?.view()?.find(key) {
+            return Ok(change.image.map(Rc::from));
+        }
+    }
+    Ok(None)
+}
+
+/// Passes the image of a key to `read`, if all pages that this takes are cached and valid.
+pub(crate) fn try_get<D: Disk, R: Runtime, T>(
+    pages: &Pages<D, R>,
+    root: &RootReference,
+    key: &[u8],
+    read: impl FnOnce(Option<&[u8]>) -> T,
+) -> Option<T> {
+    let cached =
+        |reference, kind| Some(TreePage::<D> { reference, page: pages.cache().cached(&reference, kind)? });
+    let (stack, mut layers, mut probe, mut inner_pages);
+    (layers, probe, inner_pages) = (None, None, 0);
+    if root.has_runs() {
+        stack = InnerPage(cached(root.page, PageKind::Inner)?);
+        (layers, probe) = (Some(stack.view().ok()?.layers().rev()), Some(Probe::of_key(key)));
+    }
+    let only = layers.is_none().then_some((root.page, root.height));
+    'layers: for (mut reference, height) in only.into_iter().chain(layers.into_iter().flatten()) {
+        for _ in 0..height {
+            let page = InnerPage(cached(reference, PageKind::Inner)?);
+            inner_pages += 1;
+            let Some(child) = page.view().ok()?.route(key, probe) else { continue 'layers };
+            reference = child;
+        }
+        let leaf = LeafPage(cached(reference, PageKind::Leaf)?);
+        if let Some(change) = leaf.view().ok()?.find(key) {
+            pages.cache().count_cached_path(inner_pages);
+            return Some(read(change.image));
+        }
+    }
+    pages.cache().count_cached_path(inner_pages);
+    Some(read(None))
+}
+
+impl RootReference {
+    /// Whether the root page lists a base and its runs.
+    pub fn has_runs(&self) -> bool {
+        self.height == u32::from(STACK_LEVEL)
+    }
+}

@@ -1,0 +1,43 @@
+//! Removes a key range from a tree. Only the pages on the paths to its two ends are read and rewritten.
+
+use super::{
+    TreeError, TreeLayout, builder::Builder, compare::KeyRange, inner_page, leaf_page, subtree::Subtree,
+};
+use crate::space::{Batch, Pages, RootReference};
+use evenkeel_host::{Disk, Runtime};
+
+/// Returns the tree without `range`; `None` if nothing is left.
+pub(super) async fn remove<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    batch: &mut Batch<D, R>,
+    layout: TreeLayout,
+    root: &RootReference,
+    range: &KeyRange,
+) -> Result<Option<RootReference>, TreeError> {
+    let is_after = |key: &[u8]| range.upper.as_deref().is_some_and(|upper| upper <= key);
+    let (mut builder, mut rest, slicer) =
+        (Builder::new(batch, layout), vec![Subtree::of_root(root)], pages.slicer());
+    while let Some(subtree) = rest.pop() {
+        if !subtree.ends_behind(&range.lower) || is_after(&subtree.lower) {
+            builder.take(subtree).await?;
+            continue;
+        }
+        builder.batch().release(subtree.child.page.extent);
+        if subtree.level > 0 {
+            let page = inner_page(pages, subtree.child.page).await?;
+            rest.extend(subtree.below(&page.view()?).into_iter().rev());
+        } else if subtree.lower < range.lower
+            || range.upper.as_ref().is_some_and(|end| subtree.ends_behind(end))
+        {
+            let page = leaf_page(pages, subtree.child.page).await?;
+            let leaf = page.view()?;
+            let removed = leaf.indexes(&range.lower, range.upper.as_deref());
+            for index in (0..removed.start).chain(removed.end..leaf.count()) {
+                let (prefix, rest, value) = leaf.item(index);
+                builder.add(&[prefix, rest].concat(), value).await?;
+            }
+        }
+        slicer.yield_if_due().await;
+    }
+    Ok(builder.finish().await?)
+}

@@ -1,0 +1,222 @@
+//! Compactions and folds. Both move a key range out of some runs into the layer below them: a new run, or the base.
+//!
+//! A job proceeds from the least key, in proportion to what flushes add. A step changes no visible item, so it fails if
+//! it would change the partition's sums.
+
+use super::{Flush, Run, RunState, Stack};
+use crate::{
+    memtable, mutants,
+    space::{DecodeError, Extent},
+    tree::{
+        TreeError, TreeLayout, change::Change, compare::KeyRange, cursor::Cursor, read::RangeHint,
+        remove::remove,
+    },
+};
+use evenkeel_host::{Disk, Runtime};
+use std::{ops::Range, rc::Rc};
+
+/// A job moves this multiple of what a flush adds. A higher one leaves fewer runs, and makes flushes less even.
+const SPEED: u64 = 3;
+/// A purge moves at most this many steps.
+const PURGE_STEPS: u64 = 8;
+
+/// The next step of a compaction or fold.
+pub(super) struct Job {
+    inputs: Range<usize>,
+    is_fold: bool,
+    /// The weight to move.
+    pub budget: u64,
+}
+
+impl Stack {
+    /// Starts a fold or compactions, if they are due.
+    pub(super) fn start_jobs(&mut self, layout: TreeLayout, base_bytes: u64) {
+        let limits = layout.limits.runs;
+        // Partitions that fill evenly would otherwise keep folding at the same time.
+        let due_weight = base_bytes * limits.fold_percent / 100 * (29 + layout.partition.0 % 7) / 32;
+        let is_folding = self.runs.first().is_some_and(|run| run.state == RunState::Folding);
+        if !is_folding && self.runs.iter().map(|run| run.weight).sum::<u64>() >= due_weight {
+            self.runs.iter_mut().for_each(|run| run.state = RunState::Folding);
+        }
+        let (mut draining_tier, mut above) = (None, None);
+        for run in self.runs.iter_mut().rev() {
+            if run.state == RunState::Filling && above != Some((RunState::Draining, run.tier)) {
+                run.state = RunState::Idle;
+            }
+            above = Some((run.state, run.tier.saturating_add(1)));
+        }
+        for group in self.runs.chunk_by_mut(is_same_group) {
+            let Run { state, tier, .. } = group[0];
+            if state == RunState::Draining {
+                draining_tier = Some(tier);
+            } else if state == RunState::Idle && group.len() >= limits.fan_in && draining_tier != Some(tier) {
+                group.iter_mut().for_each(|run| run.state = RunState::Draining);
+            }
+        }
+    }
+
+    /// The steps that are due after a flush has added this weight, oldest inputs first.
+    pub(super) fn jobs(&self, layout: TreeLayout, added: u64) -> Vec<Job> {
+        let (limits, mut jobs, mut end) = (layout.limits.runs, Vec::new(), 0);
+        for group in self.runs.chunk_by(is_same_group) {
+            let (Run { state, tier, .. }, inputs) = (group[0], end..end + group.len());
+            end = inputs.end;
+            let waiting = match state {
+                RunState::Draining => self.runs[end..].iter().take_while(|run| run.tier == tier).count(),
+                RunState::Folding => 0,
+                RunState::Idle | RunState::Filling => continue,
+            };
+            // Small flushes can outnumber a large job's steps. Each further run then doubles its speed.
+            let urgency = 1 << waiting.saturating_sub(limits.fan_in).min(16);
+            let budget = (SPEED * added).max(limits.step_bytes).saturating_mul(urgency);
+            jobs.push(Job { inputs, is_fold: state == RunState::Folding, budget });
+        }
+        jobs
+    }
+}
+
+fn is_same_group(one: &Run, other: &Run) -> bool {
+    one.state == other.state && (one.tier == other.tier || one.state == RunState::Folding)
+}
+
+impl<D: Disk, R: Runtime> Flush<'_, D, R> {
+    /// Takes a step of each job.
+    pub(super) async fn advance_jobs(
+        &mut self,
+        stack: &mut Stack,
+        added: u64,
+        passed: &dyn Fn(),
+    ) -> Result<(), TreeError> {
+        // A step shifts the runs above it.
+        for job in stack.jobs(self.layout, added).iter().rev() {
+            let is_done = self.step(stack, job, KeyRange { lower: Vec::new(), upper: None }, passed).await?;
+            self.pages.count(|counts| match job.is_fold {
+                true => counts.folds += u64::from(is_done),
+                false => counts.compactions += u64::from(is_done),
+            });
+        }
+        Ok(())
+    }
+
+    /// Folds the start of a range out of all runs.
+    pub(super) async fn purge(&mut self, stack: &mut Stack, range: KeyRange) -> Result<(), TreeError> {
+        if !stack.runs.is_empty() {
+            let budget = PURGE_STEPS * self.layout.limits.runs.step_bytes;
+            let job = Job { inputs: 0..stack.runs.len(), is_fold: true, budget };
+            self.step(stack, &job, range, &|| ()).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the start of `range`. Returns whether that has emptied the inputs.
+    async fn step(
+        &mut self,
+        stack: &mut Stack,
+        job: &Job,
+        mut range: KeyRange,
+        passed: &dyn Fn(),
+    ) -> Result<bool, TreeError> {
+        let (sums, inputs) = (stack.sums(), stack.runs[job.inputs.clone()].to_vec());
+        let tier = inputs[0].tier.saturating_add(1);
+        let output = stack.runs[..job.inputs.start].last().copied();
+        let output = output.filter(|run| (run.state, run.tier) == (RunState::Filling, tier));
+        let mut target = if job.is_fold { stack.base } else { output.map(|run| run.root) };
+        let mut source = Source {
+            cursor: Cursor::of_runs(&self.read_ahead(), inputs.iter().map(|run| run.root)),
+            next: Some(range.lower.clone()),
+            taken: vec![None; inputs.len()],
+            output_weight: output.map_or(0, |run| run.weight),
+        };
+        while source.next.is_some() && source.taken_weight() < job.budget {
+            let mut entries = memtable::Pinned::default();
+            let until = job.budget.min(source.taken_weight() + self.layout.limits.runs.step_bytes);
+            while source.next.is_some() && source.taken_weight() < until {
+                source.take_window(job, range.upper.as_deref(), &mut entries).await?;
+                self.pace.yield_if_due().await;
+            }
+            target = self.merge_into(target, !job.is_fold, entries, passed).await?;
+        }
+        if !(job.is_fold && self.pages.mutant_enabled(mutants::FOLD_INTERRUPTED)) {
+            range.upper = source.next.or(range.upper);
+        }
+        let (layout, mut left) = (TreeLayout { is_run: true, ..self.layout }, Vec::new());
+        for (run, taken) in inputs.iter().zip(source.taken) {
+            let root = match taken {
+                Some(_) => remove(self.pages, self.batch, layout, &run.root, &range).await?,
+                None => Some(run.root),
+            };
+            left.extend(root.map(|root| Run {
+                root,
+                weight: run.weight.saturating_sub(taken.unwrap_or(0)),
+                ..*run
+            }));
+        }
+        self.batch.flush().await?;
+        let is_done = left.is_empty();
+        match target {
+            _ if job.is_fold => stack.base = target,
+            Some(root) => {
+                left.insert(0, Run { root, weight: source.output_weight, tier, state: RunState::Filling })
+            }
+            None => {}
+        }
+        stack.runs.splice(job.inputs.start - usize::from(output.is_some())..job.inputs.end, left);
+        if stack.sums() != sums {
+            let Extent { first_block: block, blocks } = inputs[0].root.page.extent;
+            let fault =
+                DecodeError { what: "content hash of merged runs", at: 0, found: stack.sums().hash as u64 };
+            return Err(TreeError::Malformed { block, blocks, fault });
+        }
+        Ok(is_done)
+    }
+}
+
+/// The inputs of a step.
+struct Source<D: Disk, R: Runtime> {
+    cursor: Cursor<D, R>,
+    /// Where the next window begins; `None` at the end of the range.
+    next: Option<Vec<u8>>,
+    /// The weight taken from each input, if any.
+    taken: Vec<Option<u64>>,
+    output_weight: u64,
+}
+
+impl<D: Disk, R: Runtime> Source<D, R> {
+    fn taken_weight(&self) -> u64 {
+        self.taken.iter().flatten().sum()
+    }
+
+    /// Adds one entry per key of the next window, until the budget is spent.
+    async fn take_window(
+        &mut self,
+        job: &Job,
+        upper: Option<&[u8]>,
+        entries: &mut memtable::Pinned,
+    ) -> Result<(), TreeError> {
+        let Some(lower) = &self.next.take() else { return Ok(()) };
+        let bytes = job.budget.saturating_sub(self.taken_weight());
+        let wanted = RangeHint { lower, upper, reverse: false, items: u64::MAX, bytes };
+        self.cursor.seek(wanted).await?;
+        let mut buffer = Vec::new();
+        for versions in self.cursor.versions(wanted)?.chunk_by(|one, other| one.key == other.key) {
+            let (oldest, newest) = (&versions[0], &versions[versions.len() - 1]);
+            if self.taken_weight() >= job.budget {
+                self.next = Some(oldest.key.to_vec());
+                return Ok(());
+            }
+            for version in versions {
+                *self.taken[version.layer].get_or_insert(0) += version.change.weight(&version.key);
+            }
+            let change = Change { image: newest.change.image, replaced: oldest.change.replaced };
+            if job.is_fold {
+                entries.push(Rc::clone(&newest.key), change.image.map(Rc::from));
+            } else if let Some(value) = change.encode(&mut buffer) {
+                entries.push(Rc::clone(&newest.key), Some(value));
+                self.output_weight += change.weight(&newest.key);
+            }
+        }
+        self.next =
+            self.cursor.upper().filter(|end| upper.is_none_or(|upper| *end < upper)).map(<[u8]>::to_vec);
+        Ok(())
+    }
+}

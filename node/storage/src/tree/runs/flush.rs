@@ -1,0 +1,247 @@
+//! Flushes a memtable into a base and its runs.
+//!
+//! Changes that are dense within a leaf of the base go there, as in an ordered load or a queue. The others form a new
+//! run. For each of those the flush reads the image that it replaces, which keeps counts and content hash exact.
+
+use super::{
+    Run, RunState, Stack,
+    lookup::{Candidate, Locator, stored_bytes},
+};
+use crate::{
+    memtable::{self, MemtableEntry},
+    mutants,
+    pace::Pacer,
+    space::{Batch, Pages, RootReference},
+    tree::{
+        LeafPage, TreeError, TreeLayout, change::Change, compare::KeyRange, filter::Probe, get::get_in,
+        inner::Sums, merge, read_ahead::ReadAhead,
+    },
+};
+use evenkeel_host::{Disk, Runtime};
+use std::{cell::Cell, rc::Rc};
+
+/// Keys that are handled between two chances to yield.
+const KEYS_PER_PACE_CHECK: usize = 16;
+
+/// A flush of one partition.
+pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
+    pub pages: &'a Pages<D, R>,
+    pub batch: &'a mut Batch<D, R>,
+    pub layout: TreeLayout,
+    pub pace: &'a Pacer<D, R>,
+    /// Whether a partition without runs may get one.
+    pub starts_runs: bool,
+    /// A range that is folded first, because its tombstones slow reads.
+    pub purged: Option<KeyRange>,
+}
+
+/// A change, and the first leaf that may have its key.
+struct Located<'a> {
+    key: &'a Rc<[u8]>,
+    image: &'a MemtableEntry,
+    in_run: Option<Candidate>,
+    in_base: Option<Candidate>,
+}
+
+impl Located<'_> {
+    fn bytes(&self) -> u64 {
+        (self.key.len() + self.image.as_ref().map_or(0, |image| image.len())) as u64
+    }
+
+    fn candidate(&self) -> Option<Candidate> {
+        self.in_run.or(self.in_base)
+    }
+}
+
+impl<D: Disk, R: Runtime> Flush<'_, D, R> {
+    /// Applies `changes` and returns the new root. `passed` is called once per change, evenly over the work.
+    pub async fn run(
+        mut self,
+        root: Option<RootReference>,
+        changes: &memtable::Pinned,
+        passed: &dyn Fn(),
+    ) -> Result<Option<RootReference>, TreeError> {
+        let (limits, has_runs) = (self.layout.limits.runs, root.is_some_and(|root| root.has_runs()));
+        if has_runs || self.starts_runs {
+            let stack = Stack::read(self.pages, root).await?;
+            let base_bytes = stored_bytes(self.pages, stack.base).await?;
+            if has_runs || base_bytes > limits.base_bytes_min.max(changes.bytes() * limits.size_ratio_min) {
+                root.iter().filter(|_| has_runs).for_each(|root| self.batch.release(root.page.extent));
+                return Box::pin(self.run_on_stack(stack, base_bytes, changes, passed)).await;
+            }
+        }
+        merge(self.pages, self.batch, self.layout, root, changes, self.pace, passed).await
+    }
+
+    async fn run_on_stack(
+        &mut self,
+        mut stack: Stack,
+        base_bytes: u64,
+        changes: &memtable::Pinned,
+        passed: &dyn Fn(),
+    ) -> Result<Option<RootReference>, TreeError> {
+        if let Some(range) = self.purged.take() {
+            self.purge(&mut stack, range).await?;
+        }
+        stack.start_jobs(self.layout, base_bytes);
+        let (mut rest, mut run, mut weight) = (changes.range(&[], None).peekable(), None, 0);
+        while rest.peek().is_some() {
+            let located = self.locate(&stack, &mut rest).await?;
+            let bytes = located.iter().map(Located::bytes).sum::<u64>();
+            // Writers get the memtables' headroom as a flush progresses, so the compactions must count.
+            let moved_bytes = stack.jobs(self.layout, bytes).iter().map(|job| job.budget).sum::<u64>();
+            let (left, credit) = (Cell::new(located.len()), Cell::new(0));
+            let advance = || {
+                credit.set(credit.get() + bytes);
+                if credit.get() >= bytes + moved_bytes && left.get() > 0 {
+                    credit.set(credit.get() - bytes - moved_bytes);
+                    left.set(left.get() - 1);
+                    passed();
+                }
+            };
+            let (dense, sparse) = self.divide(&located, &advance).await;
+            let (entries, added) = self.run_entries(&stack, &sparse, &advance).await?;
+            stack.base = self.merge_into(stack.base, false, dense, &|| ()).await?;
+            run = self.merge_into(run, true, entries, &|| ()).await?;
+            weight += added;
+            self.advance_jobs(&mut stack, added, &advance).await?;
+            (0..left.get()).for_each(|_| passed());
+        }
+        stack.runs.extend(run.map(|root| Run { root, weight, tier: 0, state: RunState::Idle }));
+        self.pages.count(|counts| counts.runs += u64::from(run.is_some()));
+        self.rewrite_old_keys(&mut stack).await?;
+        Ok(stack.write(self.batch, self.layout.partition).await?)
+    }
+
+    /// Locates one step's worth of changes.
+    async fn locate<'a>(
+        &self,
+        stack: &Stack,
+        changes: &mut impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
+    ) -> Result<Vec<Located<'a>>, TreeError> {
+        let mut locators: Vec<Locator<D>> = stack.roots().rev().map(Locator::new).collect();
+        let (mut located, mut bytes) = (Vec::new(), 0);
+        while bytes < self.layout.limits.runs.step_bytes
+            && let Some((key, image)) = changes.next()
+        {
+            let (probe, mut one) = (Probe::of_key(key), Located { key, image, in_run: None, in_base: None });
+            for (age, locator) in locators.iter_mut().enumerate() {
+                let found = if age < stack.runs.len() { &mut one.in_run } else { &mut one.in_base };
+                if found.is_none() {
+                    if !locator.covers(key) {
+                        locator.seek(self.pages, key).await?;
+                    }
+                    *found = locator.locate(key, probe)?;
+                }
+            }
+            bytes += one.bytes();
+            located.push(one);
+            if located.len().is_multiple_of(KEYS_PER_PACE_CHECK) {
+                self.pace.yield_if_due().await;
+            }
+        }
+        Ok(located)
+    }
+
+    /// Returns the changes for the base, and the others.
+    async fn divide<'a>(
+        &self,
+        located: &'a [Located<'a>],
+        advance: &dyn Fn(),
+    ) -> (memtable::Pinned, Vec<&'a Located<'a>>) {
+        let (mut dense, mut sparse, mut count) = (memtable::Pinned::default(), Vec::new(), 0usize);
+        let reaches = |part: u64, whole: u64| part * 100 >= whole * self.layout.limits.runs.dense_percent;
+        for of_leaf in located.chunk_by(|one, other| one.in_base == other.in_base) {
+            let is_dense = of_leaf[0].in_base.is_none_or(|leaf| {
+                reaches(of_leaf.iter().map(Located::bytes).sum(), leaf.page.extent.bytes() as u64)
+                    || of_leaf.len() > 1 && reaches(of_leaf.len() as u64, leaf.items)
+            });
+            for one in of_leaf {
+                // A run's entry would hide a newer one in the base.
+                if is_dense && one.in_run.is_none() {
+                    dense.push(Rc::clone(one.key), one.image.clone());
+                    advance();
+                } else {
+                    sparse.push(one);
+                }
+                count += 1;
+                if count.is_multiple_of(8 * KEYS_PER_PACE_CHECK) {
+                    self.pace.yield_if_due().await;
+                }
+            }
+        }
+        (dense, sparse)
+    }
+
+    /// Reads the images that changes replace. Returns their entries for a run, and the weight of those.
+    async fn run_entries(
+        &self,
+        stack: &Stack,
+        changes: &[&Located<'_>],
+        advance: &dyn Fn(),
+    ) -> Result<(memtable::Pinned, u64), TreeError> {
+        let (mut ahead, mut last) = (self.read_ahead(), None);
+        let leaves = changes.iter().filter_map(|one| Some(one.candidate()?.page));
+        ahead.want(leaves.filter(|&page| last.replace(page) != Some(page)));
+        let (mut entries, mut weight, mut buffer) = (memtable::Pinned::default(), 0, Vec::new());
+        let mut current: Option<LeafPage<D>> = None;
+        for one @ Located { key, image, in_run, .. } in changes {
+            let page = one.candidate().expect("a key without any leaf goes to the base").page;
+            let leaf = match current.take().filter(|leaf| leaf.0.reference == page) {
+                Some(leaf) => leaf,
+                None => ahead.leaf(page).await?,
+            };
+            let replaced = match current.insert(leaf).view()?.find(key) {
+                None if in_run.is_some() => {
+                    let mut layers = stack.roots().rev().map(|root| (root.page, root.height));
+                    let old = get_in(self.pages, &mut layers, key, Some(Probe::of_key(key))).await?;
+                    old.map(|old| Sums::of_item(key, &old))
+                }
+                found => found.and_then(|old| old.image).map(|old| Sums::of_item(key, old)),
+            };
+            let change = Change { image: image.as_deref(), replaced };
+            let is_dropped = image.is_none() && self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
+            if let Some(value) = change.encode(&mut buffer).filter(|_| !is_dropped) {
+                entries.push(Rc::clone(key), Some(value));
+                weight += change.weight(key);
+            }
+            advance();
+            self.pace.yield_if_due().await;
+        }
+        Ok((entries, weight))
+    }
+
+    pub(super) fn read_ahead(&self) -> ReadAhead<D, R> {
+        let mut ahead = ReadAhead::new(self.pages.clone(), self.pages.pin_partition(self.layout.partition));
+        ahead.passes_through = true;
+        ahead
+    }
+
+    /// Merges entries into one layer. Its new pages can be read on return.
+    pub(super) async fn merge_into(
+        &mut self,
+        root: Option<RootReference>,
+        is_run: bool,
+        entries: memtable::Pinned,
+        passed: &dyn Fn(),
+    ) -> Result<Option<RootReference>, TreeError> {
+        let layout = TreeLayout { is_run, ..self.layout };
+        let root = Box::pin(merge(self.pages, self.batch, layout, root, &entries, self.pace, passed)).await?;
+        self.pace.free(entries.free()).await;
+        self.batch.flush().await?;
+        Ok(root)
+    }
+
+    /// Spends what is left of a key rotation's step.
+    async fn rewrite_old_keys(&mut self, stack: &mut Stack) -> Result<(), TreeError> {
+        let runs = stack.runs.iter_mut().map(|run| (&mut run.root, true));
+        for (root, is_run) in stack.base.iter_mut().map(|base| (base, false)).chain(runs) {
+            if root.key_id < self.batch.key_id() && self.batch.rewrite_bytes > 0 {
+                let rewritten =
+                    self.merge_into(Some(*root), is_run, memtable::Pinned::default(), &|| ()).await?;
+                *root = rewritten.expect("nothing was removed");
+            }
+        }
+        Ok(())
+    }
+}
