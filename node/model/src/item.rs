@@ -3,7 +3,7 @@
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 2 | format version, 1 |
-//! | 2 | 2 | flags: bit 0 for a row that is not a table item; all others 0 |
+//! | 2 | 2 | flags: bit 0 for a row that is not a table item, bit 1 for a packed row (`item/packed.rs`); all others 0 |
 //! | 4 | 4 | item size by DynamoDB's rules |
 //! | 8 | 8 | write timestamp |
 //! | 16 | 8 | slot |
@@ -16,6 +16,8 @@
 //! System rows ([`crate::system_rows`]) have the same header and their own body format.
 
 mod builder;
+#[doc(hidden)]
+pub mod packed;
 
 use crate::ids::Slot;
 use crate::limits;
@@ -261,7 +263,7 @@ mod tests {
     use crate::value::{Attribute, AttributeValue};
     use proptest::prelude::*;
 
-    fn everything() -> Attributes {
+    pub(super) fn everything() -> Attributes {
         let number = |text: &str| Number::parse(text).unwrap();
         let nested =
             vec![Attribute { name: "k".into(), value: AttributeValue::L(vec![AttributeValue::Null]) }];
@@ -319,16 +321,6 @@ mod tests {
         stamp_item(&mut row, header);
         assert!(is_system_row(&row) && stored_item_bytes(&row) == 0);
         assert_eq!((StoredHeader::read(&row), &row[HEADER_BYTES..]), (Ok(header), &b"row"[..]));
-    }
-
-    #[test]
-    fn the_worst_item_stays_within_the_stored_limit() {
-        let empty_strings = vec![AttributeValue::S(String::new()); limits::ITEM_BYTES_MAX - 8];
-        let attributes = Attributes::from_iter([("l", AttributeValue::L(empty_strings))]);
-        assert!(attributes.size_bytes() <= limits::ITEM_BYTES_MAX);
-        let bytes = encode_item(&attributes);
-        assert!(bytes.len() <= limits::STORED_ITEM_BYTES_MAX, "{} bytes", bytes.len());
-        assert!(ItemView::check(&bytes).is_ok());
     }
 
     #[test]

@@ -82,8 +82,9 @@ pub const INDEX_KEY_BYTES_MAX: usize =
     ITEM_KEY_BYTES_MAX - 6 + 2 * 3 * INDEX_KEY_ATTRIBUTES_MAX + (ITEM_KEY_BYTES_MAX - 8 - 1);
 /// Largest encoded key in a partition. System rows have the longest (`aside`).
 pub const ENCODED_KEY_BYTES_MAX: usize = 12_416;
-/// Largest stored item: header and archive. The worst case, a list of empty strings, takes nine bytes of archive for
-/// each byte of the item; `item::tests` builds it.
+/// Largest encoded item: header and archive. The worst case is a list of sets that hold one empty string each.
+pub const ENCODED_ITEM_BYTES_MAX: usize = 17 * ITEM_BYTES_MAX + 4096;
+/// Largest item that is stored as it was encoded. Nodes pack larger ones.
 pub const STORED_ITEM_BYTES_MAX: usize = 10 * ITEM_BYTES_MAX;
 
 /// What a system row appends to its item's key: marker, kind and token.

@@ -35,6 +35,11 @@ pub trait Outbox {
         true
     }
 
+    /// Whether a core is known not to support packed rows.
+    fn lacks_packed_rows(&self, _to: ShardAddr) -> bool {
+        false
+    }
+
     /// Whether a core is known to support table feature and transaction metadata. The previous release does not.
     fn reads_features(&self, _to: ShardAddr) -> bool {
         true

@@ -27,7 +27,7 @@ use std::cell::Cell;
 
 /// Maximum concurrent item reads per request.
 const READS_AT_ONCE_MAX: usize = 16;
-/// Maximum item bytes per response. Stored items are slightly larger than by DynamoDB's rules.
+/// Maximum item bytes per response. Beyond it, a coordinator reads the items one by one.
 const TOGETHER_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
 
 /// Actions of a transaction on items of one partition.

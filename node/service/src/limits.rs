@@ -1,6 +1,6 @@
 //! Limits of a node's service, with their units.
 
-use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX};
+use evenkeel_model::limits::{ENCODED_ITEM_BYTES_MAX, ENCODED_KEY_BYTES_MAX};
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 use evenkeel_wire::BODY_BYTES_MAX;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum size of a page from one partition.
 const PAGE_OF_ONE_BYTES_MAX: usize =
-    PAGE_MEMORY_BYTES_MAX + STORED_ITEM_BYTES_MAX + ENCODED_KEY_BYTES_MAX + 16 * PAGE_ITEMS_MAX;
+    PAGE_MEMORY_BYTES_MAX + ENCODED_ITEM_BYTES_MAX + ENCODED_KEY_BYTES_MAX + 16 * PAGE_ITEMS_MAX;
 /// Maximum key and item bytes of a page that continues into another partition, whose items must fit too.
 pub const CONTINUED_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 

@@ -47,8 +47,7 @@ pub enum Refused {
     /// The entry exceeds the maximum frame size.
     #[error(
         "the write takes {bytes} bytes in stored form, counting index rows, stream records and a returned old item; \
-         the limit is {max}. Lists, maps and sets of many tiny elements take the most: store them as binary values, \
-         or split the item"
+         the limit is {max}. If the cluster is being upgraded, run `evenkeel rollout --finish`, which lifts this limit"
     )]
     TooLarge {
         /// The entry's size in the WAL.

@@ -48,6 +48,6 @@ pub use partition::Missing;
 pub use tree::{Limits, RunLimits, TreeError, item_hash};
 pub use wal::frame::{
     COMPACT_CHANGES_FROM, FEATURES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN,
-    SPLITS_FROM,
+    PACKED_ROWS_FROM, SPLITS_FROM,
 };
 pub use wal::{Durable, Gap, WalConfig, refuse_later, split::read_split};

@@ -61,7 +61,7 @@ pub const RECENT_PART: u64 = 16;
 pub const REMEMBERED_PART: u64 = 2;
 /// Maximum memory for the keys and images of a result page, regardless of declared item sizes. A page with one more
 /// item still fits in a message.
-pub const PAGE_MEMORY_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub const PAGE_MEMORY_BYTES_MAX: usize = 6 * 1024 * 1024;
 /// Maximum length of a new page file: a shard without trees needs no more.
 pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
 /// Maximum blocks per manifest piece.

@@ -70,7 +70,7 @@ const CHECKSUM_AT: usize = 32;
 const _: () = assert!(REQUESTS.works_with(REQUESTS) && LINKS.works_with(LINKS));
 const _: () = assert!(REQUESTS.works_with(FORMER[0]) && LINKS.works_with(FORMER[1]));
 const _: () = assert!(REQUESTS.reads(SIZES_SINCE_VERSION) && REQUESTS.reads(OWNERS_SINCE_VERSION));
-const _: () = assert!(BODY_BYTES_MAX > evenkeel_model::limits::STORED_ITEM_BYTES_MAX + 64 * 1024);
+const _: () = assert!(BODY_BYTES_MAX > 2 * evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX + 64 * 1024);
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]

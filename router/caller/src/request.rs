@@ -4,13 +4,13 @@ use crate::{Effect, Error, LookupOutcome, PrefetchedRoute, Route, Transport};
 use bytes::BytesMut;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
+use evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX;
 use evenkeel_wire::message::{Lookup, LookupTarget};
 use evenkeel_wire::{BODY_BYTES_MAX, DecodeError, Frame, Message, encode_with_hint};
 
 /// Maximum bytes of items, keys and expressions per request. The rest of a frame is for other fields.
 const PAYLOAD_BYTES_MAX: usize = BODY_BYTES_MAX - 64 * 1024;
-const _: () = assert!(STORED_ITEM_BYTES_MAX <= PAYLOAD_BYTES_MAX, "every item fits in a frame");
+const _: () = assert!(ENCODED_ITEM_BYTES_MAX <= PAYLOAD_BYTES_MAX, "every item fits in a frame");
 
 /// A request to a partition.
 pub trait Request {

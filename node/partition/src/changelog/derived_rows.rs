@@ -6,7 +6,7 @@ use super::features::Task;
 use crate::error::WriteError;
 use crate::global::versions::Versioning;
 use crate::mutants;
-use crate::partition::entry_size::{change_bytes_max, check_item_key, check_row_bytes};
+use crate::partition::entry_size::{change_bytes_max, check_item_key};
 use crate::partition::write::stamped;
 use crate::partition::{Change as ItemChange, Image};
 use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
@@ -352,7 +352,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             let images =
                 found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(new.map(|new| new.bytes));
             let bytes_max = change_bytes_max(key, images.map(<[u8]>::len).sum());
-            if change.as_ref().is_some_and(|change| change.len() > bytes_max) {
+            if change
+                .as_ref()
+                .is_some_and(|change| change.len() > bytes_max && !self.partition.can_pack(change, 2))
+            {
                 change = Some(reduced_change(task, key, old, new, bytes_max));
             }
         } else if change.is_none()
@@ -364,7 +367,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 Some(Change { cause: Cause::Refill, ..index_update(key, new.map(|new| new.bytes)) }.encode());
         }
         if new.is_some() && !is_checked {
-            check_row_bytes(change.as_ref().map_or(0, Vec::len))?;
+            self.partition.check_row(change.as_deref().unwrap_or_default(), 2, 0)?;
         }
         let change =
             change.filter(|_| !self.mutant_enabled(mutants::CHANGE_LEFT_OUT)).map(|image| (image, None));

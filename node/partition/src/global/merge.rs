@@ -9,7 +9,7 @@ use crate::changelog::derived_rows::index_update;
 use crate::error::WriteError;
 use crate::mutants;
 use crate::partition::encoding::checked;
-use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize, check_item_key, check_row_bytes};
+use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize, check_item_key};
 use crate::partition::multi_write::{ExtraRows, Write};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             );
         }
         row.item.map(checked).transpose()?;
-        check_row_bytes(row.item.map_or(0, <[u8]>::len))
+        self.partition.check_row(row.item.unwrap_or_default(), 1, 0)
     }
 
     /// The floor, if the batch is of the current membership. There is none before the first horizon.

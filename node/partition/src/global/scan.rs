@@ -8,7 +8,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_model::global::{Version, bookkeeping_rows, deleted_key, tombstone_key};
 use evenkeel_model::item::is_system_row;
-use evenkeel_model::limits::ITEM_KEY_BYTES_MAX;
+use evenkeel_model::limits::{ENCODED_ITEM_BYTES_MAX, ITEM_KEY_BYTES_MAX};
 use evenkeel_model::system_rows::{SystemRow, behind_item, is_item};
 use evenkeel_storage::{Page, RangeQuery};
 use std::rc::Rc;
@@ -102,6 +102,16 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 page.items.extend(read.items);
                 page.more = read.more;
             }
+        }
+        // `bytes_max` counts by DynamoDB's rules, but the encoded rows must fit into a message between regions.
+        let mut bytes = 0;
+        let is_beyond = |(key, image): &(Rc<[u8]>, Rc<[u8]>)| {
+            bytes += key.len() + image.len();
+            bytes > ENCODED_ITEM_BYTES_MAX
+        };
+        if let Some(count) = page.items.iter().position(is_beyond) {
+            page.items.truncate(count.max(1));
+            page.more = true;
         }
         Ok(page)
     }

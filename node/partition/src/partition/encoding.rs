@@ -1,9 +1,8 @@
 //! Encodes and validates the item that results from a change.
 
-use super::entry_size::check_row_bytes;
 use super::{Change, Image};
 use crate::error::WriteError;
-use evenkeel_model::item::is_system_row;
+use evenkeel_model::item::{is_system_row, packed::is_packed};
 use evenkeel_model::{ItemError, ItemView, StoredHeader, encode_item};
 use std::borrow::Cow;
 
@@ -12,8 +11,8 @@ type EncodedItem<'a> = (Cow<'a, [u8]>, StoredHeader);
 
 /// The header of an externally encoded item, with its size measured locally.
 pub(crate) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
-    if is_system_row(item) {
-        return Err(ItemError::Malformed("the item is flagged as a system row".to_owned()));
+    if is_system_row(item) || is_packed(item) {
+        return Err(ItemError::Malformed("the item is flagged as a system row or as packed".to_owned()));
     }
     Ok(ItemView::check(item)?.header())
 }
@@ -25,18 +24,13 @@ pub(crate) fn made_of<'a>(
 ) -> Result<Option<EncodedItem<'a>>, WriteError> {
     match change {
         Change::Delete => Ok(None),
-        Change::Put(item) => {
-            let header = checked(item)?;
-            check_row_bytes(item.len())?;
-            Ok(Some((Cow::Borrowed(item), header)))
-        }
+        Change::Put(item) => Ok(Some((Cow::Borrowed(item), checked(item)?))),
         Change::Update { program, key_item } => {
             let view = old.map(|image| ItemView::parse(image)).transpose()?;
             let Some(attributes) = program.apply(view.as_ref(), &ItemView::check(key_item)?)? else {
                 return Ok(None);
             };
             let made = encode_item(&attributes);
-            check_row_bytes(made.len())?;
             let header = ItemView::parse(&made)?.header();
             Ok(Some((Cow::Owned(made), header)))
         }

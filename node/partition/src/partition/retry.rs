@@ -13,6 +13,7 @@ use crate::replication::pending_slot;
 use crate::sessions::{Marker, RecordedOutcome, RequestToken, TokenMetadata, TokenStatus};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
+use evenkeel_model::item::packed::unpacked_shared;
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline};
 use evenkeel_storage::Entry;
 use std::rc::Rc;
@@ -40,10 +41,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 let newest = Box::pin(self.newest(key)).await.map_err(WriteError::from_read)?;
                 return Err(made_of(change, newest.image.as_ref()).err().unwrap_or(WriteError::Forgotten));
             }
-            TokenStatus::Rejected(old) => Outcome::ConditionFailed { old, sizes },
-            TokenStatus::Done(RecordedOutcome { slot, old, new }) => {
-                Outcome::Written(Written { slot, old, new, sizes })
-            }
+            TokenStatus::Rejected(old) => Outcome::ConditionFailed { old: old.map(unpacked_shared), sizes },
+            TokenStatus::Done(RecordedOutcome { slot, old, new }) => Outcome::Written(Written {
+                slot,
+                old: old.map(unpacked_shared),
+                new: new.map(unpacked_shared),
+                sizes,
+            }),
         };
         // Only the leader knows that there is no newer state.
         self.readable().await.map_err(WriteError::from_read)?;
@@ -110,6 +114,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.check_open()?;
         self.check_term(term)?;
         let token = token.marker(marker);
+        let old = old.map(|old| self.pack_returned(old));
+        let old = old.as_deref();
         let entry = EntryMetadata::Token(TokenMetadata { token, new: ReturnContent::Nothing, old }).entry();
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| Entry {
             slot,

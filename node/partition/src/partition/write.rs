@@ -333,12 +333,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         };
         let made = made_of(change, old)?;
         let item = made.as_ref().map(|(item, header)| (&item[..], *header));
+        item.map_or(Ok(()), |(item, _)| self.check_row(item, 1, 0))?;
         if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {
             return Err(WriteError::CollectionFull);
         }
         let old = terms.token.and_then(|_| returned(old.cloned(), terms.return_old));
+        let old = old.as_deref().map(|old| self.pack_returned(old));
         let note =
             terms.token.map(|token| TokenMetadata { token, new: terms.return_new, old: old.as_deref() });
         self.propose(key, item, before, note, terms, term).map_err(|error| match (error, change) {
@@ -477,7 +479,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.hub.proposed_ns.set(now_ns);
         // Writes have waited for the clock in `lead`. Other entries only need to be in order.
         let wall_ns = if self.awaits_clock(group) { 0 } else { self.hub.clock.corrected(local_ns, now_ns) };
-        let entry = make(slot, clock.tick(wall_ns));
+        let mut entry = make(slot, clock.tick(wall_ns));
+        self.pack_if_large(group, &mut entry);
         self.engine.admits(self.row.id, [&entry]).map_err(ProposalRejected::Engine)?;
         let checksum = entry.checksum(self.row.id, self.row.generation, end.checksum);
         self.replication().propose_entry(group, entry, checksum, now_ns).map_err(ProposalRejected::Group)?;

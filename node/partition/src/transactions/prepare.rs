@@ -11,7 +11,7 @@ use crate::global::versions::Versioning;
 use crate::mutants;
 use crate::partition::Image;
 use crate::partition::encoding::{checked, made_of};
-use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key, check_row_bytes};
+use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key};
 use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::write::{Proposal, holds};
 use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
@@ -183,11 +183,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let before = newest.image.as_ref();
         let deletes = matches!(action.change, Some(Change::Delete));
         let versioning = self.partition.global().versioning(key, before, deletes).await?;
-        let made = match action.change.map(|change| new_item(key, change, before)) {
+        let made = match action.change.map(|change| new_item(change, before)) {
             None => Ok(None),
             Some(Err(WriteError::Update(error))) => Err(error),
             Some(made) => Ok(made?),
         };
+        if let Ok(Some(item)) = &made {
+            // The prepared row holds the key too.
+            self.partition.check_row(item, 1, key.len() + ROW_OVERHEAD_BYTES)?;
+        }
         let (mut index_fault, mut is_full) = (None, false);
         if action.change.is_some() && self.partition.work.is_any() {
             is_full = self.partition.changelog().is_full_for(key).await?;
@@ -238,8 +242,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             None => Operation::Delete { key: key.clone() },
         }]);
         more.add_to(&self.partition.margin, Slot(0), Timestamp(0), &mut operations);
-        let entry =
+        let mut entry =
             Entry { operations, note: MetadataBytes::from_elem(0, BESIDE_BYTES_MAX), ..Entry::default() };
+        self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
         self.engine().admits(self.id(), [&entry])?;
         Ok(None)
     }
@@ -334,14 +339,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     }
 }
 
-/// The item that a change leaves, if any. It passes every check that the commit will make.
-fn new_item(key: &[u8], change: Change<'_>, before: Option<&Image>) -> Result<Option<Vec<u8>>, WriteError> {
+/// The item that a change leaves, if any, validated as the commit will validate it.
+fn new_item(change: Change<'_>, before: Option<&Image>) -> Result<Option<Vec<u8>>, WriteError> {
     let Some((item, header)) = made_of(change, before)? else { return Ok(None) };
     if matches!(change, Change::Update { .. }) {
         checked(&item)?;
     }
-    // The prepared row holds the key too.
-    check_row_bytes(item.len() + key.len() + ROW_OVERHEAD_BYTES)?;
     let mut item = item.into_owned();
     stamp_item(&mut item, header);
     Ok(Some(item))

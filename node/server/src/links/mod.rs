@@ -31,7 +31,7 @@ use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_quic::{CloseCode, Connection, ConnectionId, Lane, Role};
-use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, SPLITS_FROM};
+use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM};
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use limits::{
@@ -390,6 +390,10 @@ impl Outbox for Links {
 
     fn reads_deltas(&self, to: ShardAddr) -> bool {
         self.reads(to, message::DELTAS_FROM)
+    }
+
+    fn lacks_packed_rows(&self, to: ShardAddr) -> bool {
+        self.reads(to, SPLITS_FROM) && !self.reads(to, PACKED_ROWS_FROM)
     }
 
     fn reads_features(&self, to: ShardAddr) -> bool {

@@ -4,6 +4,7 @@ use super::{Engine, LatestImage};
 use crate::tree;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use evenkeel_model::item::packed::{unpacked, unpacked_shared};
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
@@ -19,6 +20,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let content = &partitions.get(id)?.content;
             (content.memtable().get(key).cloned(), content.tree())
         };
+        let read = |image: Option<&[u8]>| read(image.map(unpacked).as_deref());
         match (entry, root) {
             (None, Some(root)) => tree::try_get(&self.inner.pages, &root, key, read),
             (entry, _) => Some(read(entry.flatten().as_deref())),
@@ -30,9 +32,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let partitions = self.inner.partitions.borrow();
         let content = &partitions.get(id)?.content;
         let flushed = |image: Option<&[u8]>| LatestImage { image: image.map(Rc::from), pending: None };
-        match (content.newest(key), content.tree()) {
-            (None, Some(root)) => tree::try_get(&self.inner.pages, &root, key, flushed),
-            (newest, _) => Some(newest.unwrap_or_default()),
-        }
+        let newest = match (content.newest(key), content.tree()) {
+            (None, Some(root)) => tree::try_get(&self.inner.pages, &root, key, flushed)?,
+            (newest, _) => newest.unwrap_or_default(),
+        };
+        Some(LatestImage { image: newest.image.map(unpacked_shared), ..newest })
     }
 }

@@ -3,6 +3,8 @@
 //! A read captures the memtable and root together and pins the tree before its first await, so concurrent flushes are
 //! invisible. A range is read leaf by leaf, each at its own point in time, with read-ahead.
 //!
+//! Reads unpack packed rows. A [`Pinned`] snapshot does not, because its rows are copied and compared as they are stored.
+//!
 //! Tombstones never end a page. A read yields while it skips them, and reports them so that a flush removes them.
 
 use super::{
@@ -19,7 +21,8 @@ use crate::{
     tree::{self, Cursor, Leaf, RangeHint, compare::KeyRange},
 };
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Slot, item::stored_item_bytes};
+use evenkeel_model::item::{packed::unpacked_shared, stored_item_bytes};
+use evenkeel_model::{PartitionId, Slot};
 use std::{cmp::Ordering, iter::Peekable, ops::ControlFlow, rc::Rc};
 
 /// A read yields to other tasks each time it has skipped this many tombstones.
@@ -49,7 +52,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let partitions = self.inner.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             match partition.content.newest(key) {
-                Some(newest) => return Ok(newest),
+                Some(newest) => {
+                    return Ok(LatestImage { image: newest.image.map(unpacked_shared), ..newest });
+                }
                 None => self.pin_tree(id, partition),
             }
         };
@@ -62,7 +67,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let partitions = self.inner.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             match partition.content.memtable().get(key) {
-                Some(held) => return Ok(held.clone()),
+                Some(held) => return Ok(held.clone().map(unpacked_shared)),
                 None => self.pin_tree(id, partition),
             }
         };
@@ -89,7 +94,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ) -> Result<Option<Rc<[u8]>>, ReadError> {
         let Some(tree) = tree else { return Ok(None) };
         let found = tree::get(&self.inner.pages, &tree.root, key).await;
-        Ok(found.inspect_err(|error| self.meet(tree.edition, error))?)
+        Ok(found.inspect_err(|error| self.meet(tree.edition, error))?.map(unpacked_shared))
     }
 
     /// A page of the applied items of a range.
@@ -98,7 +103,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let RangeQuery { lower, upper, reverse, items_max, bytes_max } = query;
         let mut rest = RemainingRange { lower, upper, reverse, leaf: None };
         let mut page = PageBuilder::new(items_max, bytes_max as u64, PAGE_MEMORY_BYTES_MAX);
-        page.is_scan = is_scan;
+        (page.is_scan, page.unpacks) = (is_scan, true);
         let present = |rest: &mut RemainingRange| {
             let partitions = self.inner.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
@@ -321,6 +326,7 @@ struct PageBuilder {
     memory_bytes: usize,
     /// Whether the reader will probably want the next page too.
     is_scan: bool,
+    unpacks: bool,
     /// Tombstones skipped, and how many of them were counted towards a flush.
     skips: u64,
     counted_skips: u64,
@@ -339,6 +345,7 @@ impl PageBuilder {
             item_bytes: 0,
             memory_bytes: 0,
             is_scan: false,
+            unpacks: false,
             skips: 0,
             counted_skips: 0,
             skipped_in_runs: None,
@@ -421,9 +428,10 @@ impl PageBuilder {
                 self.page.more = true;
                 return Step::PageFull;
             }
-            self.item_bytes += stored_item_bytes(image);
+            let image = if self.unpacks { unpacked_shared(Rc::clone(image)) } else { Rc::clone(image) };
+            self.item_bytes += stored_item_bytes(&image);
             self.memory_bytes += key.len() + image.len();
-            self.page.items.push((Rc::clone(key), Rc::clone(image)));
+            self.page.items.push((Rc::clone(key), image));
         }
         Step::LeafDone
     }

@@ -58,6 +58,8 @@ pub const BOOKMARKS_FROM: u16 = 5;
 pub const COMPACT_CHANGES_FROM: u16 = 6;
 /// The first version whose page file may have compressed leaves and runs.
 pub const RUNS_FROM: u16 = 7;
+/// The first version with packed rows.
+pub const PACKED_ROWS_FROM: u16 = 7;
 /// Flag of the first frame of a run.
 pub const FLAG_RUN_START: u16 = 1;
 /// Flag of the first frame of a run that resumes the segment of the run before.
@@ -331,6 +333,7 @@ mod tests {
             (4, "6044c93cce3ca0af43dcca98de335361"),
             (5, "68ee6eab49776c492cb92e3fe6c79cb4"),
             (6, "38573e743b1921ec1b546d166a18ad21"),
+            (7, "GOLD"),
         ] {
             let header = FrameHeader { version, ..header(4096) };
             let checksum = seal(&header, &mut frame);

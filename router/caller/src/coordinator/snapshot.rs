@@ -6,7 +6,8 @@ use super::parts::{FoundPart, ReadPart};
 use super::{Backoff, CONFLICTS_MAX, TransactGetOutcome};
 use crate::{Caller, Error, Options, StoredItem, Transport, join_all};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
+use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX};
 use std::sync::Arc;
 
 /// Maximum rounds without two consecutive equal results.
@@ -22,6 +23,8 @@ enum Round {
     Conflict(Vec<bool>),
     /// A partition was split between its keys.
     Apart,
+    /// A partition's items do not fit into one response. The error stands if they also exceed DynamoDB's limit.
+    TooLarge(Error),
 }
 
 impl<T: Transport> Caller<'_, T> {
@@ -35,6 +38,7 @@ impl<T: Transport> Caller<'_, T> {
             keys.iter().map(|(table, key)| Part { table, key, bytes: key.len() }).collect();
         let mut groups = self.grouped(&parts, TRANSACTION_ITEMS_MAX, options, false).await?;
         let (mut before, mut rounds, mut conflicts, mut backoff) = (None, 0, 0, Backoff::default());
+        let mut size_error = None;
         loop {
             let found = self.read_round(keys, &groups, options).await?;
             if !matches!(found, Round::Found { .. }) {
@@ -44,6 +48,7 @@ impl<T: Transport> Caller<'_, T> {
             }
             match found {
                 Round::Apart => {}
+                Round::TooLarge(error) => size_error = Some(error),
                 Round::Conflict(which) => {
                     if conflicts == CONFLICTS_MAX || !backoff.wait(self, options.deadline).await {
                         return Ok(TransactGetOutcome::Conflict(which));
@@ -52,6 +57,10 @@ impl<T: Transport> Caller<'_, T> {
                 }
                 Round::Found { is_steady, items } => {
                     let (versions, items): (Vec<u64>, Vec<_>) = items.into_iter().unzip();
+                    let bytes: u64 = items.iter().flatten().map(|item| stored_item_bytes(item)).sum();
+                    if let Some(error) = size_error.take_if(|_| bytes > TRANSACTION_BYTES_MAX as u64) {
+                        return Err(error);
+                    }
                     if is_steady || before.as_ref() == Some(&versions) {
                         return Ok(TransactGetOutcome::Items(items));
                     }
@@ -87,6 +96,7 @@ impl<T: Transport> Caller<'_, T> {
                 }
                 Err(Error::Conflict { .. }) => places.iter().for_each(|place| conflicts[*place] = true),
                 Err(Error::Unavailable { .. }) if places.len() > 1 => return Ok(Round::Apart),
+                Err(error @ Error::Invalid { .. }) if places.len() > 1 => return Ok(Round::TooLarge(error)),
                 Err(error) => return Err(error),
             }
         }

@@ -23,7 +23,7 @@ const LANE_ITEMS_MAX: usize = 4;
 const MEMORY_KIB_MAX: usize = 64 * 1024;
 
 const _: () = assert!(SILENCE_MAX.as_millis() < TIMEOUT_DEFAULT.as_millis(), "the first timeout tells");
-const _: () = assert!(MEMORY_KIB_MAX * 1024 > evenkeel_model::limits::STORED_ITEM_BYTES_MAX);
+const _: () = assert!(MEMORY_KIB_MAX * 1024 > evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX);
 
 /// Writes items concurrently, preserving per-key order. `T` is the caller's item identifier. Submitted items are still
 /// written after it is dropped.

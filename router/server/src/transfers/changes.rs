@@ -1,7 +1,7 @@
 //! Computes item changes between two points in time.
 
 use evenkeel_archive_format::Item;
-use evenkeel_model::item::HEADER_BYTES;
+use evenkeel_model::item::{HEADER_BYTES, packed::unpacked};
 use evenkeel_model::system_rows::is_item;
 use std::cmp::Ordering;
 use std::mem::replace;
@@ -67,7 +67,7 @@ pub async fn merge<E>(
         let is_same = match (&before, &after) {
             // Item headers hold the write time.
             (Some(before), Some(after)) => {
-                before.image.get(HEADER_BYTES..) == after.image.get(HEADER_BYTES..)
+                unpacked(&before.image).get(HEADER_BYTES..) == unpacked(&after.image).get(HEADER_BYTES..)
             }
             _ => false,
         };

@@ -11,6 +11,7 @@ use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure};
 use evenkeel_dynamodb::request::ExportFormat;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
+use evenkeel_model::item::packed::unpacked;
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemView, KeySchema, Part, Source, TableId, Timestamp};
 use evenkeel_objects::Store;
@@ -229,7 +230,7 @@ impl Attempt<'_> {
 
     async fn add_items(&self, page: &[Item]) -> Result<(), Fault> {
         for item in page.iter().filter(|item| is_item(&item.key)) {
-            let full = self.export.borrow_mut().add_item(&view(item)?);
+            let full = self.export.borrow_mut().add_item(&view(&unpacked(&item.image))?);
             self.keep(full).await?;
         }
         Ok(())
@@ -247,8 +248,9 @@ impl Attempt<'_> {
     }
 
     async fn add_change(&self, old: Option<Item>, new: Option<Item>) -> Result<(), Fault> {
-        let old = old.as_ref().map(view).transpose()?;
-        let new = new.as_ref().map(view).transpose()?;
+        let [old, new] = [&old, &new].map(|item| item.as_ref().map(|item| unpacked(&item.image)));
+        let old = old.as_deref().map(view).transpose()?;
+        let new = new.as_deref().map(view).transpose()?;
         let Some(keyed) = new.as_ref().or(old.as_ref()) else { return Ok(()) };
         // A deletion leaves no timestamp.
         let written = new.as_ref().map_or(self.time, |item| item.header().timestamp);
@@ -283,6 +285,6 @@ impl Attempt<'_> {
     }
 }
 
-fn view(item: &Item) -> Result<ItemView<'_>, Fault> {
-    ItemView::parse(&item.image).map_err(|error| Fault::Failed(failure("ArchiveFailed", error)))
+fn view(image: &[u8]) -> Result<ItemView<'_>, Fault> {
+    ItemView::parse(image).map_err(|error| Fault::Failed(failure("ArchiveFailed", error)))
 }

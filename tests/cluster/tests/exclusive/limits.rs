@@ -135,6 +135,7 @@ async fn run(mut random: Random, is_long: bool) {
     phase("write");
     let mut workload = Workload::new(random, tables);
     workload.largest_conditions(&cluster).await;
+    workload.largest_read(&cluster, LATE).await;
     for table in 0..workload.tables.len() {
         workload.largest_transaction(&cluster, table).await;
         workload.largest_items(&cluster, table).await;

@@ -1,14 +1,18 @@
-//! A write that is too large is rejected before it is proposed or prepared, and a commit or delete never is.
+//! Every valid write fits into an entry. Without packed rows, one that is too large is rejected before it is proposed or
+//! prepared, and a commit or delete never is.
 
 use crate::partition::world::*;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::LocalIndex;
+use evenkeel_model::changes::{self, FeedPosition};
 use evenkeel_model::index::Projection;
-use evenkeel_model::item::set_aside;
+use evenkeel_model::item::{HEADER_BYTES, ReturnContent, set_aside};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{AttributeValue, KeyValue, Timestamp};
-use evenkeel_partition::{Action, Change, Preparation, PrepareOutcome, WriteError};
+use evenkeel_partition::{
+    Action, Change, Outcome, Preparation, PrepareOutcome, RequestToken, WriteError, WriteOptions,
+};
 use evenkeel_storage::Refused;
 use std::time::Duration;
 
@@ -18,6 +22,12 @@ fn start() -> (World, usize) {
     let mut world = World::new(5, 1 << 20);
     world.are_disks_prompt = true;
     let leader = world.leader();
+    (world, leader)
+}
+
+fn start_without_packed_rows() -> (World, usize) {
+    let (world, leader) = start();
+    world.network.lacks_packed_rows.set(true);
     (world, leader)
 }
 
@@ -88,7 +98,7 @@ fn a_commit_counts_the_rows_of_local_indexes() {
 #[test]
 fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
     for has_new_leader in [false, true] {
-        let (mut world, mut leader) = start();
+        let (mut world, mut leader) = start_without_packed_rows();
         prepare(&mut world, leader, 1, zeros(120_000)).unwrap();
         if has_new_leader {
             world.crash(leader);
@@ -102,7 +112,7 @@ fn a_stream_waits_for_a_commit_that_it_would_make_too_large() {
 
 #[test]
 fn what_a_commit_would_reject_is_not_prepared() {
-    let (mut world, leader) = start();
+    let (mut world, leader) = start_without_packed_rows();
     assert!(is_too_large(prepare(&mut world, leader, 1, zeros(160_000))));
     let mut system_row = zeros(1);
     set_aside(&mut system_row);
@@ -112,10 +122,51 @@ fn what_a_commit_would_reject_is_not_prepared() {
 
 #[test]
 fn no_put_makes_a_larger_row_than_followers_accept_and_the_largest_item_can_be_deleted() {
-    let (mut world, leader) = start();
+    let (mut world, leader) = start_without_packed_rows();
     assert!(is_too_large(write(&mut world, leader, Some(zeros(146_290)))));
     write(&mut world, leader, Some(zeros(146_283))).unwrap();
     renew(&mut world, leader, 2, stream(2)).unwrap();
     assert!(is_too_large(write(&mut world, leader, Some(zeros(5000)))), "its record has both items");
     write(&mut world, leader, None).unwrap();
+}
+
+#[test]
+fn the_largest_items_are_committed_streamed_and_returned_to_a_retry() {
+    let (mut world, leader) = start();
+    renew(&mut world, leader, 2, stream(2)).unwrap();
+    let (old, new) = (zeros(204_000), zeros(204_001));
+    let padded = [&old[..HEADER_BYTES], &[0; 1_000_000], &old[HEADER_BYTES..]].concat();
+    assert!(is_too_large(write(&mut world, leader, Some(padded))));
+    prepare(&mut world, leader, 1, old.clone()).unwrap();
+    world.crash(leader);
+    let leader = world.leader();
+    commit(&mut world, leader, 1);
+    let partition = world.partition(leader);
+    let writing = async move {
+        let check = |images: [Option<&[u8]>; 2]| {
+            assert!(
+                images.map(|image| &image.unwrap()[HEADER_BYTES..])
+                    == [&old, &new].map(|item| &item[HEADER_BYTES..])
+            );
+        };
+        let position = FeedPosition::first_of(partition.applied().next());
+        let (token, all) = (Some(RequestToken { session: 7, sequence: 1, lowest: 1 }), ReturnContent::Item);
+        for is_repeated in [false, true] {
+            let options = WriteOptions {
+                return_old: all,
+                return_new: all,
+                token,
+                is_repeated,
+                ..WriteOptions::default()
+            };
+            let outcome = partition.write(&key(0), Change::Put(&new), options).await.unwrap();
+            let Outcome::Written(written) = outcome else { panic!("there is no condition") };
+            check([written.old.as_deref(), written.new.as_deref()]);
+        }
+        let page = partition.changelog().changes(position, 10, 1).await.unwrap();
+        let (_, change) = changes::Change::parse(&page.rows[0].1).unwrap();
+        check([change.old, change.new]);
+        partition.delete(&key(0)).await.unwrap();
+    };
+    world.run(TIMEOUT, writing).unwrap();
 }

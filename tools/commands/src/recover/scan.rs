@@ -8,6 +8,7 @@ use crate::output::tell;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest, rebuild};
+use evenkeel_model::item::packed::unpacked;
 use evenkeel_model::system_rows::is_item;
 use std::ops::{Bound, ControlFlow};
 use tokio::sync::Mutex;
@@ -76,7 +77,7 @@ impl Scanner {
             match chunk.flushed {
                 Ok(rows) => {
                     for (key, image) in rows.iter().filter(|(key, _)| !newer.contains_key(key)) {
-                        take(key, image).await?;
+                        take(key, &unpacked(image)).await?;
                     }
                     emit(&newer, take).await?;
                 }
@@ -113,7 +114,7 @@ impl Scanner {
         let mut taken = Ok(());
         let take_page = async |items: Vec<Item>| {
             for item in items.iter().filter(|item| !overlay.contains_key(&item.key[..])) {
-                taken = take(&item.key, &item.image).await;
+                taken = take(&item.key, &unpacked(&item.image)).await;
                 if taken.is_err() {
                     return ControlFlow::Break(());
                 }
@@ -134,7 +135,7 @@ async fn emit<E>(
 ) -> Result<(), E> {
     for (key, image) in overlay {
         if let Some(image) = image {
-            take(key, image).await?;
+            take(key, &unpacked(image)).await?;
         }
     }
     Ok(())

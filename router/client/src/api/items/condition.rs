@@ -9,20 +9,18 @@ use evenkeel_caller::{Error, ItemFault};
 use evenkeel_expression::{
     Comparator, Condition as Program, ConditionView, Logic, OPERATORS_MAX, Operand, Path, Step, Test,
 };
-use evenkeel_model::limits::STORED_ITEM_BYTES_MAX;
+use evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX;
 use evenkeel_wire::BODY_BYTES_MAX;
 use std::ops::Not;
 
 /// Maximum values for [`AttributePath::one_of`], as in DynamoDB.
 const ONE_OF_MAX: usize = 100;
 /// Largest program that is sent.
-const PROGRAM_BYTES_MAX: usize = 5 * 1024 * 1024;
+const PROGRAM_BYTES_MAX: usize = 7 * 1024 * 1024;
 
-const _: () = assert!(PROGRAM_BYTES_MAX > STORED_ITEM_BYTES_MAX, "a program can set any item's attributes");
-const _: () = assert!(
-    2 * PROGRAM_BYTES_MAX + STORED_ITEM_BYTES_MAX + 64 * 1024 < BODY_BYTES_MAX,
-    "an update on a condition fits in a frame"
-);
+const _: () = assert!(PROGRAM_BYTES_MAX > ENCODED_ITEM_BYTES_MAX, "a program can set any item's attributes");
+const _: () =
+    assert!(2 * PROGRAM_BYTES_MAX + 64 * 1024 < BODY_BYTES_MAX, "an update on a condition fits in a frame");
 
 /// The path to an attribute or nested value. A string is one attribute name, even if it contains dots.
 #[derive(Clone, Debug, PartialEq, Eq)]

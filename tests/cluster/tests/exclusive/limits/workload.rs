@@ -11,9 +11,6 @@ use evenkeel_model::limits::{
 };
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
 
-/// As documented: a write is never too large if its old and new item take at most this much in stored form, together
-/// with their rows in local indexes.
-const ALWAYS_STORED_BYTES: usize = 2_000_000;
 /// The partition key of all items that transactions write.
 const COLLECTION: u16 = 0;
 
@@ -60,15 +57,6 @@ impl Workload {
         }
     }
 
-    fn may_be_too_large(&self, write: &Write) -> bool {
-        let table = &self.tables[write.table];
-        self.result_of(write).is_some_and(|new| {
-            let stored =
-                table.items.get(&write.key).into_iter().chain([&new]).map(|item| encode_item(item).len());
-            stored.sum::<usize>() * (1 + table.local_indexes) > ALWAYS_STORED_BYTES
-        })
-    }
-
     /// The kind of a write and its JSON, alone or in a transaction.
     fn action(&self, write: &Write) -> (&'static str, String) {
         let key = format!(r#""Key":{}"#, item_json(&key_attributes(write.key)));
@@ -84,8 +72,8 @@ impl Workload {
         (kind, format!(r#"{{"TableName":"{}",{members}}}"#, self.tables[write.table].name))
     }
 
-    /// Sends one write alone, or several as a transaction. Returns whether they were applied.
-    async fn write(&mut self, cluster: &Cluster, writes: Vec<Write>) -> bool {
+    /// Sends one write alone, or several as a transaction.
+    async fn write(&mut self, cluster: &Cluster, writes: Vec<Write>) {
         let actions: Vec<_> = writes.iter().map(|write| self.action(write)).collect();
         let (operation, body) = match &actions[..] {
             [(kind, body)] => (format!("{kind}Item"), body.clone()),
@@ -98,23 +86,12 @@ impl Workload {
             }
         };
         let answer = send(cluster, &operation, body).await;
-        let is_applied = answer.status.is_success();
-        if !is_applied {
-            let is_documented = writes.iter().any(|write| self.may_be_too_large(write));
-            assert!(
-                is_documented && answer.text().contains("stored form"),
-                "{operation}: {:.1000}",
-                answer.text()
-            );
-        }
+        assert!(answer.status.is_success(), "{operation}: {:.1000}", answer.text());
         for write in writes {
             self.tables[write.table].touched.insert(write.key);
-            if is_applied {
-                let item = self.result_of(&write);
-                self.tables[write.table].apply(write.key, item);
-            }
+            let item = self.result_of(&write);
+            self.tables[write.table].apply(write.key, item);
         }
-        is_applied
     }
 
     fn put(&mut self, table: usize, key: Key, shape: Shape, bytes: usize) -> Write {
@@ -142,17 +119,32 @@ impl Workload {
         }
     }
 
+    /// A transactional read whose items, once encoded, exceed one response of their partition.
+    pub async fn largest_read(&mut self, cluster: &Cluster, table: usize) {
+        let keys = [(4, 0), (4, 1)];
+        for key in keys {
+            let put = self.put(table, key, Shape::Zeros, ITEM_BYTES_MAX);
+            self.write(cluster, vec![put]).await;
+        }
+        let deletes = keys.map(|key| Write { table, key, change: Change::Delete });
+        let gets = deletes.each_ref().map(|delete| format!(r#"{{"Get":{}}}"#, self.action(delete).1));
+        let answer =
+            send(cluster, "TransactGetItems", format!(r#"{{"TransactItems":[{}]}}"#, gets.join(","))).await;
+        let zeros = |json: &str| json.matches(r#"{"N":"0"}"#).count();
+        let expected: usize = keys.iter().map(|key| zeros(&item_json(&self.tables[table].items[key]))).sum();
+        assert_eq!(zeros(&answer.text()), expected, "{:.1000}", answer.text());
+        self.write(cluster, deletes.into()).await;
+    }
+
     /// The most items and bytes that a transaction may have, under one partition key.
     pub async fn largest_transaction(&mut self, cluster: &Cluster, table: usize) {
         let bytes = TRANSACTION_BYTES_MAX / TRANSACTION_ITEMS_MAX;
         let mut writes = vec![self.elsewhere(table)];
         for sort in 1..TRANSACTION_ITEMS_MAX as u16 {
             let shape = if sort % 40 == 0 { self.pick(&Shape::EXPANDING) } else { Shape::Binary };
-            // Small enough in stored form that the transaction must succeed.
-            let bytes = if shape == Shape::Binary { bytes } else { bytes / 3 };
             writes.push(self.put(table, (COLLECTION, sort), shape, bytes));
         }
-        assert!(self.write(cluster, writes).await);
+        self.write(cluster, writes).await;
     }
 
     /// A small request with a large effect: it moves most of those items in every index, and deletes the others.
@@ -165,7 +157,7 @@ impl Workload {
             Write { table, key, change }
         };
         let writes = keys.into_iter().map(write).collect();
-        assert!(self.write(cluster, writes).await);
+        self.write(cluster, writes).await;
     }
 
     /// The most items that a batch may have, each of `bytes`.
@@ -196,9 +188,8 @@ impl Workload {
         let mut expired = Vec::new();
         for keys in [many, vec![*largest.expect("the table has items").0]] {
             let writes = keys.iter().map(|&key| Write { table, key, change: Change::Set(past.clone()) });
-            if self.write(cluster, writes.collect()).await {
-                expired.extend(keys);
-            }
+            self.write(cluster, writes.collect()).await;
+            expired.extend(keys);
         }
         expired
     }

@@ -178,7 +178,9 @@ fn a_row_that_loses_to_an_unchosen_write_is_not_acknowledged() {
 
 #[test]
 fn index_key_types_and_sizes_never_reject_a_remote_item() {
-    on_leader(&mut start(by_group(9), &[]).0, async |partition| {
+    let (mut world, _) = start(by_group(9), &[]);
+    world.network.lacks_packed_rows.set(true);
+    on_leader(&mut world, async |partition| {
         assert_eq!(merge(partition, 1, 1, Some(&item_of(&[("group", number(1))]))).await.unwrap().applied, 1);
         // A stored element takes 28 bytes, so the first item is as large as any can be.
         for (time, count, is_whole) in [(2, 146_282, false), (3, 20_000, true)] {
@@ -198,5 +200,20 @@ fn index_key_types_and_sizes_never_reject_a_remote_item() {
         assert_eq!(partition.global().merge(&batch(rows.collect())).await.unwrap().applied, 8);
         let rows = keys.iter().map(|key| RemoteRow { key, version: remote(2), item: None });
         assert_eq!(partition.global().merge(&batch(rows.collect())).await.unwrap().applied, 8);
+    });
+}
+
+#[test]
+fn the_largest_items_are_merged_with_complete_records_and_resynced_one_per_page() {
+    on_leader(&mut start(by_group(9), &[]).0, async |partition| {
+        let (item, before) =
+            (item_of(&[("list", AttributeValue::L(vec![number(0); 204_000]))]), partition.applied());
+        for number in [1, 2] {
+            merge(partition, number, 1, Some(&item)).await.unwrap();
+        }
+        assert_eq!(parse(&feed(partition, before).await[0]).new.unwrap().len(), item.len());
+        let page = partition.global().scan(&[], None, 10, 1 << 20).await.unwrap();
+        assert!(page.rows.len() == 1 && page.next.is_some());
+        assert!(page.rows[0].item.as_ref().unwrap()[HEADER_BYTES..] == item[HEADER_BYTES..]);
     });
 }

@@ -70,6 +70,8 @@ pub struct Network {
     pub old: Cell<Option<usize>>,
     /// A core that has not adopted WAL version 5.
     pub before_version_5: Cell<Option<usize>>,
+    /// Whether each core takes the others for a release without packed rows.
+    pub lacks_packed_rows: Cell<bool>,
     pub shaper: RefCell<Option<Shaper>>,
 }
 
@@ -109,6 +111,10 @@ impl Outbox for Link {
 
     fn reads_deltas(&self, to: ShardAddr) -> bool {
         self.reads_splits(to) && self.network.before_version_5.get().is_none_or(|old| place(old) != to)
+    }
+
+    fn lacks_packed_rows(&self, _: ShardAddr) -> bool {
+        self.network.lacks_packed_rows.get()
     }
 
     fn reads_features(&self, to: ShardAddr) -> bool {
@@ -228,6 +234,7 @@ impl World {
             notices: Cell::new(0),
             old: Cell::default(),
             before_version_5: Cell::default(),
+            lacks_packed_rows: Cell::default(),
             shaper: RefCell::default(),
         });
         let mut world = World {
