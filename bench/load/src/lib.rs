@@ -12,7 +12,7 @@
 //! - [`history`]: the workload of linearizability checks.
 //! - [`items`], [`templates`], [`steps`], [`exchange`]: the data and requests that all compared systems share.
 //!
-//! It depends on no system under test: `bench/peers` and `bench/replicated-peers` use it too.
+//! It depends on no client or server: `bench/peers` and `bench/replicated-peers` use it too.
 
 mod arrivals;
 mod backlog;

@@ -68,9 +68,9 @@ fn load(peer: &dyn Peer, data: Data, outcome: &mut Outcome) -> Result<(), Fault>
     let began = Instant::now();
     let batch_items = (BATCH_BYTES / value_bytes).max(1);
     let mut batch = Vec::with_capacity(batch_items);
-    for number in 0..items {
+    for (count, number) in (1..).zip(data.in_key_order(0..=u8::MAX)) {
         batch.push((steps::key(number), data.value(number, 0)));
-        if batch.len() == batch_items || number + 1 == items {
+        if batch.len() == batch_items || count == items {
             peer.load(&batch)?;
             batch.clear();
         }

@@ -2,7 +2,7 @@
 //!
 //! As in a single-member group, a write is appended to the WAL and applied once durable.
 
-use super::steps::{self, Data, Io, Outcome, Pick, Picker, Random, Request, Span, Step, Tally};
+use super::steps::{self, Io, Outcome, Pick, Picker, Random, Request, Span, Step, Tally};
 use crate::error::{BenchError, InPhase};
 use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DiskConfig, run_core};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
@@ -43,11 +43,9 @@ const NOTES_NS: u64 = 30_000_000_000;
 const REJECTION_BACKOFF: Duration = Duration::from_millis(1);
 /// Backoff after a failed checkpoint, as in a shard.
 const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Value bytes per entry during the initial load, and entries in flight. Few, because each retry of a rejected entry
-/// rechecks every item.
+/// Value bytes per entry during the initial load. Few, because each retry of a rejected entry rechecks every item.
 const LOAD_ENTRY_BYTES: usize = 64 << 10;
 const LOAD_ENTRY_ITEMS_MAX: usize = 64;
-const LOAD_WRITERS: u64 = 8;
 const SCAN_PAGE_BYTES: usize = 1 << 20;
 /// Operations served from memory before a task yields.
 const OPERATIONS_PER_TURN: u64 = 32;
@@ -351,7 +349,7 @@ impl EvenkeelEngine {
     /// Puts every item, many at a time, and ends when all of them are in trees.
     async fn load(self: &Rc<Self>, outcome: &mut Outcome) -> Result<(), String> {
         self.core.spawn(run_checkpoints(self.engine.clone(), self.core.runtime()));
-        let work = (0..LOAD_WRITERS).map(|at| Box::pin(Rc::clone(self).loader(at)) as Work);
+        let work = (0..PARTITIONS).map(|id| Box::pin(Rc::clone(self).loader(PartitionId(id))) as Work);
         let (tallies, took) = together(&self.core, work.collect()).await;
         outcome.take(tallies, took);
         // Write stalls do not matter here.
@@ -360,32 +358,21 @@ impl EvenkeelEngine {
         self.checkpoint_all().await
     }
 
-    /// Puts the items of one residue class.
-    async fn loader(self: Rc<Self>, at: u64) -> Tally {
-        let mut tally = Tally::default();
-        let Data { items, value_bytes, .. } = self.request.data;
-        let entry_items = (LOAD_ENTRY_BYTES / value_bytes).clamp(1, LOAD_ENTRY_ITEMS_MAX);
-        let mut waiting: Vec<Vec<Operation>> = (0..PARTITIONS).map(|_| Vec::new()).collect();
-        let mut refused = 0;
-        for number in (at..items).step_by(usize::try_from(LOAD_WRITERS).expect("a few")) {
-            let key = steps::key(number);
-            let id = partition(&key);
-            let image = self.request.data.value(number, 0);
-            let entry = &mut waiting[usize::try_from(id.0).expect("a few")];
-            entry.push(Operation::Put { key: key[..].into(), image: image.into() });
-            if entry.len() < entry_items {
-                continue;
-            }
-            if let Err(reason) = self.write(id, std::mem::take(entry), &mut refused).await {
+    /// Puts the items of one partition.
+    async fn loader(self: Rc<Self>, id: PartitionId) -> Tally {
+        let (mut tally, data) = (Tally::default(), self.request.data);
+        let entry_items = (LOAD_ENTRY_BYTES / data.value_bytes).clamp(1, LOAD_ENTRY_ITEMS_MAX);
+        let first_byte = (id.0 as u8) << (u8::BITS - PARTITION_BITS);
+        let put = |number| Operation::Put {
+            key: steps::key(number)[..].into(),
+            image: data.value(number, 0).into(),
+        };
+        let mut puts =
+            data.in_key_order(first_byte..=first_byte | (u8::MAX >> PARTITION_BITS)).map(put).peekable();
+        while puts.peek().is_some() {
+            if let Err(reason) = self.write(id, puts.by_ref().take(entry_items).collect(), &mut 0).await {
                 tally.fault(reason);
-                return tally;
-            }
-        }
-        for (id, rest) in (0..PARTITIONS).map(PartitionId).zip(waiting) {
-            if !rest.is_empty()
-                && let Err(reason) = self.write(id, rest, &mut refused).await
-            {
-                tally.fault(reason);
+                break;
             }
         }
         tally

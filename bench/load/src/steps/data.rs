@@ -13,6 +13,7 @@ use crate::random::{Random, mix};
 use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
 use evenkeel_model::{AttributeValue, Attributes, encode_item};
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
 /// Bytes of a key.
 pub const KEY_BYTES: usize = 16;
@@ -75,6 +76,20 @@ impl Data {
         self.value_bytes + if self.shape == Shape::Random { KEY_BYTES } else { 0 }
     }
 
+    /// The numbers of the items whose keys begin with one of these bytes, in key order. Every engine loads fastest that way.
+    pub fn in_key_order(self, first_bytes: RangeInclusive<u8>) -> impl Iterator<Item = u64> {
+        /// Bounds the memory for sorting.
+        const BYTES_PER_PASS: u8 = 4;
+        let last = *first_bytes.end();
+        first_bytes.step_by(BYTES_PER_PASS.into()).flat_map(move |first| {
+            let pass = first..=last.min(first.saturating_add(BYTES_PER_PASS - 1));
+            let mut numbers: Vec<u64> =
+                (0..self.items).filter(|&number| pass.contains(&key_hash(number).to_be_bytes()[0])).collect();
+            numbers.sort_unstable_by_key(|&number| key_hash(number));
+            numbers
+        })
+    }
+
     /// The value of an item in a version.
     pub fn value(self, number: u64, version: u64) -> Vec<u8> {
         let mut fields = Fields(filler(number, version));
@@ -95,9 +110,13 @@ pub fn key(number: u64) -> [u8; KEY_BYTES] {
     // Zero bytes would be escaped.
     let digit = |place| (number / 255u64.pow(place) % 255 + 1) as u8;
     let mut key = [0; KEY_BYTES];
-    key[..8].copy_from_slice(&mix(number.wrapping_add(1)).to_be_bytes());
+    key[..8].copy_from_slice(&key_hash(number).to_be_bytes());
     key[8..].copy_from_slice(&[b'B', digit(3), digit(2), digit(1), digit(0), 0, 1, 0]);
     key
+}
+
+fn key_hash(number: u64) -> u64 {
+    mix(number.wrapping_add(1))
 }
 
 /// The number and version that a value claims.
