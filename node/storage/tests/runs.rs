@@ -5,6 +5,7 @@
 use crate::common::{shard::Shard, *};
 use evenkeel_host::{Runtime, memory::Random};
 use evenkeel_model::{KeyValue, item::outline, key::encode_key};
+use evenkeel_storage::engine::offline::OfflineShard;
 use evenkeel_storage::{Entry, Limits, Operation, RangeQuery, RunLimits};
 
 /// A partition of numbered items, with a node's limits scaled down.
@@ -182,4 +183,42 @@ fn a_slow_scrub_reaches_every_page_of_every_run() {
     let pages = engine.pages().write_counts().pages - 4;
     assert_eq!((table.runs(), scrub(1 << 30)), (5, pages));
     assert!(scrub(50_000) > pages);
+}
+
+#[test]
+fn a_repeated_get_searches_no_run_and_sees_the_next_flush() {
+    let mut table = Table::loaded(2000, (200, 200), hashed_key);
+    let (engine, key) = (table.shard.engine.clone(), hashed_key(7));
+    let mut before = None;
+    for _ in 0..3 {
+        table.write([7], false);
+        let image = table.shard.run(engine.get(P1, &key)).unwrap();
+        let inner_hits = engine.pages().cache_counts().inner_hits;
+        assert_eq!(table.shard.run(engine.get(P1, &key)).unwrap(), image);
+        assert_eq!(engine.try_newest(P1, &key).unwrap().image, image);
+        assert_eq!(engine.pages().cache_counts().inner_hits, inner_hits);
+        assert_ne!(std::mem::replace(&mut before, image), before);
+    }
+}
+
+#[test]
+fn a_stopped_shard_is_read_with_its_runs() {
+    let mut table = Table::loaded(2000, (200, 200), hashed_key);
+    (0..3).for_each(|_| table.overwrite(60, 2000));
+    table.write(0..60, true);
+    assert_eq!(table.runs(), 4);
+    let all = RangeQuery { items_max: usize::MAX, ..first_item(Vec::new(), None) };
+    let expected = table.shard.run(table.shard.engine.range(P1, all)).unwrap().items;
+    let (runtime, disk) = (evenkeel_host::memory::TestRuntime::new(2), table.shard.disk.power_off());
+    runtime.block_on(&disk, async {
+        let (shard, _) =
+            OfflineShard::open(disk.clone(), runtime.clone(), None, &mut |_, _| ()).await.unwrap();
+        let (mut items, mut next) = (Vec::new(), Some(Vec::new()));
+        while let Some(lower) = next {
+            let chunk = shard.read(P1, &lower, None).await;
+            items.extend(chunk.flushed.unwrap());
+            next = chunk.next;
+        }
+        assert!(items.len() == 1940 && items == expected);
+    });
 }

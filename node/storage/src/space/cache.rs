@@ -12,6 +12,7 @@
 //! sums. The cache does not track which pages are live.
 
 mod prefetch;
+mod shortcuts;
 
 use super::{
     PageKind, PageReference, checksum,
@@ -344,18 +345,25 @@ pub struct PageCache<D: Disk> {
     disk: D,
     cipher: Option<Rc<Cipher>>,
     state: Rc<RefCell<State<D::Buffer>>>,
+    pub(crate) shortcuts: Rc<shortcuts::Shortcuts>,
 }
 
 impl<D: Disk> Clone for PageCache<D> {
     fn clone(&self) -> Self {
-        PageCache { disk: self.disk.clone(), cipher: self.cipher.clone(), state: Rc::clone(&self.state) }
+        PageCache {
+            disk: self.disk.clone(),
+            cipher: self.cipher.clone(),
+            state: Rc::clone(&self.state),
+            shortcuts: Rc::clone(&self.shortcuts),
+        }
     }
 }
 
 impl<D: Disk> PageCache<D> {
     /// An empty cache of at most `bytes_max`, over the page file of `disk`.
     pub fn new(disk: D, bytes_max: u64) -> Self {
-        PageCache { disk, cipher: None, state: Rc::new(RefCell::new(State::new(bytes_max))) }
+        let shortcuts = Rc::new(shortcuts::Shortcuts::new(bytes_max));
+        PageCache { disk, cipher: None, state: Rc::new(RefCell::new(State::new(bytes_max))), shortcuts }
     }
 
     /// Decrypts what is read from the device. The cache holds plaintext.

@@ -13,20 +13,27 @@ pub(crate) async fn get<D: Disk, R: Runtime>(
     root: &RootReference,
     key: &[u8],
 ) -> Result<Option<Rc<[u8]>>, TreeError> {
-    if !root.has_runs() {
-        return get_in(pages, &mut [(root.page, root.height)].into_iter(), key, None).await;
+    let shortcut = root.has_runs().then(|| pages.cache().shortcuts.of(&root.page, key));
+    let only =
+        shortcut.as_ref().map_or(Some((root.page, root.height)), |shortcut| Some((shortcut.leaf()?, 0)));
+    if only.is_some() {
+        return Ok(get_in(pages, &mut only.into_iter(), key, None).await?.map(|(_, image)| image));
     }
     let stack = routing_page(pages, root.page).await?;
-    get_in(pages, &mut stack.view()?.layers().rev(), key, Some(Probe::of_key(key))).await
+    let found = get_in(pages, &mut stack.view()?.layers().rev(), key, Some(Probe::of_key(key))).await?;
+    Ok(found.map(|(leaf, image)| {
+        shortcut.inspect(|shortcut| shortcut.set(leaf));
+        image
+    }))
 }
 
-/// The image of a key in the first of these trees that has an entry for it.
+/// The leaf and the image of a key in the first of these trees that has an entry for it.
 pub(super) async fn get_in<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     layers: &mut dyn Iterator<Item = (PageReference, u32)>,
     key: &[u8],
     probe: Option<Probe>,
-) -> Result<Option<Rc<[u8]>>, TreeError> {
+) -> Result<Option<(PageReference, Rc<[u8]>)>, TreeError> {
     'layers: for (mut reference, height) in layers {
         for _ in 0..height {
             let Some(child) = routing_page(pages, reference).await?.view()?.route(key, probe) else {
@@ -35,7 +42,7 @@ pub(super) async fn get_in<D: Disk, R: Runtime>(
             reference = child;
         }
         if let Some(change) = leaf_page(pages, reference).await?.view()?.find(key) {
-            return Ok(change.image.map(Rc::from));
+            return Ok(change.image.map(|image| (reference, Rc::from(image))));
         }
     }
     Ok(None)
@@ -52,11 +59,13 @@ pub(crate) fn try_get<D: Disk, R: Runtime, T>(
         |reference, kind| Some(TreePage::<D> { reference, page: pages.cache().cached(&reference, kind)? });
     let (stack, mut layers, mut probe, mut inner_pages);
     (layers, probe, inner_pages) = (None, None, 0);
-    if root.has_runs() {
+    let shortcut = root.has_runs().then(|| pages.cache().shortcuts.of(&root.page, key));
+    let only =
+        shortcut.as_ref().map_or(Some((root.page, root.height)), |shortcut| Some((shortcut.leaf()?, 0)));
+    if only.is_none() {
         stack = InnerPage(cached(root.page, PageKind::Inner)?);
         (layers, probe) = (Some(stack.view().ok()?.layers().rev()), Some(Probe::of_key(key)));
     }
-    let only = layers.is_none().then_some((root.page, root.height));
     'layers: for (mut reference, height) in only.into_iter().chain(layers.into_iter().flatten()) {
         for _ in 0..height {
             let page = InnerPage(cached(reference, PageKind::Inner)?);
@@ -66,6 +75,7 @@ pub(crate) fn try_get<D: Disk, R: Runtime, T>(
         }
         let leaf = LeafPage(cached(reference, PageKind::Leaf)?);
         if let Some(change) = leaf.view().ok()?.find(key) {
+            shortcut.inspect(|shortcut| shortcut.set(reference));
             pages.cache().count_cached_path(inner_pages);
             return Some(read(change.image));
         }

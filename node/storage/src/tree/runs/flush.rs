@@ -195,7 +195,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 None if in_run.is_some() => {
                     let mut layers = stack.roots().rev().map(|root| (root.page, root.height));
                     let old = get_in(self.pages, &mut layers, key, Some(Probe::of_key(key))).await?;
-                    old.map(|old| Sums::of_item(key, &old))
+                    old.map(|(_, old)| Sums::of_item(key, &old))
                 }
                 found => found.and_then(|old| old.image).map(|old| Sums::of_item(key, old)),
             };
