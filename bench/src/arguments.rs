@@ -139,7 +139,7 @@ pub struct EngineArguments {
     #[arg(long, value_name = "SHAPE", default_value = "random")]
     pub(crate) shape: evenkeel_load::steps::Shape,
     /// Overwrite at least this share of the items; the default takes two folds.
-    #[arg(long, value_name = "PERCENT", default_value_t = 60, conflicts_with = "quick")]
+    #[arg(long, value_name = "PERCENT", default_value_t = 75, conflicts_with = "quick")]
     pub(crate) overwrite_percent: u16,
     /// Leaf page size of Evenkeel's trees.
     #[arg(long, value_name = "BYTES", default_value_t = evenkeel_storage::Limits::default().leaf_bytes)]

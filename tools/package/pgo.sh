@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Builds DIRECTORY/evenkeel with profile-guided optimisation, for `cargo xtask package --pgo`.
+# Builds DIRECTORY/evenkeel with profile-guided optimisation, for `cargo xtask package`.
 #
 #   pgo.sh DIRECTORY
+#   pgo.sh --check      only checks that the tools are installed
 #
 # LLVM_PROFDATA names an llvm-profdata of rustc's LLVM version; the default is that of rustup's llvm-tools.
 set -euo pipefail
 
-directory=$(realpath -m "${1:?usage: pgo.sh DIRECTORY}")
+directory=$(realpath -m -- "${1:?usage: pgo.sh DIRECTORY}")
 host=$(rustc --print host-tuple)
 binary=$directory/$host/dist/evenkeel
 profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata}
@@ -15,6 +16,8 @@ if [[ $("$profdata" --version 2>&1) != *"version $llvm."* ]]; then
     echo "pgo: needs llvm-profdata $llvm: run 'rustup component add llvm-tools', or set LLVM_PROFDATA" >&2
     exit 1
 fi
+
+[ "$1" != --check ] || exit 0
 
 mkdir -p "$directory"
 work=$(mktemp -d "$directory/training.XXXXXX")

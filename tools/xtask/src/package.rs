@@ -40,9 +40,12 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// Arguments of `cargo xtask package`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Optimise with a profile of a training run; builds twice, and needs llvm-profdata
+    /// Require profile-guided optimisation [default: use it if llvm-profdata is installed]
     #[arg(long)]
     pgo: bool,
+    /// Build once and reproducibly, without profile-guided optimisation
+    #[arg(long, conflicts_with = "pgo")]
+    no_pgo: bool,
     /// Package this binary instead of building one; it determines the version and commit
     #[arg(long, value_name = "FILE", conflicts_with = "pgo")]
     binary: Option<PathBuf>,
@@ -65,7 +68,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     let target = workspace.metadata()?.target_directory.into_std_path_buf();
     let binary = match &arguments.binary {
         Some(binary) => fs::canonicalize(binary).map_err(Failure::file(binary))?,
-        None => build_binary(workspace, &target, arguments.pgo)?,
+        None => build_binary(workspace, &target, arguments)?,
     };
     let said = |call: Call| call.output(&workspace.root).map(text);
     let line = said(evenkeel(&binary, "--version"))?;
@@ -116,7 +119,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
 }
 
 /// Builds the binary with its commit, and returns its path.
-fn build_binary(workspace: &Workspace, target: &Path, pgo: bool) -> Result<PathBuf, Failure> {
+fn build_binary(workspace: &Workspace, target: &Path, arguments: &Arguments) -> Result<PathBuf, Failure> {
+    let has_tools = || Call::new("bash tools/package/pgo.sh --check").run(&workspace.root).is_ok();
+    let pgo = arguments.pgo || !arguments.no_pgo && has_tools();
+    println!("package: building {} profile-guided optimisation", if pgo { "with" } else { "without" });
     let (call, binary) = match pgo {
         true => (Call::new("bash tools/package/pgo.sh").path(&target.join("pgo")), "pgo/evenkeel"),
         false => (Call::new("cargo build --profile dist"), "dist/evenkeel"),

@@ -333,7 +333,7 @@ mod tests {
             (4, "6044c93cce3ca0af43dcca98de335361"),
             (5, "68ee6eab49776c492cb92e3fe6c79cb4"),
             (6, "38573e743b1921ec1b546d166a18ad21"),
-            (7, "GOLD"),
+            (7, "d5de60f153afa2b707bbe41c717f3f6d"),
         ] {
             let header = FrameHeader { version, ..header(4096) };
             let checksum = seal(&header, &mut frame);

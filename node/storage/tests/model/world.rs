@@ -164,8 +164,7 @@ impl World {
 
     fn open(&mut self) -> Result<(), End> {
         let mut config = configured(&mut self.random);
-        // Independent of the fault profile.
-        if self.seed / 4 % 2 == 1 {
+        if self.has_runs() {
             config.pages.limits = evenkeel_storage::Limits::EAGER;
         }
         // A storm has no checkpoints, and so no bookmarks.
@@ -605,7 +604,25 @@ impl World {
             47 => self.commit_checkpoint(),
             41..=44 => drop(self.disk.complete_oldest()),
             _ if self.random.once_in(4) => self.close()?,
+            _ if self.has_runs() => self.stack_runs(id)?,
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether leaves are compressed and flushes write runs. That is independent of the fault profile.
+    fn has_runs(&self) -> bool {
+        self.seed / 4 % 2 == 1
+    }
+
+    /// Flushes a few small memtables in a row, which leads to compactions and folds. The last flush is left running.
+    fn stack_runs(&mut self, id: PartitionId) -> Result<(), End> {
+        for _ in 0..self.random.below(8) {
+            self.append(id);
+            self.commit_checkpoint();
+            self.runtime.pass(&self.disk, Duration::from_millis(20));
+            self.apply_and_compare(id)?;
+            self.checkpoint(id);
         }
         Ok(())
     }
