@@ -68,7 +68,7 @@ async fn pass<D: Disk, R: Runtime>(
     }
     log.forget_replaced_streams(term, now_ms.saturating_sub(STREAM_KEPT_MS + HOUR_MS)).await?;
     let oldest =
-        log.changes(log.changes_begin(), 1, 0).await?.rows.first().map(|(position, _)| position.slot);
+        log.stored_changes(log.changes_begin(), 1, 0).await?.rows.first().map(|(position, _)| position.slot);
     due.retain(|shard| shard.ends.is_some_and(|end| oldest.is_none_or(|oldest| oldest > end)));
     if !due.is_empty() {
         log.change_head(term, |head| head.shards.retain(|shard| !due.contains(&shard))).await?;

@@ -112,16 +112,12 @@ impl Number {
 
     /// Decodes and validates a number: untrusted input may hold any bits.
     pub fn from_archived(archived: &ArchivedNumber) -> Option<Number> {
-        Number::from_parts(archived.coefficient.into(), archived.exponent.into(), archived.negative)
-    }
-
-    #[inline]
-    pub(crate) fn from_parts(coefficient: u128, exponent: i16, negative: bool) -> Option<Number> {
-        Some(Number { coefficient, exponent, negative }).filter(Number::is_normal)
-    }
-
-    pub(crate) fn to_parts(self) -> (u128, i16, bool) {
-        (self.coefficient, self.exponent, self.negative)
+        let number = Number {
+            coefficient: archived.coefficient.into(),
+            exponent: archived.exponent.into(),
+            negative: archived.negative,
+        };
+        number.is_normal().then_some(number)
     }
 
     /// Appends the bytes of an [`ArchivedNumber`].

@@ -25,6 +25,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
 use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::item::packed::{unpacked_bytes, unpacked_shared};
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_storage::{Entry, FEATURES_FROM, Operation, RangeQuery, Refused};
@@ -227,6 +228,18 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<ChangePage, ReadError> {
+        let mut page = self.stored_changes(from, rows_max, bytes_max).await?;
+        page.rows.iter_mut().for_each(|(_, image)| *image = unpacked_shared(Rc::clone(image)));
+        Ok(page)
+    }
+
+    /// The same without unpacking, for a reader of positions and headers.
+    pub async fn stored_changes(
+        self,
+        from: FeedPosition,
+        rows_max: usize,
+        bytes_max: usize,
+    ) -> Result<ChangePage, ReadError> {
         self.partition.has_content()?;
         let mut page = ChangePage { rows: Vec::new(), applied: self.partition.applied() };
         let upper = self.partition.margin.rows(SystemRow::Change).1;
@@ -236,7 +249,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             let items_max = rows_max.saturating_add(1);
             let upper = Some(upper.clone());
             let query = RangeQuery { lower, upper, reverse: false, items_max, bytes_max: usize::MAX };
-            let read = self.partition.read_rows(query).await?;
+            let read = self.engine().stored_range(self.id(), query).await;
+            let read = read.map_err(|error| self.partition.repair().cannot_read(error))?;
             let end = read.items.last().map(|(key, _)| key.clone());
             for (key, image) in read.items {
                 let turn = self.turn_of(&key)?;
@@ -249,7 +263,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
                     page.applied = slot;
                     return Ok(page);
                 }
-                bytes += image.len();
+                bytes += unpacked_bytes(&image);
                 page.rows.push((turn, image));
             }
             let Some(end) = end.filter(|_| read.more) else { break };

@@ -148,13 +148,12 @@ async fn a_running_node_finds_it(data: &Path, pages: &Path) {
     assert_eq!(inspect(data, &["--verify"]).status.code(), Some(0));
 }
 
-/// Offsets of blocks filled with a repeated 8-byte word.
+/// The offsets of the compressed leaves that hold an item's filler.
 fn blocks_with(pages: &Path, word: &str) -> Vec<u64> {
     let bytes = std::fs::read(pages).expect("it is there");
-    let repeated = word.repeat(BLOCK_BYTES / word.len() + 1);
-    let turned: Vec<&[u8]> = (0..word.len()).map(|at| &repeated.as_bytes()[at..at + BLOCK_BYTES]).collect();
     let blocks = bytes.chunks_exact(BLOCK_BYTES).enumerate();
-    let found = blocks.filter(|(_, block)| turned.contains(block));
+    let found =
+        blocks.filter(|(_, block)| block[..512].windows(word.len()).any(|part| part == word.as_bytes()));
     found.map(|(number, _)| (number * BLOCK_BYTES) as u64).collect()
 }
 

@@ -3,19 +3,19 @@
 //! An archive takes up to 17 times an item's size by DynamoDB's rules, and this form up to 3. A row is an item, or a
 //! system row that ends with one or two items. Unpacking restores its exact bytes, so clients never see this form.
 //!
-//! | part | encoding; lengths, counts and numbers are LEB128 |
+//! Both directions work backwards from the row's end. In that order each pointer of an archive (see `builder.rs`) leads
+//! to the next bytes, so pointers are omitted, and unpacking writes every byte in place.
+//!
+//! | part | encoding; lengths and counts are LEB128 |
 //! |---|---|
-//! | row | its header with flag bit 1, then for each archive: the bytes before it, and its attributes as a map |
+//! | row | its header with flag bit 1; its length; for each archive, its attributes as a map and the bytes before it |
 //! | bytes, string | length, content |
-//! | map | count, then a name and a value for each entry |
-//! | list, set | count, then values or members |
+//! | map, list, set | count, then the members from the last; a map's entry is a value and a name |
 //! | value | the index of its variant in one byte, then its content |
-//! | number | 4 × the exponent's magnitude + 2 × its sign + the number's sign; the coefficient |
+//! | number | the coefficient's length, + 32 if negative, + 64 if an exponent follows; the coefficient; the exponent |
 
-use super::{HEADER_BYTES, ItemBuilder, ItemView, VERSION};
-use crate::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_READ_MAX};
-use crate::number::{ArchivedNumber, Number};
-use crate::value::{ArchivedAttribute, ArchivedAttributeValue as Value};
+use super::{HEADER_BYTES, VERSION};
+use crate::limits::{ENCODED_ITEM_BYTES_MAX, ITEM_BYTES_MAX, NESTING_LEVELS_READ_MAX};
 use std::borrow::Cow;
 use std::rc::Rc;
 
@@ -23,8 +23,23 @@ use std::rc::Rc;
 pub const PACKED_ITEM_BYTES_MAX: usize = 3 * ITEM_BYTES_MAX + 1024;
 
 const FLAG_PACKED: u8 = 2;
-/// A change record holds the old and the new item.
-const ARCHIVES_MAX: usize = 2;
+const ROW_BYTES_MAX: usize = 3 * ENCODED_ITEM_BYTES_MAX;
+const FIELD_BYTES: usize = 8;
+const NUMBER_BYTES: usize = 19;
+const NEGATIVE: u8 = 32;
+const HAS_EXPONENT: u8 = 64;
+
+// The variants of an attribute value.
+const STRING: u8 = 0;
+const NUMBER: u8 = 1;
+const BINARY: u8 = 2;
+const BOOL: u8 = 3;
+const NULL: u8 = 4;
+const MAP: u8 = 5;
+const LIST: u8 = 6;
+const STRING_SET: u8 = 7;
+const NUMBER_SET: u8 = 8;
+const BINARY_SET: u8 = 9;
 
 /// Whether a row is in this form.
 #[inline]
@@ -34,10 +49,14 @@ pub fn is_packed(row: &[u8]) -> bool {
 
 /// The packed row, if it is smaller. Only archives that [`encode_item`](super::encode_item) would produce shrink.
 pub fn pack(row: &[u8]) -> Option<Vec<u8>> {
-    let mut packed = row.get(..HEADER_BYTES).filter(|_| !is_packed(row))?.to_vec();
-    packed[2] |= FLAG_PACKED;
-    pack_archives(row, ARCHIVES_MAX, &mut packed)?;
-    (packed.len() < row.len()).then_some(packed)
+    let mut packer = Packer { row, end: row.len(), out: row.get(..HEADER_BYTES)?.to_vec() };
+    packer.out[2] |= FLAG_PACKED;
+    packer.length(row.len());
+    packer.archive()?;
+    // In a change record, the old item ends where the header of the new one begins.
+    let mut with_old = packer.clone();
+    let has_old = with_old.bytes(HEADER_BYTES).and_then(|()| with_old.archive());
+    has_old.and_then(|()| with_old.finish()).or_else(|| packer.finish())
 }
 
 /// The original of a packed row. Any other row is returned as it is.
@@ -52,163 +71,248 @@ pub fn unpacked_shared(row: Rc<[u8]>) -> Rc<[u8]> {
     is_packed(&row).then(|| unpack(&row)).flatten().map_or(row, Rc::from)
 }
 
-/// Appends the body of a row that ends with an archive, or nothing. An archive is found from its end, where its root is.
-fn pack_archives(row: &[u8], count_max: usize, out: &mut Vec<u8>) -> Option<()> {
-    let mut attributes = Vec::new();
-    write_map(ItemView::parse(row).ok()?.attributes(), &mut attributes)?;
-    let mut builder = ItemBuilder::default();
-    let before = row[HEADER_BYTES..].strip_suffix(Reader(&attributes).archive(&mut builder)?)?;
-    // An earlier archive would end where this item's header begins.
-    let has_earlier = count_max > 1 && pack_archives(&row[..before.len()], count_max - 1, out).is_some();
-    write_bytes(if has_earlier { &before[before.len() - HEADER_BYTES..] } else { before }, out);
-    out.extend(attributes);
-    Some(())
+/// The length of the [`unpacked`] row.
+#[inline]
+pub fn unpacked_bytes(row: &[u8]) -> usize {
+    is_packed(row).then(|| Unpacker::new(row).length()).flatten().unwrap_or(row.len())
 }
 
-#[cold]
 fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
-    let (header, body) = packed.split_at(HEADER_BYTES);
-    let (mut row, mut reader, mut builder) = (header.to_vec(), Reader(body), ItemBuilder::default());
-    row[2] &= !FLAG_PACKED;
-    while !reader.0.is_empty() {
-        row.extend_from_slice(reader.bytes()?);
-        row.extend_from_slice(reader.archive(&mut builder)?);
+    let mut unpacker = Unpacker::new(packed);
+    unpacker.end = unpacker.length().filter(|&bytes| bytes <= ROW_BYTES_MAX)?;
+    let mut row = vec![0; unpacker.end];
+    unpacker.row = &mut row;
+    while !unpacker.input.is_empty() {
+        let root = step_back(&mut unpacker.end, FIELD_BYTES)?;
+        unpacker.container(MAP, root, 0)?;
+        let length = unpacker.length()?;
+        unpacker.copy(length)?;
     }
-    Some(row)
-}
-
-fn write_integer(mut value: u128, out: &mut Vec<u8>) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
-    write_integer(bytes.len() as u128, out);
-    out.extend_from_slice(bytes);
-}
-
-fn write_number(number: &ArchivedNumber, out: &mut Vec<u8>) -> Option<()> {
-    let (coefficient, exponent, is_negative) = Number::from_archived(number)?.to_parts();
-    let signs = 2 * u128::from(exponent < 0) + u128::from(is_negative);
-    write_integer(4 * u128::from(exponent.unsigned_abs()) + signs, out);
-    write_integer(coefficient, out);
-    Some(())
-}
-
-fn write_count<'a, T>(members: &'a [T], out: &mut Vec<u8>) -> std::slice::Iter<'a, T> {
-    write_integer(members.len() as u128, out);
-    members.iter()
-}
-
-fn write_map(entries: &[ArchivedAttribute], out: &mut Vec<u8>) -> Option<()> {
-    write_count(entries, out).try_for_each(|entry| {
-        write_bytes(entry.name.as_bytes(), out);
-        write_value(&entry.value, out)
+    (unpacker.end == HEADER_BYTES).then(|| {
+        row[..HEADER_BYTES].copy_from_slice(&packed[..HEADER_BYTES]);
+        row[2] &= !FLAG_PACKED;
+        row
     })
 }
 
-fn write_value(value: &Value, out: &mut Vec<u8>) -> Option<()> {
-    fn tagged(tag: u8, out: &mut Vec<u8>) -> &mut Vec<u8> {
-        out.push(tag);
-        out
-    }
-    match value {
-        Value::S(text) => write_bytes(text.as_bytes(), tagged(0, out)),
-        Value::N(number) => write_number(number, tagged(1, out))?,
-        Value::B(bytes) => write_bytes(bytes, tagged(2, out)),
-        Value::Bool(value) => out.extend([3, u8::from(*value)]),
-        Value::Null => out.push(4),
-        Value::M(entries) => write_map(entries, tagged(5, out))?,
-        Value::L(list) => write_count(list, tagged(6, out)).try_for_each(|value| write_value(value, out))?,
-        Value::Ss(set) => write_count(set, tagged(7, out)).for_each(|text| write_bytes(text.as_bytes(), out)),
-        Value::Ns(set) => {
-            write_count(set, tagged(8, out)).try_for_each(|number| write_number(number, out))?
-        }
-        Value::Bs(set) => write_count(set, tagged(9, out)).for_each(|bytes| write_bytes(bytes, out)),
-    }
-    Some(())
+fn step_back(end: &mut usize, bytes: usize) -> Option<usize> {
+    *end = end.checked_sub(bytes)?;
+    Some(*end)
 }
 
-/// The unread part of a packed row.
-struct Reader<'a>(&'a [u8]);
+/// The fixed size of a container's members in an archive.
+fn member_bytes(variant: u8, level: usize) -> Option<usize> {
+    match variant {
+        _ if level > NESTING_LEVELS_READ_MAX + 1 => None,
+        MAP => Some(2 * FIELD_BYTES + 1),
+        LIST => Some(FIELD_BYTES + 1),
+        STRING_SET | BINARY_SET => Some(FIELD_BYTES),
+        NUMBER_SET => Some(NUMBER_BYTES),
+        _ => None,
+    }
+}
 
-impl<'a> Reader<'a> {
-    fn archive<'b>(&mut self, builder: &'b mut ItemBuilder) -> Option<&'b [u8]> {
-        builder.begin(self.0.len());
-        self.entries(builder, NESTING_LEVELS_READ_MAX)?;
-        Some(&builder.finish()?[HEADER_BYTES..])
+/// Has packed the row from `end` on. Its methods take the offset of a field.
+#[derive(Clone)]
+struct Packer<'a> {
+    row: &'a [u8],
+    end: usize,
+    out: Vec<u8>,
+}
+
+impl Packer<'_> {
+    fn archive(&mut self) -> Option<()> {
+        let root = step_back(&mut self.end, FIELD_BYTES)?;
+        self.container(MAP, root, 0)
     }
 
-    fn entries(&mut self, builder: &mut ItemBuilder, levels: usize) -> Option<()> {
-        (0..self.integer()?).try_for_each(|_| {
-            builder.name(self.text()?);
-            self.value(builder, levels)
-        })
+    /// Pointers and padding were not checked, so the result is.
+    fn finish(mut self) -> Option<Vec<u8>> {
+        self.bytes(self.end.checked_sub(HEADER_BYTES)?)?;
+        (self.out.len() < self.row.len() && unpacked(&self.out) == self.row).then_some(self.out)
     }
 
-    fn value(&mut self, builder: &mut ItemBuilder, levels: usize) -> Option<()> {
-        let container = builder.open();
-        match self.integer()? {
-            0 => builder.string(self.text()?),
-            1 => builder.number(&self.number()?),
-            2 => builder.binary(self.bytes()?),
-            3 => builder.boolean(self.integer()? != 0),
-            4 => builder.null(),
-            5 => {
-                self.entries(builder, levels.checked_sub(1)?)?;
-                builder.close_map(container)?;
+    fn container(&mut self, variant: u8, at: usize, level: usize) -> Option<()> {
+        let (count, member_bytes, mut member) = (self.word(at + 4), member_bytes(variant, level)?, self.end);
+        let first = step_back(&mut self.end, count * member_bytes)?;
+        self.length(count);
+        while member > first {
+            member -= member_bytes;
+            match variant {
+                MAP => self.value(member + FIELD_BYTES, level).and_then(|()| self.string(member))?,
+                LIST => self.value(member, level)?,
+                STRING_SET => self.string(member)?,
+                NUMBER_SET => self.number(member)?,
+                _ => self.bytes(self.word(member + 4))?,
             }
-            6 => {
-                for _ in 0..self.integer()? {
-                    builder.element();
-                    self.value(builder, levels.checked_sub(1)?)?;
-                }
-                builder.close_list(container);
-            }
-            7 => {
-                (0..self.integer()?).try_for_each(|_| self.text().map(|text| builder.name(text)))?;
-                builder.close_set(container)?;
-            }
-            8 => builder
-                .number_set(&mut (0..self.integer()?).map(|_| self.number()).collect::<Option<Vec<_>>>()?)?,
-            9 => {
-                (0..self.integer()?)
-                    .try_for_each(|_| self.bytes().map(|bytes| builder.binary_member(bytes)))?;
-                builder.close_set(container)?;
-            }
-            _ => return None,
         }
         Some(())
     }
 
-    fn integer(&mut self) -> Option<u128> {
-        let (mut value, mut shift) = (0, 0);
-        loop {
-            let byte = *self.0.split_off_first()?;
-            value |= u128::from(byte & 0x7F).checked_shl(shift)?;
-            if byte < 0x80 {
-                return Some(value);
+    fn value(&mut self, at: usize, level: usize) -> Option<()> {
+        let (variant, at) = (self.row[at], at + 1);
+        self.out.push(variant);
+        match variant {
+            STRING => self.string(at)?,
+            NUMBER => step_back(&mut self.end, NUMBER_BYTES).and_then(|start| self.number(start))?,
+            BINARY => self.bytes(self.word(at + 4))?,
+            BOOL => self.out.push(self.row[at]),
+            NULL => {}
+            _ => self.container(variant, at, level + 1)?,
+        }
+        Some(())
+    }
+
+    fn string(&mut self, at: usize) -> Option<()> {
+        let field = u64::from_le_bytes(*self.row[at..].first_chunk()?);
+        if field & 0xC0 == 0x80 {
+            return self.bytes(self.word(at) & 0x3F | self.word(at) >> 2 & !0x3F);
+        }
+        let length = FIELD_BYTES - field.leading_ones() as usize / 8;
+        self.out.push(length as u8);
+        self.out.extend_from_slice(&self.row[at..at + length]);
+        Some(())
+    }
+
+    fn number(&mut self, at: usize) -> Option<()> {
+        let [coefficient @ .., low, high, sign] = *self.row[at..].first_chunk::<NUMBER_BYTES>()?;
+        let length = coefficient.len() - u128::from_le_bytes(coefficient).leading_zeros() as usize / 8;
+        let has_exponent = low | high != 0;
+        self.out.push(length as u8 + NEGATIVE * u8::from(sign != 0) + HAS_EXPONENT * u8::from(has_exponent));
+        self.out.extend_from_slice(&coefficient[..length]);
+        if has_exponent {
+            self.out.extend_from_slice(&[low, high]);
+        }
+        Some(())
+    }
+
+    fn bytes(&mut self, length: usize) -> Option<()> {
+        let start = step_back(&mut self.end, length)?;
+        self.length(length);
+        self.out.extend_from_slice(&self.row[start..start + length]);
+        Some(())
+    }
+
+    fn length(&mut self, mut length: usize) {
+        while length >= 0x80 {
+            self.out.push(length as u8 | 0x80);
+            length >>= 7;
+        }
+        self.out.push(length as u8);
+    }
+
+    fn word(&self, at: usize) -> usize {
+        u32::from_le_bytes(*self.row[at..].first_chunk().expect("fields are inside the row")) as usize
+    }
+}
+
+/// Has restored the zeroed row from `end` on. Its methods mirror those of [`Packer`].
+struct Unpacker<'a> {
+    input: &'a [u8],
+    row: &'a mut [u8],
+    end: usize,
+}
+
+impl<'a> Unpacker<'a> {
+    fn new(packed: &'a [u8]) -> Self {
+        Unpacker { input: &packed[HEADER_BYTES..], row: &mut [], end: 0 }
+    }
+
+    fn container(&mut self, variant: u8, at: usize, level: usize) -> Option<()> {
+        let (count, member_bytes, mut member) = (self.length()?, member_bytes(variant, level)?, self.end);
+        let first = step_back(&mut self.end, count * member_bytes)?;
+        self.set(at, first.wrapping_sub(at), count)?;
+        while member > first {
+            member -= member_bytes;
+            match variant {
+                MAP => self.value(member + FIELD_BYTES, level).and_then(|()| self.string(member))?,
+                LIST => self.value(member, level)?,
+                STRING_SET => self.string(member)?,
+                NUMBER_SET => self.number(member)?,
+                _ => self.binary(member)?,
             }
-            shift += 7;
+        }
+        Some(())
+    }
+
+    fn value(&mut self, at: usize, level: usize) -> Option<()> {
+        self.row[at] = self.byte()?;
+        let (variant, at) = (self.row[at], at + 1);
+        match variant {
+            STRING => self.string(at),
+            NUMBER => {
+                let start = step_back(&mut self.end, NUMBER_BYTES)?;
+                self.number(start)?;
+                self.set(at, start.wrapping_sub(at), 0)
+            }
+            BINARY => self.binary(at),
+            BOOL => self.copy_to(at, 1),
+            NULL => Some(()),
+            _ => self.container(variant, at, level + 1),
         }
     }
 
-    fn bytes(&mut self) -> Option<&'a [u8]> {
-        let length = usize::try_from(self.integer()?).ok()?;
-        self.0.split_off(..length)
+    fn string(&mut self, at: usize) -> Option<()> {
+        let length = self.length()?;
+        if length > FIELD_BYTES {
+            self.copy(length)?;
+            return self.set(at, length & 0x3F | 0x80 | (length & !0x3F) << 2, self.end.wrapping_sub(at));
+        }
+        self.set(at, usize::MAX, usize::MAX)?;
+        self.copy_to(at, length)
     }
 
-    fn text(&mut self) -> Option<&'a str> {
-        std::str::from_utf8(self.bytes()?).ok()
+    fn binary(&mut self, at: usize) -> Option<()> {
+        let length = self.length()?;
+        self.copy(length)?;
+        self.set(at, self.end.wrapping_sub(at), length)
     }
 
-    fn number(&mut self) -> Option<Number> {
-        let head = i16::try_from(self.integer()?).ok()?;
-        let exponent = if head & 2 == 0 { head / 4 } else { -(head / 4) };
-        Number::from_parts(self.integer()?, exponent, head & 1 != 0)
+    fn number(&mut self, at: usize) -> Option<()> {
+        let head = self.byte()?;
+        self.row[at + NUMBER_BYTES - 1] = u8::from(head & NEGATIVE != 0);
+        self.copy_to(at, usize::from(head % NEGATIVE))?;
+        if head & HAS_EXPONENT == 0 {
+            Some(())
+        } else {
+            self.copy_to(at + size_of::<u128>(), size_of::<i16>())
+        }
+    }
+
+    fn set(&mut self, at: usize, first: usize, second: usize) -> Option<()> {
+        *self.row[at..].first_chunk_mut()? = (u64::from(first as u32) | (second as u64) << 32).to_le_bytes();
+        Some(())
+    }
+
+    fn copy(&mut self, length: usize) -> Option<()> {
+        let start = step_back(&mut self.end, length)?;
+        self.copy_to(start, length)
+    }
+
+    fn copy_to(&mut self, at: usize, length: usize) -> Option<()> {
+        if length > 0 {
+            let (bytes, rest) = self.input.split_at_checked(length)?;
+            self.row.get_mut(at..at + length)?.copy_from_slice(bytes);
+            self.input = rest;
+        }
+        Some(())
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.input.split_off_first().copied()
+    }
+
+    fn length(&mut self) -> Option<usize> {
+        let (mut length, mut shift) = (0, 0);
+        while shift < u32::BITS {
+            let byte = self.byte()?;
+            length |= usize::from(byte & 0x7F) << shift;
+            if byte < 0x80 {
+                return Some(length);
+            }
+            shift += 7;
+        }
+        None
     }
 }
 
@@ -219,18 +323,19 @@ mod tests {
     use crate::hex::Hex;
     use crate::item::tests::everything;
     use crate::limits::ENCODED_ITEM_BYTES_MAX;
-    use crate::{AttributeValue::*, Attributes, TableId, encode_item};
+    use crate::{AttributeValue::*, Attributes, ItemView, Number, TableId, encode_item};
 
     fn round_trip(row: &[u8]) -> Vec<u8> {
         let packed = pack(row).unwrap();
         assert!(unpacked(&packed) == row && unpacked(row) == row && pack(&packed).is_none());
+        assert_eq!(unpacked_bytes(&packed), row.len());
         packed
     }
 
     #[test]
     fn the_format_is_frozen() {
-        let expected = "000a0162020200ff04626f6f6c03010262730902000101016c06010000016d0501016b060104016e01070f\
-            026e73080200010002046e756c6c040173000474657874027373070201610162";
+        let expected = "d1020a070201620161027373000474657874017304046e756c6c080201020101026e7301610fffff016e\
+            0501060104016b016d06010000016c0902010100026273030104626f6f6c020200ff016200";
         assert_eq!(Hex(&round_trip(&encode_item(&everything()))[HEADER_BYTES..]).to_string(), expected);
     }
 
@@ -256,6 +361,18 @@ mod tests {
     }
 
     #[test]
+    fn text_of_any_length_and_the_deepest_nesting_are_packed() {
+        for text in (0..300).map(|length| "é".repeat(length / 2) + &"a".repeat(length % 2)) {
+            let deepest =
+                (0..NESTING_LEVELS_READ_MAX).fold(Ss(vec![text.clone()]), |inner, _| L(vec![inner]));
+            let longest = N(Number::parse(&"9".repeat(38)).unwrap());
+            let others =
+                L(vec![S(text.clone()), B(text.clone().into()), M(Vec::new()), L(Vec::new()), longest]);
+            round_trip(&encode_item(&Attributes::from_iter([(&text[..], deepest), ("l", others)])));
+        }
+    }
+
+    #[test]
     fn both_items_of_a_change_are_packed() {
         let item = encode_item(&everything());
         let saved_bytes = item.len() - round_trip(&item).len();
@@ -264,7 +381,7 @@ mod tests {
             let row =
                 Change { cause, stream: 1, index, key, old, old_is_whole: true, new, new_is_whole: true }
                     .encode();
-            assert_eq!(row.len() - round_trip(&row).len(), saved_bytes * old.iter().chain(&new).count());
+            assert!(row.len() - round_trip(&row).len() >= saved_bytes * old.iter().chain(&new).count());
         }
     }
 

@@ -367,7 +367,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 Some(Change { cause: Cause::Refill, ..index_update(key, new.map(|new| new.bytes)) }.encode());
         }
         if new.is_some() && !is_checked {
-            self.partition.check_row(change.as_deref().unwrap_or_default(), 2, 0)?;
+            self.partition.check_change_bytes(change.as_ref().map_or(0, Vec::len))?;
         }
         let change =
             change.filter(|_| !self.mutant_enabled(mutants::CHANGE_LEFT_OUT)).map(|image| (image, None));

@@ -129,7 +129,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let (mut low, mut high) = (self.changes_begin().slot, self.partition.applied().next());
         while at_ms > 0 && low < high {
             let middle = Slot(low.0.midpoint(high.0));
-            match self.changes(FeedPosition::first_of(middle), 1, 0).await?.rows.first() {
+            match self.stored_changes(FeedPosition::first_of(middle), 1, 0).await?.rows.first() {
                 Some((position, image)) if written_ms(image)? < at_ms => low = position.slot.next(),
                 _ => high = middle,
             }

@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             );
         }
         row.item.map(checked).transpose()?;
-        self.partition.check_row(row.item.unwrap_or_default(), 1, 0)
+        self.partition.check_item(row.item.unwrap_or_default(), 0)
     }
 
     /// The floor, if the batch is of the current membership. There is none before the first horizon.

@@ -105,7 +105,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let Some(sent) = saved().map(|saved| saved.max(acknowledged)) else { return Ok(None) };
         let mut time = self.applied_time();
         if sent < self.outgoing_end() {
-            let next = self.partition.changelog().changes(FeedPosition::first_of(sent.next()), 1, 1).await;
+            let next =
+                self.partition.changelog().stored_changes(FeedPosition::first_of(sent.next()), 1, 1).await;
             if let Some((_, image)) = next.map_err(WriteError::from_read)?.rows.first() {
                 time = Timestamp(StoredHeader::read(image)?.timestamp.0.saturating_sub(1));
             }

@@ -86,6 +86,14 @@ pub(crate) fn change_bytes_max(key: &[u8], image_bytes: usize) -> usize {
     ENTRY_BYTES_MAX.saturating_sub(used).min(STORED_ITEM_BYTES_MAX)
 }
 
+#[inline]
+fn check_row_bytes(bytes: usize, can_pack: impl FnOnce() -> bool) -> Result<(), WriteError> {
+    if bytes > STORED_ITEM_BYTES_MAX && !can_pack() {
+        return Err(Refused::TooLarge { bytes: bytes as u64, max: STORED_ITEM_BYTES_MAX as u64 }.into());
+    }
+    Ok(())
+}
+
 /// Rejects a key that is too long to derive the keys of index rows and system rows from. No valid item has one.
 pub(crate) fn check_item_key(key: &[u8]) -> Result<(), WriteError> {
     if key.len() > ITEM_KEY_BYTES_MAX {
@@ -96,15 +104,15 @@ pub(crate) fn check_item_key(key: &[u8]) -> Result<(), WriteError> {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Rejects a request that would store a larger row than replicas accept. The row holds up to `items` items, and
-    /// `extra_bytes` will be added to it.
+    /// Rejects an item whose row, with `extra_bytes`, would be larger than replicas accept.
     #[inline]
-    pub(crate) fn check_row(&self, row: &[u8], items: usize, extra_bytes: usize) -> Result<(), WriteError> {
-        let bytes = row.len() + extra_bytes;
-        if bytes > STORED_ITEM_BYTES_MAX && !self.can_pack(row, items) {
-            return Err(Refused::TooLarge { bytes: bytes as u64, max: STORED_ITEM_BYTES_MAX as u64 }.into());
-        }
-        Ok(())
+    pub(crate) fn check_item(&self, item: &[u8], extra_bytes: usize) -> Result<(), WriteError> {
+        check_row_bytes(item.len() + extra_bytes, || self.can_pack(item, 1))
+    }
+
+    /// The same for the change record of a request.
+    pub(crate) fn check_change_bytes(&self, bytes: usize) -> Result<(), WriteError> {
+        check_row_bytes(bytes, || self.reads_packed_rows(&self.group.borrow()))
     }
 
     /// Whether a row of up to `items` items can be stored in packed form. An archive with padding cannot.

@@ -333,7 +333,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         };
         let made = made_of(change, old)?;
         let item = made.as_ref().map(|(item, header)| (&item[..], *header));
-        item.map_or(Ok(()), |(item, _)| self.check_row(item, 1, 0))?;
+        item.map_or(Ok(()), |(item, _)| self.check_item(item, 0))?;
         if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
         {

@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         };
         if let Ok(Some(item)) = &made {
             // The prepared row holds the key too.
-            self.partition.check_row(item, 1, key.len() + ROW_OVERHEAD_BYTES)?;
+            self.partition.check_item(item, key.len() + ROW_OVERHEAD_BYTES)?;
         }
         let (mut index_fault, mut is_full) = (None, false);
         if action.change.is_some() && self.partition.work.is_any() {

@@ -21,7 +21,10 @@ use crate::{
     tree::{self, Cursor, Leaf, RangeHint, compare::KeyRange},
 };
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::item::{packed::unpacked_shared, stored_item_bytes};
+use evenkeel_model::item::{
+    packed::{is_packed, unpacked_bytes, unpacked_shared},
+    stored_item_bytes,
+};
 use evenkeel_model::{PartitionId, Slot};
 use std::{cmp::Ordering, iter::Peekable, ops::ControlFlow, rc::Rc};
 
@@ -99,11 +102,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// A page of the applied items of a range.
     pub async fn range(&self, id: PartitionId, query: RangeQuery) -> Result<Page, ReadError> {
+        let mut page = self.stored_range(id, query).await?;
+        for (_, image) in page.items.iter_mut().filter(|(_, image)| is_packed(image)) {
+            *image = unpacked_shared(Rc::clone(image));
+        }
+        Ok(page)
+    }
+
+    /// The same page with packed rows as they are stored, for a reader that needs the content of only some.
+    pub async fn stored_range(&self, id: PartitionId, query: RangeQuery) -> Result<Page, ReadError> {
         let is_scan = self.inner.scans.borrow_mut().resume(id, &query);
         let RangeQuery { lower, upper, reverse, items_max, bytes_max } = query;
         let mut rest = RemainingRange { lower, upper, reverse, leaf: None };
         let mut page = PageBuilder::new(items_max, bytes_max as u64, PAGE_MEMORY_BYTES_MAX);
-        (page.is_scan, page.unpacks) = (is_scan, true);
+        page.is_scan = is_scan;
         let present = |rest: &mut RemainingRange| {
             let partitions = self.inner.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
@@ -326,7 +338,6 @@ struct PageBuilder {
     memory_bytes: usize,
     /// Whether the reader will probably want the next page too.
     is_scan: bool,
-    unpacks: bool,
     /// Tombstones skipped, and how many of them were counted towards a flush.
     skips: u64,
     counted_skips: u64,
@@ -345,7 +356,6 @@ impl PageBuilder {
             item_bytes: 0,
             memory_bytes: 0,
             is_scan: false,
-            unpacks: false,
             skips: 0,
             counted_skips: 0,
             skipped_in_runs: None,
@@ -428,10 +438,9 @@ impl PageBuilder {
                 self.page.more = true;
                 return Step::PageFull;
             }
-            let image = if self.unpacks { unpacked_shared(Rc::clone(image)) } else { Rc::clone(image) };
-            self.item_bytes += stored_item_bytes(&image);
-            self.memory_bytes += key.len() + image.len();
-            self.page.items.push((Rc::clone(key), image));
+            self.item_bytes += stored_item_bytes(image);
+            self.memory_bytes += key.len() + unpacked_bytes(image);
+            self.page.items.push((Rc::clone(key), Rc::clone(image)));
         }
         Step::LeafDone
     }
