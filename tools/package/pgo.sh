@@ -29,24 +29,42 @@ build() {
     RUSTFLAGS="${RUSTFLAGS:-} $1" cargo build --profile dist --target "$host" --target-dir "$directory"
 }
 
+# start NAME FLAGS...: starts a cluster, and sets $data and $url.
+start() {
+    data=$work/$1
+    "$binary" dev --data "$data" --port 0 --preallocate "${@:2}" >"$data.output" &
+    server=$!
+    until url=$(grep -so -m1 'http://127.0.0.1:[0-9]*' "$data.output"); do
+        kill -0 "$server"
+        sleep 0.2
+    done
+}
+
+# load TARGET CONCURRENCY
+load() {
+    "$binary" bench run --plain --cluster "$data" --target "$1" --items 20000 --rate max --concurrency "$2" \
+        --workload get=50,put=30,update=10,query=5,batch-get=2,batch-put=2,scan=1
+}
+
+# The server writes its profile when it exits.
+stop() {
+    kill "$server"
+    wait "$server"
+    server=
+}
+
 build -Cprofile-generate
 export LLVM_PROFILE_FILE=$work/%p.profraw
-"$binary" dev --data "$work/data" --port 0 --preallocate >"$work/output" &
-server=$!
-until url=$(grep -so -m1 'http://127.0.0.1:[0-9]*' "$work/output"); do
-    kill -0 "$server"
-    sleep 0.2
-done
+start plain
 for target in quic:// "$url"; do
-    for concurrency in 1 64; do
-        "$binary" bench run --plain --cluster "$work/data" --target "$target" --items 20000 --rate max \
-            --concurrency "$concurrency" --workload get=50,put=30,update=10,query=5,batch-get=2,batch-put=2,scan=1
-    done
+    load "$target" 1
+    load "$target" 64
 done
-# The server writes its profile when it exits.
-kill "$server"
-wait "$server"
-server=
+stop
+# Code that training misses is optimised for size, so this run adds encryption, flushes and page reads.
+start encrypted --encrypt --cores-per-node 1 --memory-mib 96
+load quic:// 64
+stop
 
 "$profdata" merge --output "$work/merged.profdata" "$work"/*.profraw
 build "-Cprofile-use=$work/merged.profdata"
