@@ -25,7 +25,7 @@ const ROLES: &str = ".evenkeel";
 /// The subject of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
-    /// A node, identified by its id.
+    /// The node with this id, or any node for id 0.
     Node(NodeId),
     /// A router, as a client of nodes.
     Router,

@@ -310,6 +310,10 @@ fn node_config(
         log: LogFormat::Text,
         node: NodeSection {
             id,
+            name: None,
+            zone: None,
+            advertise: None,
+            shards: None,
             data: "data".into(),
             listen: None,
             pin: false,
@@ -326,6 +330,7 @@ fn node_config(
             form: !made.formed,
             replace_after_seconds: config.replace_after_seconds.unwrap_or_else(replace_after_default),
             metadata: Vec::new(),
+            seeds: Vec::new(),
             nodes: entries.to_vec(),
         },
         tls: tls_section(Path::new("../certs"), &certificates::node(id)),
@@ -429,6 +434,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
         // Tutorials create tables with 1 to 5 units.
         admission: router::AdmissionSection { throttle: false },
         admin: AdminSection {
+            token_file: None,
             listen: config.admin,
             tls: None,
             legacy_metrics: (!config.legacy_metrics).then_some(false),
@@ -448,6 +454,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
         }),
         encryption: made.encryption.clone(),
         authentication: router::AuthenticationSection {
+            issuers: Vec::new(),
             mode: config.authentication,
             key_file: Some(KEY_FILE.into()),
         },

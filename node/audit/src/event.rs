@@ -62,7 +62,7 @@ pub enum Outcome {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
-    /// `IAMUser`, `Certificate`, or `Unknown` if the other fields are only claims.
+    /// `IAMUser`, `AssumedRole`, `Certificate`, or `Unknown` if the other fields are only claims.
     #[serde(rename = "type")]
     pub kind: String,
     /// The user, or the role of a certificate.
@@ -74,6 +74,12 @@ pub struct Identity {
     /// The fingerprint of the certificate's public key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub principal_id: Option<String>,
+    /// The issuer of a verified OIDC token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// Its subject.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
 }
 
 impl Identity {
@@ -182,7 +188,7 @@ impl Event {
         let name = name.to_string();
         let arn = match kind {
             "table" => Some(format!("arn:aws:dynamodb:*:000000000000:table/{name}")),
-            "user" => Some(format!("arn:aws:iam::000000000000:user/{name}")),
+            "user" | "role" => Some(format!("arn:aws:iam::000000000000:{kind}/{name}")),
             _ => None,
         };
         let resource = Resource { kind: kind.to_owned(), name, arn };
@@ -224,9 +230,18 @@ impl Event {
 
     /// Limits the texts that a sender controls.
     fn truncate(&mut self) {
-        let Identity { kind, user_name, access_key_id, principal_id } = &mut self.user_identity;
+        let Identity { kind, user_name, access_key_id, principal_id, issuer, subject } =
+            &mut self.user_identity;
         let request = [&mut self.address, &mut self.user_agent, &mut self.request_id, &mut self.reported_by];
-        let others = [user_name, access_key_id, principal_id, &mut self.error_code, &mut self.error_message];
+        let others = [
+            user_name,
+            access_key_id,
+            principal_id,
+            issuer,
+            subject,
+            &mut self.error_code,
+            &mut self.error_message,
+        ];
         let resources = self.resources.iter_mut();
         let resources =
             resources.flat_map(|Resource { kind, name, arn }| [kind, name].into_iter().chain(arn));
@@ -313,8 +328,14 @@ mod tests {
 
     fn filled_with(text: &str) -> Event {
         let some = || Some(text.to_owned());
-        let sender =
-            Identity { kind: text.into(), user_name: some(), access_key_id: some(), principal_id: some() };
+        let sender = Identity {
+            kind: text.into(),
+            user_name: some(),
+            access_key_id: some(),
+            principal_id: some(),
+            issuer: some(),
+            subject: some(),
+        };
         let mut event = Event::new(0, Source::Http, text, sender, None);
         event.set_error(Outcome::Denied, text, Some(text));
         event.add_resource("table", text);

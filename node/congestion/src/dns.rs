@@ -36,6 +36,8 @@ struct DnsEntry {
     /// When the last resolution finished.
     answered: Option<Instant>,
     is_asked: bool,
+    /// Where the cluster last saw the host. A name server may cache an older address.
+    observed: Option<IpAddr>,
 }
 
 impl Default for DnsCache {
@@ -71,6 +73,18 @@ impl DnsCache {
             }
             sleep(LOOK_PAUSE).await;
         }
+    }
+
+    /// Records the address of an authenticated peer with this host name.
+    pub fn observe(&self, host: &str, address: IpAddr) {
+        if host.parse::<IpAddr>().is_err() {
+            self.lock().entry(host.to_owned()).or_default().observed = Some(address.to_canonical());
+        }
+    }
+
+    /// The last address that was recorded for a host name.
+    pub fn observed(&self, host: &str) -> Option<IpAddr> {
+        self.lock().get(host)?.observed
     }
 
     /// The cached result, or `None` if the caller should keep waiting.

@@ -10,6 +10,7 @@ pub(crate) mod view;
 use crate::ControlError;
 use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
 use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::enrollment::EnrollmentRow;
 use evenkeel_model::catalogue::global::{GlobalTableRow, global_table_key, global_tables_prefix};
 use evenkeel_model::catalogue::{
     self, NodeRow, OriginRow, PartitionRow, RecoveryRow, RowError, SecurityRow, SequenceRow, SettingsAckRow,
@@ -265,6 +266,16 @@ impl Catalogue {
     /// Writes the row of a node.
     pub async fn put_node(&self, term: Term, row: &NodeRow) -> Result<(), ControlError> {
         self.put(term, &node_key(row.id), &row.to_attributes()).await.map(drop)
+    }
+
+    /// The names of nodes, by id.
+    pub async fn enrollments(&self) -> Result<Vec<EnrollmentRow>, ControlError> {
+        self.rows(EnrollmentRow::prefix(), EnrollmentRow::from_attributes).await
+    }
+
+    /// Writes the name of a node.
+    pub async fn put_enrollment(&self, term: Term, row: &EnrollmentRow) -> Result<(), ControlError> {
+        self.put(term, &row.key(), &row.to_attributes()).await.map(drop)
     }
 
     /// The row of a user.

@@ -140,7 +140,7 @@ pub enum ControlError {
     )]
     Removed(NodeId),
     /// An attempt to reuse a replaced node.
-    #[error("node {node} was permanently replaced by node {successor}")]
+    #[error("node {node} was permanently replaced by node {successor}; its data is stale, and cannot rejoin")]
     Replaced {
         /// The node.
         node: NodeId,

@@ -58,3 +58,7 @@ pub const MISSING_LOG_REPLICA_IGNORED: Mutant = Mutant("control: a missing log r
 
 /// Anti-entropy spends rounds on shards that no longer host the catalogue.
 pub const FORMER_HOSTS_COMPARED: Mutant = Mutant("control: routes are compared with former catalogue hosts");
+/// An empty node gets the id of its former self.
+pub const ID_FOLLOWS_NAME: Mutant = Mutant("control: a name keeps its id");
+/// An empty node replaces its former self although partitions need the old data.
+pub const REPLACED_WITHOUT_QUORUM: Mutant = Mutant("control: a node is replaced without a quorum");

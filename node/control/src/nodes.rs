@@ -4,11 +4,14 @@
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The nodes known so far.
 pub struct Nodes {
     known: RefCell<Vec<NodeAddress>>,
+    /// The nodes whose addresses are only second-hand.
+    unconfirmed: RefCell<BTreeSet<NodeId>>,
     holders: RefCell<Vec<ShardAddr>>,
     map: RefCell<Rc<ClusterMap>>,
 }
@@ -16,7 +19,12 @@ pub struct Nodes {
 impl Nodes {
     /// Starts with the configured nodes and catalogue hosts.
     pub fn new(known: Vec<NodeAddress>, holders: Vec<ShardAddr>) -> Nodes {
-        Nodes { known: RefCell::new(known), holders: RefCell::new(holders), map: RefCell::default() }
+        Nodes {
+            known: RefCell::new(known),
+            unconfirmed: RefCell::default(),
+            holders: RefCell::new(holders),
+            map: RefCell::default(),
+        }
     }
 
     /// The latest cluster map from the catalogue leader; empty until the first arrives.
@@ -70,6 +78,7 @@ impl Nodes {
 
     /// Records a node's address; the newest wins.
     pub fn learn(&self, node: NodeAddress) {
+        self.unconfirmed.borrow_mut().remove(&node.id);
         let mut known = self.known.borrow_mut();
         match known.iter_mut().find(|present| present.id == node.id) {
             Some(present) => *present = node,
@@ -82,15 +91,17 @@ impl Nodes {
     pub fn hear_of(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
         if !known.iter().any(|present| present.id == node.id) {
+            self.unconfirmed.borrow_mut().insert(node.id);
             known.push(node);
         }
     }
 
     /// Like [`Nodes::hear_of`] for an address from the catalogue, but also raises the shard count, which the
-    /// configuration may omit or understate.
+    /// configuration may omit or understate, and overrides a second-hand address.
     pub fn merge_registered(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
         match known.iter_mut().find(|present| present.id == node.id) {
+            Some(present) if self.unconfirmed.borrow_mut().remove(&node.id) => *present = node,
             Some(present) => present.shards = present.shards.max(node.shards),
             None => known.push(node),
         }

@@ -1,5 +1,6 @@
 //! The node registry: registration, disk identity and node replacement.
 
+mod enrollment;
 pub(crate) mod lifecycle;
 pub(crate) mod rejoin;
 pub(crate) mod reports;
@@ -47,6 +48,9 @@ impl NodeController<'_> {
                 return Err(ControlError::PlaintextNode(id));
             }
         }
+        // A replacement is permanent, also if the configuration no longer mentions it.
+        let replaces =
+            replaces.or(present.and_then(|row| row.replaces)).or(self.predecessor(id, &zone).await?);
         let (life, since_ms) = match present {
             Some(present) => (present.life, present.since_ms),
             None if self.reports.is_heard(id, shards) => (NodeStatus::Up, self.control.now_ms()),
@@ -108,6 +112,10 @@ impl NodeController<'_> {
     }
 
     async fn take_over(self, term: Term, old: NodeId, node: &NodeRow) -> Result<(), StepError> {
+        if self.reports.recorded_state(node.id) == Some(NodeStatus::Gone) {
+            // Repair rebuilds the replicas of both nodes.
+            return Ok(());
+        }
         let orphans: HashSet<PartitionId> =
             self.control.cleanup().orphans().await?.iter().map(|row| row.id).collect();
         // Partitions without a table need no new member: the lost disk has taken theirs with it.

@@ -22,14 +22,18 @@ fn memory_bytes_of(root: &Path, processes: u64) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (_, controllers_and_group) = line.split_once(':')?;
         let (controllers, group) = controllers_and_group.split_once(':')?;
-        let (mount, file) = match controllers {
-            "" => ("sys/fs/cgroup", "memory.max"),
-            "memory" => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        // Above `memory.high`, the kernel throttles the process.
+        let (mount, files): (_, &[&str]) = match controllers {
+            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+            "memory" => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
             _ => return None,
         };
         // A container may see its own cgroup as the root, although the path is relative to the host's hierarchy.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let limit = |group| read(&Path::new(mount).join(group).join(file))?.trim().parse::<u64>().ok();
+        let limit = |group: &Path| {
+            let directory = Path::new(mount).join(group);
+            files.iter().filter_map(|file| read(&directory.join(file))?.trim().parse::<u64>().ok()).min()
+        };
         let sharers = |depth, group: &Path| if depth == 0 && group != Path::new("") { 1 } else { processes };
         groups.enumerate().filter_map(|(depth, group)| Some(limit(group)? / sharers(depth, group))).min()
     });
@@ -65,6 +69,9 @@ mod tests {
         assert_eq!(seen(&[group, (of_service, "max\n")]), Some(16 << 30));
         assert_eq!(seen(&[group, (of_service, "max\n"), (of_slice, "2147483648\n")]), Some(2 << 30));
         assert_eq!(seen(&[group, (of_service, "1073741824\n"), (of_slice, "2147483648\n")]), Some(1 << 30));
+        let high = "sys/fs/cgroup/system.slice/node.service/memory.high";
+        assert_eq!(seen(&[group, (of_service, "2147483648\n"), (high, "1073741824\n")]), Some(1 << 30));
+        assert_eq!(seen(&[group, (of_service, "2147483648\n"), (high, "max\n")]), Some(2 << 30));
         assert_eq!(share(&[], 4), Some(4 << 30));
         assert_eq!(share(&[group, (of_slice, "2147483648\n")], 4), Some(512 << 20));
         assert_eq!(share(&[group, (of_service, "2147483648\n")], 4), Some(2 << 30));

@@ -26,6 +26,8 @@ use crate::value::{Attribute, AttributeValue, Attributes, sorted_by_name};
 use rkyv::{Archive, Serialize};
 use std::collections::BTreeMap;
 
+#[doc(hidden)]
+pub mod enrollment;
 pub mod features;
 #[doc(hidden)]
 pub mod global;

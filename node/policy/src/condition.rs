@@ -3,9 +3,12 @@
 use crate::home::{API_ACCOUNT, ArnFilter};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
+use crate::principal::{Principal, Variable};
 use evenkeel_model::Number;
+use ipnet::IpNet;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// The values of the condition keys for one action. An empty value is an absent key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,9 +31,20 @@ pub struct Context {
     pub full_table_scan: Option<bool>,
     /// `aws:CurrentTime` and `aws:EpochTime`, in Unix seconds.
     pub now_s: u64,
+    /// The connection.
+    pub origin: Origin,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The connection of a request. One that another region forwards has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// `aws:SourceIp`.
+    pub address: Option<IpAddr>,
+    /// `aws:SecureTransport`.
+    pub is_secure: Option<bool>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
     LeadingKeys,
     Attributes,
@@ -39,14 +53,16 @@ pub(crate) enum Key {
     ReturnConsumedCapacity,
     EnclosingOperation,
     FullTableScan,
-    Username,
+    Variable(Variable),
+    SourceIp,
+    SecureTransport,
     PrincipalArn,
     Time,
     Region,
     Account,
 }
 
-const KEYS: [(&str, Key); 13] = [
+const KEYS: [(&str, Key); 14] = [
     ("dynamodb:LeadingKeys", Key::LeadingKeys),
     ("dynamodb:Attributes", Key::Attributes),
     ("dynamodb:Select", Key::Select),
@@ -54,7 +70,8 @@ const KEYS: [(&str, Key); 13] = [
     ("dynamodb:ReturnConsumedCapacity", Key::ReturnConsumedCapacity),
     ("dynamodb:EnclosingOperation", Key::EnclosingOperation),
     ("dynamodb:FullTableScan", Key::FullTableScan),
-    ("aws:username", Key::Username),
+    ("aws:SourceIp", Key::SourceIp),
+    ("aws:SecureTransport", Key::SecureTransport),
     ("aws:PrincipalArn", Key::PrincipalArn),
     ("aws:CurrentTime", Key::Time),
     ("aws:EpochTime", Key::Time),
@@ -83,6 +100,7 @@ enum Test {
     Lowercase(Pattern),
     Number(Comparison, Number),
     Constant(bool),
+    Network(IpNet),
 }
 
 type Comparison = fn(Ordering) -> bool;
@@ -95,6 +113,7 @@ enum Operator {
     Arn,
     Numeric(Comparison),
     Date(Comparison),
+    IpAddress,
     Bool,
     Null,
 }
@@ -117,26 +136,28 @@ impl Operator {
             "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => Operator::IgnoreCase,
             "ArnEquals" | "ArnNotEquals" | "ArnLike" | "ArnNotLike" => Operator::Arn,
             "Bool" => Operator::Bool,
+            "IpAddress" | "NotIpAddress" => Operator::IpAddress,
             "Null" => Operator::Null,
             _ => comparison("Numeric").map(Operator::Numeric).or(comparison("Date").map(Operator::Date))?,
         })
     }
 
-    fn applies_to(self, key: Key) -> bool {
+    fn applies_to(self, key: &Key) -> bool {
         match self {
-            Operator::String { .. } | Operator::IgnoreCase => key != Key::Time,
-            Operator::Arn => key == Key::PrincipalArn,
+            Operator::String { .. } | Operator::IgnoreCase => !matches!(key, Key::Time | Key::SourceIp),
+            Operator::Arn => *key == Key::PrincipalArn,
             Operator::Numeric(_) => matches!(key, Key::LeadingKeys | Key::Time),
-            Operator::Date(_) => key == Key::Time,
-            Operator::Bool => key == Key::FullTableScan,
+            Operator::Date(_) => *key == Key::Time,
+            Operator::IpAddress => *key == Key::SourceIp,
+            Operator::Bool => matches!(key, Key::FullTableScan | Key::SecureTransport),
             Operator::Null => true,
         }
     }
 
-    fn compile(self, key: Key, value: &str) -> Result<Test, String> {
+    fn compile(self, key: &Key, value: &str) -> Result<Test, String> {
         let flag =
             || value.to_ascii_lowercase().parse::<bool>().map_err(|_| format!("{value:?} is not a boolean"));
-        let text = if key == Key::PrincipalArn { principal_path(value)? } else { value.to_owned() };
+        let text = if *key == Key::PrincipalArn { principal_path(value)? } else { value.to_owned() };
         Ok(match self {
             Operator::String { has_wildcards } => Test::Text(Pattern::parse(&text, has_wildcards)?),
             Operator::IgnoreCase => Test::Lowercase(Pattern::parse(&text.to_lowercase(), false)?),
@@ -147,20 +168,27 @@ impl Operator {
             Operator::Date(holds) => Test::Number(holds, unix_seconds(value)?.into()),
             Operator::Bool => Test::Text(Pattern::wildcards(&flag()?.to_string())),
             Operator::Null => Test::Constant(!flag()?),
+            Operator::IpAddress => {
+                let network = value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from));
+                Test::Network(network.map_err(|_| format!("{value:?} is not an IP address or a CIDR range"))?)
+            }
         })
     }
 }
 
-/// Reduces a principal's ARN to its last field, and drops a user's IAM path: `user/NAME`.
+/// Reduces a principal's ARN to its last field, and drops its IAM path: `user/NAME` or `role/NAME`.
 pub(crate) fn principal_path(arn: &str) -> Result<String, String> {
     let path = match arn.splitn(6, ':').collect::<Vec<_>>()[..] {
         ["arn", _, "iam" | "sts" | "*", _, account, path] if !account.contains('$') => path,
         [path] => path,
         _ => return Err(format!("{arn:?} is not an ARN such as arn:aws:iam::ACCOUNT:user/NAME")),
     };
-    match path.strip_prefix("user/").and_then(|name| name.rsplit_once('/')) {
-        Some((_, name)) if name.contains(['*', '?']) => Err(format!("{arn:?}: users have no IAM paths")),
-        Some((_, name)) => Ok(format!("user/{name}")),
+    let named = path.split_once('/').filter(|(kind, _)| ["user", "role"].contains(kind));
+    match named.and_then(|(kind, rest)| Some((kind, rest.rsplit_once('/')?.1))) {
+        Some(("user", name)) if name.contains(['*', '?']) => Err(format!("{arn:?}: users have no IAM paths")),
+        // Without its path, the pattern would match more roles.
+        Some((_, name)) if name.contains(['*', '?']) => Ok(path.to_owned()),
+        Some((kind, name)) => Ok(format!("{kind}/{name}")),
         None => Ok(path.to_owned()),
     }
 }
@@ -201,11 +229,13 @@ impl Condition {
         let (base, if_exists) = base.strip_suffix("IfExists").map_or((base, false), |base| (base, true));
         let operator = Operator::parse(base).filter(|_| base != "Null" || name == base);
         let operator = operator.ok_or_else(|| format!("unsupported condition operator {name:?}"))?;
-        let Some(&(_, key)) = KEYS.iter().find(|(known, _)| known.eq_ignore_ascii_case(key_name)) else {
-            let known = KEYS.map(|(name, _)| name).join(", ");
+        let fixed =
+            KEYS.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(key_name)).map(|(_, key)| key);
+        let Some(key) = fixed.or_else(|| Variable::parse(key_name).map(Key::Variable)) else {
+            let known = KEYS.map(|(name, _)| name).join(", ") + ", " + Variable::NAMES;
             return Err(format!("unsupported condition key {key_name:?}: the supported keys are {known}"));
         };
-        if !operator.applies_to(key) {
+        if !operator.applies_to(&key) {
             return Err(format!("condition operator {name} does not apply to {key_name}"));
         }
         let values = texts(key_name, values)?;
@@ -215,7 +245,7 @@ impl Condition {
                 .home
                 .and_then(|home| home.account.as_deref())
                 .filter(|_| key == Key::Account && value == API_ACCOUNT);
-            let test = operator.compile(key, own_account.unwrap_or(value))?;
+            let test = operator.compile(&key, own_account.unwrap_or(value))?;
             if key != Key::PrincipalArn || arns.admits(value, &values, is_negated) {
                 tests.push(test);
             }
@@ -227,7 +257,7 @@ impl Condition {
         // Without a set operator, a key with several values gets the reading that grants less.
         let needs_all = for_all.unwrap_or(!arns.is_deny);
         let condition = Condition { key, if_absent, constant: None, needs_all, is_negated, tests };
-        let (own, flag) = match (key, arns.home) {
+        let (own, flag) = match (&condition.key, arns.home) {
             (Key::Region, Some(home)) => (&home.region, "--region"),
             (Key::Account, Some(home)) => (&home.account, "--account"),
             _ => return Ok(condition),
@@ -240,11 +270,16 @@ impl Condition {
         if values.iter().any(|value| value.contains("${")) {
             return Err(format!("{key_name} cannot be compared with a variable"));
         }
-        Ok(Condition { constant: Some(condition.holds_for("", own)), ..condition })
+        Ok(Condition { constant: Some(condition.holds_for(Principal::default(), own)), ..condition })
     }
 
-    pub fn holds(&self, user: &str, context: &Context) -> bool {
-        match self.key {
+    /// The result for a native client, if it is known without the request. Its connection always has TLS.
+    pub fn holds_natively(&self, user: Principal<'_>) -> Option<bool> {
+        self.constant.or_else(|| (self.key == Key::SecureTransport).then(|| self.holds_for(user, ["true"])))
+    }
+
+    pub fn holds(&self, user: Principal<'_>, context: &Context) -> bool {
+        match &self.key {
             Key::LeadingKeys => self.holds_for(user, &context.leading_keys),
             Key::Attributes => self.holds_for(user, &context.attributes),
             Key::Select => self.holds_for(user, context.select),
@@ -252,14 +287,21 @@ impl Condition {
             Key::ReturnConsumedCapacity => self.holds_for(user, context.return_consumed_capacity),
             Key::EnclosingOperation => self.holds_for(user, context.enclosing_operation),
             Key::FullTableScan => self.holds_for(user, context.full_table_scan.map(|flag| flag.to_string())),
-            Key::Username => self.holds_for(user, [user]),
-            Key::PrincipalArn => self.holds_for(user, [format!("user/{user}")]),
+            Key::Variable(variable) => self.holds_for(user, user.value(variable)),
+            Key::PrincipalArn => self.holds_for(user, [user.path()]),
+            Key::SourceIp => {
+                self.holds_for(user, context.origin.address.map(|address| address.to_canonical().to_string()))
+            }
+            Key::SecureTransport => self.holds_for(
+                user,
+                context.origin.is_secure.map(|is_secure| if is_secure { "true" } else { "false" }),
+            ),
             Key::Region | Key::Account => self.constant == Some(true),
             Key::Time => self.holds_for(user, [context.now_s.to_string()]),
         }
     }
 
-    fn holds_for<T: AsRef<str>>(&self, user: &str, values: impl IntoIterator<Item = T>) -> bool {
+    fn holds_for<T: AsRef<str>>(&self, user: Principal<'_>, values: impl IntoIterator<Item = T>) -> bool {
         let passes =
             |value: T| self.tests.iter().any(|test| test.matches(value.as_ref(), user)) != self.is_negated;
         let mut values = values.into_iter().peekable();
@@ -272,10 +314,13 @@ impl Condition {
 }
 
 impl Test {
-    fn matches(&self, value: &str, user: &str) -> bool {
+    fn matches(&self, value: &str, user: Principal<'_>) -> bool {
         match self {
             Test::Text(pattern) => pattern.matches(value.chars(), user),
-            Test::Lowercase(pattern) => pattern.matches(value.to_lowercase().chars(), &user.to_lowercase()),
+            Test::Lowercase(pattern) => pattern.matches_with(value.to_lowercase().chars(), |variable| {
+                user.value(variable).map(str::to_lowercase)
+            }),
+            Test::Network(network) => value.parse().is_ok_and(|address: IpAddr| network.contains(&address)),
             Test::Number(holds, bound) => Number::parse(value).is_ok_and(|value| holds(value.cmp(bound))),
             Test::Constant(result) => *result,
         }

@@ -5,7 +5,8 @@ use crate::policy::{DOCUMENT_BYTES_MAX, PolicyError};
 
 /// The members under which `aws iam get-policy-version`, `get-user-policy` and `aws dynamodb get-resource-policy` print a
 /// document.
-const WRAPPERS: [&str; 4] = ["PolicyVersion", "Document", "PolicyDocument", "Policy"];
+const WRAPPERS: [&str; 6] =
+    ["Role", "AssumeRolePolicyDocument", "PolicyVersion", "Document", "PolicyDocument", "Policy"];
 const WRAPPERS_MAX: usize = 8;
 
 /// The policy document in a UTF-8 or UTF-16 file. It may be quoted, URL-encoded or wrapped in an AWS response.

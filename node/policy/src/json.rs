@@ -30,6 +30,15 @@ impl<'a> Object<'a> {
         }
     }
 
+    /// Takes a statement's `Effect`.
+    pub fn is_deny(&mut self) -> Result<bool, String> {
+        match self.text("Effect")?.as_deref() {
+            Some("Allow") => Ok(false),
+            Some("Deny") => Ok(true),
+            _ => Err("Effect must be \"Allow\" or \"Deny\"".to_owned()),
+        }
+    }
+
     /// Rejects members that were not taken.
     pub fn finish(self) -> Result<(), String> {
         self.0.keys().next().map_or(Ok(()), |name| Err(format!("unknown element {name:?}")))

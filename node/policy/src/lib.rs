@@ -1,4 +1,4 @@
-//! IAM policies on users, tables and streams: parsing, storage format and evaluation, without I/O.
+//! IAM policies on users, roles, tables and streams: parsing, storage format and evaluation, without I/O.
 //!
 //! An explicit Deny wins, then any Allow or the user's permissions; everything else is denied. The parser rejects whatever
 //! the evaluator does not understand, because a skipped Deny is a grant.
@@ -13,16 +13,22 @@ mod json;
 mod pattern;
 mod policies;
 mod policy;
+mod principal;
 mod resource;
+mod role;
 mod statement;
 mod stored;
 #[cfg(test)]
 mod tests;
 
-pub use condition::Context;
+pub use condition::{Context, Origin};
 pub use file::document_in_file;
 pub use home::{HOME_SETTING, Home, is_account};
 pub use policies::Policies;
 pub use policy::{DOCUMENT_BYTES_MAX, Decision, Policy, PolicyError, Scope};
+pub use principal::Principal;
 pub use resource::{Resource, stream_label, stream_time};
+pub use role::{
+    ASSUME_ROLE, CompiledRole, ROLE_PREFIX, Role, TAG_SESSION, TrustPolicy, WebIdentity, provider,
+};
 pub use stored::{Holder, INHERITED_POLICY, RETIRED_POLICY, StoredPolicy, is_policy_name};

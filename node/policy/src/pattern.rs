@@ -1,8 +1,10 @@
 //! Text with wildcards and policy variables.
 
+use crate::principal::{Principal, Variable};
+
 /// A compiled pattern. Matching does not allocate, and takes at most pattern length times text length steps.
 #[derive(Debug)]
-pub(crate) struct Pattern(Vec<Token>);
+pub(crate) struct Pattern(Vec<Token>, Vec<Variable>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Token {
@@ -11,8 +13,8 @@ enum Token {
     One,
     /// `*`
     Any,
-    /// `${aws:username}`
-    User,
+    /// The variable with this index. Its value is literal text; without one, it matches nothing.
+    Variable(u32),
 }
 
 fn tokens(text: &str, has_wildcards: bool) -> impl Iterator<Item = Token> {
@@ -26,33 +28,47 @@ fn tokens(text: &str, has_wildcards: bool) -> impl Iterator<Item = Token> {
 impl Pattern {
     /// Compiles text with wildcards but no variables.
     pub fn wildcards(text: &str) -> Pattern {
-        Pattern(tokens(text, true).collect())
+        Pattern(tokens(text, true).collect(), Vec::new())
     }
 
     /// Compiles text with variables.
     pub fn parse(text: &str, has_wildcards: bool) -> Result<Pattern, String> {
-        let (mut compiled, mut rest) = (Vec::new(), text);
+        let (mut compiled, mut variables, mut rest) = (Vec::new(), Vec::new(), text);
         while let Some((before, after)) = rest.split_once("${") {
             compiled.extend(tokens(before, has_wildcards));
             let (name, after) =
                 after.split_once('}').ok_or_else(|| format!("unclosed variable in {text:?}"))?;
             match name {
                 "*" | "?" | "$" => compiled.extend(tokens(name, false)),
-                _ if name.eq_ignore_ascii_case("aws:username") => compiled.push(Token::User),
                 _ => {
-                    return Err(format!(
-                        "unsupported variable {name:?}: only ${{aws:username}} is available"
-                    ));
+                    let unsupported =
+                        || format!("unsupported variable {name:?}: the variables are {}", Variable::NAMES);
+                    compiled.push(Token::Variable(variables.len() as u32));
+                    variables.push(Variable::parse(name).ok_or_else(unsupported)?);
                 }
             }
             rest = after;
         }
         compiled.extend(tokens(rest, has_wildcards));
-        Ok(Pattern(compiled))
+        Ok(Pattern(compiled, variables))
     }
 
     /// Whether the whole text matches, for this user.
-    pub fn matches(&self, mut text: impl Iterator<Item = char> + Clone, user: &str) -> bool {
+    pub fn matches<'a>(
+        &self,
+        text: impl Iterator<Item = char> + Clone,
+        user: impl Into<Principal<'a>>,
+    ) -> bool {
+        let user = user.into();
+        self.matches_with(text, |variable| user.value(variable))
+    }
+
+    /// Whether the whole text matches, with these values of variables.
+    pub fn matches_with<V: AsRef<str>>(
+        &self,
+        mut text: impl Iterator<Item = char> + Clone,
+        value: impl Fn(&Variable) -> Option<V>,
+    ) -> bool {
         // The position after the last `*`, and the text that it has not consumed.
         let (mut index, mut retry) = (0, None);
         loop {
@@ -66,7 +82,8 @@ impl Pattern {
                 }
                 Some(Token::One) => text.next().is_some(),
                 Some(Token::Literal(one)) => text.next() == Some(*one),
-                Some(Token::User) => user.chars().all(|one| text.next() == Some(one)),
+                Some(&Token::Variable(variable)) => value(&self.1[variable as usize])
+                    .is_some_and(|value| value.as_ref().chars().all(|one| text.next() == Some(one))),
             };
             index += 1;
             if !is_match {
@@ -84,7 +101,7 @@ impl Pattern {
         let mut tokens = self.0.iter();
         for one in prefix.chars() {
             match tokens.next() {
-                Some(Token::Any | Token::User) => return true,
+                Some(Token::Any | Token::Variable(_)) => return true,
                 Some(&token) if token == Token::One || token == Token::Literal(one) => {}
                 _ => return false,
             }
@@ -100,6 +117,6 @@ impl Pattern {
     /// For a pattern such as `table/orders/index/by-date`, the pattern of the table.
     pub fn parent(&self) -> Option<Pattern> {
         let mut slashes = self.0.iter().enumerate().filter(|(_, token)| **token == Token::Literal('/'));
-        slashes.nth(1).map(|(end, _)| Pattern(self.0[..end].to_vec()))
+        slashes.nth(1).map(|(end, _)| Pattern(self.0[..end].to_vec(), self.1.clone()))
     }
 }

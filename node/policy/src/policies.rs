@@ -3,7 +3,9 @@
 use crate::condition::Context;
 use crate::home::Home;
 use crate::policy::{Decision, Policy};
+use crate::principal::Principal;
 use crate::resource::Resource;
+use crate::role::{CompiledRole, ROLE_PREFIX, Role};
 use crate::stored::{Holder, StoredPolicy};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows};
 use std::collections::HashMap;
@@ -14,7 +16,10 @@ use std::sync::Arc;
 pub struct Policies {
     home: Home,
     by_row: HashMap<String, Arc<Entry>>,
+    /// Those of users and roles.
     by_user: HashMap<String, Vec<Arc<Entry>>>,
+    /// By `role/NAME`, with the row's revision.
+    roles: HashMap<String, (u64, Arc<CompiledRole>)>,
     /// Those of tables and their streams.
     by_table: HashMap<String, Vec<Arc<Entry>>>,
 }
@@ -32,8 +37,12 @@ impl Entry {
     fn compile(row: &SecurityRow, home: &Home) -> Option<Arc<Entry>> {
         let (inherited, only_stream) = StoredPolicy::inherited(row).unzip();
         let stored = inherited.or_else(|| StoredPolicy::from_row(row)).filter(|stored| stored.is_enforced)?;
+        Some(Entry::new(stored, row.revision, only_stream, home))
+    }
+
+    fn new(stored: StoredPolicy, revision: u64, only_stream: Option<u64>, home: &Home) -> Arc<Entry> {
         let policy = stored.compile(home).unwrap_or_else(|_| Policy::deny_all());
-        Some(Arc::new(Entry { revision: row.revision, holder: stored.holder, policy, only_stream }))
+        Arc::new(Entry { revision, holder: stored.holder, policy, only_stream })
     }
 }
 
@@ -55,17 +64,46 @@ impl Policies {
             index.entry(name.clone()).or_default().push(Arc::clone(&entry));
             policies.by_row.insert(row.name.clone(), entry);
         }
+        for row in rows.with_prefix(ROLE_PREFIX) {
+            let known =
+                self.roles.get(&row.name).filter(|(revision, _)| is_same_home && *revision == row.revision);
+            let known = known.map(|(_, role)| (Arc::clone(role), self.by_user[&row.name].clone()));
+            if let Some((role, entries)) = known.or_else(|| policies.compile_role(row)) {
+                policies.roles.insert(row.name.clone(), (row.revision, role));
+                policies.by_user.insert(row.name.clone(), entries);
+            }
+        }
         policies
     }
 
-    /// Whether the cluster has none.
+    fn compile_role(&self, row: &SecurityRow) -> Option<(Arc<CompiledRole>, Vec<Arc<Entry>>)> {
+        let role = Role::from_row(row)?;
+        let entry = |document| {
+            let holder = Holder::User(row.name.clone(), String::new());
+            Entry::new(StoredPolicy { holder, is_enforced: true, document }, row.revision, None, &self.home)
+        };
+        let entries = role.policies.iter().cloned().map(entry).collect();
+        Some((Arc::new(role.compile()?), entries))
+    }
+
+    /// The role `role/NAME`.
+    pub fn role(&self, name: &str) -> Option<&Arc<CompiledRole>> {
+        self.roles.get(name).map(|(_, role)| role)
+    }
+
+    /// Whether ARNs with this account refer to the cluster.
+    pub fn is_own_account(&self, account: &str) -> bool {
+        self.home.account.as_deref().is_none_or(|own| [own, crate::home::API_ACCOUNT].contains(&account))
+    }
+
+    /// Whether the cluster has neither policies nor roles.
     pub fn is_empty(&self) -> bool {
-        self.by_row.is_empty()
+        self.by_row.is_empty() && self.roles.is_empty()
     }
 
     /// Whether the user, the table or its stream has one. Otherwise the user's permissions alone decide.
     pub fn apply_to(&self, user: &str, table: &str) -> bool {
-        self.by_user.contains_key(user) || self.by_table.contains_key(table)
+        self.by_user.get(user).is_some_and(|entries| !entries.is_empty()) || self.by_table.contains_key(table)
     }
 
     /// Whether a decision may depend on [`Context::leading_keys`] or [`Context::full_table_scan`].
@@ -74,17 +112,18 @@ impl Policies {
     }
 
     /// Whether some Allow statement concerns this user and table, which listings then show.
-    pub fn reveal(&self, user: &str, table: &str) -> bool {
-        let entries = self.entries(user, table).filter(|entry| entry.only_stream.is_none());
-        let mut allows = entries.flat_map(|entry| entry.policy.allows(user));
+    pub fn reveal<'a>(&self, user: impl Into<Principal<'a>>, table: &str) -> bool {
+        let user = user.into();
+        let entries = self.entries(user.name, table).filter(|entry| entry.only_stream.is_none());
+        let mut allows = entries.flat_map(|entry| entry.policy.allows(user.name));
         allows.any(|statement| statement.concerns(user, table))
     }
 
     /// Evaluates an action, such as `GetItem`. Without a context, a conditional Allow grants nothing and a conditional Deny
     /// applies.
-    pub fn decide(
+    pub fn decide<'a>(
         &self,
-        user: &str,
+        user: impl Into<Principal<'a>>,
         action: &str,
         resource: Resource<'_>,
         context: Option<&Context>,
@@ -93,14 +132,15 @@ impl Policies {
     }
 
     /// The same, with only the policies of some holders.
-    pub fn decide_among(
+    pub fn decide_among<'a>(
         &self,
         is_included: impl Fn(&Holder) -> bool,
-        user: &str,
+        user: impl Into<Principal<'a>>,
         action: &str,
         resource: Resource<'_>,
         context: Option<&Context>,
     ) -> Decision {
+        let user = user.into();
         let decide = |entry: &Entry| {
             let decision = entry.policy.decide(user, action, resource, context);
             let counts = match (&entry.holder, resource) {
@@ -116,7 +156,7 @@ impl Policies {
             };
             counts.then_some(decision)
         };
-        let entries = self.entries(user, resource.table()).filter(|entry| is_included(&entry.holder));
+        let entries = self.entries(user.name, resource.table()).filter(|entry| is_included(&entry.holder));
         entries.filter_map(decide).max().unwrap_or_default()
     }
 

@@ -3,6 +3,7 @@
 use crate::condition::{Context, Key};
 use crate::home::{Foreign, Home};
 use crate::json::{Object, list};
+use crate::principal::Principal;
 use crate::resource::Resource;
 use crate::statement::Statement;
 
@@ -88,13 +89,14 @@ impl Policy {
     }
 
     /// Evaluates an action. Without a context, a conditional Allow grants nothing and a conditional Deny applies.
-    pub fn decide(
+    pub fn decide<'a>(
         &self,
-        user: &str,
+        user: impl Into<Principal<'a>>,
         action: &str,
         resource: Resource<'_>,
         context: Option<&Context>,
     ) -> Decision {
+        let user = user.into();
         let decisions = self.statements.iter().map(|one| one.decide(user, action, resource, context));
         decisions.max().unwrap_or_default()
     }
@@ -155,7 +157,7 @@ impl Policy {
     }
 }
 
-fn statements(document: &str) -> Result<Vec<&str>, String> {
+pub(crate) fn statements(document: &str) -> Result<Vec<&str>, String> {
     let mut object = Object::parse(document.trim_start_matches('\u{FEFF}'))
         .map_err(|reason| format!("invalid JSON: {reason}"))?;
     object.text("Id")?;

@@ -1,6 +1,7 @@
 //! The resources of requests, and the ARN patterns that match them.
 
 use crate::pattern::Pattern;
+use crate::principal::Principal;
 use evenkeel_model::time::time_text;
 
 /// What a request accesses. Tables are given by name, never by the caller's ARN.
@@ -45,7 +46,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    pub(crate) fn matches(self, pattern: &Pattern, user: &str) -> bool {
+    pub(crate) fn matches(self, pattern: &Pattern, user: Principal<'_>) -> bool {
         self.with_path(|parts| pattern.matches(parts.iter().flat_map(|part| part.chars()), user))
     }
 }

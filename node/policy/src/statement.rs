@@ -6,6 +6,7 @@ use crate::home::{ArnFilter, Foreign, Home, is_account};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
 use crate::policy::{Decision, Scope};
+use crate::principal::Principal;
 use crate::resource::{Resource, parse_arn};
 use evenkeel_model::catalogue::is_user_name;
 
@@ -47,8 +48,9 @@ impl Principals {
         let names = texts("Principal", names)?;
         for name in &names {
             let path = principal_path(name).ok().filter(|path| path != name).unwrap_or_default();
-            match path.strip_prefix("user/") {
-                Some(user) if is_user_name(user) => {
+            match path.split_once('/') {
+                Some((kind @ ("user" | "role"), user)) if is_user_name(user) => {
+                    let user = if kind == "role" { &path } else { user };
                     principals.users.extend(arns.admits(name, &names, is_negated).then(|| user.to_owned()))
                 }
                 _ if name == "*" => principals.has_everyone = true,
@@ -67,15 +69,11 @@ impl Statement {
     pub fn parse(json: &str, scope: Scope<'_>, home: Option<&Home>) -> Result<Statement, String> {
         let mut object = Object::parse(json)?;
         object.text("Sid")?;
-        let (effect, condition) = (object.text("Effect")?, object.take("Condition"));
+        let (is_deny, condition) = (object.is_deny(), object.take("Condition"));
         let (principal, action) = (object.either("Principal")?, object.either("Action")?);
         let resource = object.either("Resource")?;
         object.finish()?;
-        let is_deny = match effect.as_deref() {
-            Some("Allow") => false,
-            Some("Deny") => true,
-            _ => return Err("Effect must be \"Allow\" or \"Deny\"".to_owned()),
-        };
+        let is_deny = is_deny?;
         let mut arns = ArnFilter { home, is_deny, foreign: Vec::new() };
         let principals = match (scope, principal) {
             (Scope::User, None) => Principals { has_everyone: true, ..Principals::default() },
@@ -136,7 +134,9 @@ impl Statement {
     fn misses(&self, scope: Scope<'_>) -> Option<String> {
         let Scope::Resource(own) = scope else { return None };
         let path = own.path();
-        let covers = |pattern| own.matches(pattern, "") || pattern.may_start_with(&format!("{path}/"));
+        let covers = |pattern| {
+            own.matches(pattern, Principal::default()) || pattern.may_start_with(&format!("{path}/"))
+        };
         let is_covered = self.is_not_resource || self.resources.iter().any(covers);
         (!is_covered).then(|| format!("Resource does not match {path}, to which the policy is attached"))
     }
@@ -148,12 +148,12 @@ impl Statement {
         if *is_negated { !is_listed } else { is_listed || (*has_account && self.is_deny) }
     }
 
-    fn covers(&self, user: &str, resource: Resource<'_>) -> bool {
+    fn covers(&self, user: Principal<'_>, resource: Resource<'_>) -> bool {
         self.resources.iter().any(|pattern| resource.matches(pattern, user)) != self.is_not_resource
     }
 
     /// Whether it covers a table or one of its parts.
-    pub fn concerns(&self, user: &str, table: &str) -> bool {
+    pub fn concerns(&self, user: Principal<'_>, table: &str) -> bool {
         let table = Resource::Table(table);
         let mut parents = self.resources.iter().filter_map(Pattern::parent);
         self.covers(user, table)
@@ -162,19 +162,21 @@ impl Statement {
 
     pub fn decide(
         &self,
-        user: &str,
+        user: Principal<'_>,
         action: &str,
         resource: Resource<'_>,
         context: Option<&Context>,
     ) -> Decision {
         let operation = context.map_or(action, |context| context.operation);
         let holds = |condition: &Condition| {
-            context
-                .map_or(condition.constant.unwrap_or(self.is_deny), |context| condition.holds(user, context))
+            context.map_or_else(
+                || condition.holds_natively(user).unwrap_or(self.is_deny),
+                |context| condition.holds(user, context),
+            )
         };
         let applies = (self.actions.contains(action)
             || (self.is_deny && self.actions.operations.contains(&operation)))
-            && self.names(user)
+            && self.names(user.name)
             && self.covers(user, resource)
             && self.conditions.iter().all(holds);
         match (applies, self.is_deny) {

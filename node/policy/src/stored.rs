@@ -29,7 +29,7 @@ const POLICY_NAME_BYTES_MAX: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Holder {
-    /// A user, and the policy's name.
+    /// A user or `role/NAME`, and the policy's name.
     User(String, String),
     /// A table.
     Table(String),
@@ -77,6 +77,9 @@ impl Holder {
 impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Holder::User(role, name) if role.starts_with(crate::ROLE_PREFIX) => {
+                write!(f, "policy {name} of {role}")
+            }
             Holder::User(user, name) => write!(f, "policy {name} of user {user}"),
             Holder::Table(table) => write!(f, "the policy of table {table}"),
             Holder::Stream(table, _) => write!(f, "the stream policy of table {table}"),

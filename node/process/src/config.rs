@@ -2,6 +2,7 @@
 
 use crate::aliases::{self, both_names, standard_path};
 use crate::config_writer::at;
+use crate::guard::{Guard, accept_token};
 use crate::https::{self, HTTP1, HttpTlsSection, Https, HttpsError};
 use crate::keys::{Section, hint};
 use crate::overrides::Overrides;
@@ -34,6 +35,8 @@ pub struct AdminSection {
     pub listen: SocketAddr,
     /// Whether to export legacy series too. Generated files omit it, because earlier releases reject the key.
     pub legacy_metrics: Option<bool>,
+    /// A file with a token that grants access without a user.
+    pub token_file: Option<PathBuf>,
     /// Its certificate; without one, it serves plain HTTP.
     pub tls: Option<HttpTlsSection>,
 }
@@ -45,16 +48,32 @@ fn admin_tls_fault(error: HttpsError) -> ConfigError {
 impl AdminSection {
     /// Makes relative paths relative to a directory.
     pub fn locate(&mut self, directory: &Path) {
-        for file in self.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]) {
+        for file in self
+            .tls
+            .iter_mut()
+            .flat_map(|tls| [&mut tls.certificate, &mut tls.key])
+            .chain(&mut self.token_file)
+        {
             *file = directory.join(&*file);
         }
     }
 
-    /// Checks its certificate, if it has one.
+    /// Makes a guard accept the token too. Each request reads the file, so that the token can be rotated.
+    ///
+    /// # Errors
+    /// The file cannot be used now.
+    pub fn with_token(&self, guard: Option<Guard>) -> Result<Option<Guard>, ConfigError> {
+        let Some(file) = self.token_file.clone() else { return Ok(guard) };
+        read_secret(&file).map_err(|reason| fault("admin.token_file", reason))?;
+        Ok(guard.map(|guard| accept_token(guard, file)))
+    }
+
+    /// Checks its certificate and token, if it has them.
     ///
     /// # Errors
     /// The files cannot be used, or the certificate has expired.
     pub fn check_files(&self) -> Result<(), ConfigError> {
+        self.with_token(None)?;
         self.tls.iter().try_for_each(|tls| https::check(&https::read(tls)?)).map_err(admin_tls_fault)
     }
 
@@ -198,6 +217,19 @@ pub fn read<C: DeserializeOwned>(
                 fault
             }
         })),
+    }
+}
+
+/// Reads a file with one secret, and drops the white space and byte order mark around it.
+///
+/// # Errors
+/// It cannot be read, or the secret is too short. The message does not quote it.
+pub fn read_secret(file: &Path) -> Result<String, String> {
+    let text = fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
+    let secret = text.trim_start_matches('\u{FEFF}').trim();
+    match secret.len() >= 16 && secret.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+        true => Ok(secret.to_owned()),
+        false => Err(format!("{} must have one line of at least 16 ASCII characters", file.display())),
     }
 }
 

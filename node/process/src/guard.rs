@@ -84,6 +84,21 @@ pub(crate) fn admit(
     guard(&Visit { credentials: credentials.as_ref().map(|(name, pass)| (&**name, &**pass)), ..visit })
 }
 
+/// A guard that also accepts the token in a file, as the password of any user name.
+pub(crate) fn accept_token(guard: Guard, file: std::path::PathBuf) -> Guard {
+    // Comparing hashes reveals nothing through its duration.
+    let hash = |text: &str| evenkeel_trust::Fingerprint::of(text.as_bytes());
+    Arc::new(move |visit| match visit.credentials {
+        Some((_, given))
+            if crate::config::read_secret(&file).is_ok_and(|token| hash(&token) == hash(given)) =>
+        {
+            Ok(())
+        }
+        Some(("", _)) => guard(visit).map_err(|_| AccessDenied::Unknown),
+        _ => guard(visit),
+    })
+}
+
 /// Reduces a response to its status.
 pub(crate) fn only_status(answer: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     let (parts, _) = answer.into_parts();
@@ -91,9 +106,12 @@ pub(crate) fn only_status(answer: Response<Full<Bytes>>) -> Response<Full<Bytes>
     Response::from_parts(parts, Full::new(Bytes::from(format!("{told}\n"))))
 }
 
-/// User name and password from Basic authentication (RFC 7617).
+/// User name and password from Basic authentication (RFC 7617). A bearer token is a password without a name.
 fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let (scheme, encoded) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return Some((String::new(), encoded.trim().to_owned()));
+    }
     let decoded = BASE64.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let (name, pass) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
     Some((name.to_owned(), pass.to_owned()))
@@ -102,6 +120,23 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_needs_no_users_and_follows_its_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let guard = accept_token(Arc::new(|_| Err(AccessDenied::NotYet)), file.path().to_owned());
+        let basic = format!("Basic {}", BASE64.encode("anyone:0123456789abcdef"));
+        for (content, header, expected) in [
+            ("\u{FEFF}0123456789abcdef\r\n", "Bearer 0123456789abcdef", Ok(())),
+            ("0123456789abcdef", &basic, Ok(())),
+            ("fedcba9876543210", "Bearer 0123456789abcdef", Err(AccessDenied::Unknown)),
+            ("", "Bearer ", Err(AccessDenied::Unknown)),
+        ] {
+            std::fs::write(file.path(), content).unwrap();
+            let headers = HeaderMap::from_iter([(AUTHORIZATION, header.parse().unwrap())]);
+            assert_eq!(admit(Some(&guard), &headers, Visit::default()), expected, "{content:?}");
+        }
+    }
 
     fn ask(authorization: Option<&str>) -> Result<(), AccessDenied> {
         let guard: Guard = Arc::new(|visit| match visit.credentials.unwrap_or_default() {

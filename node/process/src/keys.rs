@@ -30,6 +30,13 @@ pub const ADMIN: &[Key] = &[
          address requires a user name and password.",
     ),
     Key::optional(
+        "token_file",
+        ValueKind::Text,
+        "\"metrics.token\"",
+        "File with a token of at least 16 characters, relative to this file. It is accepted as a bearer token or as \
+         the password of any user name, and needs no quorum.",
+    ),
+    Key::optional(
         "legacy_metrics",
         ValueKind::Switch,
         "false",

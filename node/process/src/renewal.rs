@@ -7,7 +7,7 @@ use crate::certificate::{Certificate, day, now_s};
 use crate::config::{Pem, TlsSection};
 use crate::readiness::Warning;
 use crate::revocations;
-use crate::usage::CERTIFICATE_EXPIRES;
+use crate::usage::{CERTIFICATE_EXPIRES, CERTIFICATE_URGENCY};
 use evenkeel_trust::Trust;
 use metrics::{Gauge, Label};
 use std::convert::Infallible;
@@ -21,10 +21,10 @@ use std::time::Duration;
 /// File polling interval.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const DAY_S: i64 = 86_400;
-/// Warning thresholds, in days before expiry.
-const TOLD_DAYS: [i64; 3] = [90, 30, 7];
+/// Warning thresholds: the days before expiry, but at most 1/N of the lifetime. cert-manager renews at a third.
+const THRESHOLDS: [(i64, i64); 3] = [(90, 4), (30, 6), (7, 12)];
 /// The urgency level of the last threshold.
-const URGENT: usize = TOLD_DAYS.len();
+const URGENT: usize = THRESHOLDS.len();
 
 /// Watches a process's certificates until dropped.
 pub struct Renewal {
@@ -105,8 +105,9 @@ struct Watch<Take> {
     /// Where the process's own certificate is.
     file: String,
     used: Pem,
-    /// The earliest expiry in that file; `None` if it is unreadable.
-    ends_s: Option<i64>,
+    /// The certificate in that file that expires first; `None` if it is unreadable.
+    expiring: Option<Certificate>,
+    urgency: Gauge,
     take: Take,
     /// Why the files cannot be used as they are now.
     fault: Option<String>,
@@ -121,11 +122,24 @@ struct Watch<Take> {
 
 impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     fn new(file: &Path, used: Pem, take: Take) -> Watch<Take> {
-        let (file, ends_s) = (file.display().to_string(), first_end(&used));
+        let (file, expiring) = (file.display().to_string(), first_end(&used));
+        let urgency = CERTIFICATE_URGENCY.moving(vec![Label::new("file", file.clone())]);
         let left = CERTIFICATE_EXPIRES.moving(vec![Label::new("file", file.clone())]);
         let (fault, remark) = (None, Warning::default());
         let other_warnings = Box::new(|_| Vec::new());
-        Watch { file, used, ends_s, take, fault, is_fault_told: false, told: 0, left, other_warnings, remark }
+        Watch {
+            file,
+            used,
+            expiring,
+            urgency,
+            take,
+            fault,
+            is_fault_told: false,
+            told: 0,
+            left,
+            other_warnings,
+            remark,
+        }
     }
 
     /// Processes the result of one poll.
@@ -151,17 +165,20 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
             return Ok(());
         }
         (self.take)(&found)?;
-        (self.ends_s, self.told) = (first_end(&found), 0);
+        (self.expiring, self.told) = (first_end(&found), 0);
         self.used = found;
-        tracing::info!(file = self.file, ends = self.ends_s.map(day), "renewed certificates are in use");
+        let ends = self.expiring.as_ref().map(|certificate| day(certificate.ends_s));
+        tracing::info!(file = self.file, ends, "renewed certificates are in use");
         Ok(())
     }
 
     /// The expiry warning, if any. It is logged whenever its urgency increases.
     fn tell_of_end(&mut self, now_s: i64) -> Option<String> {
-        let ends_s = self.ends_s?;
+        let &Certificate { begins_s, ends_s, .. } = self.expiring.as_ref()?;
         self.left.set((ends_s - now_s) as f64);
-        let (urgency, text) = (urgency(ends_s - now_s), end_text(&self.file, ends_s, now_s));
+        let (urgency, text) =
+            (urgency(ends_s - now_s, ends_s - begins_s), end_text(&self.file, ends_s, now_s));
+        self.urgency.set(urgency as f64);
         if urgency > self.told {
             match urgency < URGENT {
                 true => tracing::warn!("{text}"),
@@ -173,20 +190,21 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     }
 }
 
-/// The earliest expiry in a chain.
-fn first_end(pem: &Pem) -> Option<i64> {
-    let chain = Certificate::read_all(&pem.certificate).ok()?;
-    chain.iter().map(|certificate| certificate.ends_s).min()
+/// The certificate of a chain that expires first.
+fn first_end(pem: &Pem) -> Option<Certificate> {
+    Certificate::read_all(&pem.certificate).ok()?.into_iter().min_by_key(|certificate| certificate.ends_s)
 }
 
 /// The number of warning thresholds passed, plus one once expired.
-fn urgency(left_s: i64) -> usize {
-    TOLD_DAYS.iter().filter(|days| left_s <= **days * DAY_S).count() + usize::from(left_s < 0)
+fn urgency(left_s: i64, lifetime_s: i64) -> usize {
+    THRESHOLDS.iter().filter(|(days, divisor)| left_s <= (days * DAY_S).min(lifetime_s / divisor)).count()
+        + usize::from(left_s < 0)
 }
 
 fn end_text(file: &str, ends_s: i64, now_s: i64) -> String {
     let (day, left_s) = (day(ends_s), ends_s - now_s);
     let left = match left_s / DAY_S {
+        0 if left_s < 7200 => format!("{} minutes", left_s / 60),
         0 | 1 => format!("{} hours", left_s / 3600),
         days => format!("{days} days"),
     };
@@ -242,6 +260,11 @@ mod tests {
         let (urgency, text) = say(-1);
         assert_eq!(urgency, URGENT + 1);
         assert!(text.starts_with("the certificate node.pem expired on 2030-12-31: "), "{text}");
+    }
+
+    #[test]
+    fn warnings_scale_with_a_short_lifetime() {
+        assert_eq!([24, 8, 6, 4, 2, -1].map(|hours| urgency(hours * 3600, DAY_S)), [0, 0, 1, 2, 3, 4]);
     }
 
     #[test]

@@ -14,6 +14,12 @@ pub const CERTIFICATE_EXPIRES: Metric = Metric::gauge(
     "Seconds until a certificate of this process expires; negative once it has.",
 );
 
+/// The warning level of the certificate in the `file` label.
+pub(crate) const CERTIFICATE_URGENCY: Metric = Metric::gauge(
+    "evenkeel_certificate_urgency",
+    "How near a certificate is to expiry, relative to its lifetime: 0 to 3, or 4 once it has expired.",
+);
+
 /// The kernel reports times in hundredths of a second on all supported architectures.
 const MILLISECONDS_PER_TICK: u64 = 10;
 
@@ -49,7 +55,9 @@ const USAGE: [(Metric, Read); 11] = [
 
 /// The metrics that every process with an admin endpoint has.
 pub fn process_metrics() -> impl Iterator<Item = Metric> {
-    [READY, CERTIFICATE_EXPIRES, REVOKED, LIST_AGE].into_iter().chain(USAGE.map(|(metric, _)| metric))
+    [READY, CERTIFICATE_EXPIRES, CERTIFICATE_URGENCY, REVOKED, LIST_AGE]
+        .into_iter()
+        .chain(USAGE.map(|(metric, _)| metric))
 }
 
 /// The resources that this process uses.

@@ -34,8 +34,8 @@ pub use limits::EndpointLimits;
 pub use reset_key::reset_key;
 pub use shared::EndpointStatistics;
 pub use tls::{
-    ALPN, NodeVerifier, Role, Roles, SERVER_NAME, TlsError, certificate_identity, client_tls, node_name,
-    server_tls,
+    ALPN, ANY_NODE, NodeVerifier, Role, Roles, SERVER_NAME, TlsError, certificate_identity, client_tls,
+    node_name, server_tls,
 };
 pub use transport::CloseCode;
 pub use user_name::user_name;

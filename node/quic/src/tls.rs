@@ -3,7 +3,7 @@
 //! Both sides present a certificate from the cluster CA. A peer may be both server and client, so its certificate must
 //! allow both key usages or list none. Subject alternative names grant roles: `node.evenkeel`, `metadata.evenkeel`,
 //! `router.evenkeel`, `client.evenkeel`, `admin.evenkeel`. A node's certificate also carries its id (`3.node.evenkeel`
-//! for node 3), so one node cannot impersonate another.
+//! for node 3), so one node cannot impersonate another. Nodes whose ids the cluster assigns share `*.node.evenkeel`.
 
 use crate::connection::Connection;
 use crate::user_name::user_in;
@@ -21,6 +21,9 @@ pub const ALPN: &[u8] = b"evenkeel/1";
 
 /// The name in every node's certificate, which is expected when connecting to a node.
 pub const SERVER_NAME: &str = "node.evenkeel";
+
+/// The id in a certificate that is valid for every node. No node has it.
+pub const ANY_NODE: NodeId = NodeId(0);
 
 /// A role that the owner of a certificate may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,14 +77,15 @@ impl Roles {
 
 /// The name to expect in a node's certificate if the peer must be this node.
 pub fn node_name(node: NodeId) -> String {
-    format!("{node}.{SERVER_NAME}")
+    if node == ANY_NODE { format!("*.{SERVER_NAME}") } else { format!("{node}.{SERVER_NAME}") }
 }
 
 /// The node named in a certificate, if there is exactly one.
 fn node_of(certificate: &webpki::EndEntityCert<'_>) -> Option<NodeId> {
     let number = |name: &str| {
         let number = name.strip_suffix(SERVER_NAME)?.strip_suffix('.')?;
-        number.parse().ok().filter(|parsed: &u32| parsed.to_string() == number)
+        let id = number.parse().ok().filter(|&parsed: &u32| parsed > 0 && parsed.to_string() == number);
+        id.or((number == "*").then_some(ANY_NODE.0))
     };
     let mut nodes = certificate.valid_dns_names().filter_map(number);
     let node = nodes.next()?;

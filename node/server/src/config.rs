@@ -4,6 +4,7 @@
 mod archive;
 mod data;
 mod entries;
+mod own_entry;
 mod regions;
 mod sizing;
 
@@ -15,12 +16,13 @@ pub(crate) use entries::{check_nodes, check_servers};
 use evenkeel_control::NODE_DOWN_AFTER;
 use evenkeel_driver::IoBackend;
 use evenkeel_keys::{EncryptionSection, RootKey};
-use evenkeel_model::{ClusterId, MemberId, MemberKind, NodeId, ReplicaDescriptor, ShardAddr, ShardId};
+use evenkeel_model::{ClusterId, NodeId, ReplicaDescriptor};
 use evenkeel_process::config::{cluster_id, fault};
 pub use evenkeel_process::{AdminSection, ConfigError, LogFormat, TlsSection};
 use evenkeel_process::{Changes, Overrides};
 use evenkeel_storage::limits::SEGMENT_BYTES_MIN;
 use evenkeel_wire::message::NodeAddress;
+pub(crate) use own_entry::host_and_port;
 pub use regions::RegionsSection;
 use serde::{Deserialize, Serialize};
 pub use sizing::LocalMemory;
@@ -79,8 +81,17 @@ pub struct NodeConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSection {
-    /// Which of the cluster's nodes this is.
+    /// Which of the cluster's nodes this is; 0 until the cluster has assigned an id.
+    #[serde(default)]
     pub id: u32,
+    /// The name under which it replaces itself after losing its data.
+    pub name: Option<String>,
+    /// Its availability zone, if `cluster.nodes` does not list it.
+    pub zone: Option<String>,
+    /// Likewise, its address.
+    pub advertise: Option<String>,
+    /// Likewise, its shard count.
+    pub shards: Option<u16>,
     /// Its data directories; a relative path is relative to the file.
     pub data: DataDirectories,
     /// The listen address, if different from what its host implies.
@@ -130,7 +141,11 @@ pub struct ClusterSection {
     /// serve look-ups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metadata: Vec<String>,
+    /// Addresses of nodes whose ids are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub seeds: Vec<String>,
     /// This node, and seed nodes for discovering the rest.
+    #[serde(default)]
     pub nodes: Vec<NodeEntry>,
 }
 
@@ -230,10 +245,11 @@ impl NodeConfig {
         config.tls.locate(base);
         config.encryption.iter_mut().for_each(|section| section.locate(base));
         config.admin.iter_mut().for_each(|admin| admin.locate(base));
+        config.add_own_entry()?;
         config.check()?;
         config.fit(&given, config.resources())?;
         // The shard count determines the ports.
-        check_nodes(&config.cluster.nodes).map_err(|_| {
+        config.check_nodes().map_err(|_| {
             let NodeEntry { id, shards, port, .. } = config.own();
             let reason = format!(
                 "node {id} gets {shards} shards on this machine, but fewer ports from {port} on are unassigned; move \
@@ -242,6 +258,15 @@ impl NodeConfig {
             fault("cluster.nodes", reason)
         })?;
         Ok(config)
+    }
+
+    fn check_nodes(&self) -> Result<(), ConfigError> {
+        match &self.cluster.nodes[..] {
+            [own] if self.node.id == 0 && self.node.name.is_some() => {
+                check_nodes(&[NodeEntry { id: 1, ..own.clone() }])
+            }
+            nodes => check_nodes(nodes),
+        }
     }
 
     /// Checks every value and every relation between two of them.
@@ -255,7 +280,7 @@ impl NodeConfig {
             .map_err(|(key, reason)| fault(&key, reason))?;
         self.cluster_id()?;
         self.node.data.check()?;
-        check_nodes(&self.cluster.nodes)?;
+        self.check_nodes()?;
         check_servers(&self.cluster.metadata)?;
         let has = |id: u32| self.cluster.nodes.iter().any(|node| node.id == id);
         if !has(self.node.id) {
@@ -266,7 +291,9 @@ impl NodeConfig {
             return Err(fault("cluster.catalogue_nodes", format!("node {stranger} is not in cluster.nodes")));
         }
         let is_twice = |at: usize| founders[..at].contains(&founders[at]);
-        let joins = founders.is_empty() && !self.cluster.form && self.cluster.nodes.len() > 1;
+        let joins = founders.is_empty()
+            && !self.cluster.form
+            && self.cluster.nodes.len() + self.cluster.seeds.len() > 1;
         if !joins && ![1, 3].contains(&founders.len()) || (0..founders.len()).any(is_twice) {
             return Err(fault("cluster.catalogue_nodes", "must be one node or three"));
         }
@@ -418,18 +445,14 @@ impl NodeConfig {
 
     /// The initial members of partition 0.
     pub fn catalogue(&self) -> Vec<ReplicaDescriptor> {
-        let descriptor = |(at, &node): (usize, &u32)| {
-            let member = u32::try_from(at + 1).expect("there are at most three");
-            let place = ShardAddr { node: NodeId(node), shard: ShardId(0) };
-            ReplicaDescriptor { member: MemberId(member), kind: MemberKind::Storage, place }
-        };
-        self.cluster.catalogue_nodes.iter().enumerate().map(descriptor).collect()
+        evenkeel_node_service::catalogue_members(self.cluster.catalogue_nodes.iter().copied().map(NodeId))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use evenkeel_model::{MemberId, MemberKind, ShardAddr, ShardId};
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt;
 

@@ -17,9 +17,24 @@ pub async fn find(names: &Arc<DnsCache>, core: &Core, host: &str, local: IpAddr)
     })
 }
 
+/// Like [`find`], for all addresses of the preferred family.
+///
+/// # Errors
+/// A human-readable reason.
+pub async fn find_all(
+    names: &Arc<DnsCache>,
+    core: &Core,
+    host: &str,
+    local: IpAddr,
+) -> Result<Vec<IpAddr>, String> {
+    let is_ipv4 = find(names, core, host, local).await?.to_canonical().is_ipv4();
+    let addresses = names.resolve(host, |pause| core.sleep(pause)).await?.into_iter();
+    Ok(addresses.filter(|one| one.is_ipv4() == is_ipv4).filter_map(|one| reachable(&[one], local)).collect())
+}
+
 /// Picks an address that the socket can send to, in its address family. Prefers IPv4: a node on the IPv6 wildcard
 /// accepts both.
-fn reachable(addresses: &[IpAddr], local: IpAddr) -> Option<IpAddr> {
+pub fn reachable(addresses: &[IpAddr], local: IpAddr) -> Option<IpAddr> {
     let (four, six) = (addresses.iter().find(|a| a.is_ipv4()), addresses.iter().find(|a| a.is_ipv6()));
     match (local, four) {
         (IpAddr::V4(_), four) => four.copied(),

@@ -4,7 +4,7 @@ use evenkeel_model::NodeId;
 use evenkeel_process::certificate::{UnusableCertificate, check, now_s};
 use evenkeel_process::{Pem, PemError, Renewal, TlsSection};
 use evenkeel_quic::{
-    Role, SERVER_NAME, TlsError, certificate_identity, client_tls, node_name, reset_key, server_tls,
+    ANY_NODE, Role, SERVER_NAME, TlsError, certificate_identity, client_tls, node_name, reset_key, server_tls,
 };
 use evenkeel_trust::Trust;
 use std::fmt;
@@ -20,6 +20,8 @@ pub enum Owner {
     Node(NodeId),
     /// That of a metadata server; they all have the same name.
     Metadata,
+    /// An administrator's.
+    Admin,
 }
 
 impl Owner {
@@ -28,13 +30,15 @@ impl Owner {
         match self {
             Owner::Node(node) => format!("the names {SERVER_NAME} and {}", node_name(node)),
             Owner::Metadata => format!("the name {}", Role::Metadata.name()),
+            Owner::Admin => format!("the name {}", Role::Admin.name()),
         }
     }
 
     fn is_named_in(self, certificate: &[u8]) -> Result<bool, TlsError> {
         let (roles, named) = certificate_identity(certificate)?;
         Ok(match self {
-            Owner::Node(node) => roles.contains(Role::Node) && named == Some(node),
+            Owner::Node(node) => roles.contains(Role::Node) && [Some(node), Some(ANY_NODE)].contains(&named),
+            Owner::Admin => roles.contains(Role::Admin),
             Owner::Metadata => roles.contains(Role::Metadata),
         })
     }
@@ -43,6 +47,8 @@ impl Owner {
 impl fmt::Display for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Owner::Admin => write!(f, "an administrator"),
+            Owner::Node(ANY_NODE) => write!(f, "nodes without node.id (`evenkeel certs node --shared`)"),
             Owner::Node(node) => write!(f, "node {node}"),
             Owner::Metadata => write!(f, "a metadata server"),
         }

@@ -70,7 +70,11 @@ pub(crate) const IO_BACKEND: Key = Key::optional(
 .defaults_to("\"io_uring\"");
 
 const NODE: &[Key] = &[
-    Key::required("id", ValueKind::Number, "This node's id in `cluster.nodes`."),
+    Key::optional("id", ValueKind::Number, "1", "This node's id in `cluster.nodes`. Without it, the cluster assigns one to `name`."),
+    Key::optional("name", ValueKind::Text, "\"db1\"", "Unique name. An empty node without `id` replaces the node that had its name."),
+    Key::optional("zone", ValueKind::Text, "\"a\"", "Availability zone of a node that is not in `cluster.nodes`."),
+    Key::optional("advertise", ValueKind::Text, "\"db1:7101\"", "HOST or HOST:PORT of such a node. Defaults to `name` and port 7101."),
+    Key::optional("shards", ValueKind::Number, "8", "Shard count of such a node; see `cluster.nodes.shards`."),
     Key::required("data", ValueKind::Paths, "Data directory, or a list with one directory per drive. Relative to this file."),
     Key::optional(
         "listen",
@@ -115,6 +119,12 @@ const NODE: &[Key] = &[
 
 const CLUSTER: &[Key] = &[
     Key::required("id", ValueKind::Text, "32 hexadecimal digits, the same in all files of the cluster."),
+    Key::optional(
+        "seeds",
+        ValueKind::Texts,
+        "[\"nodes.example.com:7101\"]",
+        "HOST or HOST:PORT of other nodes; a name stands for all its addresses. Required without `node.id`.",
+    ),
     Key::optional(
         "catalogue_nodes",
         ValueKind::Numbers,
@@ -166,8 +176,9 @@ pub const NODES: &[Key] = &[
     ),
 ];
 
-const TLS: &[Key] =
-    &tls("Certificate of the node. It must have the names node.evenkeel and, for node 1, 1.node.evenkeel.");
+const TLS: &[Key] = &tls(
+    "Certificate of the node. It must have the names node.evenkeel and, for node 1, 1.node.evenkeel or `*.node.evenkeel`.",
+);
 
 const STORAGE: &[Key] = &[
     Key::usually(

@@ -18,6 +18,7 @@ mod channels;
 pub mod config;
 mod dns;
 mod encryption;
+mod enrollment;
 mod gateway;
 mod global_metrics;
 mod health;
@@ -42,6 +43,7 @@ mod store;
 mod transport;
 
 pub use config::{ConfigError, NodeConfig};
+pub use enrollment::{bootstrap, check_forming, enroll};
 pub use evenkeel_driver::{is_memory_backed, memory_bytes};
 pub use keys::KEYS;
 pub use metric_table::metrics;

@@ -1,22 +1,29 @@
 //! RPCs from this shard to others, over connections that are opened on demand and reopened when lost. A call is one
 //! request and one response frame, matched by request id.
 
-use crate::dns::DnsCache;
+use crate::dns::{self, DnsCache};
 use evenkeel_control::{CallError, DropGuard, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
 use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
-use evenkeel_quic::{CloseCode, Connection, ConnectionId, Endpoint, Lane, node_name};
-use evenkeel_wire::Frame;
+use evenkeel_quic::{CloseCode, Connection, ConnectionId, Endpoint, Lane, SERVER_NAME, node_name};
+use evenkeel_wire::message::{LocateNode, NodeLocation};
+use evenkeel_wire::{Frame, decode};
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::cell::{Cell, RefCell};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+
+/// How long a host's resolved address is tried alone.
+const DNS_HEAD_START: Duration = Duration::from_millis(50);
+/// Connection timeout of a seed.
+const SEED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serialises connection attempts to a shard, and holds the time and error of the last failure.
 type Gate = Rc<tokio::sync::Mutex<Option<(u64, CallError)>>>;
@@ -170,15 +177,39 @@ impl Peers {
         failed.as_ref().map(|(_, error)| error.to_string())
     }
 
-    async fn dial(&self, node: NodeId, host: &str, port: u16) -> Result<Connection, String> {
-        let local = self.endpoint.local_addr().ip();
-        let address = match node == self.own {
-            // Its own host name may resolve locally to an address it does not listen on.
-            true => on_this_machine(local),
-            false => crate::dns::find(&self.names, &self.core, host, local).await?,
+    /// All addresses of a host.
+    pub async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, String> {
+        dns::find_all(&self.names, &self.core, host, self.endpoint.local_addr().ip()).await
+    }
+
+    /// Sends one request to whichever node is at an address, on a connection of its own.
+    pub async fn ask_address(&self, address: SocketAddr, request: Encoder<'_>) -> Result<Frame, String> {
+        let lane = self.dial(async { Ok(address.ip()) }, address.port(), SERVER_NAME, SEED_TIMEOUT).await?;
+        let _end = DropGuard(|| lane.connection().close(CloseCode::Unwanted, "the call has ended"));
+        self.exchange(&lane, request).await
+    }
+
+    /// Records the address from which a node has connected.
+    pub fn observe(&self, host: &str, address: IpAddr) {
+        self.names.observe(host, address);
+    }
+
+    async fn dial(
+        &self,
+        host: impl Future<Output = Result<IpAddr, String>>,
+        port: u16,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<Lane, String> {
+        let connecting = async {
+            self.endpoint
+                .connect(SocketAddr::new(host.await?, port), name)
+                .await
+                .map_err(|error| error.to_string())
         };
-        let connection = self.endpoint.connect(SocketAddr::new(address, port), &node_name(node)).await;
-        connection.map_err(|error| error.to_string())
+        let connection = self.core.runtime().within(timeout, connecting).await;
+        let connection = connection.ok_or_else(|| format!("no connection within {timeout:?}"))??;
+        connection.open_lane().map_err(|_| lost(&connection))
     }
 
     /// Opens a dedicated connection to a shard, performs the handshake and returns the first lane. `timeout` covers the
@@ -188,19 +219,79 @@ impl Peers {
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
     pub async fn open(&self, place: ShardAddr, timeout: Duration) -> Result<Lane, CallError> {
         let (host, port) = self.nodes.address(place).ok_or(CallError::Unknown { place })?;
-        let unreachable = |reason: String| CallError::Unreachable { place, reason };
-        let dialled = self.core.runtime().within(timeout, self.dial(place.node, &host, port)).await;
-        let connection = dialled
-            .unwrap_or_else(|| Err(format!("no connection within {timeout:?}")))
-            .map_err(unreachable)?;
-        let lane = connection.open_lane().map_err(|_| unreachable(lost(&connection)))?;
-        match self.greet(&lane, place).await {
-            Ok(()) => Ok(lane),
-            Err(reason) => {
-                connection.close(CloseCode::Unwanted, &reason);
-                Err(unreachable(reason))
+        let local = self.endpoint.local_addr().ip();
+        let resolve = || async {
+            match place.node == self.own {
+                // Its own host name may resolve locally to an address it does not listen on.
+                true => Ok(on_this_machine(local)),
+                false => dns::find(&self.names, &self.core, &host, local).await,
             }
+        };
+        let connect = async |address: Option<IpAddr>| {
+            let address = async {
+                match address {
+                    Some(address) => Ok(address),
+                    None => resolve().await,
+                }
+            };
+            let lane = self.dial(address, port, &node_name(place.node), timeout).await?;
+            let failure = RefCell::new(Some("the connection is no longer needed".to_owned()));
+            let _end = DropGuard(|| {
+                failure.take().iter().for_each(|reason| lane.connection().close(CloseCode::Unwanted, reason))
+            });
+            let greeted = self.greet(&lane, place).await;
+            failure.replace(greeted.clone().err());
+            greeted.map(|()| lane.clone())
+        };
+        // DNS may be stale, and an observed address may be that of a NAT gateway. So both are tried.
+        let mut by_name = pin!(connect(None));
+        let mut by_observation = pin!(async {
+            let address =
+                self.core.runtime().within(timeout, self.locate(place.node, &host, resolve())).await??;
+            connect(Some(address)).await.ok()
+        });
+        let opened = tokio::select! {
+            biased;
+            opened = &mut by_name => opened,
+            observed = &mut by_observation => return match observed {
+                Some(lane) => Ok(lane),
+                None => by_name.await.map_err(|reason| CallError::Unreachable { place, reason }),
+            },
+        };
+        match opened {
+            Ok(lane) => Ok(lane),
+            Err(reason) => by_observation.await.ok_or(CallError::Unreachable { place, reason }),
         }
+    }
+
+    /// The address at which the cluster sees a node, if its host name resolves to another.
+    async fn locate(
+        &self,
+        node: NodeId,
+        host: &str,
+        resolved: impl Future<Output = Result<IpAddr, String>>,
+    ) -> Option<IpAddr> {
+        if node == self.own || host.parse::<IpAddr>().is_ok() {
+            return None;
+        }
+        let runtime = self.core.runtime();
+        runtime.sleep(DNS_HEAD_START).await;
+        let others: Vec<Lane> = self
+            .links
+            .borrow()
+            .iter()
+            .filter(|(place, _)| place.node != node)
+            .map(|(_, lane)| lane.clone())
+            .collect();
+        if let Some(other) = others.get(runtime.random() as usize % others.len().max(1))
+            && let Some(Ok(frame)) =
+                runtime.within(DNS_HEAD_START, self.exchange(other, &encoder(&LocateNode { node }))).await
+            && let Ok([address]) = decode::<NodeLocation>(&frame).map(|location| &location.addresses[..])
+        {
+            self.observe(host, address.as_ipaddr());
+        }
+        let observed = dns::reachable(&[self.names.observed(host)?], self.endpoint.local_addr().ip())?;
+        (resolved.await != Ok(observed)).then_some(observed)
     }
 
     /// Performs the handshake and records the peer's cluster information.

@@ -4,6 +4,7 @@ use crate::archive::{ArchiveError, ArchiveThread};
 use crate::config::{ConfigError, NodeConfig};
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
+use crate::enrollment::Record;
 use crate::health::Health;
 use crate::identity::{Identity, IdentityError, Owner};
 use crate::requirements::warn_of_shortage;
@@ -69,6 +70,9 @@ pub enum NodeError {
         /// What happened.
         source: CoreError,
     },
+    /// The core that contacts the seeds has failed.
+    #[error("{0}")]
+    Enrollment(String),
     /// Startup was cancelled.
     #[error("{} was stopped during startup", named(*.node, None))]
     Stopped {
@@ -134,6 +138,7 @@ pub struct NodeHandle {
 /// See [`NodeError`]; what had been started is stopped again.
 pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, NodeError> {
     config.check()?;
+    assert!(config.node.id > 0, "a node enrolls before it starts");
     let trust = Trust::new(config.node.data.first().map(|data| data.join(LIST_FILE)));
     let (identity, renewal) = Identity::follow(Owner::Node(NodeId(config.node.id)), &config.tls, &trust)?;
     let (store, keyring) = Store::open(&config)?;
@@ -159,6 +164,8 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     node.settings.size_region_buffers(config.buffers().regions);
     node.trust = trust;
     node.commit = config.commit;
+    let record = Record::read(&config.node.data)?;
+    (node.name, node.initial_members) = (config.node.name.clone(), record.initial_members());
     let config = Arc::new(config);
     let (stop, stopped) = watch::channel(false);
     let archive_keys = archive.as_ref().map(ArchiveThread::keys);
@@ -190,6 +197,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
             names: names.clone(),
             shard,
             store: store.clone(),
+            record: record.clone(),
             keys: keys.clone(),
             health: health.clone(),
             measurements: measurements.clone(),

@@ -3,6 +3,7 @@
 use crate::config::NodeConfig;
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
+use crate::enrollment::{QuicSeeds, Record};
 use crate::gateway::GatewayPort;
 use crate::health::Health;
 use crate::identity::Identity;
@@ -21,7 +22,8 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::archive::{Archive, ShardArchive};
-use evenkeel_node_service::{Halt, NodeState, Relay, bootstrap_catalogue, damage_message};
+use evenkeel_node_service::enrollment::discover;
+use evenkeel_node_service::{Halt, NodeState, Relay, bootstrap_catalogue, catalogue_members, damage_message};
 use evenkeel_partition::{CoreConfig, CreateError, OUTCOMES_KEPT_NS, Shard, Stopped};
 use evenkeel_quic::limits::CLIENT_CONNECTIONS_MIN;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
@@ -70,6 +72,9 @@ pub enum ShardError {
     /// The catalogue could not be created.
     #[error("the catalogue could not be created: {0}")]
     Catalogue(#[from] CreateError),
+    /// The first start could not be recorded.
+    #[error(transparent)]
+    Store(#[from] crate::store::StoreError),
     /// The cluster rejects the node.
     #[error("the cluster rejected this node: {0}")]
     Refused(RegistrationError),
@@ -95,6 +100,8 @@ pub struct ShardPlan {
     pub shard: ShardId,
     /// The node's drives.
     pub store: Arc<Store>,
+    /// How the node got its id.
+    pub record: Record,
     /// The keys of an encrypted node.
     pub keys: Option<Arc<NodeKeys>>,
     /// Where the shard reports its health.
@@ -123,9 +130,14 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let place = ShardAddr { node: NodeId(plan.config.node.id), shard: plan.shard };
     let endpoint = bind(&core, &plan)?;
     endpoint.reject_revoked(&plan.node.trust);
-    let founders = plan.config.catalogue();
+    let initial = plan.node.initial_members.iter().map(|member| &member.address);
+    let founders = match initial.len() {
+        0 => plan.config.catalogue(),
+        _ => catalogue_members(initial.clone().map(|member| member.id)),
+    };
     let holders = founders.iter().map(|founder| founder.place);
     let nodes = Rc::new(Nodes::new(plan.config.addresses(), holders.collect()));
+    initial.for_each(|member| nodes.hear_of(member.clone()));
     let cluster = plan.config.cluster_id().expect("checked when the configuration was read");
     let names = plan.names.clone();
     let (own, incarnation) = (place.node, plan.node.incarnation);
@@ -149,9 +161,14 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     tell_of_broken(&plan, &shard);
     let (store, replaces) = (plan.store.id, plan.config.node.replaces.map(NodeId));
     let identity = evenkeel_node_service::Identity { cluster, place, store, replaces, nodes, founders };
-    if plan.config.cluster.form {
+    let is_enrolling = plan.record.id.is_some() && plan.shard == ShardId(0);
+    if plan.config.cluster.form || is_enrolling {
         bootstrap_catalogue(&shard, &identity).await?;
     }
+    if is_enrolling {
+        plan.record.complete(&plan.config.node.data)?;
+    }
+    let seeds = QuicSeeds { cluster, peers: peers.clone(), seeds: plan.config.seeds() };
     let scrub = begin_scrub(&core, &plan, &engine);
     let transport = QuicTransport::new(runtime, peers, Some(links.clone()));
     let relay = Relay::start(&identity, &plan.node, transport.clone(), runtime);
@@ -163,7 +180,12 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
         runtime.set_task_name("network");
         serving.await;
     });
-    let ended = work(&core, &plan, &service, &links, &endpoint, quarantine, ready).await;
+    let discovery = async {
+        discover(&runtime, &seeds, own, &service.identity.nodes).await;
+        std::future::pending().await
+    };
+    let working = work(&core, &plan, &service, &links, &endpoint, quarantine, ready);
+    let ended = unless(discovery, working).await.expect("discovery never ends the work");
     runtime.set_task_name("shutdown");
     plan.flushed.send(()).ok();
     service.flush_audit().await;

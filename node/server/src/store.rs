@@ -71,6 +71,23 @@ pub fn stored_shards(node: &NodeSection) -> Option<u16> {
     u16::try_from(count).ok().filter(|&count| count > 0)
 }
 
+/// The node's id according to its drives. Release 564a2dec did not record it.
+pub fn stored_id(data: &[PathBuf]) -> Option<u32> {
+    let owner = data.iter().find_map(|path| Label::read(path).ok()??.layout.owner)?;
+    owner.split(' ').nth(1)?.parse().ok()
+}
+
+/// Checks that a node whose id is unknown has no data, before it requests a new id.
+pub fn check_empty(data: &[PathBuf]) -> Result<(), StoreError> {
+    for path in data {
+        if Label::read(path)?.is_some() || !label::shards_in(path)?.is_empty() {
+            let reason = "it has data, but does not say of which node; set node.id".to_owned();
+            return Err(StoreError::Malformed { path: path.clone(), reason });
+        }
+    }
+    Ok(())
+}
+
 /// The drives that hold other shards of the same nodes as these directories, each described by its node and last path.
 pub fn omitted_drives(paths: &[PathBuf]) -> BTreeSet<String> {
     let labels: Vec<Label> = paths.iter().filter_map(|path| Label::read(path).ok().flatten()).collect();

@@ -8,6 +8,7 @@ use evenkeel_control::{CallError, Reply};
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_model::ShardAddr;
+use evenkeel_node_service::enrollment::Applicant;
 use evenkeel_node_service::transport::{Encoder, Path};
 use evenkeel_node_service::{MetadataService, Principal, Session, Transport, reply};
 use evenkeel_quic::{Connection, ConnectionId, Handler, Lane, Role};
@@ -196,6 +197,28 @@ impl Handler for ShardHandler {
         if self.transport.closed(connection) {
             self.service.counts.closed();
         }
+    }
+}
+
+/// Handles the events of an endpoint that only calls seeds, or that of an empty node.
+pub struct ApplicantHandler {
+    pub applicant: Option<Rc<Applicant>>,
+    pub transport: Rc<QuicTransport>,
+}
+
+impl Handler for ApplicantHandler {
+    fn opened(&self, _: &Connection) {}
+
+    fn frames(&self, lane: &Lane, frames: impl Iterator<Item = Frame>) {
+        for request in frames.filter_map(|frame| self.transport.accept(lane, frame)) {
+            if let Some(applicant) = &self.applicant {
+                let _ = lane.send(applicant.serve(&QuicTransport::session(&lane.connection()), &request));
+            }
+        }
+    }
+
+    fn closed(&self, connection: ConnectionId) {
+        self.transport.closed(connection);
     }
 }
 

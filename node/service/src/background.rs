@@ -70,6 +70,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let (registration, is_heard) = (Cell::new(None), Cell::new(false));
         let mut jobs: Vec<NamedLoop<'_>> = vec![
             ("registration", Box::pin(async { registration.set(Some(register(self).await)) })),
+            ("name", Box::pin(crate::enrollment::member::record_own_name(self))),
             ("rejoin", Box::pin(rejoin(self))),
             ("heartbeat", Box::pin(report(self, free_bytes, &is_heard))),
             ("member_replacement", Box::pin(replace_failed_members(&self.reconfigurator))),

@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             _ if matches!(kind, Kind::Detour | Kind::Hello) => false,
             Rule::Anyone | Rule::Items | Rule::Monitor | Rule::RouterOrNode => true,
             Rule::Tables | Rule::Router | Rule::RouterOnly => {
-                self.catalogue().iter().any(|holder| Some(holder.node) == sender.principal.node)
+                self.catalogue().iter().any(|holder| sender.principal.may_be(holder.node))
             }
             Rule::Admin | Rule::Node | Rule::Never => false,
         }

@@ -156,6 +156,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Result<Bytes, Rejection> {
         match kind {
             Some(Kind::Hello) => self.hello(session, frame),
+            Some(Kind::AskMembership) => crate::enrollment::member::describe(self, frame).await,
+            Some(Kind::Enroll) => crate::enrollment::member::enroll(self, frame).await,
+            Some(Kind::FormCluster) => {
+                Err(Rejection::new(RefusalCode::Invalid, "the cluster already exists"))
+            }
             Some(Kind::LocateNode) => self.locate_node(frame),
             Some(Kind::ComparePerformance) => self.compare_performance(session, frame),
             Some(Kind::PartitionStatistics) => self.partition_statistics(frame),

@@ -20,3 +20,5 @@ pub const DETOUR_DECLINED: Mutant = Mutant("service: no request is passed on to 
 pub const SLOWNESS_IGNORED: Mutant = Mutant("service: a slow shard keeps its work");
 /// Writers that outrun the flushes are rejected.
 pub const WRITES_NOT_PACED: Mutant = Mutant("service: writes do not wait for room");
+/// A wiped node finds its name among the initial members, and creates the catalogue again.
+pub const INITIAL_MEMBER_BY_NAME: Mutant = Mutant("service: a wiped node is still an initial member");

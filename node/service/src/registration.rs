@@ -5,15 +5,20 @@
 
 mod root_key;
 
+use crate::enrollment::member::record_name;
 use crate::rpc::leader;
-use crate::service::Service;
+use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::transport::host_port;
 use evenkeel_control::registration::{self, Registration, RegistrationError};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{ShardAddr, ShardId};
-use evenkeel_wire::message::{Redirect, RegisterNode};
+use evenkeel_model::catalogue::{NodeRow, nodes_prefix};
+use evenkeel_model::item::ItemView;
+use evenkeel_model::key::successor;
+use evenkeel_model::{PartitionId, ShardAddr, ShardId};
+use evenkeel_wire::message::{Page, Range, Redirect, RegisterNode};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode, encode, frame};
 use std::rc::Rc;
+use std::sync::LazyLock;
 
 /// Registers the node, if this is its first shard; returns when that is done.
 ///
@@ -39,6 +44,9 @@ pub async fn register<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> Resul
     let waits = |silent: &[ShardAddr]| {
         tracing::warn!("node {} is waiting for the cluster: {}", own.node, awaited(service, silent));
     };
+    for member in &service.node.initial_members {
+        record_name(service, member).await;
+    }
     let keys = service.node.keys.as_deref();
     if let Some(keys) = keys {
         Box::pin(root_key::check(service, keys, waits)).await?;
@@ -46,6 +54,29 @@ pub async fn register<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> Resul
     registration::register(&service.runtime, own, || service.catalogue(), ask, waits).await?;
     keys.into_iter().for_each(|keys| keys.confirm());
     Ok(())
+}
+
+/// The request for the catalogue's nodes.
+pub(crate) fn node_rows(consistent: bool) -> Range<'static> {
+    static BOUNDS: LazyLock<(Vec<u8>, Option<Vec<u8>>)> =
+        LazyLock::new(|| (nodes_prefix(), successor(&nodes_prefix())));
+    Range {
+        partition: PartitionId::CATALOGUE,
+        generation: CATALOGUE_GENERATION,
+        consistent,
+        reverse: false,
+        items_max: u32::MAX,
+        bytes_max: u32::MAX,
+        lower: &BOUNDS.0,
+        upper: BOUNDS.1.as_deref(),
+        filter: None,
+    }
+}
+
+/// Decodes its response.
+pub(crate) fn read_node_rows(response: &Frame) -> Option<Vec<NodeRow>> {
+    let rows = decode::<Page>(response).ok()?.rows.iter();
+    rows.map(|row| NodeRow::from_attributes(&ItemView::check(&row.item).ok()?.to_attributes()).ok()).collect()
 }
 
 /// Describes what the node is waiting for.
@@ -56,7 +87,7 @@ fn awaited<D: Disk, R: Runtime>(service: &Service<D, R>, silent: &[ShardAddr]) -
     };
     match silent {
         [] if service.catalogue().is_empty() => {
-            "no node in cluster.nodes has reported the catalogue's location yet; at least one must be running"
+            "no node in cluster.nodes or cluster.seeds has reported the catalogue's location yet; at least one must be running"
                 .to_owned()
         }
         [] => "the catalogue nodes have not elected a leader yet".to_owned(),

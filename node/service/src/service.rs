@@ -27,7 +27,10 @@ use evenkeel_control::metadata::{LedGroups, MapUpdater};
 use evenkeel_control::{Control, ControlParts, Members, Monitor, Nodes, Reconfigurator, Sample};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ClusterId, Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
+use evenkeel_model::{
+    ClusterId, Generation, MemberId, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
+    encode_item,
+};
 use evenkeel_partition::{CoreMessage, CreateError, PendingWrites, Shard};
 use evenkeel_regions::Replicator;
 use evenkeel_trust::{Registry, Trust};
@@ -66,6 +69,10 @@ pub struct NodeState {
     pub incarnation: u64,
     /// The commit of the running binary, if known.
     pub commit: Option<&'static str>,
+    /// The node's name, if it has one.
+    pub name: Option<String>,
+    /// The initial members that `evenkeel bootstrap` chose, if this node is one.
+    pub initial_members: Vec<evenkeel_wire::message::NamedNode>,
     /// The reloadable settings.
     pub settings: Arc<LiveSettings>,
     /// Users, table names and security settings.
@@ -88,6 +95,8 @@ impl NodeState {
         NodeState {
             incarnation,
             commit: None,
+            name: None,
+            initial_members: Vec::new(),
             settings: Arc::new(LiveSettings::new(settings)),
             trust: Trust::new(None),
             reports: Arc::default(),
@@ -162,6 +171,16 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) monitor: RefCell<Monitor>,
     /// The summaries and details of monitoring samples.
     pub(crate) samples: RefCell<[Ring; 2]>,
+}
+
+/// The initial members of partition 0 on these nodes.
+pub fn catalogue_members(nodes: impl Iterator<Item = NodeId>) -> Vec<ReplicaDescriptor> {
+    let descriptor = |(node, member)| ReplicaDescriptor {
+        member: MemberId(member),
+        kind: MemberKind::Storage,
+        place: ShardAddr { node, shard: ShardId(0) },
+    };
+    nodes.zip(1..).map(descriptor).collect()
 }
 
 /// Creates this shard's replica of partition 0 for a new cluster, if it is an initial member and has never had one.

@@ -27,11 +27,16 @@ pub struct Principal {
     pub is_metadata: bool,
     /// It is an application, an operator's tool or a metadata server.
     pub is_client: bool,
-    /// The node that the certificate names.
+    /// The node that the certificate names; 0 if all nodes share it.
     pub node: Option<NodeId>,
 }
 
 impl Principal {
+    /// Whether the certificate is valid for this node.
+    pub fn may_be(self, node: NodeId) -> bool {
+        self.is_node && self.node.is_some_and(|named| named == node || named == NodeId(0))
+    }
+
     /// A storage node.
     pub fn node(node: NodeId) -> Principal {
         Principal { is_node: true, node: Some(node), ..Principal::default() }
@@ -124,6 +129,7 @@ impl Session {
         match (&self.user, self.principal) {
             (Some(user), _) => format!("user {user}"),
             (_, Principal { is_admin: true, .. }) => "admin".to_owned(),
+            (_, Principal { is_node: true, node: Some(NodeId(0)), .. }) => "node".to_owned(),
             (_, Principal { is_node: true, node, .. }) => format!("node {}", node.unwrap_or_default()),
             (_, Principal { is_router: true, .. }) => "router".to_owned(),
             (_, Principal { is_metadata: true, .. }) => "metadata server".to_owned(),
@@ -155,7 +161,8 @@ impl Session {
                 format!("more than {REQUESTS_IN_FLIGHT_MAX} requests are in flight on this connection");
             return Err(Rejection::new(RefusalCode::Overloaded, message));
         }
-        if self.version.get() == 0 && kind != Some(Kind::Hello) {
+        if self.version.get() == 0 && !matches!(kind, Some(Kind::Hello | Kind::AskMembership | Kind::Enroll))
+        {
             return Err(Rejection::new(
                 RefusalCode::Mismatch,
                 "the first message on a connection must be Hello",
@@ -168,16 +175,23 @@ impl Session {
     pub(crate) fn negotiate(&self, own: ClusterId, frame: &Frame) -> Result<u16, Rejection> {
         let hello = decode::<Hello>(frame).map_err(malformed)?;
         let mismatch = |message: String| Rejection::new(RefusalCode::Mismatch, message);
-        if let Some(asked) =
-            hello.cluster.as_ref().map(|asked| u128::from(asked.0)).filter(|asked| *asked != own.0)
-        {
-            return Err(mismatch(format!("this server belongs to cluster {own}, not to {asked:032x}")));
-        }
+        hello.cluster.iter().try_for_each(|asked| check_cluster(own, asked.0.into()))?;
         let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
         let version =
             common_version(versions(), lowest..=highest).inspect(|version| self.version.set(*version));
         version.ok_or_else(|| mismatch(no_common_version(lowest, highest)))
     }
+}
+
+/// Rejects a request for another cluster.
+pub(crate) fn check_cluster(own: ClusterId, asked: u128) -> Result<(), Rejection> {
+    if asked == own.0 {
+        return Ok(());
+    }
+    Err(Rejection::new(
+        RefusalCode::Mismatch,
+        format!("this server belongs to cluster {own}, not to {asked:032x}"),
+    ))
 }
 
 /// The error message for a peer whose versions are too old or too new.

@@ -13,6 +13,7 @@ mod batch;
 mod changes;
 mod control;
 mod encryption;
+mod enrollment;
 mod features;
 mod forwarded_calls;
 mod gateway;
@@ -45,6 +46,7 @@ pub use batch::*;
 pub use changes::*;
 pub use control::*;
 pub use encryption::*;
+pub use enrollment::*;
 pub use features::*;
 pub use forwarded_calls::*;
 pub use gateway::*;
@@ -317,6 +319,12 @@ numbered! {
         LocateNode = 0x0272,
         /// [`ComparePerformance`].
         ComparePerformance = 0x0273,
+        /// [`AskMembership`].
+        AskMembership = 0x0290,
+        /// [`FormCluster`].
+        FormCluster = 0x0291,
+        /// [`Enroll`].
+        Enroll = 0x0292,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -454,6 +462,10 @@ numbered! {
         NodeLocation = 0x8272,
         /// [`Performance`].
         Performance = 0x8273,
+        /// [`Membership`].
+        Membership = 0x8290,
+        /// [`Enrolled`].
+        Enrolled = 0x8292,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.

@@ -30,7 +30,7 @@ fn main() {
             let signed = SignedRequest::read(black_box(&parts)).expect("signed above");
             signed.check(NOW_S).expect("signed at this time");
             let secret = || Ok::<_, ()>(key.secret.clone());
-            let day = days.get(signed.access_key_id(), signed.date(), signed.region(), secret);
+            let day = days.get(signed.access_key_id(), b"", signed.date(), signed.region(), secret);
             signed
                 .verify(day.expect("there is a secret"), &BodyHash::of(&body))
                 .expect("signed with this key");

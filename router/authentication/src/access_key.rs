@@ -70,7 +70,7 @@ pub fn open_secret(
 /// A temporary access key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// The user name.
+    /// The user name. For a role it is `role/NAME` and a line of details, which an earlier release takes for an unknown user.
     pub user: String,
     /// Its access key.
     pub key: AccessKey,

@@ -16,9 +16,14 @@ pub struct DayKey(hmac::Key);
 impl DayKey {
     /// Derives the key of a day (`YYYYMMDD`) from a secret access key.
     pub fn derive(secret: &str, date: &str, region: &str) -> DayKey {
+        DayKey::derive_for(SERVICE, secret, date, region)
+    }
+
+    /// The same for another service.
+    pub fn derive_for(service: &str, secret: &str, date: &str, region: &str) -> DayKey {
         let first = Zeroizing::new([b"AWS4", secret.as_bytes()].concat());
         let mut key = hmac::Key::new(hmac::HMAC_SHA256, &first);
-        for part in [date, region, SERVICE, TERMINATOR] {
+        for part in [date, region, service, TERMINATOR] {
             key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
         }
         DayKey(key)
@@ -42,30 +47,33 @@ impl DayKey {
 pub struct DayKeys {
     keys: Vec<DayKey>,
     /// Indexes into `keys`.
-    by_name: HashMap<String, usize>,
+    by_name: HashMap<Vec<u8>, usize>,
     /// Scratch buffer for map keys.
-    name: String,
+    name: Vec<u8>,
 }
 
 impl DayKeys {
     /// Maximum number of cached keys.
     pub const MAX: usize = 4096;
 
-    /// Returns the signing key for an access key. On a miss, derives it from the result of `secret`.
+    /// Returns the signing key for an access key. On a miss, derives it from the result of `secret`. `version` must change
+    /// with the secret.
     ///
     /// # Errors
     /// Those of `secret`.
     pub fn get<E>(
         &mut self,
         access_key_id: &str,
+        version: &[u8],
         date: &str,
         region: &str,
         secret: impl FnOnce() -> Result<Zeroizing<String>, E>,
     ) -> Result<&DayKey, E> {
         self.name.clear();
-        for part in [date, "/", region, "/", access_key_id] {
-            self.name.push_str(part);
+        for part in [date, "/", region, "/", access_key_id, "/"] {
+            self.name.extend_from_slice(part.as_bytes());
         }
+        self.name.extend_from_slice(version);
         if let Some(&index) = self.by_name.get(&self.name) {
             return Ok(&self.keys[index]);
         }
@@ -93,11 +101,11 @@ mod tests {
                     asked += 1;
                     Ok::<_, ()>(Zeroizing::new("secret".to_owned()))
                 };
-                keys.get(&id.to_string(), "20150830", "us-east-1", secret).unwrap();
+                keys.get(&id.to_string(), b"", "20150830", "us-east-1", secret).unwrap();
             }
             assert!(keys.keys.len() <= DayKeys::MAX);
         }
         assert_eq!(asked, 2 * DayKeys::MAX);
-        assert!(keys.get("new", "20150830", "us-east-1", || Err(())).is_err());
+        assert!(keys.get("new", b"", "20150830", "us-east-1", || Err(())).is_err());
     }
 }

@@ -135,6 +135,14 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
     /// # Errors
     /// If the timestamp is too old or too far ahead, or the scope is wrong.
     pub fn check(&self, now_s: i64) -> Result<(), AuthenticationError> {
+        self.check_for(SERVICE, now_s)
+    }
+
+    /// The same for another service.
+    ///
+    /// # Errors
+    /// Those of [`Self::check`].
+    pub fn check_for(&self, service: &str, now_s: i64) -> Result<(), AuthenticationError> {
         self.check_time(now_s)?;
         let credential = &self.claim.credential;
         if !credential.has_five_parts() {
@@ -150,8 +158,8 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
         if !is_region(region) {
             faults.push(format!("Credential should be scoped to a valid region, not '{region}'. "));
         }
-        if credential.part(3) != SERVICE {
-            faults.push(format!("Credential should be scoped to correct service: '{SERVICE}'. "));
+        if credential.part(3) != service {
+            faults.push(format!("Credential should be scoped to correct service: '{service}'. "));
         }
         if credential.part(4) != TERMINATOR {
             faults.push(format!(

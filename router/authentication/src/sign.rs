@@ -55,7 +55,7 @@ pub fn sign_with(
     let scope = format!("{day}/{region}/{SERVICE}/{TERMINATOR}");
     let mut text = Text::new();
     push_string_to_sign(&mut text, &date, &scope, &canonical);
-    let Ok(day_key) = day_keys.get(&key.id, day, region, || Ok::<_, Infallible>(key.secret.clone()));
+    let Ok(day_key) = day_keys.get(&key.id, b"", day, region, || Ok::<_, Infallible>(key.secret.clone()));
     let signature = hex(&day_key.sign(&text));
     let authorization =
         format!("{ALGORITHM} Credential={}/{scope}, SignedHeaders={signed}, Signature={signature}", key.id);

@@ -265,8 +265,9 @@ impl ApiError {
         resource: Resource<'_>,
         reason: &str,
     ) -> ApiError {
+        let user = evenkeel_policy::Principal::from(user).path();
         let text = format!(
-            "User: arn:aws:iam::{ACCOUNT}:user/{user} is not authorized to perform: dynamodb:{action} on resource: \
+            "User: arn:aws:iam::{ACCOUNT}:{user} is not authorized to perform: dynamodb:{action} on resource: \
              arn:aws:dynamodb:{region}:{ACCOUNT}:{} {reason}",
             resource.path()
         );
@@ -275,8 +276,9 @@ impl ApiError {
 
     /// The denial of an import or export; `objects` is `BUCKET/PREFIX*`.
     pub fn bucket_denied(user: &str, action: &str, objects: &str, reason: &str) -> ApiError {
+        let user = evenkeel_policy::Principal::from(user).path();
         let text = format!(
-            "User: arn:aws:iam::{ACCOUNT}:user/{user} is not authorized to perform: s3:{action} on resource: \
+            "User: arn:aws:iam::{ACCOUNT}:{user} is not authorized to perform: s3:{action} on resource: \
              arn:aws:s3:::{objects} because {reason}"
         );
         ApiError::new(ErrorKind::AccessDenied, text)

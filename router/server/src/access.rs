@@ -9,13 +9,15 @@ use crate::offload::sized;
 use crate::permissions::{Caller, Signer};
 use crate::response::told;
 use crate::settings::LiveSettings;
+use crate::sts::RoleSession;
 use bytes::Bytes;
 use evenkeel_authentication::access_key::open_secret;
+use evenkeel_authentication::key::{DayKey, SERVICE};
 use evenkeel_authentication::{AuthenticationError, BodyHash, DayKeys, SealingKey, Session, SignedRequest};
 use evenkeel_client::{Client, KnownKey, sessions};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::SecurityRows;
-use evenkeel_policy::Policies;
+use evenkeel_policy::{Origin, Policies};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -67,6 +69,7 @@ pub struct Access {
 /// The content of a valid session token, without its secret.
 struct KnownSession {
     user: Arc<str>,
+    role: Option<Arc<RoleSession>>,
     access_key_id: String,
     ends_s: i64,
     generation: Option<u64>,
@@ -104,6 +107,11 @@ impl Access {
         }
     }
 
+    /// The key that encrypts session tokens, unless the mode is off.
+    pub fn sealing_key(&self) -> Option<&SealingKey> {
+        self.key.as_deref()
+    }
+
     /// How often each verdict was reached.
     pub fn verdicts(&self) -> impl Iterator<Item = (Verdict, u64)> {
         Verdict::ALL.into_iter().zip(self.verdicts.iter().map(Cell::get))
@@ -132,16 +140,18 @@ impl Access {
     pub async fn check(
         &self,
         client: &Client,
+        service: &str,
         head: &Head<'_>,
         body: &Bytes,
+        origin: Origin,
         now_s: i64,
     ) -> Result<Caller<'_>, ApiError> {
         let is_held = self.live.is_enforced();
         let forbidden = &self.verdicts[Verdict::Forbidden as usize];
         let Some(key) = self.key.as_ref().filter(|_| self.mode != AuthenticationMode::Off) else {
-            return Ok(Caller { signer: None, is_held, forbidden });
+            return Ok(Caller { origin, signer: None, is_held, forbidden });
         };
-        let result = self.verify(client, key, head, body, now_s).await;
+        let result = self.verify(client, key, service, head, body, now_s).await;
         let verdict = match &result {
             Ok(_) => Verdict::Verified,
             Err(Refused::Signature(AuthenticationError::Missing)) => Verdict::Missing,
@@ -152,7 +162,7 @@ impl Access {
         count.set(count.get() + 1);
         match result {
             Err(refused) if is_held => Err(refused.into_api_error()),
-            result => Ok(Caller { signer: result.ok(), is_held, forbidden }),
+            result => Ok(Caller { origin, signer: result.ok(), is_held, forbidden }),
         }
     }
 
@@ -171,6 +181,7 @@ impl Access {
         if let Some(user) = user.filter(|_| is_checked) {
             let known = client.user(user).await.map_err(|error| Refused::Cluster(error).into_api_error())?;
             signer = known.map(|known| Signer {
+                session: None,
                 user: user.into(),
                 rights: known.rights,
                 policies: self.policies(client),
@@ -187,13 +198,19 @@ impl Access {
             };
             return Err(ApiError::new(ErrorKind::AccessDenied, text));
         }
-        Ok(Caller { signer, is_held, forbidden: &self.verdicts[Verdict::Forbidden as usize] })
+        Ok(Caller {
+            origin: Origin::default(),
+            signer,
+            is_held,
+            forbidden: &self.verdicts[Verdict::Forbidden as usize],
+        })
     }
 
     async fn verify(
         &self,
         client: &Client,
         key: &SealingKey,
+        service: &str,
         head: &Head<'_>,
         body: &Bytes,
         now_s: i64,
@@ -204,21 +221,10 @@ impl Access {
             self.days.take();
         }
         let signed = SignedRequest::read(head)?;
-        signed.check(now_s)?;
+        signed.check_for(service, now_s)?;
         let id = signed.access_key_id();
         let owner = match signed.session_token() {
-            Some(token) => {
-                let settings = client.known_security();
-                let user = self.session_user(key, id, token, now_s, &settings)?;
-                let known = client.user(&user).await.map_err(Refused::Cluster)?;
-                let rights = known.ok_or(AuthenticationError::Unrecognized)?.rights;
-                let latest = client.known_security();
-                if !Arc::ptr_eq(&settings, &latest) {
-                    // The lookup may have found a new user of that name.
-                    self.session_user(key, id, token, now_s, &latest)?;
-                }
-                Owner::Session(token, Signer { user, rights, policies: None })
-            }
+            Some(token) => Owner::Session(token, self.session_signer(client, key, id, token, now_s).await?),
             None => match client.access_key(id).await {
                 Ok(Some(known)) => Owner::User(known),
                 Ok(None) => return Err(AuthenticationError::Unrecognized.into()),
@@ -234,17 +240,73 @@ impl Access {
         };
         let hashed = body.clone();
         let hash = sized(body.len(), move || BodyHash::of(&hashed)).await;
-        let mut days = self.days.borrow_mut();
-        let day = days.get(id, signed.date(), signed.region(), secret)?;
-        signed.verify(day, &hash)?;
+        // A declared access key may get another secret. The encrypted one ends with its tag.
+        let version = match &owner {
+            Owner::User(known) => known.sealed_secret.rchunks(8).next().unwrap_or_default(),
+            Owner::Session(..) => &[],
+        };
+        match service {
+            SERVICE => signed.verify(
+                self.days.borrow_mut().get(id, version, signed.date(), signed.region(), secret)?,
+                &hash,
+            ),
+            _ => {
+                signed.verify(&DayKey::derive_for(service, &secret()?, signed.date(), signed.region()), &hash)
+            }
+        }?;
         Ok(match owner {
-            Owner::User(known) => Signer { user: known.user.clone(), rights: known.rights.clone(), policies },
-            Owner::Session(_, signer) => Signer { policies, ..signer },
+            Owner::User(known) => {
+                Signer { session: None, user: known.user.clone(), rights: known.rights.clone(), policies }
+            }
+            Owner::Session(_, signer) => Signer { policies: signer.policies.or(policies), ..signer },
         })
     }
 
-    /// The cluster's policies, if it has any.
-    fn policies(&self, client: &Client) -> Option<Arc<Policies>> {
+    /// The user or role of a session, with its current permissions.
+    async fn session_signer(
+        &self,
+        client: &Client,
+        key: &SealingKey,
+        id: &str,
+        token: &str,
+        now_s: i64,
+    ) -> Result<Signer, Refused> {
+        let settings = client.known_security();
+        let (user, session) = self.session_user(key, id, token, now_s, &settings)?;
+        if let Some(assumed) = &session {
+            // Permissions and policies come from one snapshot.
+            let find = || {
+                let policies = self.policies(client)?;
+                let rights = policies
+                    .role(&user)
+                    .filter(|known| known.role.id == assumed.role_id)?
+                    .permissions
+                    .clone();
+                Some(Signer {
+                    session: session.clone(),
+                    user: user.clone(),
+                    rights,
+                    policies: Some(policies),
+                })
+            };
+            if let Some(signer) = find() {
+                return Ok(signer);
+            }
+            Box::pin(client.refresh_security()).await.map_err(Refused::Cluster)?;
+            return Ok(find().ok_or(AuthenticationError::Unrecognized)?);
+        }
+        let known = client.user(&user).await.map_err(Refused::Cluster)?;
+        let rights = known.ok_or(AuthenticationError::Unrecognized)?.rights;
+        let latest = client.known_security();
+        if !Arc::ptr_eq(&settings, &latest) {
+            // The lookup may have found a new user of that name.
+            self.session_user(key, id, token, now_s, &latest)?;
+        }
+        Ok(Signer { session, user, rights, policies: None })
+    }
+
+    /// The cluster's policies and roles, if it has any.
+    pub fn policies(&self, client: &Client) -> Option<Arc<Policies>> {
         let (rows, policies) = &mut *self.policies.borrow_mut();
         let latest = client.known_security();
         if !Arc::ptr_eq(rows, &latest) {
@@ -261,7 +323,7 @@ impl Access {
         token: &str,
         now_s: i64,
         settings: &SecurityRows,
-    ) -> Result<Arc<str>, AuthenticationError> {
+    ) -> Result<(Arc<str>, Option<Arc<RoleSession>>), AuthenticationError> {
         let mut sessions = self.sessions.borrow_mut();
         let session = match sessions.get(token) {
             Some(known) => known,
@@ -270,9 +332,19 @@ impl Access {
                 if sessions.len() >= DayKeys::MAX {
                     sessions.clear();
                 }
-                let setting = sessions::setting(&user);
-                let known =
-                    KnownSession { user: user.into(), access_key_id: key.id, ends_s, generation, setting };
+                let (user, details) =
+                    user.split_once('\n').map_or((&*user, None), |(role, details)| (role, Some(details)));
+                let role = details.map(|json| serde_json::from_str(json).map(Arc::new)).transpose();
+                let role = role.map_err(|_| AuthenticationError::Unrecognized)?;
+                let setting = sessions::setting(user);
+                let known = KnownSession {
+                    user: user.into(),
+                    role,
+                    access_key_id: key.id,
+                    ends_s,
+                    generation,
+                    setting,
+                };
                 sessions.entry(token.into()).or_insert(known)
             }
         };
@@ -284,7 +356,7 @@ impl Access {
         if session.ends_s <= now_s {
             return Err(AuthenticationError::Expired);
         }
-        Ok(session.user.clone())
+        Ok((session.user.clone(), session.role.clone()))
     }
 }
 
@@ -331,17 +403,20 @@ mod tests {
         let (id, token) = (&session.key.id, session.token(&key));
         let settings = SecurityRows::default();
         for _ in 0..2 {
-            assert_eq!(access.session_user(&key, id, &token, 99, &settings), Ok("ann".into()));
             assert_eq!(
-                access.session_user(&key, id, &token, 100, &settings),
+                access.session_user(&key, id, &token, 99, &settings).map(|(user, _)| user),
+                Ok("ann".into())
+            );
+            assert_eq!(
+                access.session_user(&key, id, &token, 100, &settings).map(|(user, _)| user),
                 Err(AuthenticationError::Expired)
             );
             assert_eq!(
-                access.session_user(&key, "other", &token, 99, &settings),
+                access.session_user(&key, "other", &token, 99, &settings).map(|(user, _)| user),
                 Err(AuthenticationError::Unrecognized)
             );
             assert_eq!(
-                access.session_user(&key, id, &token[4..], 99, &settings),
+                access.session_user(&key, id, &token[4..], 99, &settings).map(|(user, _)| user),
                 Err(AuthenticationError::Unrecognized)
             );
         }

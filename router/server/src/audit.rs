@@ -8,6 +8,7 @@ use crate::head::Head;
 use crate::offload::AT_ONCE_BYTES_MAX;
 use crate::permissions::Caller;
 use crate::request_id::RequestId;
+use crate::sts::RoleSession;
 use evenkeel_audit::{Category, Event, Identity, Outcome, Queue, Selection, Source, Trail};
 use evenkeel_authentication::{RequestHead, SignedRequest, claimed_region};
 use evenkeel_client::{Client, audit};
@@ -59,6 +60,13 @@ pub async fn deliver(queue: &Queue, client: &Client) -> Duration {
     queue.deliver(now_ms(), |events| async move { audit::append(client, events).await.ok() }).await
 }
 
+/// An authenticated user, or the session of a role.
+pub fn identity_of(name: &str, session: Option<&RoleSession>) -> Identity {
+    let Some(RoleSession { identity, .. }) = session else { return Identity::user(name) };
+    let (issuer, subject) = (Some(identity.issuer.clone()), Some(identity.subject.clone()));
+    Identity { kind: "AssumedRole".to_owned(), issuer, subject, ..Identity::user(name) }
+}
+
 pub fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
@@ -100,6 +108,7 @@ pub struct AuditedRequest<'a> {
 #[derive(Default)]
 pub struct Progress {
     user: Option<Arc<str>>,
+    session: Option<Arc<RoleSession>>,
     /// A management request's event, and the client that carries it.
     management: Option<Box<(Event, Client)>>,
     is_recorded: bool,
@@ -109,6 +118,7 @@ impl AuditedRequest<'_> {
     /// Notes the caller. For a management request, returns the client to use.
     pub fn begin(&mut self, caller: &Caller<'_>, body: &[u8], client: &Client) -> Option<Client> {
         self.progress.user = caller.signer.as_ref().map(|signer| signer.user.clone());
+        self.progress.session = caller.signer.as_ref().and_then(|signer| signer.session.clone());
         if class(self.operation) != Class::Manages {
             let selection = self.audit.selection.borrow();
             if !selection.is_empty() {
@@ -224,7 +234,13 @@ impl AuditedRequest<'_> {
 
     /// What merged requests have in common.
     fn key(&self) -> impl std::hash::Hash {
-        (self.operation.name(), self.progress.user.as_deref(), self.address.map(|address| address.ip()))
+        let subject = self.progress.session.as_ref().map(|one| (&one.identity.issuer, &one.identity.subject));
+        (
+            self.operation.name(),
+            self.progress.user.as_deref(),
+            subject,
+            self.address.map(|address| address.ip()),
+        )
     }
 
     fn key_id(&self) -> Option<String> {
@@ -240,7 +256,10 @@ impl AuditedRequest<'_> {
     }
 
     fn event(&self) -> Event {
-        let sender = self.progress.user.as_deref().map_or_else(|| Identity::unknown(None), Identity::user);
+        let sender = self.progress.user.as_deref().map_or_else(
+            || Identity::unknown(None),
+            |user| identity_of(user, self.progress.session.as_deref()),
+        );
         let sender = Identity { access_key_id: self.key_id(), ..sender };
         Event {
             event_category: self.category(),

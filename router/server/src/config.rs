@@ -4,6 +4,7 @@
 mod archive;
 
 use crate::keys::KEYS;
+pub use crate::sts::IssuerSection;
 pub use archive::ArchiveSection;
 use evenkeel_client::limits::CACHED_ROUTES_DEFAULT;
 use evenkeel_keys::{EncryptionSection, RootKey};
@@ -141,6 +142,9 @@ pub struct AuthenticationSection {
     pub mode: AuthenticationMode,
     /// The key file that decrypts user secrets; none if the mode is off.
     pub key_file: Option<PathBuf>,
+    /// The OIDC issuers whose tokens can assume roles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub issuers: Vec<IssuerSection>,
 }
 
 /// Whether signatures are verified and enforced.
@@ -220,7 +224,12 @@ impl RouterConfig {
         config.encryption.iter_mut().for_each(|section| section.locate(base));
         config.admin.locate(base);
         let https = config.http.tls.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key]);
-        for file in https.chain(&mut config.authentication.key_file) {
+        let issuers = config
+            .authentication
+            .issuers
+            .iter_mut()
+            .flat_map(|one| one.ca.iter_mut().chain(&mut one.token_file));
+        for file in https.chain(issuers).chain(&mut config.authentication.key_file) {
             *file = base.join(&*file);
         }
         config.check()?;
@@ -250,7 +259,8 @@ impl RouterConfig {
         if self.http.idle_timeout().is_zero() {
             return fault("http.idle_timeout_seconds", "must be at least 1");
         }
-        let AuthenticationSection { mode, key_file } = &self.authentication;
+        let AuthenticationSection { mode, key_file, issuers } = &self.authentication;
+        issuers.iter().try_for_each(IssuerSection::check)?;
         if *mode != AuthenticationMode::Off && key_file.is_none() {
             let reason = "must name the file that opens the secrets of users, as made by `evenkeel user key`; \
                           or set authentication.mode to \"off\"";

@@ -21,13 +21,16 @@ use crate::response::{AMZ_JSON, ApiResponse, JSON, Response};
 use crate::scratch::Scratch;
 use crate::settings::LiveSettings;
 use crate::stream::Peer;
+use crate::sts::{self, Issuers, StsCall};
 use crate::throughput::Throughput;
 use crate::trace_sampler::{TraceSampler, TracedRequest};
 use bytes::{Buf, Bytes};
+use evenkeel_authentication::key::SERVICE;
 use evenkeel_authentication::{RequestHead, claimed_region};
 use evenkeel_client::Client;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use evenkeel_model::limits::REQUEST_BODY_BYTES_MAX;
+use evenkeel_policy::Origin;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::{Method, StatusCode, Version};
@@ -63,6 +66,9 @@ pub struct Frontend {
     pub date: Date,
     pub archive: Option<Archive>,
     pub audit: Audit,
+    pub issuers: Issuers,
+    /// Whether the API has TLS.
+    pub is_secure: bool,
 }
 
 /// A request whose head has arrived.
@@ -91,6 +97,9 @@ impl Handler for Frontend {
             _ if !has_host => self.bad_host(began, &id),
             (&Method::POST, Some(content_type)) => {
                 self.operation(&request, content, content_type, peer, scratch).await
+            }
+            (&Method::POST | &Method::GET, _) if sts::is_request(head) => {
+                Box::pin(self.sts(&request, content, peer)).await
             }
             (&Method::GET | &Method::HEAD, _) => {
                 health(head, head.uri.path() == "/livez" || self.health.check(began), &id)
@@ -202,7 +211,10 @@ impl Frontend {
         });
         // Under overload, a rejection must not pay for hashing the body.
         let bulk = self.bulk.classify(operation, body)?;
-        let caller = self.access.check(&self.client, head, body, self.date.second(received)).await?;
+        let caller = self
+            .access
+            .check(&self.client, SERVICE, head, body, self.origin(peer), self.date.second(received))
+            .await?;
         followed.into_iter().for_each(TracedRequest::pass);
         let decoded = decoded(head, body).await?;
         let body = decoded.as_ref().unwrap_or(body);
@@ -234,6 +246,36 @@ impl Frontend {
             Some(permit) => Box::pin(self.bulk.run(permit, running)).await,
             None => running.await,
         }
+    }
+
+    fn origin(&self, peer: &Peer) -> Origin {
+        Origin { address: peer.address.map(|address| address.ip()), is_secure: Some(self.is_secure) }
+    }
+
+    async fn sts(&self, request: &Request<'_>, content: Content, peer: &Peer) -> Response {
+        let &Request { head, ref id, began, .. } = request;
+        let body = match content {
+            Content::Whole(body) => Some(body),
+            Content::Coming(body) => read_body(head, body).await.ok(),
+        };
+        let Some(body) = body.filter(|body| body.len() <= sts::BODY_BYTES_MAX) else {
+            return Response { closes: true, ..self.not_of_the_api(began, id) };
+        };
+        let call = StsCall {
+            front: self,
+            head,
+            id,
+            origin: self.origin(peer),
+            now_s: self.date.second(Instant::now()),
+        };
+        let Some(response) = call.respond(&body).await else { return self.not_of_the_api(began, id) };
+        self.counts.answered(
+            None,
+            response.status.as_u16(),
+            Latency::of(began.elapsed()),
+            (body.len(), response.body.len()),
+        );
+        response
     }
 
     fn bad_host(&self, began: Instant, id: &RequestId) -> Response {
@@ -301,7 +343,7 @@ fn has_one_host(head: &Head<'_>) -> bool {
 }
 
 /// The response to a health check. It is unauthenticated, so it omits the reason, which may name nodes.
-fn health(head: &Head<'_>, is_ready: bool, id: &RequestId) -> Response {
+pub fn health(head: &Head<'_>, is_ready: bool, id: &RequestId) -> Response {
     let (status, text): (_, Bytes) = match (is_ready, head.uri.path()) {
         (false, _) => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".into()),
         (true, "/readyz") => (StatusCode::OK, "ready\n".into()),

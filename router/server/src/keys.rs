@@ -49,6 +49,12 @@ pub const KEYS: &[Section] = &[
         keys: AUTHENTICATION,
     },
     Section {
+        name: "authentication.issuers",
+        is_list: true,
+        text: "OIDC issuers whose tokens can assume roles. Files are relative to this file.",
+        keys: ISSUERS,
+    },
+    Section {
         name: "tls",
         is_list: false,
         text: "The router's client certificate for connecting to nodes: PEM files, relative to this file.",
@@ -192,6 +198,28 @@ const AUTHENTICATION: &[Key] = &[
         "\"users.key\"",
         "Key file that decrypts users' secrets, relative to this file; create it with `evenkeel user key`. \
          Required unless the mode is \"off\".",
+    ),
+];
+
+const ISSUERS: &[Key] = &[
+    Key::required("url", ValueKind::Text, "The `iss` claim of its tokens."),
+    Key::optional(
+        "jwks_url",
+        ValueKind::Text,
+        "\"https://kubernetes.default.svc/openid/v1/jwks\"",
+        "URL of its signing keys. Defaults to the one in its discovery document.",
+    ),
+    Key::optional(
+        "ca",
+        ValueKind::Text,
+        "\"issuer-ca.pem\"",
+        "CA certificates of its server. Defaults to the system's.",
+    ),
+    Key::optional(
+        "token_file",
+        ValueKind::Text,
+        "\"issuer.token\"",
+        "File with a bearer token for fetching the keys. Sent only to the host of `jwks_url`, or else of `url`.",
     ),
 ];
 

@@ -3,18 +3,27 @@
 use evenkeel_dynamodb::request::TableAccess;
 use evenkeel_dynamodb::{ApiError, Operation, Rule};
 use evenkeel_model::catalogue::{Permission, Permissions};
-use evenkeel_policy::{Policies, Resource};
+use evenkeel_policy::{Origin, Policies, Principal, Resource};
 use std::cell::Cell;
 use std::sync::Arc;
 
 /// The user who signed a request.
 pub struct Signer {
-    /// The user's name.
+    /// The session, if a role signed.
+    pub session: Option<Arc<crate::sts::RoleSession>>,
+    /// The user's name, or `role/NAME`.
     pub user: Arc<str>,
     /// The user's permissions.
     pub rights: Arc<Permissions>,
     /// The cluster's IAM policies, if it has any.
     pub policies: Option<Arc<Policies>>,
+}
+
+impl Signer {
+    /// What policies know of it.
+    pub fn principal(&self) -> Principal<'_> {
+        Principal { name: &self.user, identity: self.session.as_ref().map(|session| &session.identity) }
+    }
 }
 
 /// The sender of a request.
@@ -23,6 +32,8 @@ pub struct Caller<'a> {
     pub signer: Option<Signer>,
     /// Whether permissions are enforced, or violations only counted.
     pub is_held: bool,
+    /// Its connection.
+    pub origin: Origin,
     /// Counts permission violations.
     pub forbidden: &'a Cell<u64>,
 }
@@ -94,8 +105,9 @@ mod tests {
     /// The denial message under these permissions; `None` if allowed.
     fn denied(words: &str, operation: Operation, request: &impl TableAccess) -> Option<String> {
         let rights = Arc::new(Permissions::parse(words.split(' ')).unwrap());
-        let (signer, forbidden) = (Some(Signer { user: "ann".into(), rights, policies: None }), Cell::new(0));
-        let caller = Caller { signer, is_held: true, forbidden: &forbidden };
+        let (signer, forbidden) =
+            (Some(Signer { session: None, user: "ann".into(), rights, policies: None }), Cell::new(0));
+        let caller = Caller { origin: Origin::default(), signer, is_held: true, forbidden: &forbidden };
         let error = caller.check(operation, "eu-west-1", request).err();
         let warned = Caller { is_held: false, ..caller };
         assert!(warned.check(operation, "eu-west-1", request).is_ok(), "it is counted only");
@@ -163,11 +175,12 @@ mod tests {
         let forbidden = Cell::new(0);
         let sees = |words: Option<&str>, is_held| {
             let signer = words.map(|words| Signer {
+                session: None,
                 user: "ann".into(),
                 rights: Arc::new(Permissions::parse([words]).unwrap()),
                 policies: None,
             });
-            let caller = Caller { signer, is_held, forbidden: &forbidden };
+            let caller = Caller { origin: Origin::default(), signer, is_held, forbidden: &forbidden };
             ["orders", "logs-1"].map(|table| caller.sees(table))
         };
         assert_eq!(sees(Some("write:logs-*"), true), [false, true]);

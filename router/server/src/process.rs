@@ -110,6 +110,18 @@ pub fn check_files(config: &RouterConfig) -> Result<(), StartError> {
 /// # Errors
 /// See [`StartError`]; what had been started is stopped again.
 pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHandle, StartError> {
+    launch(config, metrics, false)
+}
+
+/// Like [`start`], but waits for an unreachable cluster, live and not ready.
+///
+/// # Errors
+/// Those of [`start`].
+pub fn start_waiting(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHandle, StartError> {
+    launch(config, metrics, true)
+}
+
+fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result<RouterHandle, StartError> {
     config.check()?;
     let key = sealing_key(&config.authentication)?;
     let (tls, renewal) = identity(&config, key.clone())?;
@@ -122,7 +134,7 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
     renewals.iter().for_each(|renewal| health.readiness.show(renewal.remark()));
     let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
-    let guard = admin_access::guard(config.admin.listen, users.clone());
+    let guard = config.admin.with_token(admin_access::guard(config.admin.listen, users.clone()))?;
     let legacy_metrics = config.admin.exports_legacy_metrics();
     let admin = Admin {
         metrics,
@@ -155,7 +167,8 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
         admin,
         _renewals: renewals,
     };
-    let (report, reports) = mpsc::channel();
+    let ((report, reports), issuers) =
+        (mpsc::channel(), crate::sts::Issuers::new(&config.authentication.issuers));
     for (index, listener) in listeners.into_iter().enumerate() {
         let worker = Worker {
             index,
@@ -166,6 +179,8 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
             live: live.clone(),
             mode: config.authentication.mode,
             key: key.clone(),
+            issuers: issuers.clone(),
+            waits,
             name: format!("router {}", teller.name).into(),
             trace_every: config.http.trace_every,
             admission: admission.clone(),
@@ -187,6 +202,8 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
         handle.shutdown();
         return Err(StartError::Cluster(reason));
     }
+    // The wait for the cluster was no stall.
+    (0..config.http.workers).for_each(|worker| pulse.beat(worker, Instant::now()));
     handle.status.watch(pulse);
     tracing::info!(%http_address, admin_address = %handle.admin_address, "router ready");
     Ok(handle)

@@ -19,6 +19,8 @@ use crate::readiness::{Health, look, probe};
 use crate::request_id::RequestIds;
 use crate::sampler::{self, Activity};
 use crate::settings::LiveSettings;
+use crate::starting::{self, Starting};
+use crate::sts::Issuers;
 use crate::throughput::Throughput;
 use crate::trace_sampler::TraceSampler;
 use evenkeel_authentication::SealingKey;
@@ -40,6 +42,8 @@ use tokio::sync::watch;
 
 /// The listen backlog.
 const BACKLOG: i32 = 1024;
+/// How long a starting worker leaves connections in the backlog, which is enough for a restart.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Timeout for draining in-flight requests at shutdown.
 const DRAIN: Duration = Duration::from_secs(10);
 const _: () = assert!(DRAIN.as_secs() > evenkeel_client::limits::TIMEOUT_DEFAULT.as_secs());
@@ -81,6 +85,10 @@ pub struct Worker {
     pub mode: AuthenticationMode,
     /// The key that decrypts user secrets.
     pub key: Option<Arc<SealingKey>>,
+    /// The OIDC issuers. The first worker fetches their keys.
+    pub issuers: Issuers,
+    /// Whether it waits for an unreachable cluster.
+    pub waits: bool,
     /// The router's name in traces.
     pub name: Arc<str>,
     /// Trace one in this many requests.
@@ -122,9 +130,49 @@ impl Worker {
         runtime.block_on(self.serve(ready));
     }
 
+    /// Connects to the cluster. A worker that waits for it answers health checks meanwhile.
+    async fn connect(&self) -> Result<Client, Box<dyn std::error::Error>> {
+        if !self.waits {
+            return Ok(Client::connect(self.client.clone()).await?);
+        }
+        let reminder = evenkeel_process::Reminder::default();
+        let report = |reason: String| {
+            if self.index == 0 {
+                if reminder.is_due(&reason) {
+                    tracing::warn!("{reason}");
+                }
+                self.health.readiness.set(Err(reason));
+            }
+        };
+        let (listener, handler) =
+            (TcpListener::from_std(self.listener.try_clone()?)?, Rc::<Starting>::default());
+        let ((connected, closing), (drained, _)) = (watch::channel(false), tokio::sync::mpsc::channel(1));
+        let rejecting = async {
+            tokio::time::sleep(BACKLOG_WAIT_MAX).await;
+            accept(listener, self.stop.clone(), |stream| {
+                let (https, places) = (self.https.clone(), self.places.clone());
+                spawn_background(connection::serve(
+                    stream,
+                    https,
+                    handler.clone(),
+                    places,
+                    closing.clone(),
+                    drained.clone(),
+                ));
+            })
+            .await;
+        };
+        let result = tokio::select! {
+            result = starting::connect(&self.client, report) => result.map_err(Into::into),
+            () = rejecting => Err("the router was stopped".into()),
+        };
+        connected.send_replace(true);
+        result
+    }
+
     async fn serve(self, ready: impl FnOnce(Result<Client, String>)) {
+        let connected = self.connect().await.map_err(|error| error.to_string());
         let opened = TcpListener::from_std(self.listener).map_err(|error| error.to_string());
-        let connected = Client::connect(self.client).await.map_err(|error| error.to_string());
         let (listener, client) = match (opened, connected) {
             (Ok(listener), Ok(client)) => (listener, client),
             (Err(error), _) | (_, Err(error)) => return ready(Err(error)),
@@ -146,6 +194,8 @@ impl Worker {
             date: Date::new(),
             archive: self.archive,
             audit: Audit::default(),
+            issuers: self.issuers,
+            is_secure: self.https.is_some(),
         });
         spawn_background(report(
             self.index,
@@ -163,6 +213,7 @@ impl Worker {
             spawn_background(async move { front.client.tell_windows(&windows, &teller).await });
         }
         if self.index == 0 {
+            front.issuers.tasks().for_each(spawn_background);
             spawn_background(forwarded_calls::serve(front.clone(), self.stop.clone()));
             let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
             look(&front.health, &front.client, &front.access, https.as_ref()).await;

@@ -43,8 +43,11 @@ enum CertsCommand {
     /// Issue a node certificate: node.pem and node.key.
     Node {
         /// Node id.
-        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-        id: u32,
+        #[arg(value_parser = clap::value_parser!(u32).range(1..), required_unless_present = "shared")]
+        id: Option<u32>,
+        /// Make it valid for every id, for nodes whose ids the cluster assigns.
+        #[arg(long, conflicts_with = "id")]
+        shared: bool,
         #[command(flatten)]
         wanted: CertificateOptions,
     },
@@ -150,8 +153,11 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
             Bundles::make(directory, Validity::Days(*days))?;
             Ok(print(&format!("{}\n", directory.display()))?)
         }
-        CertsCommand::Node { id, wanted } => {
-            let (owner, name) = (Owner::Node(NodeId(*id)), format!("node-{id}"));
+        CertsCommand::Node { id, wanted, .. } => {
+            let (owner, name) = (
+                Owner::Node(NodeId(id.unwrap_or(0))),
+                id.map_or("nodes".to_owned(), |id| format!("node-{id}")),
+            );
             add(&Bundles::open(directory)?, wanted, &name, &[owner])
         }
         CertsCommand::Router { hosts, wanted } => add_router(&Bundles::open(directory)?, wanted, hosts),

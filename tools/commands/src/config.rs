@@ -175,7 +175,8 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandErro
                 .map_err(|source| ConfigCommandError::Node { path: path(), source })?;
             let forming =
                 if config.cluster.form { "; bootstraps the cluster (first start only)" } else { "" };
-            Ok(format!("node {} of cluster {}{forming}", config.node.id, config.cluster.id))
+            let node = config.node.name.unwrap_or_else(|| config.node.id.to_string());
+            Ok(format!("node {node} of cluster {}{forming}", config.cluster.id))
         }
         Kind::Metadata => {
             let config = MetadataConfig::load_with(file, overrides)?;

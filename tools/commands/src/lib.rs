@@ -7,6 +7,7 @@
 mod archive;
 mod audit;
 mod availability;
+mod bootstrap;
 mod build_info;
 mod canary;
 mod certs;
@@ -43,6 +44,7 @@ mod recover;
 mod region;
 mod reload;
 mod restore;
+mod role;
 mod rollout;
 mod router;
 mod secrets;
@@ -91,6 +93,10 @@ enum Command {
     ///
     /// The output can be pasted into a shell: every line is a command or a comment.
     Init(init::InitArguments),
+    /// Form a cluster from empty nodes that have no node.id, and wait until they are up.
+    ///
+    /// It is safe to repeat: a cluster is formed only if every seed in the client configuration is an empty node.
+    Bootstrap(bootstrap::BootstrapArguments),
     /// Validate configuration files and show their effective values.
     Config(config::ConfigArguments),
     /// Manage users of the DynamoDB API, their access keys and permissions.
@@ -102,6 +108,8 @@ enum Command {
     /// An explicit Deny wins, then any Allow or permission. Policies apply only to authenticated requests. The reference is
     /// docs/policies.md.
     Policy(policy::PolicyArguments),
+    /// Manage the roles that applications assume with a service account token or another OIDC token.
+    Role(role::RoleArguments),
     /// Issue, renew and show the TLS certificates of servers and clients.
     Certs(certs::CertsArguments),
     /// Show the state of encryption at rest, and rotate its keys.
@@ -205,6 +213,8 @@ pub fn run() -> ExitCode {
         Command::Router(arguments) => router::run(&arguments).map_err(Into::into),
         Command::Metadata(arguments) => metadata::run(&arguments).map_err(Into::into),
         Command::Init(arguments) => init::run(&arguments).map_err(Into::into),
+        Command::Bootstrap(arguments) => bootstrap::run(&arguments),
+        Command::Role(arguments) => role::run(&arguments),
         Command::Config(arguments) => config::run(&arguments).map_err(Into::into),
         Command::User(arguments) => user::run(&arguments).map_err(Into::into),
         Command::Policy(arguments) => policy::run(&arguments).map_err(Into::into),

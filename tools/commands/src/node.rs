@@ -60,13 +60,35 @@ impl Server for NodeHandle {
     }
 
     fn outline(config: &NodeConfig) -> ServerInfo {
+        let mut cluster = Cluster::of_nodes(&config.cluster.id, &config.cluster.nodes, &config.tls);
+        cluster.seeds.extend(config.seeds());
         ServerInfo {
             log: config.log,
             needs: config.needs(),
             admin: config.admin.clone(),
             status: status_of(config),
-            cluster: Cluster::of_nodes(&config.cluster.id, &config.cluster.nodes, &config.tls),
+            cluster,
         }
+    }
+
+    fn prepare(config: &mut NodeConfig, startup: &server::Startup) -> Result<(), NodeError> {
+        // A supervisor sets `form` for the first start only.
+        if !startup.is_attached {
+            evenkeel_node::check_forming(config, &startup.given_up)?;
+        }
+        let (readiness, reminder) = (startup.readiness.clone(), evenkeel_process::Reminder::default());
+        let report = move |reason: &str| {
+            let text = format!("this node is empty and waits for an id: {reason}");
+            if reminder.is_due(reason) {
+                tracing::warn!("{text}");
+            }
+            readiness.set(Err(text));
+        };
+        let starting = startup.readiness.get();
+        evenkeel_node::enroll(config, &startup.given_up, Box::new(report))?;
+        startup.readiness.set(starting);
+        startup.status.set("node", config.node.id);
+        Ok(())
     }
 
     fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, NodeError> {
@@ -89,6 +111,7 @@ fn status_of(config: &NodeConfig) -> Status {
     let (status, own) = (Status::new("node"), config.own());
     status.set("cluster", config.cluster.id.as_str());
     status.set("node", own.id);
+    config.node.name.iter().for_each(|name| status.set("name", name.as_str()));
     status.set("zone", own.zone.as_str());
     status.set("host", own.host.as_str());
     status.set("port", own.port);

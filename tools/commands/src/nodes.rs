@@ -31,8 +31,8 @@ pub enum NodesCommand {
     },
     /// Move all replicas off a node so that it can be shut down.
     Drain {
-        /// Node id.
-        node: u32,
+        /// Node id or name.
+        node: String,
         /// Wait until the drain finishes or is cancelled.
         #[arg(long)]
         wait: bool,
@@ -46,8 +46,8 @@ pub enum NodesCommand {
     ///
     /// A running node that still holds replicas must be drained first.
     Remove {
-        /// Node id.
-        node: u32,
+        /// Node id or name.
+        node: String,
         #[command(flatten)]
         cluster: ClusterArguments,
     },
@@ -56,14 +56,14 @@ pub enum NodesCommand {
 /// Runs the command.
 pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
     match command {
-        NodesCommand::List { cluster } => {
-            cluster.ask(async |client| print_list(&client.cluster_state().await?, cluster.output))
-        }
+        NodesCommand::List { cluster } => cluster.ask(async |client| {
+            print_list(&client.cluster_state().await?, &client.node_names().await?, cluster.output)
+        }),
         NodesCommand::Versions { cluster } => versions::run(cluster),
         NodesCommand::Drain { node, wait, cancel, cluster } => {
-            let (node, change) =
-                (NodeId(*node), if *cancel { NodeChange::KeepOn } else { NodeChange::Drain });
+            let change = if *cancel { NodeChange::KeepOn } else { NodeChange::Drain };
             cluster.ask(async |client| {
+                let node = resolve(client, node).await?;
                 client.change_node(node, change).await?;
                 let state = match wait {
                     true => until_empty(client, node).await?,
@@ -73,10 +73,22 @@ pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
             })
         }
         NodesCommand::Remove { node, cluster } => cluster.ask(async |client| {
-            client.change_node(NodeId(*node), NodeChange::Remove).await?;
-            print_one(&client.cluster_state().await?, NodeId(*node), cluster.output)
+            let node = resolve(client, node).await?;
+            client.change_node(node, NodeChange::Remove).await?;
+            print_one(&client.cluster_state().await?, node, cluster.output)
         }),
     }
+}
+
+/// The node with this id, or the latest one with this name.
+async fn resolve(client: &Client, node: &str) -> Result<NodeId, evenkeel_client::Error> {
+    if let Ok(id) = node.parse() {
+        return Ok(NodeId(id));
+    }
+    let (state, names) = (client.cluster_state().await?, client.node_names().await?);
+    let found = names.into_iter().rfind(|(id, name)| name == node && find(&state, *id).is_some());
+    let message = format!("node {node} does not exist; see `evenkeel node list`");
+    found.map(|(id, _)| id).ok_or(evenkeel_client::Error::Invalid { message })
 }
 
 /// Waits until a node has no replicas left to move.
@@ -137,22 +149,31 @@ pub fn life(node: &NodeState) -> &'static str {
     }
 }
 
-fn print_list(state: &ClusterState, output: Output) -> Result<(), ClusterError> {
+fn print_list(
+    state: &ClusterState,
+    names: &BTreeMap<NodeId, String>,
+    output: Output,
+) -> Result<(), ClusterError> {
     match output {
-        Output::Table => print(&(list(state) + &held_up(state)))?,
+        Output::Table => print(&(list(state, names) + &held_up(state)))?,
         Output::Json => {
-            let nodes = present(state).map(|node| json_view::node(state, node));
+            let nodes = present(state).map(|node| {
+                let mut json = json_view::node(state, node);
+                json["name"] = names.get(&node.address.id).cloned().into();
+                json
+            });
             print_json(&Value::Array(nodes.collect()))?;
         }
     }
     Ok(())
 }
 
-fn list(state: &ClusterState) -> String {
+fn list(state: &ClusterState, names: &BTreeMap<NodeId, String>) -> String {
     let row = |node: &NodeState| {
         let [leads, requests_per_second] = busy(node);
         [
-            node.address.id.to_string(),
+            node.address.id.to_string()
+                + &names.get(&node.address.id).map(|name| format!(" ({name})")).unwrap_or_default(),
             node.address.zone.clone(),
             format!("{}:{}", node.address.host, node.address.port_base),
             node.address.shards.to_string(),
@@ -257,7 +278,7 @@ pub mod tests {
             node(3, "c", NodeStatus::Gone, 2),
             node(4, "c", NodeStatus::Draining, 0),
         ];
-        let text = list(&state(nodes));
+        let text = list(&state(nodes), &BTreeMap::new());
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines.len(), 4, "{text}");
         assert!(lines[1].starts_with("1     a     10.0.0.1:7101  2       up       3 min  7"), "{text}");

@@ -61,10 +61,10 @@ enum PolicyCommand {
 }
 
 #[derive(Args, Clone, Debug)]
-struct FileArgument {
+pub struct FileArgument {
     /// IAM policy in JSON, or - for stdin. The output of `aws iam get-policy-version`, `get-user-policy`, `get-role-policy`
     /// and `aws dynamodb get-resource-policy` works too.
-    file: PathBuf,
+    pub file: PathBuf,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -107,7 +107,7 @@ pub enum PolicyCommandError {
     Print(#[from] PrintError),
 }
 
-type Outcome<T = ()> = Result<T, PolicyCommandError>;
+pub type Outcome<T = ()> = Result<T, PolicyCommandError>;
 
 /// Runs the command.
 pub fn run(arguments: &PolicyArguments) -> Outcome {
@@ -142,7 +142,7 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
     }
 }
 
-fn connected(cluster: &ClusterArguments, work: impl AsyncFnOnce(&Client, &Home) -> Outcome) -> Outcome {
+pub fn connected(cluster: &ClusterArguments, work: impl AsyncFnOnce(&Client, &Home) -> Outcome) -> Outcome {
     let mut outcome = Ok(());
     cluster.ask(async |client| {
         outcome = work(client, &Home::from_rows(&client.security_rows().await?)).await;
@@ -239,7 +239,7 @@ fn warnings(stored: &StoredPolicy, home: &Home) -> Vec<String> {
     )
 }
 
-fn warn(stored: &StoredPolicy, home: &Home) {
+pub fn warn(stored: &StoredPolicy, home: &Home) {
     let effect = if stored.is_enforced { "" } else { " has no effect" };
     warnings(stored, home)
         .iter()
@@ -253,7 +253,7 @@ fn policy_name(name: &str) -> Result<String, &'static str> {
 }
 
 impl FileArgument {
-    fn read(&self) -> Outcome<String> {
+    pub fn read(&self) -> Outcome<String> {
         // The AWS CLI's spelling of a file name.
         let path =
             self.file.to_str().and_then(|path| path.strip_prefix("file://")).map_or(&*self.file, Path::new);
@@ -266,7 +266,7 @@ impl FileArgument {
         document_in_file(&bytes).map_err(|error| self.invalid(error))
     }
 
-    fn invalid(&self, error: PolicyError) -> PolicyCommandError {
+    pub fn invalid(&self, error: PolicyError) -> PolicyCommandError {
         let source = if self.file == Path::new("-") { "standard input".into() } else { self.file.clone() };
         PolicyCommandError::Invalid(source, error)
     }

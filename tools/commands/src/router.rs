@@ -58,7 +58,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
         let mut reload = ReloadSignal::catch()?;
         let mut manager = ServiceManager::from_environment();
         manager.starting("the cluster is reachable");
-        let starting = tokio::task::spawn_blocking(|| evenkeel_router::start(config, metrics));
+        let starting = tokio::task::spawn_blocking(|| evenkeel_router::start_waiting(config, metrics));
         let mut router = tokio::select! {
             started = starting => started.map_err(io::Error::from)??,
             () = signals.received() => return Ok(()),
@@ -87,7 +87,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
         router.shutdown();
         Ok(())
     });
-    // A cancelled startup may run for several more seconds.
+    // A cancelled startup may still wait for the cluster.
     runtime.shutdown_background();
     ended
 }

@@ -36,6 +36,11 @@ pub trait Server: Sized + Send + 'static {
     fn load(file: &Path, overrides: &Overrides) -> Result<Self::Config, ConfigError>;
     /// The settings needed before startup.
     fn outline(config: &Self::Config) -> ServerInfo;
+    /// Completes the configuration with what only the cluster knows.
+    fn prepare(_config: &mut Self::Config, _startup: &Startup) -> Result<(), NodeError> {
+        Ok(())
+    }
+
     /// Returns when it serves. Ends early once `given_up` is true.
     fn start(config: Self::Config, given_up: &AtomicBool) -> Result<Self, NodeError>;
     /// Resolves when it has ended by itself.
@@ -74,6 +79,16 @@ macro_rules! delegate_to_handle {
 }
 pub(crate) use delegate_to_handle;
 
+/// The process of a server that is starting.
+pub struct Startup {
+    pub readiness: Arc<Readiness>,
+    pub status: Arc<Status>,
+    /// Whether it runs under a supervisor.
+    pub is_attached: bool,
+    /// Becomes true on a stop signal.
+    pub given_up: Arc<AtomicBool>,
+}
+
 /// The settings needed before a server starts.
 pub struct ServerInfo {
     /// The log format.
@@ -110,7 +125,7 @@ pub enum ServingError {
 /// Runs a server from its configuration file until a stop signal or, if `attached`, EOF on stdin.
 pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let load = || S::load(file, &Overrides::among(std::env::vars_os()));
-    let config = load().map_err(NodeError::from)?;
+    let mut config = load().map_err(NodeError::from)?;
     let ServerInfo { log, needs, admin, status, cluster } = S::outline(&config);
     status.set("commit", crate::build_info::commit());
     telemetry::log_as(log);
@@ -118,8 +133,10 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);
     let metrics = telemetry::collect_metrics();
     let https = admin.as_ref().map_or(Ok(None), AdminSection::https).map_err(NodeError::from)?;
-    let admin = admin.map(|section| section.listen);
-    let guard = admin.and_then(|listen| admin_access::guard(listen, known.clone()));
+    let guard = admin
+        .as_ref()
+        .map_or(Ok(None), |admin| admin.with_token(admin_access::guard(admin.listen, known.clone())));
+    let (guard, admin) = (guard.map_err(NodeError::from)?, admin.map(|section| section.listen));
     let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
     let shown =
         Admin { metrics, legacy_metrics, readiness: readiness.clone(), status: status.clone(), guard, https };
@@ -133,10 +150,14 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
         let mut manager = ServiceManager::from_environment();
         manager.starting(S::WAITS_UNTIL);
         let given_up = Arc::new(AtomicBool::new(false));
-        let start = {
-            let given_up = given_up.clone();
-            move || S::start(config, &given_up)
+        let startup = Startup {
+            readiness: readiness.clone(),
+            status: status.clone(),
+            is_attached: attached,
+            given_up: given_up.clone(),
         };
+        let start =
+            move || S::prepare(&mut config, &startup).and_then(|()| S::start(config, &startup.given_up));
         let mut server = match signals.while_starting(given_up, start).await? {
             (Ok(server), false) => server,
             (Ok(server), true) => return Ok(server.stop()?),

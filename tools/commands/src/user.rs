@@ -3,6 +3,7 @@
 //! Secrets are generated locally and encrypted with the key file before they are sent. They are shown once and never
 //! stored in plaintext.
 
+mod apply;
 mod permissions;
 
 use crate::cluster::client_file;
@@ -51,6 +52,10 @@ enum UserCommand {
         #[arg(long, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
         allow: Vec<String>,
     },
+    /// Create or update a user with an access key from files, such as those of a Kubernetes Secret.
+    ///
+    /// It changes only what differs, and revokes the user's other access keys.
+    Apply(apply::Declaration),
     /// Replace a user's permissions.
     ///
     /// `read` allows reading items; `write` putting, updating and deleting items; `manage` creating, updating and
@@ -139,6 +144,9 @@ pub enum UserError {
     /// There is no such user.
     #[error("user {0} does not exist")]
     NotFound(String),
+    /// A declared secret cannot be used.
+    #[error("{0}")]
+    Declaration(String),
     /// The permissions are invalid.
     #[error(transparent)]
     Rights(#[from] PermissionsError),
@@ -206,6 +214,7 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
             client.set_user(name, UserSettings { rights: Some(rights), ..UserSettings::default() }).await?;
             Ok(allowed)
         }
+        UserCommand::Apply(declared) => Ok(vec![apply::run(client, &key().await?, declared).await?]),
         UserCommand::Pass { name } => {
             let pass = new_pass();
             let settings = UserSettings { pass: Some(hash_of_pass(&pass)), ..UserSettings::default() };

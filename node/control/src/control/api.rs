@@ -79,6 +79,8 @@ requests! {
     /// [`ControlError::Replaced`] if another node has replaced it.
     registry.register_node(asked: &'a ArchivedRegisterNode) -> ();
 
+    /// Assigns an id to an empty node, or records the name of a member; durable on return.
+    registry.enroll(node: &'a evenkeel_wire::message::NamedNode) -> evenkeel_wire::message::Enrolled;
     /// The ids of the current nodes, and whether each is encrypted.
     ///
     /// # Errors

@@ -269,7 +269,24 @@ impl HealthController<'_> {
 
     /// Counts the replicas of one node, without waiting for a census.
     pub(crate) async fn replicas_on(self, node: NodeId) -> Result<ReplicasOnNode, ControlError> {
-        let (inputs, mut totals) = (self.inputs().await, Totals::default());
+        self.count_on(node, self.inputs().await).await
+    }
+
+    /// How many partitions need a node's data, if no other unreachable node returns.
+    pub(crate) async fn partitions_needing(self, node: NodeId) -> Result<u64, ControlError> {
+        let mut inputs = self.inputs().await;
+        let known = self.reports.nodes(self.runtime.now_ns());
+        let silent = known
+            .iter()
+            .filter(|other| other.silent_ns >= crate::limits::NODE_SUSPECT_AFTER.as_nanos() as u64);
+        inputs
+            .nodes
+            .extend(silent.map(|other| (other.row.id, NodeStatus::Gone)).chain([(node, NodeStatus::Down)]));
+        self.count_on(node, inputs).await.map(|replicas| replicas.last.max(replicas.deciding))
+    }
+
+    async fn count_on(self, node: NodeId, inputs: Inputs) -> Result<ReplicasOnNode, ControlError> {
+        let mut totals = Totals::default();
         let view = self.catalogue.view().await?;
         let listed = view.ids(Subset::Node(node));
         for &id in listed.iter().chain(inputs.members.keys().filter(|id| !listed.contains(id))) {

@@ -182,7 +182,7 @@ impl NodeConfig {
         let own = self.cluster.nodes.iter().position(|node| node.id == self.node.id);
         let own = own.expect("a checked configuration lists the node itself");
         let has_shards = at(given, "cluster.nodes").and_then(|nodes| nodes.get(own)?.get("shards")).is_some();
-        if !has_shards {
+        if !has_shards && self.node.shards.is_none() {
             let fitting = (memory_bytes / DEFAULT_SHARD_BYTES_MIN).min(resources.cores as u64).clamp(1, 1024);
             self.cluster.nodes[own].shards = resources.stored_shards.unwrap_or(fitting as u16);
         }

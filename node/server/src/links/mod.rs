@@ -30,7 +30,7 @@ use evenkeel_link::message::{self, Join, Joined};
 use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
-use evenkeel_quic::{CloseCode, Connection, ConnectionId, Lane, Role};
+use evenkeel_quic::{ANY_NODE, CloseCode, Connection, ConnectionId, Lane, Role};
 use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM};
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
@@ -192,7 +192,9 @@ impl Links {
             decode::<Join>(frame).map_err(|error| Refusal::new(RefusalCode::Invalid, error.to_string()))?;
         let node = NodeAddress::from(&join.node);
         let from = ShardAddr { node: node.id, shard: (&join.shard).into() };
-        if !connection.roles().contains(Role::Node) || connection.node() != Some(from.node) {
+        if !connection.roles().contains(Role::Node)
+            || ![Some(from.node), Some(ANY_NODE)].contains(&connection.node())
+        {
             let message = format!("the peer's certificate was not issued for node {}", from.node);
             return Err(Refusal::new(RefusalCode::Forbidden, message));
         }
@@ -202,6 +204,7 @@ impl Links {
         }
         let (lowest, written) = (join.log_version_min.into(), join.log_version.into());
         let log_version = self.common_version(from.node, lowest, written).map_err(mismatch)?;
+        self.peers.observe(&node.host, connection.remote_address().ip());
         self.nodes.learn(node);
         self.install(&self.link(from), lane.clone(), log_version).map_err(mismatch)?;
         Ok(Joined { node: self.own_address()?, log_version })

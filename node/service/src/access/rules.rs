@@ -45,7 +45,10 @@ pub(crate) fn rule(kind: Kind) -> Rule {
         Detour | LocateNode => Rule::Anyone,
         Detoured | ComparePerformance => Rule::Node,
         NodeLocation | Performance | CountedPage | RoutesUnchanged => Rule::Never,
-        ExpelReplica => Rule::Admin,
+        AskMembership => Rule::Monitor,
+        Enroll => Rule::Node,
+        Membership | Enrolled => Rule::Never,
+        FormCluster | ExpelReplica => Rule::Admin,
         ReplicaCall | AskKeyProof => Rule::Node,
         GlobalTable | ReplicaReply | CatchUp | KeyProof | Rejoining => Rule::Never,
         Watch | CompareMaps | AskLed | PartitionState | DescribeCluster | DescribeHealth | AskArchive

@@ -263,6 +263,8 @@ fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
         (["PutResourcePolicy", "DeleteResourcePolicy"], "setting", name)
     } else if let Some(region) = name.strip_prefix(PEER_REGION_PREFIX) {
         (["PairRegion", "UnpairRegion"], "region", region)
+    } else if let Some(role) = name.strip_prefix(evenkeel_policy::ROLE_PREFIX) {
+        (["PutRole", "DeleteRole"], "role", role)
     } else if name == ENFORCEMENT {
         (["EnableEnforcement", "DisableEnforcement"], "setting", name)
     } else {

@@ -142,7 +142,7 @@ pub(super) fn table_timeout(header: &FrameHeader) -> Duration {
 
 /// Rejects requests from any peer but this node.
 pub(crate) fn only_from(session: &Session, node: NodeId) -> Result<(), Rejection> {
-    if session.principal.is_node && session.principal.node == Some(node) {
+    if session.principal.may_be(node) {
         return Ok(());
     }
     let text = format!("the peer's certificate was not issued for node {node}");

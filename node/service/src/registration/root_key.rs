@@ -4,14 +4,13 @@
 //! The registered nodes decide. While a cluster forms there are none, and a node must agree with any other.
 
 use crate::KeyManager;
-use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::service::Service;
 use evenkeel_control::registration::RegistrationError;
 use evenkeel_control::{REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::{NodeRow, nodes_prefix};
-use evenkeel_model::key::successor;
-use evenkeel_model::{ItemView, NodeId, NodeStatus, PartitionId, ShardAddr, ShardId};
-use evenkeel_wire::message::{AskKeyProof, KeyProof, Page, Range, is_encrypted_store};
+use evenkeel_model::catalogue::NodeRow;
+use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
+use evenkeel_wire::message::{AskKeyProof, KeyProof, is_encrypted_store};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::rc::Rc;
 
@@ -84,21 +83,7 @@ async fn attempt<D: Disk, R: Runtime>(
 
 /// The catalogue's nodes, if its leader responds.
 async fn registered<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> Option<Vec<NodeRow>> {
-    let (lower, upper) = (nodes_prefix(), successor(&nodes_prefix()));
-    let request = Range {
-        partition: PartitionId::CATALOGUE,
-        generation: CATALOGUE_GENERATION,
-        consistent: true,
-        reverse: false,
-        items_max: u32::MAX,
-        bytes_max: u32::MAX,
-        lower: &lower,
-        upper: upper.as_deref(),
-        filter: None,
-    };
-    let response = service.ask_leader(&mut None, &request, Kind::Page).await?;
-    let rows = decode::<Page>(&response).ok()?.rows.iter();
-    rows.map(|row| NodeRow::from_attributes(&ItemView::check(&row.item).ok()?.to_attributes()).ok()).collect()
+    super::read_node_rows(&service.ask_leader(&mut None, &super::node_rows(true), Kind::Page).await?)
 }
 
 /// Whether this node has another node's root key. A plaintext node or an earlier release raises no objection.

@@ -4,10 +4,18 @@ use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
 use evenkeel_caller::Error;
 use evenkeel_model::NodeId;
+use evenkeel_model::catalogue::enrollment::EnrollmentRow;
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{self, ClusterState, Done, NodeChange};
+use std::collections::BTreeMap;
 
 impl Client {
+    /// The names of the nodes that have one, including removed and replaced nodes.
+    pub async fn node_names(&self) -> Result<BTreeMap<NodeId, String>, Error> {
+        let rows = self.catalogue_rows(EnrollmentRow::prefix(), EnrollmentRow::from_attributes).await?;
+        Ok(rows.into_iter().map(|row| (row.id, row.name)).collect())
+    }
+
     /// Returns node states, replica counts and repair progress.
     pub async fn cluster_state(&self) -> Result<ClusterState, Error> {
         self.inner().call(&Control(&message::DescribeCluster {}), self.deadline()).await

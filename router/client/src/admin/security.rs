@@ -49,6 +49,11 @@ impl Client {
         Ok(rows.into_iter().find(|row| row.name == name))
     }
 
+    /// Waits until the cached settings are current.
+    pub async fn refresh_security(&self) -> Result<(), Error> {
+        self.inner().refresh_users(self.deadline()).await
+    }
+
     /// The cached settings.
     pub fn known_security(&self) -> Arc<SecurityRows> {
         self.inner().mirror.security.load_full()

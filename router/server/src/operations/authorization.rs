@@ -6,7 +6,7 @@ use evenkeel_audit::key_parameter;
 use evenkeel_client::{KeyHint, now_s};
 use evenkeel_dynamodb::iam::{IamAction, IamRequest};
 use evenkeel_dynamodb::{ApiError, Operation, Rule};
-use evenkeel_policy::{Context, Decision, Holder, Policies, Resource};
+use evenkeel_policy::{Context, Decision, Holder, Policies, Principal, Resource};
 use std::collections::HashMap;
 
 /// What DynamoDB requires on the target of a restore.
@@ -60,7 +60,12 @@ impl Call<'_> {
     }
 
     /// Whether policies allow a restore as DynamoDB does: by its action on the source, and item actions on the target.
-    fn is_restore_allowed(&self, user: &str, policies: &Policies, actions: &[IamAction<'_>]) -> bool {
+    fn is_restore_allowed(
+        &self,
+        user: Principal<'_>,
+        policies: &Policies,
+        actions: &[IamAction<'_>],
+    ) -> bool {
         let (Operation::RestoreTableFromBackup | Operation::RestoreTableToPointInTime, [source, target]) =
             (self.operation, actions)
         else {
@@ -90,7 +95,8 @@ impl Call<'_> {
     }
 
     fn is_revealed(&self, table: &str) -> bool {
-        self.caller.policies(table).is_some_and(|(Signer { user, .. }, policies)| {
+        self.caller.policies(table).is_some_and(|(signer, policies)| {
+            let user = signer.principal();
             let on_all =
                 policies.decide(user, self.operation.name(), Resource::Account, Some(&self.context()));
             on_all == Decision::Allow || policies.reveal(user, table)
@@ -99,7 +105,12 @@ impl Call<'_> {
 
     /// The condition keys that every request has.
     pub(super) fn context(&self) -> Context {
-        Context { operation: self.operation.name(), now_s: now_s(), ..Context::default() }
+        Context {
+            operation: self.operation.name(),
+            now_s: now_s(),
+            origin: self.caller.origin,
+            ..Context::default()
+        }
     }
 
     async fn authorize_actions(
@@ -108,7 +119,7 @@ impl Call<'_> {
         policies: &Policies,
         actions: Vec<IamAction<'_>>,
     ) -> Result<(), ApiError> {
-        if self.is_restore_allowed(&signer.user, policies, &actions) {
+        if self.is_restore_allowed(signer.principal(), policies, &actions) {
             return Ok(());
         }
         let (mut tables, mut resolved, now_s) = (HashMap::new(), Ok(()), now_s());
@@ -132,6 +143,7 @@ impl Call<'_> {
                 }
             }
             (action.context.operation, action.context.now_s) = (self.operation.name(), now_s);
+            action.context.origin = self.caller.origin;
             self.decide(signer, policies, &action)?;
         }
         // Denials come first, so that they reveal nothing about the table.
@@ -140,7 +152,7 @@ impl Call<'_> {
 
     fn decide(&self, signer: &Signer, policies: &Policies, action: &IamAction<'_>) -> Result<(), ApiError> {
         let (user, name, resource, context) =
-            (&*signer.user, action.name, action.resource(), Some(&action.context));
+            (signer.principal(), action.name, action.resource(), Some(&action.context));
         let table = resource.table();
         let reason = match policies.decide(user, name, resource, context) {
             Decision::Allow => return Ok(()),
@@ -162,6 +174,6 @@ impl Call<'_> {
                 }
             }
         };
-        self.caller.deny(ApiError::access_denied(user, name, self.region, resource, &reason))
+        self.caller.deny(ApiError::access_denied(user.name, name, self.region, resource, &reason))
     }
 }

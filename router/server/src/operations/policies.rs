@@ -146,7 +146,7 @@ fn check_own_access(
     let Scope::Resource(resource) = holder.scope() else { return Ok(()) };
     let (put, table, context) = (Operation::PutResourcePolicy.name(), resource.table(), call.context());
     let signer = call.caller.signer.as_ref();
-    let user = signer.map_or("", |signer| &signer.user);
+    let user = signer.map(|signer| signer.principal()).unwrap_or_default();
     let has = |needed, shows| {
         signer.is_none_or(|signer| lacking(&signer.rights, Rule::Requires(needed), table, shows).is_none())
     };
@@ -172,14 +172,14 @@ fn check_own_access(
     // A write that a policy allows can return the item, so it also needs read permission.
     let mut actions = operations.chain(ITEM_ACTIONS).chain(indirect);
     let Some((gained, _)) =
-        actions.find(|&(action, needed)| new.may_allow(user, action) && !has(needed, true))
+        actions.find(|&(action, needed)| new.may_allow(user.name, action) && !has(needed, true))
     else {
         return Ok(());
     };
     let reason = format!(
         "because allowing itself dynamodb:{gained} would exceed the user's read and write permissions"
     );
-    call.caller.deny(ApiError::access_denied(user, put, call.region, resource, &reason))
+    call.caller.deny(ApiError::access_denied(user.name, put, call.region, resource, &reason))
 }
 
 fn respond(body: serde_json::Value) -> ApiResponse {

@@ -63,7 +63,7 @@ async fn run_as(
         began,
         client,
         throughput,
-        caller: &Caller { signer, is_held: true, forbidden: &forbidden },
+        caller: &Caller { origin: Default::default(), signer, is_held: true, forbidden: &forbidden },
         region: "eu-west-1",
         host: "localhost",
         body: &Bytes::copy_from_slice(body.as_bytes()),
@@ -98,7 +98,8 @@ async fn a_stale_table_definition_causes_no_denial() {
         create_table(&other, "ships", key).await;
         for (owner, expected) in [("ann", 200), ("bob", 400)] {
             let rights = Arc::new(Permissions::Only([].into()));
-            let signer = Some(Signer { user: "ann".into(), rights, policies: policies.clone() });
+            let signer =
+                Some(Signer { session: None, user: "ann".into(), rights, policies: policies.clone() });
             let body = format!(r#"{{"TableName":"ships","Key":{{"{key}":{{"S":"{owner}"}}}}}}"#);
             let (status, text) =
                 run_as(signer, &throughput(), (&client, None), Operation::GetItem, &body).await;

@@ -434,7 +434,7 @@ mod tests {
                 evaluator.look(now_s).is_empty()
             })
         };
-        let expired = "evenkeel_certificate_expires_seconds{instance=\"db1\"} 0";
+        let expired = "evenkeel_certificate_urgency{instance=\"db1\"} 4";
         assert_eq!(resolved_after_s("EvenkeelCertificateEnds", expired, false), None);
         assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", false), Some(LOOK_S));
         assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", true), Some(DAY_S + LOOK_S));

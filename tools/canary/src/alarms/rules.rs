@@ -127,7 +127,7 @@ mod tests {
                 "5m",
             ),
             ("EvenkeelDiskFull", "max by (instance, node) (evenkeel_disk_full) > 0", "0m"),
-            ("EvenkeelCertificateEndsNow", "evenkeel_certificate_expires_seconds < 604800", "1h"),
+            ("EvenkeelCertificateEndsNow", "evenkeel_certificate_urgency > 2", "1h"),
             (
                 "EvenkeelTableFails",
                 "sum by (table) (rate(evenkeel_router_table_requests_total{outcome=\"failed\"}[5m])) / \
@@ -193,7 +193,7 @@ mod tests {
                 "max by (instance, node, kind) (evenkeel_background_jobs_failing) > 0",
                 "5m",
             ),
-            ("EvenkeelCertificateEnds", "evenkeel_certificate_expires_seconds < 2592000", "1h"),
+            ("EvenkeelCertificateEnds", "evenkeel_certificate_urgency > 1", "1h"),
             ("EvenkeelCopiesMissing", "max(evenkeel_cluster_replicas_missing) > 0", "30m"),
             ("EvenkeelDiskFillsUp", &*fills_up, "10m"),
             (

@@ -5,12 +5,11 @@ use Severity::{Critical, Warning};
 
 const MINUTE: u32 = 60;
 const HOUR: u32 = 60 * MINUTE;
-const DAY_S: f64 = 86_400.0;
 const NODE: &[&str] = &["instance", "node"];
 
 /// Item requests with any outcome.
 const ASKED: Term = rate("evenkeel_router_table_requests_total", 5);
-const CERTIFICATE: Value = each(&[gauge("evenkeel_certificate_expires_seconds")]);
+const CERTIFICATE: Value = each(&[gauge("evenkeel_certificate_urgency")]);
 
 /// All alarms, the most urgent ones first.
 pub const ALARMS: &[Alarm] = &[
@@ -105,11 +104,11 @@ pub const ALARMS: &[Alarm] = &[
         name: "EvenkeelCertificateEndsNow",
         value: CERTIFICATE,
         per: None,
-        when: Threshold::Below(7.0 * DAY_S),
+        when: Threshold::Above(2.0),
         lasts_s: HOUR,
         severity: Critical,
         shown: DisplayUnit::Number,
-        summary: "A certificate of {instance} expires in less than 7 days",
+        summary: "A certificate of {instance} is about to expire",
         remedy: "Once it expires, the process cannot connect to the cluster. Run `evenkeel certs renew` and \
              replace the files; no restart is needed.",
         page: "certificates.md#renew-them",
@@ -359,11 +358,11 @@ pub const ALARMS: &[Alarm] = &[
         name: "EvenkeelCertificateEnds",
         value: CERTIFICATE,
         per: None,
-        when: Threshold::Below(30.0 * DAY_S),
+        when: Threshold::Above(1.0),
         lasts_s: HOUR,
         severity: Warning,
         shown: DisplayUnit::Number,
-        summary: "A certificate of {instance} expires in less than 30 days",
+        summary: "A certificate of {instance} expires soon",
         remedy: "Run `evenkeel certs renew` and replace the files; no restart is needed.",
         page: "certificates.md#renew-them",
     },

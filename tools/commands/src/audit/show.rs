@@ -66,7 +66,7 @@ impl ShowArguments {
         self.selects(event.event_category, event.outcome)
             && is_like(&self.action, &event.event_name)
             && is_like(&self.request_id, event.request_id.as_deref().unwrap_or_default())
-            && [&None, &sender.user_name, &sender.access_key_id].contains(&&self.user)
+            && [&None, &sender.user_name, &sender.access_key_id, &sender.subject].contains(&&self.user)
             && self.table.as_ref().is_none_or(has_table)
     }
 }
@@ -198,6 +198,7 @@ fn summary(event: &Event) -> String {
         Some(name) => name.clone(),
         None => "-".to_owned(),
     };
+    let user = sender.subject.iter().fold(user, |role, subject| format!("{role} {subject:?}"));
     let resources: Vec<String> =
         event.resources.iter().map(|one| format!("{}/{}", one.kind, one.name)).collect();
     let (outcome, count) = (format!("{:?}", event.outcome), event.event_count.to_string());

@@ -14,9 +14,14 @@ const ABSENT: Option<u64> = Some(0);
 
 /// Restores revocations, since the new cluster may have the same CA, and the other settings of the whole cluster.
 pub async fn restore_cluster_settings(client: &Client, lost: &Catalogue) -> Result<(), Error> {
-    for prefix in
-        [evenkeel_trust::REVOKED_PREFIX, DELETED_USER_PREFIX, HOME_SETTING, ALIAS_PREFIX, SELECTION_PREFIX]
-    {
+    for prefix in [
+        evenkeel_trust::REVOKED_PREFIX,
+        DELETED_USER_PREFIX,
+        HOME_SETTING,
+        ALIAS_PREFIX,
+        evenkeel_policy::ROLE_PREFIX,
+        SELECTION_PREFIX,
+    ] {
         copy(client, lost, |name| name.starts_with(prefix)).await?;
     }
     Ok(())

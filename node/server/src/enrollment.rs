@@ -1,0 +1,193 @@
+//! What happens before a node's first start: it gets an id, or checks that it may form a cluster.
+//!
+//! The protocol is in `evenkeel_node_service::enrollment`. It runs here on a temporary core.
+
+mod record;
+mod seeds;
+
+pub(crate) use record::Record;
+pub(crate) use seeds::QuicSeeds;
+
+use crate::config::NodeConfig;
+use crate::identity::{Identity, Owner};
+use crate::peers::Peers;
+use crate::process::{NodeError, await_ready, random};
+use crate::shard::ShardError;
+use crate::transport::{ApplicantHandler, QuicTransport};
+use crate::{revocations, store};
+use evenkeel_control::registration::RegistrationError;
+use evenkeel_control::{ControlError, Nodes};
+use evenkeel_driver::{Core, CoreConfig, IoBackend, Placement, run_core};
+use evenkeel_host::Runtime;
+use evenkeel_host::join::{all, unless};
+use evenkeel_model::{ClusterId, NodeId, ShardId};
+use evenkeel_node_service::enrollment::{Applicant, Bootstrap, RETRY_INTERVAL, Seeds, membership};
+use evenkeel_process::TlsSection;
+use evenkeel_process::config::in_url;
+use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
+use evenkeel_trust::Trust;
+use evenkeel_wire::message::NamedNode;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// How long a node with `form = true` waits for the others, which may not have started.
+const FORM_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Gives an empty node without `node.id` its id, and stores that. Calls `report` repeatedly with why it waits.
+///
+/// # Errors
+/// See [`NodeError`]. Setting `given_up` cancels with [`NodeError::Stopped`].
+pub fn enroll(
+    config: &mut NodeConfig,
+    given_up: &AtomicBool,
+    report: Box<dyn Fn(&str) + Send>,
+) -> Result<(), NodeError> {
+    let Some(name) = config.node.name.clone().filter(|_| config.node.id == 0) else { return Ok(()) };
+    let nonce = Record::nonce(&config.node.data)?;
+    let own = NamedNode { name, nonce, address: config.own().into() };
+    let port = Port::of(config, config.own().port, config.seeds())?;
+    let assignment = port.run(Some(own), given_up, async move |core, seeds, applicant| {
+        applicant.expect("it was given a name").run(&core.runtime(), &seeds, report).await
+    })?;
+    Record::assign(&config.node.data, &assignment)?;
+    config.set_id(assignment.id.0);
+    Ok(())
+}
+
+/// Keeps a wiped node whose configuration still has `form = true` from creating a second catalogue.
+///
+/// # Errors
+/// Another node knows this one's id.
+pub fn check_forming(config: &NodeConfig, given_up: &AtomicBool) -> Result<(), NodeError> {
+    if !config.cluster.form || store::stored_shards(&config.node).is_some() {
+        return Ok(());
+    }
+    let node = config.node.id;
+    let others = config.cluster.nodes.iter().filter(|other| other.id != node);
+    let port =
+        Port::of(config, 0, others.map(|other| format!("{}:{}", in_url(&other.host), other.port)).collect())?;
+    let is_registered = port.run(None, given_up, async move |core, seeds, _| {
+        let runtime = core.runtime();
+        let ask = |seed| runtime.within(FORM_CHECK_TIMEOUT, membership(&seeds, seed));
+        let responses = all(seeds.resolve().await.into_iter().map(ask)).await;
+        responses.iter().flatten().flatten().any(|(_, found)| found.registered.contains(&NodeId(node)))
+    })?;
+    if !is_registered {
+        return Ok(());
+    }
+    let rejection =
+        RegistrationError { reason: ControlError::OtherDisk(NodeId(node)).to_string(), is_removed: false };
+    Err(NodeError::Shard { node, shard: ShardId(0), source: Box::new(ShardError::Refused(rejection)) })
+}
+
+/// Forms a cluster of at least `node_count` empty nodes, unless it exists. Returns whether it is new.
+///
+/// # Errors
+/// Why there is no cluster after `timeout`.
+pub fn bootstrap(
+    cluster: ClusterId,
+    seeds: Vec<String>,
+    tls: TlsSection,
+    node_count: usize,
+    timeout: Duration,
+    report: Box<dyn Fn(&str) + Send>,
+) -> Result<bool, String> {
+    let has_ipv6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
+    let any: IpAddr = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+    let port = Port { cluster, owner: Owner::Admin, tls, listen: SocketAddr::new(any, 0), seeds };
+    let result = port.run(None, &AtomicBool::new(false), async move |core, seeds, _| {
+        let (mut bootstrap, began) = (Bootstrap::new(node_count), core.now());
+        while let Err(reason) = bootstrap.attempt(&seeds).await {
+            if began.elapsed() >= timeout {
+                return Err(reason);
+            }
+            report(&reason);
+            core.sleep(RETRY_INTERVAL).await;
+        }
+        Ok(bootstrap.has_formed())
+    });
+    result.map_err(|error| error.to_string())?
+}
+
+/// The endpoint of a temporary core.
+struct Port {
+    cluster: ClusterId,
+    owner: Owner,
+    tls: TlsSection,
+    listen: SocketAddr,
+    seeds: Vec<String>,
+}
+
+impl Port {
+    fn of(config: &NodeConfig, port: u16, seeds: Vec<String>) -> Result<Port, NodeError> {
+        let (owner, listen) = (Owner::Node(NodeId(config.node.id)), SocketAddr::new(config.listen(), port));
+        Ok(Port { cluster: config.cluster_id()?, owner, tls: config.tls.clone(), listen, seeds })
+    }
+
+    /// Runs `work` on a new core. With `own`, it meanwhile serves requests as that empty node.
+    fn run<T: Send + 'static>(
+        self,
+        own: Option<NamedNode>,
+        given_up: &AtomicBool,
+        work: impl AsyncFnOnce(Core, QuicSeeds, Option<Rc<Applicant>>) -> T + Send + 'static,
+    ) -> Result<T, NodeError> {
+        let trust = Trust::new(None);
+        let (identity, _renewal) = Identity::follow(self.owner, &self.tls, &trust)?;
+        let ((stop, stopped), (running, ended)) = (oneshot::channel::<()>(), mpsc::channel());
+        let config = CoreConfig {
+            name: "enrollment".to_owned(),
+            placement: Placement::Unbound,
+            backend: IoBackend::Portable,
+        };
+        let core = run_core(config, move |core| async move {
+            let _running = running;
+            let applicant = own.map(|own| Rc::new(Applicant::new(self.cluster, own)));
+            let (endpoint, seeds) = self.open(&core, identity.borrow().clone(), applicant.clone())?;
+            let stopped = async {
+                unless(revocations::guard(&core, &endpoint, &identity, &trust), stopped).await;
+            };
+            let result = unless(stopped, work(core.clone(), seeds, applicant)).await;
+            endpoint.shutdown().await;
+            result.ok_or(NodeError::Stopped { node: 0 })
+        });
+        let core = core.map_err(|error| NodeError::Enrollment(error.to_string()))?;
+        await_ready(&ended, given_up);
+        drop(stop);
+        core.join().map_err(|error| NodeError::Enrollment(error.to_string()))?
+    }
+
+    fn open(
+        self,
+        core: &Core,
+        identity: Identity,
+        applicant: Option<Rc<Applicant>>,
+    ) -> Result<(Endpoint, QuicSeeds), NodeError> {
+        let config = EndpointConfig {
+            addr: self.listen,
+            server_tls: Some(identity.server),
+            client_tls: identity.client,
+            reset_key: Some(identity.reset_key),
+            spin: Duration::ZERO,
+            limits: EndpointLimits::default(),
+        };
+        let endpoint =
+            Endpoint::bind(core, config).map_err(|error| NodeError::Enrollment(error.to_string()))?;
+        let nodes = Rc::new(Nodes::new(Vec::new(), Vec::new()));
+        let peers = Rc::new(Peers::new(
+            core.clone(),
+            endpoint.clone(),
+            self.cluster,
+            NodeId(0),
+            random(),
+            nodes,
+            Arc::default(),
+        ));
+        let transport = QuicTransport::new(core.runtime(), peers.clone(), None);
+        core.spawn(endpoint.run(ApplicantHandler { applicant, transport }));
+        Ok((endpoint, QuicSeeds { cluster: self.cluster, peers, seeds: self.seeds }))
+    }
+}

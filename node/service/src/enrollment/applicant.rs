@@ -1,0 +1,132 @@
+//! An empty node that waits for an id.
+
+use super::{RETRY_INTERVAL, Seeds, membership, sample};
+use crate::access::rules::rule;
+use crate::mutants::INITIAL_MEMBER_BY_NAME;
+use crate::response::{Rejection, malformed, reply};
+use crate::session::{Session, check_cluster};
+use crate::transport::{encoder, refusal_text};
+use bytes::Bytes;
+use evenkeel_host::Runtime;
+use evenkeel_host::join::all;
+use evenkeel_model::{ClusterId, NodeId};
+use evenkeel_wire::message::{AskMembership, Done, Enroll, Enrolled, FormCluster, Membership, NamedNode};
+use evenkeel_wire::{Frame, Kind, RefusalCode, decode};
+use std::cell::{Cell, RefCell};
+
+/// A node's place in its cluster. It must be durable before the node acts as a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    /// Its id.
+    pub id: NodeId,
+    /// The catalogue's initial members, if it is one of them.
+    pub initial_members: Vec<NamedNode>,
+}
+
+/// An empty node.
+pub struct Applicant {
+    cluster: ClusterId,
+    own: NamedNode,
+    has_seen_member: Cell<bool>,
+    /// What the operator's bootstrap has requested.
+    formation: RefCell<Option<Assignment>>,
+    reason: RefCell<String>,
+}
+
+impl Applicant {
+    /// A node whose nonce is durable.
+    pub fn new(cluster: ClusterId, own: NamedNode) -> Applicant {
+        let reason = RefCell::new("it is starting".to_owned());
+        Applicant { cluster, own, has_seen_member: Cell::new(false), formation: RefCell::default(), reason }
+    }
+
+    /// Waits for an id. Calls `report` with the reason after each failed attempt.
+    pub async fn run(&self, runtime: &impl Runtime, seeds: &dyn Seeds, report: impl Fn(&str)) -> Assignment {
+        loop {
+            match self.attempt(runtime, seeds).await {
+                Ok(assignment) => return assignment,
+                Err(reason) => {
+                    report(&reason);
+                    self.reason.replace(reason);
+                }
+            }
+            runtime.sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn attempt(&self, runtime: &impl Runtime, seeds: &dyn Seeds) -> Result<Assignment, String> {
+        let responses =
+            all(sample(runtime, seeds).await.into_iter().map(|seed| membership(seeds, seed))).await;
+        let members: Vec<_> = responses.iter().flatten().filter(|(_, found)| found.own.is_member()).collect();
+        let Some((address, _)) = members.first() else {
+            let failure = responses.iter().filter_map(|response| response.as_ref().err()).min();
+            let failure = failure.map(|reason| format!(" ({reason})")).unwrap_or_default();
+            if self.has_seen_member.get() {
+                return Err(format!("no member of the cluster responds{failure}"));
+            }
+            return self.formation.take().ok_or(format!(
+                "no member of the cluster responds{failure}; if the cluster is new, run `evenkeel bootstrap`"
+            ));
+        };
+        self.has_seen_member.set(true);
+        let is_registered = |id| members.iter().any(|(_, found)| found.registered.contains(&id));
+        let is_own = |node: &&NamedNode| {
+            node.name == self.own.name
+                && (node.nonce == self.own.nonce && !is_registered(node.address.id)
+                    || runtime.mutant_enabled(INITIAL_MEMBER_BY_NAME))
+        };
+        for (_, Membership { initial_members, .. }) in &members {
+            if let Some(own) = initial_members.iter().find(is_own) {
+                return Ok(Assignment { id: own.address.id, initial_members: initial_members.clone() });
+            }
+        }
+        let request = Enroll { cluster: self.cluster, node: self.own.clone(), forward: true };
+        let response = seeds.request(*address, &encoder(&request)).await;
+        let response = response.map_err(|reason| format!("{address}: {reason}"))?;
+        match decode::<Enrolled>(&response).map_err(|_| refusal_text(&response))?.into() {
+            Enrolled::As(id) => Ok(Assignment { id, initial_members: Vec::new() }),
+            Enrolled::Wait(reason) => Err(reason),
+        }
+    }
+
+    /// The response to a request.
+    pub fn serve(&self, session: &Session, frame: &Frame) -> Bytes {
+        self.handle(session, frame).unwrap_or_else(|rejection| rejection.reply(&frame.header))
+    }
+
+    fn handle(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+        match Kind::from_number(frame.header.kind) {
+            Some(kind) if !rule(kind).admits(session.principal) => {
+                Err(Rejection::new(RefusalCode::Forbidden, rule(kind).denial(session, kind)))
+            }
+            Some(Kind::AskMembership) => {
+                check_cluster(
+                    self.cluster,
+                    decode::<AskMembership>(frame).map_err(malformed)?.cluster.0.into(),
+                )?;
+                let (initial_members, nodes, registered, catalogue) = Default::default();
+                let (own, is_formed) = (self.own.clone(), self.has_seen_member.get());
+                Ok(reply(
+                    &frame.header,
+                    &Membership { own, is_formed, initial_members, nodes, registered, catalogue },
+                ))
+            }
+            Some(Kind::FormCluster) => {
+                let request = decode::<FormCluster>(frame).map_err(malformed)?;
+                check_cluster(self.cluster, request.cluster.0.into())?;
+                let initial_members: Vec<NamedNode> =
+                    request.initial_members.iter().map(Into::into).collect();
+                let own = initial_members.first().filter(|first| first.nonce == self.own.nonce);
+                let id = own.ok_or_else(|| self.waiting())?.address.id;
+                self.formation.replace(Some(Assignment { id, initial_members }));
+                Ok(reply(&frame.header, &Done {}))
+            }
+            _ => Err(self.waiting()),
+        }
+    }
+
+    fn waiting(&self) -> Rejection {
+        let text = format!("{} is empty and waits for an id: {}", self.own.name, self.reason.borrow());
+        Rejection::new(RefusalCode::Overloaded, text)
+    }
+}

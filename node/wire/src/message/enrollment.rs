@@ -1,0 +1,112 @@
+//! Messages by which empty nodes find a cluster and get their ids. Each names the cluster, and needs no handshake.
+
+use super::NodeAddress;
+use evenkeel_model::{ClusterId, NodeId, ShardAddr};
+use rkyv::{Archive, Serialize};
+
+/// A node with its name.
+#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+pub struct NamedNode {
+    /// The name, which outlasts the node's data.
+    pub name: String,
+    /// Identifies the empty data directory.
+    pub nonce: u64,
+    /// Its address. The id is 0 until one is assigned.
+    pub address: NodeAddress,
+}
+
+/// Requests a node's [`Membership`].
+#[derive(Archive, Serialize, Clone, Copy, Debug)]
+pub struct AskMembership {
+    /// The sender's cluster.
+    pub cluster: ClusterId,
+}
+
+/// What a node knows of its cluster without a quorum.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Membership {
+    /// The node.
+    pub own: NamedNode,
+    /// Whether it is a member, or has seen one.
+    pub is_formed: bool,
+    /// The catalogue's initial members, if it is one of them.
+    pub initial_members: Vec<NamedNode>,
+    /// The nodes that it knows.
+    pub nodes: Vec<NodeAddress>,
+    /// Those that it knows to have registered.
+    pub registered: Vec<NodeId>,
+    /// The catalogue's shards.
+    pub catalogue: Vec<ShardAddr>,
+}
+
+/// Makes an empty node the first member of a new cluster. The response is `Done`.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct FormCluster {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The catalogue's initial members, starting with the receiver.
+    pub initial_members: Vec<NamedNode>,
+}
+
+/// Requests an id for a node, or records the name of one that has an id.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct Enroll {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The node.
+    pub node: NamedNode,
+    /// Whether the receiver passes the request on to the catalogue's leader.
+    pub forward: bool,
+}
+
+/// The response to [`Enroll`].
+#[derive(Archive, Serialize, Clone, Debug)]
+pub enum Enrolled {
+    /// The node's id; durable.
+    As(NodeId),
+    /// Why the node must wait.
+    Wait(String),
+}
+
+impl NamedNode {
+    /// Whether it has an id.
+    pub fn is_member(&self) -> bool {
+        self.address.id != NodeId(0)
+    }
+}
+
+impl From<&ArchivedNamedNode> for NamedNode {
+    fn from(node: &ArchivedNamedNode) -> NamedNode {
+        NamedNode { name: node.name.to_string(), nonce: node.nonce.into(), address: (&node.address).into() }
+    }
+}
+
+impl From<&ArchivedMembership> for Membership {
+    fn from(membership: &ArchivedMembership) -> Membership {
+        Membership {
+            own: (&membership.own).into(),
+            is_formed: membership.is_formed,
+            initial_members: membership.initial_members.iter().map(Into::into).collect(),
+            nodes: membership.nodes.iter().map(Into::into).collect(),
+            registered: membership.registered.iter().map(Into::into).collect(),
+            catalogue: membership.catalogue.iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl From<&ArchivedEnrolled> for Enrolled {
+    fn from(enrolled: &ArchivedEnrolled) -> Enrolled {
+        match enrolled {
+            ArchivedEnrolled::As(id) => Enrolled::As(id.into()),
+            ArchivedEnrolled::Wait(reason) => Enrolled::Wait(reason.to_string()),
+        }
+    }
+}
+
+crate::kinds!(
+    AskMembership => AskMembership,
+    Membership => Membership,
+    FormCluster => FormCluster,
+    Enroll => Enroll,
+    Enrolled => Enrolled,
+);

@@ -1,0 +1,83 @@
+//! `evenkeel bootstrap`: forms a cluster from nodes without configured ids, and waits until they are up.
+
+use crate::cluster::ClusterArguments;
+use crate::output::{Output, print, print_json, tell};
+use clap::Args;
+use evenkeel_client::{ClientFile, TlsFiles};
+use evenkeel_model::NodeStatus;
+use evenkeel_process::{Reminder, TlsSection};
+use serde_json::json;
+use std::error::Error;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Arguments of `evenkeel bootstrap`.
+#[derive(Args)]
+pub struct BootstrapArguments {
+    /// Number of nodes to wait for. Three or more need three zones; fewer keep one replica.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    nodes: u16,
+    /// How long to wait.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = evenkeel_units::duration::parse)]
+    wait: Duration,
+    /// Only wait for the nodes of an existing cluster.
+    #[arg(long)]
+    no_form: bool,
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// Runs the command.
+pub fn run(arguments: &BootstrapArguments) -> Result<(), Box<dyn Error>> {
+    let BootstrapArguments { nodes, wait, no_form, cluster } = arguments;
+    let (began, file, wanted) = (Instant::now(), ClientFile::read(cluster.file())?, usize::from(*nodes));
+    let id = cluster.id()?.ok_or_else(|| {
+        format!("{} must have the nodes' cluster id: cluster = \"ID\"", cluster.file().display())
+    })?;
+    let TlsFiles { ca, certificate, key } = file.tls;
+    let tls = TlsSection { ca, certificate, key };
+    let is_new = !no_form
+        && count_up(cluster).is_err()
+        && evenkeel_node::bootstrap(id, file.seeds, tls, wanted, *wait, progress())
+            .map_err(|reason| format!("cannot form the cluster: {reason}"))?;
+    let report = progress();
+    let up = loop {
+        let reason = match count_up(cluster) {
+            Ok(up) if up >= wanted => break up,
+            Ok(up) => format!("{up} of {wanted} nodes are up"),
+            Err(reason) => reason,
+        };
+        if began.elapsed() >= *wait {
+            return Err(
+                format!("the cluster is not ready after {wait:?}: {reason}; see the nodes' logs").into()
+            );
+        }
+        report(&reason);
+        std::thread::sleep(POLL_INTERVAL);
+    };
+    Ok(match cluster.output {
+        Output::Json => print_json(&json!({ "cluster": id.to_string(), "formed": is_new, "nodes_up": up })),
+        Output::Table => {
+            print(&format!("cluster {id} {}; nodes up: {up}\n", if is_new { "is formed" } else { "exists" }))
+        }
+    }?)
+}
+
+fn progress() -> Box<dyn Fn(&str) + Send> {
+    let reminder = Reminder::default();
+    Box::new(move |reason| {
+        if reminder.is_due(reason) {
+            tell(format_args!("waiting: {reason}"));
+        }
+    })
+}
+
+fn count_up(cluster: &ClusterArguments) -> Result<usize, String> {
+    let mut up = 0;
+    let counted = cluster.ask(async |client| {
+        up = client.cluster_state().await?.nodes.iter().filter(|node| node.life == NodeStatus::Up).count();
+        Ok(())
+    });
+    counted.map(|()| up).map_err(|error| error.to_string())
+}

@@ -1,0 +1,67 @@
+//! `evenkeel user apply`: makes a user match a declaration whose secrets are in files.
+
+use super::{UserError, parse, right};
+use clap::Args;
+use evenkeel_authentication::access_key::open_secret;
+use evenkeel_authentication::{AccessKey, SealingKey, hash_of_pass};
+use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
+use evenkeel_model::catalogue::AccessKeyRow;
+use evenkeel_process::config::read_secret;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Clone, Debug)]
+pub struct Declaration {
+    /// User name.
+    name: String,
+    /// File with the access key ID: 16 to 128 letters and digits.
+    #[arg(long, value_name = "FILE")]
+    access_key_id_file: PathBuf,
+    /// File with the secret access key: at least 16 characters.
+    #[arg(long, value_name = "FILE")]
+    secret_access_key_file: PathBuf,
+    /// File with a random password for admin endpoints and the console: at least 16 characters.
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Permissions, as for `user allow`.
+    #[arg(long, required = true, value_name = "PERMISSION[:TABLE]", value_delimiter = ',', value_parser = right)]
+    allow: Vec<String>,
+    /// Keep the previous access key valid, while applications switch to a new ID.
+    #[arg(long)]
+    keep_previous: bool,
+}
+
+pub async fn run(client: &Client, sealing: &SealingKey, declared: &Declaration) -> Result<Value, UserError> {
+    let read = |file: &Path| read_secret(file).map_err(UserError::Declaration);
+    let (name, rights) = (&declared.name, parse(&declared.allow)?);
+    let key = AccessKey {
+        id: read(&declared.access_key_id_file)?,
+        secret: read(&declared.secret_access_key_file)?.into(),
+    };
+    let pass = declared.password_file.as_deref().map(read).transpose()?.map(|text| hash_of_pass(&text));
+    let users = client.users().await?;
+    let owner = users.iter().find(|user| user.keys.iter().any(|row| row.id == key.id));
+    if let Some(other) = owner.filter(|owner| owner.name != *name) {
+        return Err(UserError::Declaration(format!("access key {} belongs to user {}", key.id, other.name)));
+    }
+    let applied = json!({ "UserName": name, "AccessKeyId": key.id, "Rights": rights.words() });
+    let sealed = NewAccessKey { id: key.id.clone(), sealed_secret: key.seal(sealing, name) };
+    let Some(user) = users.iter().find(|user| user.name == *name) else {
+        client.set_user(name, UserSettings { create: Some(sealed), rights: Some(rights), pass }).await?;
+        return Ok(applied);
+    };
+    let is_declared = |row: &AccessKeyRow| {
+        row.id == key.id
+            && open_secret(sealing, name, &row.id, &row.sealed_secret)
+                .is_ok_and(|secret| secret == key.secret)
+    };
+    if !user.keys.iter().any(is_declared) || user.keys.len() > 1 && !declared.keep_previous {
+        let action =
+            if declared.keep_previous && owner.is_none() { UserAction::Rotate } else { UserAction::Replace };
+        client.change_user(name, action(sealed)).await?;
+    }
+    if user.rights != rights || pass.is_some_and(|pass| user.pass != Some(pass)) {
+        client.set_user(name, UserSettings { create: None, rights: Some(rights), pass }).await?;
+    }
+    Ok(applied)
+}
