@@ -21,7 +21,7 @@ pub struct MachinesArguments {
     // Ignore environment variables: those set for applications may point to another cluster.
     /// API URL; may be repeated [default: port 8000 of each router machine].
     #[arg(long = "endpoint", value_name = "URL")]
-    endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     /// CA bundle (PEM) for verifying the API's certificate [default: the cluster's CA].
     #[arg(long, value_name = "FILE")]
     pub ca: Option<PathBuf>,

@@ -1,21 +1,26 @@
 //! `evenkeel rollout`: a zone-by-zone upgrade that rolls back automatically on client-visible impact.
 
 mod commands;
+mod driver;
 mod events;
 mod executor;
 mod finish;
 mod health_check;
+mod kubernetes;
+mod shell;
 mod steps;
 
 use crate::machines::MachinesArguments;
 use crate::output::{PrintError, announce, print, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
+use driver::Driver;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
-use evenkeel_machines::{Fleet, FleetError};
+use evenkeel_machines::FleetError;
 use evenkeel_process::ConfigError;
 use executor::Executor;
+use shell::Shell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,18 +35,30 @@ const CANARY_PER_SECOND: u32 = 10;
 #[derive(Args, Clone, Debug)]
 pub struct RolloutArguments {
     /// Debian package of the new version.
-    #[arg(value_name = "NEW.deb", required_unless_present = "finish", requires = "former")]
+    #[arg(value_name = "NEW.deb", required_unless_present_any = ["finish", "kubernetes"], requires = "former")]
     next: Option<PathBuf>,
     /// Debian package of the current version, reinstalled if the new one causes client-visible errors.
     #[arg(
         long = "rollback-to",
         alias = "back-to",
         value_name = "OLD.deb",
-        required_unless_present = "finish"
+        required_unless_present_any = ["finish", "kubernetes"]
     )]
     former: Option<PathBuf>,
     #[command(flatten)]
     machines: MachinesArguments,
+    /// Upgrade the outdated pods of the stateful sets that match this label selector. Runs in a pod.
+    ///
+    /// The Helm chart runs this after each upgrade; see docs/kubernetes.md.
+    #[arg(long, value_name = "SELECTOR", requires_all = ["endpoints", "admin_token_file"])]
+    #[arg(conflicts_with_all = ["next", "former", "from", "dry_run", "finish"])]
+    kubernetes: Option<String>,
+    /// With --kubernetes: the routers' `admin.token_file`, for reading their metrics.
+    #[arg(long, value_name = "FILE", requires = "kubernetes")]
+    admin_token_file: Option<PathBuf>,
+    /// With --kubernetes: first remove drained nodes that were scaled away, and delete their volume claims.
+    #[arg(long, requires = "kubernetes")]
+    prune: bool,
     /// Number of machines in a zone to upgrade in parallel.
     #[arg(long = "parallel", alias = "at-once")]
     #[arg(value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
@@ -97,12 +114,12 @@ pub enum RolloutError {
     #[error("stopped; to resume, run the same command with --from {0}")]
     Stopped(String),
     /// It was rolled back.
-    #[error("{reason}\nall upgraded machines were rolled back to {}", former.display())]
+    #[error("{reason}\nall upgraded machines were rolled back to {former}")]
     Beaten {
         /// The cause.
         reason: String,
-        /// The package that the machines run again.
-        former: PathBuf,
+        /// The version that the machines run again.
+        former: String,
     },
     /// The rollback failed.
     #[error("{reason}\nthe rollback is incomplete. Run these commands to finish it:\n{commands}")]
@@ -112,7 +129,7 @@ pub enum RolloutError {
         /// What an operator must do.
         commands: String,
     },
-    /// Some or all WALs were not upgraded.
+    /// Some work is left, and the command can be run again.
     #[error("{0}")]
     Unfinished(String),
 }
@@ -135,6 +152,9 @@ impl Packages {
 /// Runs the command.
 pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
     waiting_runtime()?.block_on(async {
+        if let (Some(selector), Some(token_file)) = (&arguments.kubernetes, &arguments.admin_token_file) {
+            return kubernetes::run(arguments, selector, token_file).await;
+        }
         match arguments.next.clone().zip(arguments.former.clone()) {
             Some((next, former)) if !arguments.finish => bring(arguments, Packages { next, former }).await,
             _ => finish::run(&arguments.machines.cluster, arguments.yes).await,
@@ -159,17 +179,29 @@ async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), R
         client.close().await;
         return Ok(print(&commands::of_all(&fleet, steps, &packages)?)?);
     }
-    let (interrupted, canary) = (interrupts()?, canary(arguments, &fleet)?);
-    let mut work = Executor::new(fleet, packages, arguments.timeout, client, canary, interrupted);
-    let done = work.carry_out(steps, from.is_some()).await;
+    let endpoints = arguments.machines.endpoints(&fleet);
+    execute(arguments, Shell { fleet, packages }, steps, client, endpoints).await
+}
+
+/// Runs the steps while a canary probes `endpoints`.
+async fn execute(
+    arguments: &RolloutArguments,
+    driver: impl Driver,
+    steps: Steps,
+    client: Client,
+    endpoints: Vec<String>,
+) -> Result<(), RolloutError> {
+    let (interrupted, canary) = (interrupts()?, canary(arguments, endpoints)?);
+    let mut work = Executor::new(driver, arguments.timeout, client, canary, interrupted);
+    // Pods show their revision, so a Kubernetes rollout always resumes an interrupted one.
+    let done = work.carry_out(steps, arguments.from.is_some() || arguments.kubernetes.is_some()).await;
     work.end().await;
     done
 }
 
 /// Starts the canary that measures client impact.
-fn canary(arguments: &RolloutArguments, fleet: &Fleet) -> Result<CanaryHandle, RolloutError> {
+fn canary(arguments: &RolloutArguments, endpoints: Vec<String>) -> Result<CanaryHandle, RolloutError> {
     let client = ClientFile::read(&arguments.machines.cluster)?;
-    let endpoints = arguments.machines.endpoints(fleet);
     let mut config = CanaryConfig::inside(&client, "rollout", endpoints, CANARY_PER_SECOND);
     config.canary.authorities.clone_from(&arguments.machines.ca);
     Ok(evenkeel_canary::start(config)?)

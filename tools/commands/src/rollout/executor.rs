@@ -1,29 +1,24 @@
-//! Rollout execution: remote commands, waits and health checks.
+//! Rollout execution: waits and health checks around a [`Driver`].
 
+use super::driver::{Driver, POLL_INTERVAL, until};
 use super::health_check::{self, RouterCounts};
 use super::steps::{Package, Step, StepOutcome, Steps};
-use super::{Packages, RolloutError, commands, events};
+use super::{RolloutError, events};
 use crate::output::announce;
 use evenkeel_canary::CanaryHandle;
 use evenkeel_client::Client;
 use evenkeel_client::health::{self, ClusterHealth};
-use evenkeel_machines::{Action, Fleet, FleetError, Machine};
+use evenkeel_machines::Machine;
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Timeout of read-only commands.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
-const INSTALLED_WITHIN: Duration = Duration::from_secs(600);
 /// How long the canary may take to get its key and its first answers.
 const CANARY_WITHIN: Duration = Duration::from_secs(60);
 /// How long the cluster is watched before anything is touched.
 const WATCHED_BEFORE: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Consecutive healthy polls required, since nodes report once per second.
 const HEALTHY_POLLS: u32 = 3;
 /// Why a small cluster has no rollouts.
@@ -31,9 +26,8 @@ const ONE_COPY: &str = "partitions have only one replica, so each restart causes
      install the package by hand";
 
 /// A rollout's context and state.
-pub struct Executor {
-    fleet: Fleet,
-    packages: Packages,
+pub struct Executor<D> {
+    driver: D,
     max_wait: Duration,
     client: Client,
     canary: CanaryHandle,
@@ -45,18 +39,17 @@ pub struct Executor {
     counted: HashMap<String, Option<RouterCounts>>,
 }
 
-impl Executor {
+impl<D: Driver> Executor<D> {
     /// Creates the initial state.
     pub fn new(
-        fleet: Fleet,
-        packages: Packages,
+        driver: D,
         max_wait: Duration,
         client: Client,
         canary: CanaryHandle,
         interrupted: watch::Sender<bool>,
-    ) -> Executor {
+    ) -> Self {
         let (touched, since, counted) = (Vec::new(), Instant::now(), HashMap::new());
-        Executor { fleet, packages, max_wait, client, canary, interrupted, touched, since, counted }
+        Executor { driver, max_wait, client, canary, interrupted, touched, since, counted }
     }
 
     /// Stops the canary and closes the client.
@@ -71,7 +64,8 @@ impl Executor {
     /// If the rollout is rejected, interrupted or rolled back.
     pub async fn carry_out(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
         self.preflight().await.map_err(RolloutError::Refused)?;
-        let text = format!("rollout of {}", self.packages.next.file_name().unwrap_or_default().display());
+        let version = self.driver.version(Package::Next);
+        let text = format!("rollout of {}", Path::new(&version).file_name().unwrap_or_default().display());
         let event = events::begin(&self.client, &text, is_continued).await.map_err(RolloutError::Refused)?;
         let done = self.take(steps).await;
         events::end(&self.client, &event).await;
@@ -101,20 +95,16 @@ impl Executor {
                 }
                 Step::Stopped(from) => return Err(RolloutError::Stopped(from)),
                 Step::Beaten(reason) => {
-                    return Err(RolloutError::Beaten { reason, former: self.packages.former.clone() });
+                    return Err(RolloutError::Beaten {
+                        reason,
+                        former: self.driver.version(Package::Former),
+                    });
                 }
-                Step::Stuck(reason, left) => return Err(self.stuck(reason, &left)),
+                Step::Stuck(reason, left) => {
+                    let commands = self.driver.rollback_commands(&left)?.trim_end().to_owned();
+                    return Err(RolloutError::Stuck { reason, commands });
+                }
             };
-        }
-    }
-
-    fn stuck(&self, reason: String, left: &[Machine]) -> RolloutError {
-        let lines = left
-            .iter()
-            .map(|machine| commands::of_one(&self.fleet, machine, &self.packages, Package::Former));
-        match lines.collect::<Result<String, FleetError>>() {
-            Ok(commands) => RolloutError::Stuck { reason, commands: commands.trim_end().to_owned() },
-            Err(error) => error.into(),
         }
     }
 
@@ -125,7 +115,7 @@ impl Executor {
         if state.copies_wanted < 2 {
             return Err(ONE_COPY.to_owned());
         }
-        self.on_all(self.fleet.machines(), Action::Ready, None, QUERY_TIMEOUT).await?;
+        self.driver.ready(self.driver.machines()).await?;
         until(CANARY_WITHIN, async || self.canary.health())
             .await
             .map_err(|reason| format!("the rollout's canary gets no responses: {reason}"))?;
@@ -146,7 +136,7 @@ impl Executor {
         self.touched.extend_from_slice(&machines);
         self.install(&machines, Package::Next).await?;
         let restarted = async {
-            self.restart(&machines).await?;
+            self.driver.restart(&machines, Package::Next, self.max_wait).await?;
             until(self.max_wait, async || self.whole().await).await
         };
         tokio::select! {
@@ -161,7 +151,7 @@ impl Executor {
     /// by then: another restart would cost their partitions the quorum.
     async fn take_back(&self, machines: &[Machine]) -> Result<(), String> {
         self.install(machines, Package::Former).await?;
-        self.restart(machines).await?;
+        self.driver.restart(machines, Package::Former, self.max_wait).await?;
         if let Err(reason) = until(self.max_wait, async || self.whole().await).await {
             if let Ok(health) = self.health().await {
                 health_check::of_catching_up(&health.problems)?;
@@ -172,41 +162,11 @@ impl Executor {
     }
 
     async fn install(&self, machines: &[Machine], package: Package) -> Result<(), String> {
-        let package = self.packages.of(package);
+        let version = self.driver.version(package);
         for Machine { host, zone, .. } in machines {
-            announce(format_args!("{host}, zone {zone}: {}", package.display()));
+            announce(format_args!("{host}, zone {zone}: {version}"));
         }
-        self.on_all(machines, Action::Bring, Some(package), INSTALLED_WITHIN).await?;
-        self.on_all(machines, Action::Install, None, INSTALLED_WITHIN).await.map(drop)
-    }
-
-    /// Restarts the services of machines in their order, and waits until they are ready.
-    async fn restart(&self, machines: &[Machine]) -> Result<(), String> {
-        for at in 0.. {
-            let with_one = |machine: &Machine| {
-                let units = vec![machine.units.get(at)?.clone()];
-                Some(Machine { units, ..machine.clone() })
-            };
-            let some: Vec<Machine> = machines.iter().filter_map(with_one).collect();
-            if some.is_empty() {
-                break;
-            }
-            let mut started = self.on_all(&some, Action::Restart, None, self.max_wait).await.map(drop);
-            if started.is_ok() {
-                started = until(self.max_wait, async || self.ready(&some).await).await;
-            }
-            if let Err(reason) = started {
-                let shown = self.on_all(&some, Action::Status, None, QUERY_TIMEOUT).await.unwrap_or_default();
-                let shown: String =
-                    shown.into_iter().map(|(_, text)| format!("\n{}", text.trim_end())).collect();
-                return Err(reason + &shown);
-            }
-        }
-        Ok(())
-    }
-
-    async fn ready(&self, machines: &[Machine]) -> Result<(), String> {
-        self.on_all(machines, Action::Ready, None, QUERY_TIMEOUT).await.map(drop)
+        self.driver.install(machines, package).await
     }
 
     async fn health(&self) -> Result<ClusterHealth, String> {
@@ -215,7 +175,7 @@ impl Executor {
 
     async fn whole(&self) -> Result<(), String> {
         for _ in 0..HEALTHY_POLLS {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             health_check::of_cluster(&self.health().await?.state)?;
         }
         Ok(())
@@ -224,7 +184,7 @@ impl Executor {
     /// Completes on any client-visible impact since the last batch started.
     async fn observed(&self) -> String {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let noticed = self.canary.noticed(self.since.elapsed());
             if let (1.., Err(reason)) = (noticed.asked, health_check::of_canary(&noticed)) {
                 return reason;
@@ -242,11 +202,11 @@ impl Executor {
         }
         let (all, recent) = (self.canary.noticed(self.since.elapsed()), self.canary.noticed(began.elapsed()));
         health_check::of_canary(&all)?;
-        self.ready(&self.touched).await?;
+        self.driver.ready(&self.touched).await?;
         // A replica may have fallen behind meanwhile, and the next machines are about to be restarted.
         until(self.max_wait, async || health_check::of_catching_up(&self.health().await?.problems)).await?;
         for machine in self.touched.iter().filter(|machine| machine.has_router()) {
-            health_check::of_ready_router(&recent, &addresses(machine).await)
+            health_check::of_ready_router(&recent, &self.driver.addresses(machine).await)
                 .map_err(|reason| format!("{}: {reason}", machine.host))?;
         }
         let counted = self.count().await?;
@@ -266,31 +226,10 @@ impl Executor {
 
     /// Each machine's router counters.
     async fn count(&self) -> Result<HashMap<String, Option<RouterCounts>>, String> {
-        let with_router = self.fleet.machines().iter().filter(|machine| machine.has_router());
+        let with_router = self.driver.machines().iter().filter(|machine| machine.has_router());
         let with_router: Vec<Machine> = with_router.cloned().collect();
-        let shown = self.on_all(&with_router, Action::RouterMetrics, None, QUERY_TIMEOUT).await?;
+        let shown = self.driver.router_metrics(&with_router).await?;
         Ok(shown.into_iter().map(|(machine, text)| (machine.host, RouterCounts::of(&text))).collect())
-    }
-
-    /// Runs a command on all machines concurrently and returns their output.
-    async fn on_all(
-        &self,
-        machines: &[Machine],
-        action: Action,
-        input: Option<&Path>,
-        within: Duration,
-    ) -> Result<Vec<(Machine, String)>, String> {
-        let mut in_flight = JoinSet::new();
-        for machine in machines.iter().cloned() {
-            let (fleet, input) = (self.fleet.clone(), input.map(Path::to_owned));
-            in_flight.spawn(async move {
-                let command = fleet.command(action, &machine, &[])?;
-                let said = fleet.run(&machine, &command, input.as_deref(), within).await?;
-                Ok::<_, FleetError>((machine, said))
-            });
-        }
-        let ended = in_flight.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();
-        ended.map_err(|error| error.to_string())
     }
 }
 
@@ -304,27 +243,6 @@ fn seen(done: Result<(), String>, interrupted: &watch::Sender<bool>) -> StepOutc
         Ok(()) if *interrupted.borrow() => StepOutcome::Interrupted,
         Ok(()) => StepOutcome::Well,
     }
-}
-
-/// Polls until the check passes.
-///
-/// # Errors
-/// The last failure, on timeout.
-async fn until(within: Duration, look: impl AsyncFn() -> Result<(), String>) -> Result<(), String> {
-    let began = Instant::now();
-    loop {
-        let found = look().await;
-        if found.is_ok() || began.elapsed() > within {
-            return found;
-        }
-        sleep(LOOK_EVERY).await;
-    }
-}
-
-/// A machine's addresses; empty if they cannot be resolved here, as behind a load balancer.
-async fn addresses(machine: &Machine) -> Vec<IpAddr> {
-    let found = tokio::net::lookup_host((machine.host.as_str(), 0)).await;
-    found.map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()
 }
 
 #[cfg(test)]

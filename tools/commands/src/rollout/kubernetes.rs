@@ -1,0 +1,195 @@
+//! The driver for stateful sets with the `OnDelete` update strategy.
+//!
+//! Their pod templates already describe the new version, so deleting a pod upgrades it. A rollback first restores the
+//! templates that the outdated pods were created from, as `kubectl rollout undo` does.
+
+mod api;
+mod objects;
+mod prune;
+
+use super::driver::{Driver, until};
+use super::steps::{Package, Steps};
+use super::{RolloutArguments, RolloutError, execute};
+use crate::output::announce;
+use api::{Api, Kind};
+use evenkeel_client::{Client, ClientConfig};
+use evenkeel_machines::Machine;
+use objects::{Pod, StatefulSet};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Upgrades the outdated pods.
+pub async fn run(
+    arguments: &RolloutArguments,
+    selector: &str,
+    token_file: &Path,
+) -> Result<(), RolloutError> {
+    let api = Api::in_cluster(selector).map_err(RolloutError::Refused)?;
+    if api.list(Kind::StatefulSet).await.map_err(RolloutError::Refused)?.is_empty() {
+        return Err(RolloutError::Refused(format!("no stateful set matches {selector}")));
+    }
+    let client =
+        Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?.for_operator()).await?;
+    if arguments.prune {
+        prune::run(&api, &client).await.map_err(RolloutError::Unfinished)?;
+    }
+    let plan = until(arguments.timeout, async || Plan::read(&api).await).await;
+    let plan = plan.map_err(RolloutError::Refused)?;
+    if plan.outdated.is_empty() {
+        announce("all pods are up to date");
+        client.close().await;
+        return Ok(());
+    }
+    let steps = Steps::new(&plan.outdated, None, usize::from(arguments.at_once), arguments.watch);
+    let steps = steps.expect("no machine to resume at was given");
+    let driver = Kubernetes { api, token_file: token_file.to_owned(), plan };
+    match execute(arguments, driver, steps, client, arguments.machines.endpoints.clone()).await {
+        Err(RolloutError::Stopped(pod)) => {
+            Err(RolloutError::Unfinished(format!("stopped before {pod}; run it again to resume")))
+        }
+        done => done,
+    }
+}
+
+/// The pods before the rollout.
+#[derive(Default)]
+struct Plan {
+    machines: Vec<Machine>,
+    outdated: Vec<Machine>,
+    /// For each set with outdated pods, the controller revision to roll back to.
+    revisions: BTreeMap<String, Value>,
+    next_image: String,
+    former_image: String,
+}
+
+impl Plan {
+    /// Fails until all pods exist and are ready.
+    async fn read(api: &Api) -> Result<Plan, String> {
+        let mut plan = Plan::default();
+        for set in api.list(Kind::StatefulSet).await?.into_iter().map(StatefulSet) {
+            let wanted = set.revision()?;
+            for name in set.pod_names() {
+                let pod = Pod(api.get(Kind::Pod, &name).await?);
+                pod.check_ready()?;
+                plan.machines.push(pod.machine());
+                if pod.revision() != wanted {
+                    plan.outdated.push(pod.machine());
+                    plan.revisions
+                        .insert(set.name().to_owned(), api.get(Kind::Revision, pod.revision()).await?);
+                    (plan.next_image, plan.former_image) = (set.image().to_owned(), pod.image().to_owned());
+                }
+            }
+        }
+        Ok(plan)
+    }
+}
+
+struct Kubernetes {
+    api: Api,
+    token_file: PathBuf,
+    plan: Plan,
+}
+
+impl Kubernetes {
+    async fn pod(&self, machine: &Machine) -> Result<Pod, String> {
+        self.api.get(Kind::Pod, &machine.host).await.map(Pod)
+    }
+
+    /// Returns the pod if it matches its set's template, and otherwise deletes it.
+    async fn reconcile(&self, machine: &Machine) -> Result<Pod, String> {
+        let pod = self.pod(machine).await?;
+        let set = StatefulSet(self.api.get(Kind::StatefulSet, pod.set_name()).await?);
+        if !pod.is_terminating() {
+            if pod.revision() == set.revision()? {
+                return Ok(pod);
+            }
+            self.api.delete(Kind::Pod, &pod.0).await?;
+        }
+        Err(format!("{} is still terminating", machine.host))
+    }
+
+    async fn restore_template(&self, set: &str, revision: &Value) -> Result<(), String> {
+        let before = self.api.get(Kind::StatefulSet, set).await?;
+        self.api.patch(Kind::StatefulSet, set, &revision["data"]).await?;
+        // Return the fields to their managers, or Helm's next server-side apply fails with a conflict.
+        let managers = json!({ "metadata": { "managedFields": before["metadata"]["managedFields"] } });
+        self.api.patch(Kind::StatefulSet, set, &managers).await
+    }
+}
+
+impl Driver for Kubernetes {
+    fn machines(&self) -> &[Machine] {
+        &self.plan.machines
+    }
+
+    fn version(&self, package: Package) -> String {
+        let Plan { next_image, former_image, .. } = &self.plan;
+        match (package, next_image == former_image) {
+            (Package::Next, false) => next_image.clone(),
+            (Package::Former, false) => former_image.clone(),
+            (Package::Next, true) => "the new configuration".to_owned(),
+            (Package::Former, true) => "the previous configuration".to_owned(),
+        }
+    }
+
+    async fn install(&self, _: &[Machine], package: Package) -> Result<(), String> {
+        if package == Package::Former {
+            // Restore untouched sets too, or their next evicted pod would get the bad version.
+            for (set, revision) in &self.plan.revisions {
+                self.restore_template(set, revision).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn restart(&self, machines: &[Machine], package: Package, timeout: Duration) -> Result<(), String> {
+        let poll = async || {
+            let mut ready = Ok(());
+            for machine in machines {
+                match self.reconcile(machine).await {
+                    // A rollback has no alternative, so it waits for the kubelet's retries.
+                    Ok(pod) if package == Package::Next && pod.cannot_start() => return Ok(pod.check_ready()),
+                    pod => ready = ready.and(pod.and_then(|pod| pod.check_ready())),
+                }
+            }
+            ready.map(Ok)
+        };
+        until(timeout, poll).await?
+    }
+
+    async fn ready(&self, machines: &[Machine]) -> Result<(), String> {
+        for machine in machines {
+            self.pod(machine).await?.check_ready()?;
+        }
+        Ok(())
+    }
+
+    async fn router_metrics(&self, machines: &[Machine]) -> Result<Vec<(Machine, String)>, String> {
+        let mut pages = Vec::new();
+        for machine in machines {
+            let address = self.pod(machine).await?.admin_address();
+            let address =
+                address.ok_or_else(|| format!("{} has no address with a port named admin", machine.host))?;
+            pages.push((machine.clone(), api::metrics(address, &self.token_file).await?));
+        }
+        Ok(pages)
+    }
+
+    async fn addresses(&self, machine: &Machine) -> Vec<IpAddr> {
+        let address = self.pod(machine).await.ok().and_then(|pod| pod.admin_address());
+        Vec::from_iter(address.map(|address| address.ip()))
+    }
+
+    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, RolloutError> {
+        let namespace = &self.api.namespace;
+        let mut lines = format!("helm rollback --namespace {namespace} --no-hooks RELEASE\n");
+        lines += "# after each pod, wait until `evenkeel status --check` passes\n";
+        for Machine { host, .. } in machines {
+            lines += &format!("kubectl delete pod --namespace {namespace} {host}\n");
+        }
+        Ok(lines)
+    }
+}
