@@ -1,0 +1,81 @@
+{{- define "evenkeel.node.toml" -}}
+[node]
+data = [{{ range until (int .Values.node.volumes.count) }}"/data/{{ . }}", {{ end }}]
+shards = {{ .Values.node.shards }}
+io_backend = {{ quote .Values.node.ioBackend }}
+memory_bytes = "auto"
+# Pods share their CPUs, unless the kubelet has the static CPU manager policy.
+pin = false
+{{ include "evenkeel.server.toml" . }}
+{{- include "evenkeel.archive.toml" . }}
+{{- end }}
+
+{{- define "evenkeel.router.toml" -}}
+[http]
+listen = "0.0.0.0:8000"
+shutdown_delay_seconds = 5
+{{- if .Values.api.tls }}
+tls = { certificate = "api.crt", key = "api.key" }
+{{- end }}
+[authentication]
+key_file = "users.key"
+{{- if .Values.oidc.kubernetes.enabled }}
+[[authentication.issuers]]
+url = {{ quote .Values.oidc.kubernetes.url }}
+jwks_url = "https://kubernetes.default.svc/openid/v1/jwks"
+ca = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
+token_file = "/var/run/secrets/kubernetes.io/serviceaccount/token"
+{{- end }}
+{{- range .Values.oidc.issuers }}
+[[authentication.issuers]]
+{{ toToml . | trim }}
+{{- end }}
+{{ include "evenkeel.server.toml" . }}
+{{- include "evenkeel.archive.toml" . }}
+{{- end }}
+
+{{- define "evenkeel.canary.toml" -}}
+[canary]
+endpoints = ["{{ include "evenkeel.endpoint" . }}"]
+spool_file = "/var/lib/evenkeel/spool"
+{{- if .Values.api.tls }}
+ca = "api-ca.crt"
+{{- end }}
+[authentication]
+key_file = "users.key"
+{{ include "evenkeel.server.toml" . }}
+{{- end }}
+
+{{- define "evenkeel.client.toml" -}}
+key_file = "/etc/evenkeel/users.key"
+{{ include "evenkeel.connection.toml" . }}
+{{- end }}
+
+{{- define "evenkeel.server.toml" -}}
+[admin]
+listen = "0.0.0.0:9100"
+token_file = "admin-token"
+[cluster]
+{{ include "evenkeel.connection.toml" . }}
+{{- end }}
+
+{{- define "evenkeel.connection.toml" -}}
+seeds = ["{{ include "evenkeel.nodeDomain" . }}:7101"]
+[tls]
+ca = "/etc/evenkeel/ca.crt"
+certificate = "/etc/evenkeel/tls.crt"
+key = "/etc/evenkeel/tls.key"
+{{- end }}
+
+{{- define "evenkeel.archive.toml" }}
+{{- if .Values.archive.url }}
+[archive]
+url = {{ quote .Values.archive.url }}
+options = {{ toJson .Values.archive.options }}
+instance_credentials = {{ .Values.archive.instanceCredentials }}
+{{- end }}
+{{- if .Values.encryption.enabled }}
+[encryption]
+key_file = "root.key"
+{{- end }}
+{{- end }}

@@ -1,0 +1,85 @@
+{{- $release := .Release.Name }}
+{{- $namespace := .Release.Namespace }}
+{{- $tls := .Values.tls }}
+{{- if not .Values.existingSecret }}
+{{- $old := (lookup "v1" "Secret" $namespace (print $release "-keys")).data | default dict }}
+{{- if and (not $old) (lookup "v1" "Service" $namespace (print $release "-node")) }}
+{{- fail (printf "the Secret %s-keys is missing; restore it from a backup, or set existingSecret" $release) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: {{ $release }}-keys, annotations: {helm.sh/resource-policy: keep}}
+# `helm template` cannot look up the old keys, and must not overwrite them.
+immutable: true
+data:
+  {{- range $key, $digits := dict "cluster-id" 32 "admin-token" 64 "users.key" 64 "root.key" 64 }}
+  {{ $key }}: {{ get $old $key | default (randBytes 32 | sha256sum | trunc $digits | b64enc) }}
+  {{- end }}
+{{- end }}
+
+{{- $service := print $release "." $namespace }}
+{{- $api := list $release $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) "localhost" }}
+{{- $certificates := dict
+      "node" (list "node.evenkeel" "*.node.evenkeel")
+      "router" (list "router.evenkeel")
+      "admin" (list "admin.evenkeel")
+      "api" (concat $api .Values.api.names) }}
+{{- if and (eq $namespace "evenkeel") (has $release (list "node" "router" "admin" "client" "metadata")) }}
+{{- fail (printf "%s names a certificate role; use another release name" $service) }}
+{{- end }}
+
+{{- if eq $tls.mode "selfSigned" }}
+{{- $ca := "" }}
+{{- with (lookup "v1" "Secret" $namespace (print $release "-ca")).data }}
+{{- $ca = buildCustomCert (get . "tls.crt") (get . "tls.key") }}
+{{- else }}
+{{- if lookup "v1" "Service" $namespace (print $release "-node") }}
+{{- fail (printf "the Secret %s-ca is missing, and a new CA would split the cluster; restore it" $release) }}
+{{- end }}
+{{- $ca = genCAWithKey "Evenkeel CA" 7300 (genPrivateKey "ecdsa") }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: {{ $release }}-ca, annotations: {helm.sh/resource-policy: keep}}
+immutable: true
+data: {tls.crt: {{ b64enc $ca.Cert }}, tls.key: {{ b64enc $ca.Key }}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: {{ $release }}-ca}
+data: {ca.crt: {{ quote $ca.Cert }}}
+{{- range $role, $names := $certificates }}
+{{- $old := lookup "v1" "Secret" $namespace (print $release "-" $role "-tls") }}
+{{- $request := list $tls.generation $tls.days $names | toJson }}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: {{ $release }}-{{ $role }}-tls, annotations: {evenkeel/request: {{ quote $request }}}}
+type: kubernetes.io/tls
+{{- if eq (dig "metadata" "annotations" "evenkeel/request" "" $old) $request }}
+data: {{ toJson $old.data }}
+{{- else }}
+{{- $new := genSignedCertWithKey (first $names) nil $names (int $tls.days) $ca (genPrivateKey "ecdsa") }}
+data: {ca.crt: {{ b64enc $ca.Cert }}, tls.crt: {{ b64enc $new.Cert }}, tls.key: {{ b64enc $new.Key }}}
+{{- end }}
+{{- end }}
+
+{{- else if eq $tls.mode "certManager" }}
+{{- $_ := required "certManager needs tls.issuerRef.name" $tls.issuerRef.name }}
+{{- range $role, $names := $certificates }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: {{ $release }}-{{ $role }}}
+spec:
+  secretName: {{ $release }}-{{ $role }}-tls
+  issuerRef: {{ toJson $tls.issuerRef }}
+  commonName: {{ first $names }}
+  dnsNames: {{ toJson $names }}
+  duration: {{ mul $tls.days 24 }}h
+  privateKey: {algorithm: ECDSA, rotationPolicy: Always}
+  usages: [digital signature, server auth, client auth]
+{{- end }}
+{{- end }}

@@ -1,0 +1,79 @@
+{{- $labels := include "evenkeel.labels" . | fromYaml }}
+{{- range $component := list "node" "router" "canary" }}
+{{- $name := print $.Release.Name "-" $component }}
+{{- $own := get $.Values $component }}
+{{- $selector := merge (dict "app.kubernetes.io/component" $component) $labels }}
+{{- range $zone := $.Values.zones }}
+{{- if gt (len (print $name "-" $zone)) 52 }}
+{{- fail (printf "%s-%s has more than 52 characters; use a shorter release name" $name $zone) }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: {{ $name }}-{{ $zone }}, labels: {{ toJson $selector }}}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ $own.perZone }}
+  podManagementPolicy: Parallel
+  # The rollout job replaces the pods. Kubernetes would restart all zones at once, and never roll back.
+  updateStrategy: {type: OnDelete}
+  selector:
+    matchLabels: {{ merge (dict "evenkeel/zone" $zone) $selector | toJson }}
+  template:
+    {{- include "evenkeel.pod" (dict "root" $ "component" $component "zone" $zone) | nindent 4 }}
+  {{- if $own.volumes }}
+  volumeClaimTemplates:
+    {{- range until (int $own.volumes.count) }}
+    - metadata: {name: data{{ . }}}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ $own.volumes.size }}}}
+        {{- with $own.volumes.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: {{ $name }}, labels: {{ toJson $selector }}}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{ toJson $selector }}
+  ports: [{name: admin, port: 9100}]
+{{- if ne $component "canary" }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: {{ $name }}, labels: {{ toJson $selector }}}
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {{ toJson $selector }}}
+{{- end }}
+{{- end }}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: {{ .Release.Name }}, labels: {{ toJson $labels }}, annotations: {{ toJson .Values.api.annotations }}}
+spec:
+  type: {{ .Values.api.type }}
+  selector: {{ merge (dict "app.kubernetes.io/component" "router") $labels | toJson }}
+  ports: [{name: api, port: 8000}]
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: {{ .Release.Name }}, annotations: {{ toJson .Values.serviceAccountAnnotations }}}
+{{- if .Values.console.enabled }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: {{ .Release.Name }}-console, labels: {{ toJson $labels }}}
+spec:
+  minReadySeconds: 10
+  selector:
+    matchLabels: {{ merge (dict "app.kubernetes.io/component" "console") $labels | toJson }}
+  template:
+    {{- include "evenkeel.pod" (dict "root" . "component" "console") | nindent 4 }}
+{{- end }}

@@ -1,0 +1,103 @@
+# Required: NAME:TAG of an image built from tools/package/container/Containerfile.
+image: ""
+imagePullSecrets: []
+clusterDomain: cluster.local
+
+# A partition's replicas are in different zones.
+zones: [a, b, c]
+# The machine label whose values `zones` lists, usually topology.kubernetes.io/zone. If empty, pods run in any zone.
+zoneLabel: ""
+# Change this to restart all servers with a monitored rollout.
+restart: 0
+
+# node, router and canary also take:
+#   settings: keys of docs/configuration.md, such as {storage: {wal_bytes_max: 8589934592}}
+#   nodeSelector, tolerations, priorityClassName, podAnnotations, envFrom, extraVolumes, extraVolumeMounts
+node:
+  perZone: 1
+  # Never run two nodes on one machine.
+  antiAffinity: true
+  # One per CPU. It can be raised, but not lowered.
+  shards: 2
+  resources:
+    limits: {cpu: 2, memory: 8Gi}
+  # One claim per drive. Fixed at installation.
+  volumes: {count: 1, size: 100Gi, storageClass: ""}
+  # "auto" falls back to the portable backend; with "io_uring" a node exits instead.
+  ioBackend: auto
+  # A profile that allows io_uring, relative to the kubelet's seccomp directory. If empty, the runtime's default.
+  seccompProfile: ""
+router:
+  perZone: 1
+  resources:
+    requests: {cpu: 1}
+    limits: {memory: 1Gi}
+canary:
+  perZone: 1
+  resources:
+    requests: {cpu: 10m}
+    limits: {memory: 256Mi}
+# Reachable only with `kubectl port-forward`. Its pod also runs commands, with `kubectl exec`.
+console:
+  enabled: true
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+jobs:
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+
+# The Service of the DynamoDB API and STS, on port 8000.
+api:
+  tls: true
+  # Further DNS names for its certificate.
+  names: []
+  type: ClusterIP
+  annotations: {}
+
+tls:
+  # selfSigned, certManager, or existing: your Secrets RELEASE-{node,router,admin,api}-tls with ca.crt, tls.crt, tls.key.
+  mode: selfSigned
+  days: 730
+  # selfSigned: change this to issue new keys and certificates from the same CA.
+  generation: 1
+  # certManager: an issuer that sets ca.crt and serves only this cluster, such as {name: evenkeel-ca}.
+  issuerRef: {}
+
+# A Secret with cluster-id (32 hex digits), users.key and root.key (64 each), and admin-token (16 or more characters).
+# If empty, the chart generates RELEASE-keys.
+existingSecret: ""
+# Encrypt data and archive with root.key. Set it at installation.
+encryption:
+  enabled: false
+archive:
+  # Such as s3://BUCKET/PREFIX. If empty, there are no backups.
+  url: ""
+  options: []
+  # A Secret of environment variables, such as AWS_ACCESS_KEY_ID.
+  credentialsSecret: ""
+  instanceCredentials: false
+serviceAccountAnnotations: {}
+
+# Users and roles are applied at each installation and upgrade. Removing one here does not delete it.
+#   shop: {secret: shop-key, allow: "read:orders,write:orders"}
+# The Secret has AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and optionally password.
+users: {}
+#   shop: {subjects: ["system:serviceaccount:shop:api"], allow: "read:orders"}
+# Optional: issuer (default: oidc.kubernetes.url), audience (default: evenkeel), policy (an IAM policy document).
+roles: {}
+oidc:
+  # Accept this Kubernetes cluster's service account tokens.
+  kubernetes:
+    enabled: false
+    # The issuer in `kubectl get --raw /.well-known/openid-configuration`.
+    url: https://kubernetes.default.svc.cluster.local
+  # Other issuers, with the keys of [[authentication.issuers]].
+  issuers: []
+
+# Flags of `evenkeel rollout`.
+rollout: {watch: 60s, timeout: 5m, parallel: 1}
+
+# A ServiceMonitor and alert rules for the Prometheus Operator.
+monitoring:
+  enabled: false
+  labels: {}
