@@ -90,6 +90,8 @@ enum Part {
     Gameday,
     /// New versions zone by zone: a good one, and broken ones that must roll back
     Rollout,
+    /// The Helm chart on a real kubelet, under load: upgrades, a lost volume, scaling, workload identity; needs root
+    Kubernetes,
     /// The console in Chromium: desktop, mobile and dark mode
     Console,
     /// Archives on a real S3 server that fails half the time, a restore drill, and what archiving costs
@@ -174,6 +176,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Proxies => on_program(Call::new("bash tests/cluster/proxies/run.sh")),
         Part::Opentofu => on_program(Call::new("bash tests/cluster/opentofu/run.sh")),
         Part::Vault => on_program(Call::new("bash tests/cluster/vault/run.sh")),
+        Part::Kubernetes => on_program(Call::new("bash tests/cluster/kubernetes/run.sh")),
         Part::Migrate => on_program(Call::new("bash tests/cluster/migrate/run.sh")),
         Part::Python => on_program(Call::new("bash router/client/python/run.sh")),
         Part::Oracle => on_program(Call::new("bash tests/cluster/oracle/run.sh")),
@@ -355,6 +358,7 @@ mod tests {
                 "python",
                 "oracle",
                 "upgrade",
+                "kubernetes",
                 "console",
                 "archive",
                 "prometheus"
