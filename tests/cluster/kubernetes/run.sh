@@ -20,6 +20,7 @@ binary=${1:-${EVENKEEL_BINARY:-}}
 [ -x "$binary" ] || not_run "no binary to test: set EVENKEEL_BINARY"
 require buildah:buildah debootstrap:debootstrap iptables:iptables ip:iproute2 openssl:openssl sysctl:procps
 [ -d /sys/fs/cgroup/memory ] || not_run "the rig supports only cgroup v1"
+rm -rf "$work/logs"
 mkdir -p "$work/logs"
 if [ ! -x "$work/conda/bin/helm" ]; then
     command -v micromamba >/dev/null || not_run "install micromamba"
@@ -58,6 +59,8 @@ while IFS=: read -r _ controller path; do
     mkdir "$subtree"
     subtrees+=("$subtree")
     [ "$controller" != cpuset ] || cp "$subtree"/../cpuset.{cpus,mems} "$subtree"
+    # The weight of its 20 processes. With that of one, a concurrent build starves it and rollouts roll back.
+    [ ! -e "$subtree/cpu.shares" ] || echo $((20 * 1024)) >"$subtree/cpu.shares"
 done </proc/self/cgroup
 
 python=$(python3 -c 'import os, sys; print(os.path.dirname(sys.executable))')
