@@ -3,9 +3,11 @@
 //! The protocol is in `evenkeel_node_service::enrollment`. It runs here on a temporary core.
 
 mod record;
+mod saved_seeds;
 mod seeds;
 
 pub(crate) use record::Record;
+pub(crate) use saved_seeds::SavedSeeds;
 pub(crate) use seeds::QuicSeeds;
 
 use crate::config::NodeConfig;
@@ -53,7 +55,7 @@ pub fn enroll(
     let assignment = port.run(Some(own), given_up, async move |core, seeds, applicant| {
         applicant.expect("it was given a name").run(&core.runtime(), &seeds, report).await
     })?;
-    Record::assign(&config.node.data, &assignment)?;
+    Record::assign(&config.node.data, &assignment, &config.own().zone)?;
     config.set_id(assignment.id.0);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use crate::config::NodeConfig;
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
-use crate::enrollment::{QuicSeeds, Record};
+use crate::enrollment::{QuicSeeds, Record, SavedSeeds};
 use crate::gateway::GatewayPort;
 use crate::health::Health;
 use crate::identity::Identity;
@@ -168,7 +168,12 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     if is_enrolling {
         plan.record.complete(&plan.config.node.data)?;
     }
-    let seeds = QuicSeeds { cluster, peers: peers.clone(), seeds: plan.config.seeds() };
+    let saved = SavedSeeds::read(&plan.config.node.data[0]);
+    let seeds = QuicSeeds {
+        cluster,
+        peers: peers.clone(),
+        seeds: [plan.config.seeds(), saved.seeds.clone()].concat(),
+    };
     let scrub = begin_scrub(&core, &plan, &engine);
     let transport = QuicTransport::new(runtime, peers, Some(links.clone()));
     let relay = Relay::start(&identity, &plan.node, transport.clone(), runtime);
@@ -180,8 +185,16 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
         runtime.set_task_name("network");
         serving.await;
     });
+    let saving = async {
+        if plan.shard == ShardId(0) {
+            saved.follow(&runtime, &service.identity.nodes).await;
+        }
+        std::future::pending().await
+    };
     let discovery = async {
-        discover(&runtime, &seeds, own, &service.identity.nodes).await;
+        if !plan.config.cluster.seeds.is_empty() {
+            unless(saving, discover(&service, &seeds)).await;
+        }
         std::future::pending().await
     };
     let working = work(&core, &plan, &service, &links, &endpoint, quarantine, ready);

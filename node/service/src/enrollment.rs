@@ -1,5 +1,5 @@
 //! How nodes without configured ids find each other: an empty node ([`Applicant`]), the operator's [`Bootstrap`], and a
-//! restarting member ([`discover`]).
+//! member that is out of contact ([`discover`]).
 //!
 //! A cluster forms at one commit point: its first member stores the list of initial members. The others find their nonces
 //! in that list. A wiped node has a new nonce, so it can only get a new id from the catalogue.
@@ -11,12 +11,12 @@ pub(crate) mod member;
 pub use applicant::{Applicant, Assignment};
 pub use bootstrap::Bootstrap;
 
+use crate::service::Service;
 use crate::transport::{Encoder, encoder, refusal_text};
-use evenkeel_control::Nodes;
-use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
-use evenkeel_model::{ClusterId, NodeId};
-use evenkeel_wire::message::{AskMembership, Membership};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ClusterId;
+use evenkeel_wire::message::{AskMembership, Membership, NodeAddress};
 use evenkeel_wire::{Frame, decode};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -24,6 +24,8 @@ use std::time::Duration;
 
 /// The pause between attempts.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// A shard turns to the seeds after this time without a heartbeat response. It is longer than an election.
+const LOST_AFTER: Duration = Duration::from_secs(3);
 /// A node contacts this many random seeds per attempt.
 const SAMPLE_COUNT: usize = 8;
 
@@ -67,20 +69,44 @@ async fn sample(runtime: &impl Runtime, seeds: &dyn Seeds) -> Vec<Result<SocketA
     resolved
 }
 
-/// Learns the nodes' addresses from the seeds, until the catalogue's leader has sent the cluster map.
-pub async fn discover(runtime: &impl Runtime, seeds: &dyn Seeds, own: NodeId, nodes: &Nodes) {
-    let learn = |seed| async move {
+/// Learns addresses from the seeds whenever heartbeats get no response, since the catalogue's leader may have moved. Never
+/// returns.
+pub async fn discover<D: Disk, R: Runtime>(service: &Service<D, R>, seeds: &dyn Seeds) {
+    let (runtime, own, nodes) = (&service.runtime, service.identity.place.node, &service.identity.nodes);
+    let is_lost = || {
+        service
+            .acknowledged_ns
+            .get()
+            .is_none_or(|at_ns| runtime.now_ns() > at_ns + LOST_AFTER.as_nanos() as u64)
+    };
+    let learn = |node: NodeAddress| {
+        if node.id != own {
+            nodes.learn(node);
+        }
+    };
+    let ask = |seed| async move {
         let Ok((_, found)) = membership(seeds, seed).await else { return };
-        if found.own.is_member() && nodes.map().version == 0 {
-            if found.own.address.id != own {
-                nodes.learn(found.own.address);
-            }
+        if found.own.is_member() && is_lost() {
+            learn(found.own.address);
             found.nodes.into_iter().for_each(|node| nodes.hear_of(node));
             found.catalogue.into_iter().for_each(|holder| nodes.record_holder(holder));
         }
     };
-    while nodes.map().version == 0 {
-        all(sample(runtime, seeds).await.into_iter().map(learn)).await;
-        runtime.sleep(RETRY_INTERVAL).await;
+    // Without a quorum every shard does this. A node's rate of handshakes must not grow with its shards.
+    let (mut pause, pause_max) = (RETRY_INTERVAL, RETRY_INTERVAL * 2 * service.node.inboxes.len() as u32);
+    let jittered = |pause: Duration| Duration::from_micros(runtime.random() % pause.as_micros() as u64);
+    loop {
+        while is_lost() {
+            all(sample(runtime, seeds).await.into_iter().map(ask)).await;
+            runtime.sleep(jittered(pause)).await;
+            pause = pause_max.min(pause * 2);
+        }
+        // A seed may have moved again before the map arrived.
+        nodes.map().nodes.iter().for_each(|node| learn(node.address.clone()));
+        while !is_lost() {
+            runtime.until_round(LOST_AFTER).await;
+        }
+        pause = pause_max;
+        runtime.sleep(jittered(pause)).await;
     }
 }

@@ -20,7 +20,10 @@ pub async fn report<D: Disk, R: Runtime>(
     let ask = |place: ShardAddr, report: Rc<ShardReport>| async move {
         let message =
             HealthReport { report: ShardReport::clone(&report), health: service.health().health.clone() };
-        let hear = |answer| service.monitor.borrow_mut().hear(answer);
+        let hear = |answer| {
+            service.acknowledged_ns.set(Some(service.runtime.now_ns()));
+            service.monitor.borrow_mut().hear(answer)
+        };
         if place != own {
             let mut answer = service.transport.ask(place, &message).await;
             if answer.as_ref().is_ok_and(|frame| refusal_code(frame) == Some(RefusalCode::Unsupported)) {

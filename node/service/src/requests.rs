@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 110] = [
+pub const COUNTED: [Kind; 113] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -117,6 +117,9 @@ pub const COUNTED: [Kind; 110] = [
     Kind::Detoured,
     Kind::LocateNode,
     Kind::ComparePerformance,
+    Kind::AskMembership,
+    Kind::FormCluster,
+    Kind::Enroll,
 ];
 
 /// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.

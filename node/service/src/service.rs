@@ -157,6 +157,8 @@ pub struct Service<D: Disk, R: Runtime> {
     pub(crate) reconfigurator: Rc<Reconfigurator<D, R>>,
     /// Maintains the partition map, on shards that serve it.
     pub(crate) map_updater: RefCell<Option<Rc<MapUpdater<R>>>>,
+    /// When the catalogue's leader last acknowledged a heartbeat.
+    pub(crate) acknowledged_ns: Cell<Option<u64>>,
     /// Whether clients may look up here.
     pub(crate) answers_lookups: Cell<bool>,
     /// Each task that maintains a partition map or calls another region holds a clone.
@@ -245,6 +247,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             directory: DirectoryCache::new(&node.directory),
             control: RefCell::default(),
             map_updater: RefCell::default(),
+            acknowledged_ns: Cell::new(None),
             answers_lookups: Cell::new(false),
             keeping: Rc::default(),
             pending_writes: PendingWrites::default(),

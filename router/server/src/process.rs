@@ -118,7 +118,9 @@ pub fn start(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHan
 /// # Errors
 /// Those of [`start`].
 pub fn start_waiting(config: RouterConfig, metrics: MetricsRenderer) -> Result<RouterHandle, StartError> {
-    launch(config, metrics, true)
+    // No cluster would accept an unusable certificate.
+    let Pem { ca, certificate, .. } = config.tls.read()?;
+    launch(config, metrics, check(&ca, &certificate, now_s()).is_ok())
 }
 
 fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result<RouterHandle, StartError> {

@@ -89,6 +89,12 @@ fn shown(panel: &Panel, id: usize, position: Value) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_chart_has_the_current_rules() {
+        let copy = include_str!("../../package/helm/evenkeel/rules.yaml");
+        assert!(copy == prometheus_rules(ALARMS), "write it again with `evenkeel dashboard --rules`");
+    }
     use evenkeel_process::{Metric, MetricKind, aliases, process_metrics};
     use std::collections::HashSet;
 

@@ -3,6 +3,7 @@
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, columns, print, print_json, tell};
 use crate::policy::{FileArgument, Outcome, PolicyCommandError, connected, warn};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use evenkeel_authentication::AccessKey;
 use evenkeel_client::{Client, Error};
@@ -54,10 +55,10 @@ struct Definition {
     #[arg(long, value_name = "URL", required_unless_present = "trust_policy", requires_all = ["audience", "subject"])]
     issuer: Option<String>,
     /// Their `aud` claim; may be repeated.
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     audience: Vec<String>,
     /// Their `sub` claim, with * and ? as wildcards; may be repeated.
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
     subject: Vec<String>,
     /// An IAM trust policy, instead of --issuer, --audience and --subject.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["issuer", "audience", "subject"])]
@@ -169,6 +170,7 @@ impl Definition {
     fn role(&self, home: &Home) -> Outcome<Role> {
         let permissions = Permissions::parse(self.allow.iter().map(String::as_str));
         let permissions = permissions.map_err(|error| Error::Invalid { message: error.to_string() })?;
+        crate::user::permissions::warnings(&self.allow).into_iter().for_each(tell);
         if !self.policy.is_empty() && permissions != Permissions::Only([].into()) {
             tell("warning: an Allow in a policy does not restrict the permissions of --allow");
         }

@@ -4,7 +4,7 @@
 //! stored in plaintext.
 
 mod apply;
-mod permissions;
+pub mod permissions;
 
 use crate::cluster::client_file;
 use crate::output::{self, Output, PrintError};

@@ -34,6 +34,12 @@ impl NodeConfig {
         if has_id && zone.is_none() && advertise.is_none() && shards.is_none() {
             return Ok(());
         }
+        if self.cluster.nodes.iter().any(|node| node.id == *id) {
+            return Err(fault(
+                "cluster.nodes",
+                "lists this node, so remove node.zone, node.advertise and node.shards",
+            ));
+        }
         let zone =
             zone.clone().filter(|zone| !zone.is_empty()).ok_or_else(|| fault("node.zone", "is required"))?;
         let is_reachable = |(host, _): &(&str, u16)| !["0.0.0.0", "::"].contains(host);
@@ -44,10 +50,13 @@ impl NodeConfig {
         if shards.is_some_and(|count| !(1..=1024).contains(&count) || port.checked_add(count - 1).is_none()) {
             return Err(fault("node.shards", "must be between 1 and 1024, with a port for each"));
         }
-        if self.cluster.nodes.iter().any(|node| node.id == *id) {
+        let enrolled = Record::read(&self.node.data).ok().and_then(|record| record.zone);
+        if let Some(former) = enrolled.filter(|former| *id > 0 && *former != zone) {
             return Err(fault(
                 "node.zone",
-                format!("node {id} is also in cluster.nodes; describe it in one place"),
+                format!(
+                    "must be {former}, where this data belongs; to move, drain the node and add an empty one"
+                ),
             ));
         }
         self.cluster.nodes.push(NodeEntry {

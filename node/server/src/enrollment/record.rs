@@ -3,8 +3,8 @@
 //! | stage | content |
 //! |---|---|
 //! | waiting | the nonce |
-//! | assigned | the id, and the initial members if the node is one |
-//! | started | only the initial members; the id is in the drives' labels, and is lost with them |
+//! | assigned | the id, the zone, and the initial members if the node is one |
+//! | started | the same without the id, which is in the drives' labels, and is lost with them |
 
 use crate::config::NodeEntry;
 use crate::process::random;
@@ -22,6 +22,8 @@ const FILE: &str = "enrollment.toml";
 pub struct Record {
     nonce: Option<u64>,
     pub id: Option<u32>,
+    /// The zone for which its replicas are placed.
+    pub zone: Option<String>,
     initial_members: Vec<Member>,
 }
 
@@ -61,13 +63,14 @@ impl Record {
         Record { nonce: Some(nonce), ..Record::default() }.write(data).map(|()| nonce)
     }
 
-    pub fn assign(data: &[PathBuf], assignment: &Assignment) -> Result<(), StoreError> {
+    pub fn assign(data: &[PathBuf], assignment: &Assignment, zone: &str) -> Result<(), StoreError> {
         let member = |NamedNode { name, nonce, address }: NamedNode| {
             let NodeAddress { id, zone, host, port_base, shards } = address;
             Member { name, nonce, address: NodeEntry { id: id.0, zone, host, port: port_base, shards } }
         };
         let initial_members = assignment.initial_members.iter().cloned().map(member).collect();
-        Record { nonce: None, id: Some(assignment.id.0), initial_members }.write(data)
+        Record { nonce: None, id: Some(assignment.id.0), zone: Some(zone.to_owned()), initial_members }
+            .write(data)
     }
 
     /// Ends the first start, before the node votes. It never creates a replica of the catalogue by itself again.

@@ -102,10 +102,13 @@ impl Claims {
             tags.insert("kubernetes-service-account".to_owned(), account.to_owned());
         }
         for (key, claim) in tag_claims {
-            let value =
-                if claim == "sub" { Some(&*self.sub) } else { self.others.get(claim).and_then(single) };
+            let value = match self.others.get(claim) {
+                _ if claim == "sub" => Some(self.sub.clone()),
+                Some(value @ (Value::Number(_) | Value::Bool(_))) => Some(value.to_string()),
+                value => value.and_then(single).map(str::to_owned),
+            };
             tags.remove(key);
-            tags.extend(value.map(|value| (key.clone(), value.to_owned())));
+            tags.extend(value.map(|value| (key.clone(), value)));
         }
         // An empty value would turn the pattern `${TAG}*` into `*`.
         tags.retain(|_, value| !value.is_empty());

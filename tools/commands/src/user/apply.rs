@@ -39,6 +39,7 @@ pub async fn run(client: &Client, sealing: &SealingKey, declared: &Declaration) 
         secret: read(&declared.secret_access_key_file)?.into(),
     };
     let pass = declared.password_file.as_deref().map(read).transpose()?.map(|text| hash_of_pass(&text));
+    super::permissions::warnings(&declared.allow).into_iter().for_each(crate::output::tell);
     let users = client.users().await?;
     let owner = users.iter().find(|user| user.keys.iter().any(|row| row.id == key.id));
     if let Some(other) = owner.filter(|owner| owner.name != *name) {
