@@ -12,6 +12,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
 
 /// A process with an admin endpoint, killed on drop.
 struct Process {
@@ -129,7 +130,7 @@ fn a_router_with_another_key_file_is_not_ready() {
 fn a_process_with_an_expired_certificate_is_not_ready() {
     let directory = stopped_cluster();
     let cluster = directory.path();
-    expire(&cluster.join("certs"));
+    expire(&cluster.join("certs"), rcgen::date_time_ymd(2020, 1, 1).into());
     let nodes = [1, 2, 3].map(|id| node(cluster, id)).map(Process::ready);
     for node in &nodes {
         let reason = node.until_it_says(false, |reason| reason.contains("or a clock is wrong"));
@@ -179,7 +180,7 @@ fn a_router_is_not_ready_while_applications_refuse_its_certificate() {
 fn renewed_certificates_are_taken_up_while_processes_run() {
     let directory = stopped_cluster();
     let cluster = directory.path();
-    renew(&cluster.join("certs"), 20);
+    expire(&cluster.join("certs"), SystemTime::now() + Duration::from_hours(20 * 24 - 1));
     let [first, second, third] = [1, 2, 3].map(|id| node(cluster, id)).map(Process::ready);
     let router = router(cluster, "router.toml").ready();
     for process in [&first, &second, &third, &router] {
@@ -192,7 +193,8 @@ fn renewed_certificates_are_taken_up_while_processes_run() {
         assert!(metrics.contains("\nevenkeel_certificate_expires_seconds{file="), "{metrics}");
     }
 
-    renew(&cluster.join("certs"), 400);
+    // A short lifetime alone causes no warning.
+    renew(&cluster.join("certs"), 1);
     for process in [&first, &second, &third, &router] {
         process.until_it_says(true, |text| text == "ready");
     }
@@ -271,8 +273,8 @@ fn a_second_router_on_a_taken_admin_port_does_not_start() {
     dev.stop();
 }
 
-/// Installs expired node and router certificates.
-fn expire(directory: &Path) {
+/// Installs long-lived node and router certificates that expire at this time.
+fn expire(directory: &Path, end: SystemTime) {
     let key = KeyPair::generate().expect("there is randomness");
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -284,7 +286,7 @@ fn expire(directory: &Path) {
     for (role, names) in (1..=3).map(node).chain([router]) {
         let key = KeyPair::generate().expect("there is randomness");
         let mut params = CertificateParams::new(names).expect("good names");
-        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        params.not_after = end.into();
         let certificate = params.signed_by(&key, &issuer).expect("a good certificate");
         let files = certificates::files(directory, &role);
         std::fs::write(files.certificate, certificate.pem()).expect("dev wrote it");

@@ -27,15 +27,25 @@ impl Site {
         }
         site.run("user key users.key");
         let seeds: Vec<String> = site.ports[1..].iter().map(|port| format!("localhost:{port}")).collect();
-        let tls = |role| format!("[tls]\nca = 'certs/ca.pem'\ncertificate = 'certs/all/{role}.pem'\nkey = 'certs/all/{role}.key'");
+        let tls = |role| {
+            format!(
+                "[tls]\nca = 'certs/ca.pem'\ncertificate = 'certs/all/{role}.pem'\nkey = 'certs/all/{role}.key'"
+            )
+        };
         let id = TOKEN.repeat(2);
         let server = format!("cluster = {{ id = '{id}', seeds = {seeds:?} }}\nadmin.token_file = 'token'");
         let node = "node = { shards = 2, pin = false, io_backend = 'auto', listen = '127.0.0.1', memory_bytes = 268435456 }\n\
                     storage = { wal_segment_bytes = 8388608, sparse_files = true }";
-        let router = format!("http = {{ listen = '127.0.0.1:{}', workers = 1 }}\nauthentication.key_file = 'users.key'", site.ports[0]);
+        let router = format!(
+            "http = {{ listen = '127.0.0.1:{}', workers = 1 }}\nauthentication.key_file = 'users.key'",
+            site.ports[0]
+        );
         site.write("node.toml", &format!("{server}\n{node}\n{}", tls("node")));
         site.write("router.toml", &format!("{server}\n{router}\n{}", tls("router")));
-        site.write("client.toml", &format!("cluster = '{id}'\nseeds = {seeds:?}\nkey_file = 'users.key'\n{}", tls("admin")));
+        site.write(
+            "client.toml",
+            &format!("cluster = '{id}'\nseeds = {seeds:?}\nkey_file = 'users.key'\n{}", tls("admin")),
+        );
         site.write("token", &format!("{TOKEN}\r\n"));
         site
     }
@@ -62,12 +72,22 @@ impl Site {
 
     /// Starts the router (0) or a node.
     fn start(&self, index: usize) -> ChildGuard {
-        let mut command = self.command(if index == 0 { "router --config router.toml" } else { "node --config node.toml" });
+        self.start_with(index, &[])
+    }
+
+    fn start_with(&self, index: usize, variables: &[(&str, &str)]) -> ChildGuard {
+        let mut command =
+            self.command(if index == 0 { "router --config router.toml" } else { "node --config node.toml" });
         if index > 0 {
-            command.envs(["NAME", "ZONE", "DATA"].map(|key| (format!("EVENKEEL__NODE__{key}"), format!("db{index}"))));
+            command.envs(
+                ["NAME", "ZONE", "DATA"].map(|key| (format!("EVENKEEL__NODE__{key}"), format!("db{index}"))),
+            );
             command.env("EVENKEEL__NODE__ADVERTISE", format!("localhost:{}", self.ports[index]));
         }
-        ChildGuard::spawn(command.env("EVENKEEL__ADMIN__LISTEN", format!("127.0.0.1:{}", self.ports[index] + 1)))
+        command.envs(variables.iter().copied());
+        ChildGuard::spawn(
+            command.env("EVENKEEL__ADMIN__LISTEN", format!("127.0.0.1:{}", self.ports[index] + 1)),
+        )
     }
 
     async fn until_says(&self, index: usize, text: &str) {
@@ -77,12 +97,15 @@ impl Site {
     fn declare_user(&self, secret: &str) -> AccessKey {
         self.write("id", KEY_ID);
         self.write("secret", secret);
-        self.run("user apply shop --access-key-id-file id --secret-access-key-file secret --allow all --cluster .");
+        self.run(
+            "user apply shop --access-key-id-file id --secret-access-key-file secret --allow all --cluster .",
+        );
         AccessKey { id: KEY_ID.to_owned(), secret: secret.to_owned().into() }
     }
 
     async fn call(&self, key: &AccessKey, operation: &str, body: &Value) -> (u16, Value) {
-        let mut http = Http::connect(&format!("127.0.0.1:{}", self.ports[0])).await.expect("the router listens");
+        let mut http =
+            Http::connect(&format!("127.0.0.1:{}", self.ports[0])).await.expect("the router listens");
         let answer = signed(&mut http, key, None, operation, body, now_s()).await;
         (answer.status.as_u16(), answer.json())
     }
@@ -96,7 +119,8 @@ impl Site {
 }
 
 async fn get(port: u16, path: &str, token: &str) -> (u16, String) {
-    let request = Request::get(format!("http://127.0.0.1:{port}{path}")).header("authorization", format!("Bearer {token}"));
+    let request = Request::get(format!("http://127.0.0.1:{port}{path}"))
+        .header("authorization", format!("Bearer {token}"));
     match evenkeel_http::fetch(request.body(Default::default()).expect("it is valid"), 1 << 24).await {
         Ok(response) => (response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned()),
         Err(error) => (0, error.to_string()),
@@ -108,11 +132,11 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
     let site = Site::new();
     let _router = site.start(0);
     site.until_says(0, "waiting for the cluster").await;
-    for (offset, path, token, status) in
-    {
-        assert_eq!(get(site.ports[0] + offset, path, token).await.0, status, "{path}");
+    for (offset, path, status) in [(0, "/livez", 200), (0, "/readyz", 503), (1, "/metrics", 200)] {
+        assert_eq!(get(site.ports[0] + offset, path, TOKEN).await.0, status, "{path}");
     }
-    let bootstraps = || site.command("bootstrap --cluster . --wait 1s").status().expect("it starts").success();
+    let bootstraps =
+        || site.command("bootstrap --cluster . --wait 1s").status().expect("it starts").success();
     let (second, third) = (site.start(2), site.start(3));
     site.until_says(2, "run `evenkeel bootstrap`").await;
     assert!(!bootstraps(), "a seed is missing");
@@ -125,14 +149,20 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
     let (old_key, item) = (site.declare_user("the first secret"), json!({ "pk": { "S": "kept" } }));
     until!(get(site.ports[0], "/readyz", "").await.0 == 200);
     site.call(&old_key, "CreateTable", &create_table("orders", &[("pk", "S")])).await;
-    until!(found = site.call(&old_key, "PutItem", &json!({ "TableName": "orders", "Item": item })).await, found.0 == 200);
-    let (key, read) = (site.declare_user("the second secret"), json!({ "TableName": "orders", "Key": item, "ConsistentRead": true }));
+    until!(
+        found = site.call(&old_key, "PutItem", &json!({ "TableName": "orders", "Item": item })).await,
+        found.0 == 200
+    );
+    let (key, read) = (
+        site.declare_user("the second secret"),
+        json!({ "TableName": "orders", "Key": item, "ConsistentRead": true }),
+    );
     until!(site.call(&old_key, "GetItem", &read).await.0 == 400);
 
     drop((second, third));
     site.rename("db2", "old2");
     site.rename("db3", "old3");
-    let (second, _third) = (site.start(2), site.start(3));
+    let (second, third) = (site.start(2), site.start(3));
     assert!(!bootstraps(), "two empty nodes are no cluster");
     site.until_says(2, "the catalogue has no quorum").await;
     assert_eq!(get(site.ports[1] + 1, "/status", TOKEN).await.0, 200);
@@ -142,6 +172,15 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
     let _second = site.start(2);
     until!(nodes = site.nodes(), nodes == json!([["db1", 1], ["db2", 2], ["db3", 4]]));
     until!(site.command("status --check --cluster .").output().expect("it starts").status.success());
+
+    until!(site.directory.path().join("db3/seeds").exists());
+    drop(third);
+    assert_eq!(site.start_with(3, &[("EVENKEEL__NODE__ZONE", "db1")]).until_exit().code(), Some(1));
+    // It moves, and its only seed is stale.
+    let [moved, stale] = [free_port(), site.ports[3]].map(|port| format!("127.0.0.1:{port}"));
+    let _third =
+        site.start_with(3, &[("EVENKEEL__NODE__ADVERTISE", &moved), ("EVENKEEL__CLUSTER__SEEDS", &stale)]);
+    until!(get(site.ports[3] + 1, "/readyz", TOKEN).await.0 == 200);
 
     drop(first);
     until!(found = site.call(&key, "GetItem", &read).await, found.1["Item"] == item);
@@ -155,7 +194,9 @@ async fn a_wiped_node_does_not_form_a_cluster_that_a_survivor_knows() {
     let directory = stopped_cluster();
     let node = |id: u32| {
         let mut command = binary::command(&["node", "--config"]);
-        command.arg(directory.path().join(format!("node-{id}/node.toml"))).env("EVENKEEL__CLUSTER__FORM", "true");
+        command
+            .arg(directory.path().join(format!("node-{id}/node.toml")))
+            .env("EVENKEEL__CLUSTER__FORM", "true");
         ChildGuard::spawn(&mut command)
     };
     let mut survivor = node(1);

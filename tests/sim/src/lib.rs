@@ -57,6 +57,7 @@ pub mod sweep;
 pub mod tables;
 #[doc(hidden)]
 pub mod transactions;
+pub mod unattended;
 pub mod violation;
 pub mod watch;
 pub mod world;

@@ -31,16 +31,16 @@ const BY_ROLE: [(&str, &str); 10] = [
     (
         "admin router node metadata",
         "AskPeerTrust PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
-         AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit",
+         AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit AskMembership",
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall"),
-    ("node", "DeliverCall Detoured ComparePerformance"),
+    ("node", "DeliverCall Detoured ComparePerformance Enroll"),
     ("router node", "TakeShares"),
     (
         "admin",
         "ChangeUser SetUser ChangeSecurity ChangeNode AcceptLoss AdoptFormats ComparePartition CompareReference \
-         VerifyReplicas ReadAudit ExpelReplica ChangeKeys ListCredentials ResealSecret",
+         VerifyReplicas ReadAudit ExpelReplica ChangeKeys ListCredentials ResealSecret FormCluster",
     ),
     (
         "node",

@@ -6,7 +6,7 @@ use crate::cluster::{Catalogue, Command, Core, CoreAddr, HostedReplica, ReplicaS
 use crate::links::FramedLinks;
 use crate::names::{addresses, catalogue_replicas, place};
 use crate::replicas::message_tap::{Envelope, Payload};
-use crate::replicas::node::Exchange;
+use crate::replicas::node::{Exchange, run_service};
 use crate::replicas::transport::{Calls, open_frame};
 use crate::replicas::{Local, config, settings};
 use evenkeel_control::{Nodes, Reply};
@@ -166,7 +166,7 @@ impl Core for RegionCore {
         let running = core.running.clone();
         core.links.start.runtime.spawn(async move {
             let opened = open(&links).await;
-            let halt = running.get_or_init(|| opened).service.run(|| 32 << 20, async |_| {}).await;
+            let halt = run_service(&running.get_or_init(|| opened).service).await;
             panic!("core {} of {} has stopped: {halt:?}", links.start.place, NAMES[region]);
         });
         core

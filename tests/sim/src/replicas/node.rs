@@ -70,6 +70,11 @@ pub fn settings(shape: &Shape, server: Option<NodeId>) -> Settings {
     }
 }
 
+/// Does a service's background work. All kinds of runs call this, so that it is compiled once.
+pub async fn run_service(service: &Rc<Service<MemoryDisk, TestRuntime>>) -> Halt {
+    service.run(|| FREE_BYTES, async |_| {}).await
+}
+
 /// Connects a core to the object store. In `node/server` one thread does this for all cores.
 fn connect(archive: &Archive, runtime: &TestRuntime) -> archive::Archive {
     let attachment = Arc::new(Attachment::new(CLUSTER, false, false, || Ok(())));
@@ -164,7 +169,7 @@ impl Node {
 
     /// Runs the service's background work.
     pub async fn run(&self) {
-        if let Halt::Rejected(reason) = self.service.run(|| FREE_BYTES, async |_| {}).await {
+        if let Halt::Rejected(reason) = run_service(&self.service).await {
             self.outbox.watch().report(format!("the cluster rejects {}: {reason}", self.start.place));
         }
     }

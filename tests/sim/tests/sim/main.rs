@@ -8,6 +8,7 @@ mod mutations;
 mod progress;
 mod regions;
 mod seeds;
+mod unattended;
 mod unit;
 
 /// With the system's allocator a seed takes a tenth longer.

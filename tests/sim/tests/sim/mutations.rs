@@ -10,6 +10,22 @@ use evenkeel_sim::{Plan, Violation};
 /// A mutant that survives this many seeds needs a better scenario.
 const SEEDS: u64 = 20;
 const SEEDS_RARE: u64 = 200;
+/// Mutants that seed 0 misses, and the seed at which their search starts. A stale entry only costs time.
+const FIRST_SEEDS: &[(usize, u64)] = &[
+    (5, 4),
+    (7, 1),
+    (12, 1),
+    (15, 1),
+    (21, 5),
+    (27, 4),
+    (29, 1),
+    (30, 10),
+    (36, 4),
+    (37, 2),
+    (57, 1),
+    (58, 1),
+    (61, 4),
+];
 
 /// Checks the selected mutants. Other violations than the named one do not count.
 fn check(is_selected: fn(&Plan) -> bool) {
@@ -23,7 +39,9 @@ fn check(is_selected: fn(&Plan) -> bool) {
         let name = format!("mutant {number} ({})", row.mutant[0].0);
         let seeds = if row.is_rare { SEEDS_RARE } else { SEEDS };
         let hits_max = if is_long && !row.is_rare { usize::MAX } else { 1 };
-        let hits: Vec<u64> = (0..seeds).filter(|seed| detects(&name, row, *seed)).take(hits_max).collect();
+        let first = FIRST_SEEDS.iter().find(|(mutant, _)| *mutant == number).map_or(0, |(_, seed)| *seed);
+        let hits: Vec<u64> =
+            (first..seeds).chain(0..first).filter(|seed| detects(&name, row, *seed)).take(hits_max).collect();
         println!("{name}: seeds {hits:?}");
         let Some(&seed) = hits.first() else {
             failures.push(format!("{name} does not cause `{}` in {seeds} seeds", row.violation));

@@ -1,0 +1,24 @@
+//! Nodes whose ids the cluster assigns. `EVENKEEL_SEEDS=a..b` chooses other seeds.
+
+use evenkeel_control::mutants::{ID_FOLLOWS_NAME, REPLACED_WITHOUT_QUORUM};
+use evenkeel_host::memory::seeds;
+use evenkeel_node_service::mutants::INITIAL_MEMBER_BY_NAME;
+use evenkeel_sim::unattended::run;
+
+#[test]
+fn empty_nodes_replace_themselves_only_with_a_quorum() {
+    let failures: Vec<String> = seeds(12).filter_map(|seed| run(seed, &[]).err()).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn mutants_are_caught() {
+    for (mutant, violation) in [
+        (&[ID_FOLLOWS_NAME], "two volumes have the id"),
+        (&[INITIAL_MEMBER_BY_NAME], "two volumes have the id"),
+        (&[REPLACED_WITHOUT_QUORUM], "got an id without a quorum"),
+    ] {
+        let found = (0..20).find_map(|seed| run(seed, mutant).err());
+        assert!(found.as_ref().is_some_and(|found| found.contains(violation)), "{mutant:?}: {found:?}");
+    }
+}
