@@ -186,7 +186,8 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
     until!(found = site.call(&key, "GetItem", &read).await, found.1["Item"] == item);
     site.rename("db1", "old1");
     site.rename("old3", "db1");
-    assert_eq!(site.start(1).until_exit().code(), Some(3), "a replaced volume cannot return");
+    let mut replaced = site.start_with(1, &[("EVENKEEL__NODE__ZONE", "db3")]);
+    assert_eq!(replaced.until_exit().code(), Some(3), "a replaced volume cannot return");
 }
 
 #[tokio::test]
