@@ -11,6 +11,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::{AskMembership, Enroll, Enrolled, Membership, NamedNode};
 use evenkeel_wire::{Frame, decode, encode};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -79,7 +80,9 @@ async fn forward<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, node: NamedNo
             false => service.transport.ask(place, request).await.ok(),
         }
     };
-    let places = service.catalogue().into_iter();
+    // The local replica may not know that it was replaced, or who has joined since.
+    let places: BTreeSet<_> = service.catalogue().into_iter().chain(service.identity.nodes.holders()).collect();
+    let places = places.into_iter();
     let responses = all(places.map(|place| service.runtime.within(FORWARD_TIMEOUT, ask(place)))).await;
     let found = responses.iter().flatten().flatten().find_map(|frame| decode::<Enrolled>(frame).ok());
     found.map(Enrolled::from).unwrap_or_else(|| {
