@@ -4,6 +4,7 @@
 //! 1 ms), plus the peer's maximum ACK delay (RFC 9002, section 6.2.1). The probe and the retransmission take another
 //! round trip each. Only the ACK delay is configurable; the other terms are measured, so long paths need no settings.
 
+mod adaptive;
 mod class;
 mod deadlines;
 mod dns;
@@ -12,6 +13,7 @@ mod tests;
 mod wide_area;
 mod window;
 
+pub use adaptive::LongPath;
 pub use class::ConnectionClass;
 pub use deadlines::Deadlines;
 pub use dns::DnsCache;
@@ -43,7 +45,7 @@ pub fn wide_area_transport_config() -> TransportConfig {
     transport
 }
 
-/// A configuration with the timers and congestion control for a data centre. The caller adds its streams and flow control.
+/// A configuration whose congestion control suits the measured path. The caller adds its streams and flow control.
 pub fn transport_config() -> TransportConfig {
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(PACKETS_UNACKNOWLEDGED_MAX))
@@ -52,6 +54,6 @@ pub fn transport_config() -> TransportConfig {
     transport
         .initial_rtt(INITIAL_ROUND_TRIP)
         .ack_frequency_config(Some(acks))
-        .congestion_controller_factory(Arc::new(window::Factory));
+        .congestion_controller_factory(Arc::new(adaptive::Factory));
     transport
 }

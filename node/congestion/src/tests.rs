@@ -86,7 +86,7 @@ fn a_sender_backs_off_from_a_congested_path() {
 fn an_ecn_mark_or_persistent_congestion_removes_the_floor() {
     for (is_persistent, lost_bytes, holds) in [(false, 1200, true), (false, 0, false), (true, 1200, false)] {
         let now = Instant::now();
-        let mut controller = Arc::new(window::Factory).build(now, 1200);
+        let mut controller = Arc::new(adaptive::Factory).build(now, 1200);
         controller.on_congestion_event(now, now, is_persistent, lost_bytes);
         assert_eq!(controller.window() == INITIAL_WINDOW_BYTES - lost_bytes, holds);
     }
@@ -113,7 +113,8 @@ fn run_bulk(scenario: Scenario, config: fn() -> TransportConfig) -> Outcome {
 fn light_loss_between_regions_does_not_collapse_throughput() {
     // 67 MB, because CUBIC takes a dozen losses to give up the window of the warm-up.
     let scenario = Scenario { in_flight: 128, request_bytes: 32_000, ..BULK };
-    assert!(run_bulk(scenario, transport_config).elapsed > 16_000 * MS);
+    assert!(run_bulk(scenario, released).elapsed > 16_000 * MS);
+    assert!(run_bulk(scenario, transport_config).elapsed < 4000 * MS);
     assert!(run_bulk(scenario, wide_area_transport_config).elapsed < 4000 * MS);
     assert!(run_bulk(Scenario { loss_permille: 5, ..BULK }, wide_area_transport_config).elapsed < 2000 * MS);
 }

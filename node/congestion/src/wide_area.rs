@@ -29,18 +29,12 @@ pub(crate) struct Factory;
 
 impl ControllerFactory for Factory {
     fn build(self: Arc<Self>, now: Instant, _mtu: u16) -> Box<dyn Controller> {
-        Box::new(WideArea {
-            window_bytes: INITIAL_WINDOW_BYTES,
-            is_starting: true,
-            base_round_trip: Duration::MAX,
-            reduced: now,
-            round: Round::new(now),
-        })
+        Box::new(WideArea::new(now))
     }
 }
 
 #[derive(Clone)]
-struct WideArea {
+pub(crate) struct WideArea {
     window_bytes: u64,
     /// The window doubles until the first congestion.
     is_starting: bool,
@@ -82,6 +76,16 @@ impl Round {
 }
 
 impl WideArea {
+    pub fn new(now: Instant) -> WideArea {
+        WideArea {
+            window_bytes: INITIAL_WINDOW_BYTES,
+            is_starting: true,
+            base_round_trip: Duration::MAX,
+            reduced: now,
+            round: Round::new(now),
+        }
+    }
+
     fn end_round(&mut self, now: Instant) {
         let round = std::mem::replace(&mut self.round, Round::new(now));
         // Delay that remains at the smallest window is not this connection's queue: the route has changed.

@@ -6,7 +6,7 @@
 
 use crate::INITIAL_WINDOW_BYTES;
 use quinn_proto::RttEstimator;
-use quinn_proto::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
+use quinn_proto::congestion::{Controller, Cubic, CubicConfig};
 use std::any::Any;
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,23 +14,18 @@ use std::time::Instant;
 /// The floor falls by each lost byte, and this many acknowledged bytes restore one. It thus holds up to 3 % loss.
 const ACKNOWLEDGED_PER_LOST: u64 = 32;
 
-pub(crate) struct Factory;
-
-impl ControllerFactory for Factory {
-    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let mut config = CubicConfig::default();
-        config.initial_window(INITIAL_WINDOW_BYTES);
-        Box::new(FlooredCubic {
-            cubic: Cubic::new(Arc::new(config), now, mtu),
-            floor_bytes: INITIAL_WINDOW_BYTES,
-        })
-    }
-}
-
 #[derive(Clone)]
-struct FlooredCubic {
+pub(crate) struct FlooredCubic {
     cubic: Cubic,
     floor_bytes: u64,
+}
+
+impl FlooredCubic {
+    pub fn new(now: Instant, mtu: u16) -> FlooredCubic {
+        let mut config = CubicConfig::default();
+        config.initial_window(INITIAL_WINDOW_BYTES);
+        FlooredCubic { cubic: Cubic::new(Arc::new(config), now, mtu), floor_bytes: INITIAL_WINDOW_BYTES }
+    }
 }
 
 impl Controller for FlooredCubic {

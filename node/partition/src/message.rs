@@ -16,6 +16,11 @@ pub trait Outbox {
     /// Queues a message for another core. Must not call back before returning.
     fn send(&self, to: ShardAddr, message: CoreMessage);
 
+    /// The measured round trip to a core in another region. Timeouts follow it; leases never do.
+    fn long_round_trip(&self, _to: ShardAddr) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Reuses the entries last sent to another core, if the messages differ only in their recipient. Returns whether it
     /// did. `outline` is the message without its entries, which its anchor and `end` identify.
     fn repeat(&self, _to: ShardAddr, _outline: &GroupMessage) -> bool {

@@ -174,3 +174,5 @@ pub const LAGGING_SUCCESSOR_IGNORED: Mutant =
 
 /// A replica that a full WAL has halted does not stop its shard, and so is never restarted.
 pub const HALT_NOT_REPORTED: Mutant = Mutant("partition: a halted replica is not reported");
+/// Elections between distant regions time out before their responses arrive.
+pub const PATH_IGNORED: Mutant = Mutant("timeouts ignore the round trip between regions");

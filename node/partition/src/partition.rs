@@ -319,7 +319,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         !self.is_closed()
     }
 
-    /// Waits up to `max_wait` until this member leads or knows the leader.
+    /// Waits up to `max_wait` until this member leads, knows the leader, or finds that only others reach it.
     pub async fn until_led(&self, max_wait: Duration) -> Redirect {
         let led = poll_fn(|context| {
             let redirect = self.redirect();
@@ -328,7 +328,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 true => self.life.is_parted() || self.is_closed(),
                 false => self.life.is_over() || self.life.is_removed(),
             };
-            if redirect.leader.is_some() || has_ended {
+            if redirect.leader.is_some()
+                || has_ended
+                || self.group.borrow().leader_reports.is_led_elsewhere(self.hub.now())
+            {
                 return Poll::Ready(redirect);
             }
             self.life.await_leader(context.waker());

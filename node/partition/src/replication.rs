@@ -14,6 +14,7 @@ pub(crate) mod membership;
 pub(crate) mod messages;
 pub(crate) mod parking;
 pub(crate) mod progress;
+mod reachability;
 pub(crate) mod retention;
 pub(crate) mod status;
 pub(crate) mod takeover;
@@ -63,6 +64,7 @@ pub(crate) struct Group {
     /// A reusable buffer for the votes of incoming entries.
     votes: Vec<Vote>,
     reading: log_reader::LogReadState,
+    pub leader_reports: reachability::LeaderReports,
     /// Messages that wait for space in the engine. Their retry task owns them.
     parked: Weak<RefCell<VecDeque<parking::Append>>>,
     /// Something has been proposed and not sent.
@@ -109,6 +111,7 @@ impl Group {
             reading: log_reader::LogReadState::default(),
             parked: Weak::new(),
             is_unsent: false,
+            leader_reports: Default::default(),
             held: VecDeque::new(),
             durable: Token(0),
             places,

@@ -76,7 +76,7 @@ impl Replica {
             binder: None,
             adopting: None,
         }));
-        self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
+        self.wake = Some(step.now.after(step.election_round_ns()));
         step.out.push(Action::Leadership { ballot, leads: false });
         let pending = self.log.pending().copied();
         self.ask(step, self.log.configuration().ids().iter().copied().chain(ids(&pending)).collect());
@@ -174,7 +174,7 @@ impl Replica {
             return;
         }
         let after = self.log.chosen();
-        self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
+        self.wake = Some(step.now.after(step.election_round_ns()));
         let (source, upto) = (adoption.source, adoption.end.slot);
         let Some(campaign) = self.campaigning() else { return };
         let ballot = campaign.ballot;
@@ -198,7 +198,7 @@ impl Replica {
         let Some(wanted) = wanted.filter(|_| self.log.holds(after)) else { return };
         let entries = &entries[..entries.len().min(wanted)];
         self.accept(step, ballot, after.slot, entries, self.log.chosen().slot);
-        self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
+        self.wake = Some(step.now.after(step.election_round_ns()));
         // The candidate's log may still have a suffix that later parts will replace.
         let have = Slot(after.slot.0 + entries.len() as u64);
         if self.log.end() == adoption.end {

@@ -7,7 +7,7 @@
 use crate::configuration::MemberId;
 use crate::message::Message;
 use crate::output::Action;
-use crate::replica::{Binding, Replica, Role, Step};
+use crate::replica::{Binding, Replica, ReplicaRole, Role, Step};
 use crate::settings::{Environment, ROUND_MAX, Time, trap};
 use evenkeel_model::Ballot;
 
@@ -102,7 +102,7 @@ impl Replica {
         if let Some(following) = self.following() {
             following.probe = Some(Probe::default());
         }
-        self.wake = Some(step.now.after(step.facts.settings().election_round_ns));
+        self.wake = Some(step.now.after(step.election_round_ns()));
     }
 
     /// Whether this member probes `other` before campaigning.
@@ -264,7 +264,10 @@ impl Replica {
         let mixed = (u64::from(self.id().0) << 32 ^ self.promised.round)
             .wrapping_add(0x9E37_79B9_7F4A_7C15)
             .wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        wait_ns + place as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
+        // Without a known leader, another member's election may be under way.
+        let path_ns =
+            if self.standing() == ReplicaRole::Follower(None) { 2 * step.facts.round_trip_ns() } else { 0 };
+        path_ns + wait_ns + place as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
     }
 
     /// Reverts to a follower without a leader, to retry later.

@@ -241,7 +241,7 @@ impl Replica {
             let token = self.persist(step, record, entries);
             self.wrote(step, token, end.slot);
         }
-        self.wake = Some(step.now.after(step.facts.settings().resend_ns));
+        self.wake = Some(step.now.after(step.resend_ns()));
         self.open(step);
         self.greet_all(step);
     }
@@ -357,7 +357,7 @@ impl Replica {
         for at in 0..leading.peers.len() {
             self.supply(step, at);
         }
-        let wake = step.now.after(step.facts.settings().resend_ns);
+        let wake = step.now.after(step.resend_ns());
         self.wake = Some(self.wake.map_or(wake, |earlier| earlier.min(wake)));
     }
 
@@ -449,7 +449,7 @@ impl Replica {
         let Role::Leading(leading) = &self.role else { return };
         let waiting = waiting || leading.alone_since.is_some();
         if due || self.wake.is_none() {
-            let next = step.now.after(step.facts.settings().resend_ns);
+            let next = step.now.after(step.resend_ns());
             self.wake = waiting.then_some(next);
         }
     }

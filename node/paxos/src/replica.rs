@@ -142,6 +142,17 @@ pub(crate) struct Step<'a, F: Environment> {
     pub out: &'a mut Output,
 }
 
+impl<F: Environment> Step<'_, F> {
+    /// Allows for a round trip, and for two in which the transport repairs a loss.
+    pub fn resend_ns(&self) -> u64 {
+        self.facts.settings().resend_ns + 3 * self.facts.round_trip_ns()
+    }
+
+    pub fn election_round_ns(&self) -> u64 {
+        self.facts.settings().election_round_ns + 2 * self.facts.round_trip_ns()
+    }
+}
+
 impl Replica {
     /// A member of a new group.
     pub fn first(member: MemberId, generation: Generation, configuration: Configuration) -> Replica {

@@ -88,6 +88,11 @@ pub trait Environment {
     /// The settings of this core.
     fn settings(&self) -> &Settings;
 
+    /// The longest round trip to another region, or 0. It extends timeouts, and has no effect on safety.
+    fn round_trip_ns(&self) -> u64 {
+        0
+    }
+
     /// The support that the core of `member` gives this core, counted from the time of the request.
     fn received(&self, member: MemberId) -> Grant;
 

@@ -146,6 +146,11 @@ impl Connection {
         self.state.quic.borrow_mut().datagrams().max_size()
     }
 
+    /// The figures of its path, if that leads to another region.
+    pub fn long_path(&self) -> Option<evenkeel_congestion::LongPath> {
+        evenkeel_congestion::LongPath::of(&self.state.quic.borrow())
+    }
+
     /// Queues a frame as an unreliable, unordered datagram. A frame larger than the path MTU is always dropped.
     ///
     /// # Errors

@@ -100,7 +100,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 destination.responded_ns.set(response.ok().map(|_| runtime.now_ns()));
             });
         }
-        age_ns < CONFIRMED_NS
+        age_ns < CONFIRMED_NS + 2 * self.shard.round_trip_ns()
     }
 
     /// Handles the second leg.

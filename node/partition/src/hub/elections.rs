@@ -12,6 +12,8 @@ use std::collections::BTreeSet;
 
 /// Maximum concurrent elections.
 const ELECTIONS_AT_ONCE: usize = 32;
+/// Between regions elections mostly wait, so as many more may run for each of these in the round trip.
+const PATH_STEP_NS: u64 = 20_000_000;
 /// The limit for groups without a reachable quorum, whose elections take long.
 const HOPELESS_AT_ONCE: usize = ELECTIONS_AT_ONCE / 4;
 /// After this timeout an election no longer blocks others.
@@ -33,6 +35,8 @@ pub(crate) struct Elections {
     /// Running elections, and until when each blocks others.
     in_flight: FxHashMap<PartitionId, Time>,
     waiting: BTreeSet<Candidate>,
+    /// The round trip to other regions, or 0.
+    pub round_trip_ns: u64,
 }
 
 impl Elections {
@@ -64,8 +68,8 @@ impl Elections {
             && self.is_free()
             && let Some(Candidate { id, .. }) = self.waiting.pop_first()
         {
-            self.in_flight.insert(id, now.after(TIMEOUT_NS));
-            assert!(self.in_flight.len() <= ELECTIONS_AT_ONCE, "concurrent elections are bounded");
+            self.in_flight.insert(id, now.after(TIMEOUT_NS + 3 * self.round_trip_ns));
+            assert!(self.in_flight.len() <= self.limit(), "concurrent elections are bounded");
             begun.push(id);
         }
         begun
@@ -80,7 +84,11 @@ impl Elections {
     /// Whether the limits admit the first waiting group.
     fn is_free(&self) -> bool {
         let is_hopeless = self.waiting.first().is_some_and(|seeker| seeker.is_hopeless);
-        self.in_flight.len() < if is_hopeless { HOPELESS_AT_ONCE } else { ELECTIONS_AT_ONCE }
+        self.in_flight.len() < if is_hopeless { HOPELESS_AT_ONCE } else { self.limit() }
+    }
+
+    fn limit(&self) -> usize {
+        ELECTIONS_AT_ONCE * (1 + (self.round_trip_ns / PATH_STEP_NS) as usize)
     }
 }
 

@@ -9,7 +9,7 @@
 
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_paxos::Time;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 /// This many missed heartbeat periods count as an outage: by then the core's leases have expired.
 const PERIODS_MISSED: u64 = 5;
@@ -111,8 +111,10 @@ pub(crate) struct FailureDetector {
     others: Vec<PeerHealth>,
     /// The peers from which heartbeats are expected.
     watched: BTreeSet<usize>,
-    /// The chosen slots of locally led groups in the last round. Omits groups with nothing to announce.
-    chosen: HashMap<PartitionId, Slot>,
+    /// The chosen slots of locally led groups in the last rounds, oldest first. Omits groups with nothing to announce.
+    chosen: VecDeque<HashMap<PartitionId, Slot>>,
+    /// The round trip to other regions, or 0.
+    pub round_trip_ns: u64,
 }
 
 impl FailureDetector {
@@ -123,7 +125,8 @@ impl FailureDetector {
             own: PeerHealth::new(now),
             others: Vec::new(),
             watched: BTreeSet::new(),
-            chosen: HashMap::new(),
+            chosen: VecDeque::new(),
+            round_trip_ns: 0,
         }
     }
 
@@ -168,9 +171,9 @@ impl FailureDetector {
         if silent_ns >= self.period_ns * PERIODS_STALLED { silent_ns } else { 0 }
     }
 
-    /// A group's chosen slot in the last round. A member still below it is lagging.
+    /// A group's chosen slot one round and two round trips ago. A member still below it is lagging.
     pub fn chosen_before(&self, id: PartitionId) -> Option<Slot> {
-        self.chosen.get(&id).copied()
+        self.chosen.front()?.get(&id).copied()
     }
 
     /// Ends a round with these lagging cores and chosen slots. `None` is this core.
@@ -181,7 +184,9 @@ impl FailureDetector {
         }
         let deaf_ns = self.deaf_ns(now);
         self.others.iter_mut().for_each(|other| other.forgive(now, deaf_ns));
-        self.chosen = chosen;
+        let kept = (2 * self.round_trip_ns).div_ceil(self.period_ns) as usize;
+        self.chosen.drain(..self.chosen.len().saturating_sub(kept));
+        self.chosen.push_back(chosen);
         self.own.hear(now, self.period_ns);
         self.own.look(now, lagging.contains(&None));
         for (core, other) in self.others.iter_mut().enumerate() {

@@ -30,6 +30,8 @@ const CREDIT_SPENT: u8 = 4;
 const CREDIT_MAX: u8 = 16;
 /// How long a peer's notice that it is slow holds. It repeats that every second.
 const SLOW_NOTICE_NS: u64 = 5_000_000_000;
+/// Clusters are supported up to 200 ms. A much longer measurement is a stall, which must not delay a failover.
+const ROUND_TRIP_NS_MAX: u64 = 250_000_000;
 
 pub(crate) struct Peers<R> {
     runtime: R,
@@ -45,6 +47,7 @@ pub(crate) struct Peers<R> {
     support_due: Cell<Time>,
     clocks: Clocks,
     pauses: Cell<u64>,
+    round_trip_ns: Cell<u64>,
     is_slow: Cell<bool>,
     /// Before this time a lease granted before the restart may still hold.
     pub votes_from: Time,
@@ -89,6 +92,7 @@ impl<R: Runtime> Peers<R> {
             support_due: Cell::new(now),
             clocks: Clocks::new(clocks),
             pauses: Cell::new(0),
+            round_trip_ns: Cell::new(0),
             is_slow: Cell::new(false),
             witness: RefCell::new(witness),
             detector: RefCell::new(FailureDetector::new(now, config.support.period_ns)),
@@ -112,6 +116,19 @@ impl<R: Runtime> Peers<R> {
     /// When the next heartbeat is due, if there are peers.
     pub fn support_due(&self) -> Option<Time> {
         (!self.cores.borrow().is_empty()).then(|| self.support_due.get())
+    }
+
+    /// The longest round trip to a peer in another region, or 0.
+    pub fn round_trip_ns(&self) -> u64 {
+        self.round_trip_ns.get()
+    }
+
+    fn measure_paths(&self, peers: &[(usize, ShardAddr)]) {
+        let longest = peers.iter().filter_map(|(_, place)| self.config.outbox.long_round_trip(*place)).max();
+        let longest = longest.filter(|_| !self.runtime.mutant_enabled(mutants::PATH_IGNORED));
+        self.round_trip_ns.set(longest.map_or(0, |longest| ROUND_TRIP_NS_MAX.min(longest.as_nanos() as u64)));
+        self.timers.set_round_trip(self.round_trip_ns());
+        self.detector.borrow_mut().round_trip_ns = self.round_trip_ns();
     }
 
     /// How often the lease clock has missed time.
@@ -324,7 +341,9 @@ impl<R: Runtime> Peers<R> {
         let now = self.now_for_lease();
         self.support_due.set(now.after(self.config.support.period_ns));
         let log_moves = log_moves();
-        for (core, place) in self.recipients() {
+        let recipients = self.recipients();
+        self.measure_paths(&recipients);
+        for (core, place) in recipients {
             if !self.witness.borrow().may_send_to(core) {
                 continue;
             }

@@ -32,6 +32,10 @@ impl Timers {
         Timers { alarms, marks, elections, notices, planned: Cell::new(Time(u64::MAX)), map_updater, closed }
     }
 
+    pub fn set_round_trip(&self, round_trip_ns: u64) {
+        self.elections.borrow_mut().round_trip_ns = round_trip_ns;
+    }
+
     /// A peer has become reachable, so elections that lacked a quorum may succeed.
     pub fn retry_elections(&self) {
         self.elections.borrow_mut().hope();

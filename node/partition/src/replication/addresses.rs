@@ -141,6 +141,10 @@ impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
         &self.hub.config.settings
     }
 
+    fn round_trip_ns(&self) -> u64 {
+        self.hub.peers.round_trip_ns()
+    }
+
     fn received(&self, member: MemberId) -> Grant {
         self.places.core(member).map(|core| self.hub.peers.supports().received(core)).unwrap_or_default()
     }

@@ -20,6 +20,9 @@ use std::time::Duration;
 
 /// Unacknowledged catch-up messages per peer core.
 const WINDOW_MESSAGES: usize = 4;
+/// A peer in another region gets one more window for each of these in the round trip, up to [`WINDOWS_MAX`].
+const PATH_STEP_NS: u64 = 10_000_000;
+const WINDOWS_MAX: u64 = 8;
 /// Smaller messages take no place in the window.
 const WINDOWED_BYTES_MIN: usize = 4 * 1024;
 /// Entries in memory that are younger than this are ordinary replication.
@@ -37,15 +40,19 @@ const ACK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Default)]
 pub(crate) struct LogReads {
     reader: Semaphore<1>,
-    /// By peer, and whether the window is for retries.
-    windows: RefCell<BTreeMap<(ShardAddr, bool), Semaphore<WINDOW_MESSAGES>>>,
+    /// By peer, whether the window is for retries, and its number.
+    windows: RefCell<BTreeMap<(ShardAddr, bool, u64), Semaphore<WINDOW_MESSAGES>>>,
 }
 
 impl LogReads {
-    fn window(&self, peer: ShardAddr, is_retry: bool) -> Semaphore<WINDOW_MESSAGES> {
+    fn window(&self, peer: ShardAddr, is_retry: bool, round_trip_ns: u64) -> Semaphore<WINDOW_MESSAGES> {
         let mut windows = self.windows.borrow_mut();
         windows.retain(|_, window| window.users() > 0);
-        windows.entry((peer, is_retry)).or_default().clone()
+        let keys =
+            (0..WINDOWS_MAX.min(1 + round_trip_ns / PATH_STEP_NS)).map(|number| (peer, is_retry, number));
+        let emptiest =
+            keys.min_by_key(|key| windows.get(key).map(Semaphore::users)).expect("there is a window");
+        windows.entry(emptiest).or_default().clone()
     }
 }
 
@@ -207,7 +214,8 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
             self.hub.runtime.sleep(ACK_POLL_INTERVAL).await;
         }
         let is_retry = self.partition()?.group.borrow().reading.timed_out == Some(self.to);
-        let _permit = self.hub.log_reads.window(peer, is_retry).acquire().await;
+        let round_trip_ns = self.hub.peers.round_trip_ns();
+        let _permit = self.hub.log_reads.window(peer, is_retry, round_trip_ns).acquire().await;
         let progress = self.partition()?.group.borrow().replica.replication(self.to);
         if progress.is_some_and(|progress| progress.sent != self.after) {
             // Consensus sees that the member's position has moved, and requests the entries from there.
@@ -216,7 +224,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         }
         let (last, bytes) = self.send().await?;
         let timeout_ns = (bytes as u64 * ACK_TIMEOUT_NS_PER_BYTE).min(ACK_TIMEOUT_NS_MAX);
-        let deadline_ns = self.hub.runtime.now_ns() + timeout_ns;
+        let deadline_ns = self.hub.runtime.now_ns() + timeout_ns + 2 * round_trip_ns;
         self.partition()?.group.borrow_mut().reading.in_flight.insert((self.to, last), deadline_ns);
         self.await_response(last).await;
         self.partition()?.group.borrow_mut().reading.in_flight.remove(&(self.to, last));

@@ -171,6 +171,13 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 }
                 match message {
                     Message::Probe { .. } => self.greet_queued(from),
+                    Message::ProbeReply { leader, .. } if leader.round > 0 => {
+                        let (reports, now) = (&mut self.group.borrow_mut().leader_reports, self.hub().now());
+                        reports.record(now);
+                        if reports.is_led_elsewhere(now) {
+                            self.partition.life.wake_readers();
+                        }
+                    }
                     Message::Behind { .. } => {
                         self.group.borrow_mut().reading.record_gap(from, self.hub().runtime.now_ns());
                     }

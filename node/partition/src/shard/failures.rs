@@ -71,6 +71,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.peers.set_slow(place, is_slow);
     }
 
+    /// The longest round trip to a peer in another region, or 0.
+    pub fn round_trip_ns(&self) -> u64 {
+        self.core.hub.peers.round_trip_ns()
+    }
+
     /// Whether this shard is slow.
     #[inline]
     pub fn is_slow(&self) -> bool {

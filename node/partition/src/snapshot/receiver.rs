@@ -555,5 +555,6 @@ async fn arrived<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime
             None => Poll::Ready(false),
         }
     });
-    runtime.within(PIECE_TIMEOUT, arrived).await.unwrap_or(false)
+    let path_ns = partition.upgrade().map_or(0, |this| 2 * this.receiver().hub().peers.round_trip_ns());
+    runtime.within(PIECE_TIMEOUT + Duration::from_nanos(path_ns), arrived).await.unwrap_or(false)
 }

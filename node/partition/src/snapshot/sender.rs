@@ -106,8 +106,11 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
     }
 
     /// The oldest unacknowledged piece, if it is overdue.
-    fn retransmission(&mut self, now_ns: u64) -> Option<SnapshotPiece> {
-        let sent = self.in_flight.front_mut().filter(|sent| now_ns >= sent.sent_ns + sent.resend_after_ns)?;
+    fn retransmission(&mut self, now_ns: u64, round_trip_ns: u64) -> Option<SnapshotPiece> {
+        let sent = self
+            .in_flight
+            .front_mut()
+            .filter(|sent| now_ns >= sent.sent_ns + sent.resend_after_ns + 2 * round_trip_ns)?;
         (sent.sent_ns, sent.resend_after_ns) = (now_ns, 2 * sent.resend_after_ns);
         Some(sent.piece.clone())
     }
@@ -159,7 +162,7 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
             self.partition
                 .catch_up()
                 .with_backlog(to, |backlog| backlog.acknowledge_pieces(pin.base, bytes, now_ns));
-        } else if let Some(piece) = pin.retransmission(now_ns) {
+        } else if let Some(piece) = pin.retransmission(now_ns, self.hub().peers.round_trip_ns()) {
             self.transmit(pin, piece);
         }
         pin.requested_ns = now_ns;

@@ -353,6 +353,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     pub(crate) async fn until_unlocked(self, key: &[u8]) -> Result<(), WriteError> {
         self.know_locks().await.map_err(WriteError::from_read)?;
         let free = self.partition.life.until(|| !self.locks.holds(key));
-        self.hub().runtime.within(LOCK_TIMEOUT, free).await.ok_or(WriteError::Conflict)
+        // A coordinator in another region holds a lock for four round trips.
+        let timeout = LOCK_TIMEOUT + Duration::from_nanos(4 * self.hub().peers.round_trip_ns());
+        self.hub().runtime.within(timeout, free).await.ok_or(WriteError::Conflict)
     }
 }

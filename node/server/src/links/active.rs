@@ -73,6 +73,7 @@ impl ActiveLink {
     pub fn read(&mut self, mut frame: Frame, messages: &mut Vec<CoreMessage>) -> Result<(), Box<dyn Error>> {
         self.is_heard = true;
         if frame.header.kind == Kind::ChunksTaken as u16 {
+            self.outgoing.path_bytes = self.connection.long_path().map_or(0, |path| path.window_bytes);
             self.outgoing.taken(decode::<ChunksTaken>(&frame)?.bytes.into());
             self.send_chunks();
             return Ok(());

@@ -6,7 +6,7 @@
 //!
 //! This module knows no sockets, and sees only a message's group and bytes.
 
-use super::limits::{CHUNKED_MESSAGES_MAX, CHUNKS_IN_FLIGHT_BYTES_MAX, QUEUE_BYTES_MAX};
+use super::limits::{CHUNKED_MESSAGES_MAX, CHUNKS_IN_FLIGHT_BYTES_MAX, LONG_PATH_BYTES_MAX, QUEUE_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use evenkeel_link::message::{ArchivedChunk, CHUNK_BYTES, Chunk};
 use evenkeel_model::PartitionId;
@@ -21,6 +21,8 @@ pub struct Outgoing {
     /// Large messages in round-robin order. Only the first few are active.
     larges: VecDeque<ChunkedMessage>,
     queued_bytes: usize,
+    /// The congestion window of a long path, or 0.
+    pub path_bytes: u64,
     numbered: u64,
     sent_bytes: u64,
     taken_bytes: u64,
@@ -103,7 +105,9 @@ impl Outgoing {
         if large.offset == large.body.len() {
             return self.next_behind();
         }
-        if self.sent_bytes - self.taken_bytes >= CHUNKS_IN_FLIGHT_BYTES_MAX {
+        if self.sent_bytes - self.taken_bytes
+            >= self.path_bytes.clamp(CHUNKS_IN_FLIGHT_BYTES_MAX, LONG_PATH_BYTES_MAX)
+        {
             return None;
         }
         let end = large.body.len().min(large.offset + CHUNK_BYTES);

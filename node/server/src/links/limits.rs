@@ -6,8 +6,10 @@ use std::time::Duration;
 
 /// Large messages chunked concurrently per link.
 pub const CHUNKED_MESSAGES_MAX: usize = 8;
-/// Maximum unacknowledged chunk bytes. This bounds what a later message waits behind.
+/// Maximum unacknowledged chunk bytes on a short path. This bounds what a later message waits behind.
 pub const CHUNKS_IN_FLIGHT_BYTES_MAX: u64 = 256 * 1024;
+/// On a long path they follow the congestion window, up to this.
+pub const LONG_PATH_BYTES_MAX: u64 = evenkeel_quic::limits::LANE_WINDOW_BYTES as u64;
 /// Maximum queued bytes per link, of large messages and those behind them. Further messages are dropped.
 pub const QUEUE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// Bytes that wait on a lane of a link, beyond which messages are dropped.

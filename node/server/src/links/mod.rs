@@ -387,6 +387,10 @@ impl Outbox for Links {
         }
     }
 
+    fn long_round_trip(&self, to: ShardAddr) -> Option<Duration> {
+        Some(self.links.borrow().get(&to)?.up.borrow().as_ref()?.connection.long_path()?.round_trip)
+    }
+
     fn reads_splits(&self, to: ShardAddr) -> bool {
         self.reads(to, SPLITS_FROM)
     }
