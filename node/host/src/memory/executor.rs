@@ -22,14 +22,15 @@ const WALL_START_NS: u64 = 1_700_000_000_000_000_000;
 
 /// A task, and whether its incarnation has ended.
 struct Task {
-    future: Pin<Box<dyn Future<Output = ()>>>,
+    future: RefCell<Pin<Box<dyn Future<Output = ()>>>>,
+    waker: Waker,
     is_over: Rc<Cell<bool>>,
 }
 
 type Ready = Arc<Mutex<VecDeque<u64>>>;
 
 struct Executor {
-    tasks: RefCell<BTreeMap<u64, Task>>,
+    tasks: RefCell<BTreeMap<u64, Rc<Task>>>,
     ready: Ready,
     /// Ordered by time, then by the order in which they were set.
     timers: RefCell<BTreeMap<(u64, u64), Waker>>,
@@ -111,13 +112,11 @@ impl TestRuntime {
         loop {
             let next = self.executor.ready.lock().expect("no holder of this lock can panic").pop_front();
             let Some(id) = next else { return };
-            let Some(mut task) = self.executor.tasks.borrow_mut().remove(&id) else { continue };
-            if task.is_over.get() {
-                continue;
-            }
-            let waker = Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(&self.executor.ready) }));
-            if task.future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-                self.executor.tasks.borrow_mut().insert(id, task);
+            let Some(task) = self.executor.tasks.borrow().get(&id).cloned() else { continue };
+            // A task that runs the executor does not poll itself.
+            let Ok(mut future) = task.future.try_borrow_mut() else { continue };
+            if task.is_over.get() || future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_ready() {
+                self.executor.tasks.borrow_mut().remove(&id);
             }
         }
     }
@@ -209,6 +208,14 @@ impl TestRuntime {
         self.executor.ready.lock().expect("no holder of this lock can panic").clear();
     }
 
+    fn add_task(&self, future: Pin<Box<dyn Future<Output = ()>>>) {
+        let id = self.fresh_id();
+        let waker = Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(&self.executor.ready) }));
+        let task = Task { future: RefCell::new(future), waker, is_over: Rc::clone(&self.is_over) };
+        self.executor.tasks.borrow_mut().insert(id, Rc::new(task));
+        self.executor.ready.lock().expect("no holder of this lock can panic").push_back(id);
+    }
+
     fn fresh_id(&self) -> u64 {
         let id = self.executor.next_id.get();
         self.executor.next_id.set(id + 1);
@@ -218,10 +225,7 @@ impl TestRuntime {
 
 impl Runtime for TestRuntime {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        let id = self.fresh_id();
-        let task = Task { future: Box::pin(task), is_over: Rc::clone(&self.is_over) };
-        self.executor.tasks.borrow_mut().insert(id, task);
-        self.executor.ready.lock().expect("no holder of this lock can panic").push_back(id);
+        self.add_task(Box::pin(task));
     }
 
     fn is_slice_over(&self) -> bool {
@@ -268,7 +272,11 @@ impl Future for Sleep {
         if self.executor.now_ns.get() >= self.key.0 {
             return Poll::Ready(());
         }
-        self.executor.timers.borrow_mut().insert(self.key, context.waker().clone());
+        let mut timers = self.executor.timers.borrow_mut();
+        timers
+            .entry(self.key)
+            .and_modify(|waker| waker.clone_from(context.waker()))
+            .or_insert_with(|| context.waker().clone());
         Poll::Pending
     }
 }
