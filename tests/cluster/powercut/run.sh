@@ -8,6 +8,7 @@
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. EVENKEEL_SEED chooses the cuts, at random by
 # default; EVENKEEL_SEEDS=A..B makes a recording for each seed. Needs root, FUSE and loop devices; missing Debian
 # packages are installed. The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
+# EVENKEEL_UNFLUSHED is a binary without flushes that is already built.
 set -Eeuo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../.." && pwd)
@@ -36,11 +37,13 @@ fi
 
 target=${CARGO_TARGET_DIR:-$root/target}
 cd "$root"
+unflushed=${EVENKEEL_UNFLUSHED:-$target/unflushed/debug/evenkeel}
 # A directory of its own, so that no build without flushes ever stands where a real one is looked for.
-RUSTFLAGS="${RUSTFLAGS:-} --cfg evenkeel_unflushed" \
-    cargo build --quiet --locked --profile quick --target-dir "$target/unflushed" ||
+[ -n "${EVENKEEL_UNFLUSHED:-}" ] || RUSTFLAGS="${RUSTFLAGS:-} --cfg evenkeel_unflushed" \
+    cargo build --quiet --locked --target-dir "$target/unflushed" ||
     not_run "the build without flushes failed"
-cargo build --quiet --locked --profile quick -p evenkeel-cluster-tests --bin powercut || not_run "the test cannot be built"
+cargo build --quiet --locked -p evenkeel-cluster-tests -p evenkeel-features --features evenkeel-features/tests \
+    --bin powercut || not_run "the test cannot be built"
 
 # In memory: what is recorded is the order of writes and flushes, not the speed of a device.
 [ -d /dev/shm ] || not_run "there is no /dev/shm"
@@ -56,7 +59,7 @@ powercut() {
     mkdir "$work/$1"
     local said=0
     EVENKEEL_BINARY=$2 unshare --mount --pid --fork --kill-child --mount-proc \
-        "$target/quick/powercut" "$1" "$work/$1" | tee "$work/said" || said=$?
+        "$target/debug/powercut" "$1" "$work/$1" | tee "$work/said" || said=$?
     local counts
     counts=$(sed -n 's/^\([0-9]*\) kept, \([0-9]*\) lost$/\1 \2/p' "$work/said" | tail -1)
     [ -n "$counts" ] && [ "$said" = 0 ] || not_run "powercut $1 ended with $said"
@@ -71,7 +74,7 @@ for backend in ${EVENKEEL_IO_BACKEND:-io_uring portable buffered}; do
     powercut flushed "$binary"
     passed=$((passed + kept))
     failed=$((failed + lost))
-    powercut unflushed "$target/unflushed/quick/evenkeel"
+    powercut unflushed "$unflushed"
     if [ "$lost" -gt 0 ]; then
         echo "without flushes $lost of $((kept + lost)) cuts lost something"
         passed=$((passed + 1))
