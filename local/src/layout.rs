@@ -62,6 +62,9 @@ pub struct StoredSettings {
     /// `None` for one zone per node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     zones: Option<u16>,
+    /// The names of the zones, if they are regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    regions: Vec<String>,
     pub cores_per_node: u16,
     /// Whether all nodes have been ready once; the cluster is then never bootstrapped again.
     #[serde(default)]
@@ -79,7 +82,8 @@ impl StoredSettings {
 
     /// The zone of the node with this index.
     fn zone_of(&self, index: u16) -> String {
-        zone(index % self.zone_count())
+        let index = index % self.zone_count();
+        self.regions.get(usize::from(index)).cloned().unwrap_or_else(|| zone(index))
     }
 }
 
@@ -176,6 +180,13 @@ pub fn prepare(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
         return make(config);
     }
     let mut made: StoredSettings = read_toml(&file)?;
+    if made.regions != config.regions() {
+        let flags = match made.regions.is_empty() {
+            true => "without --stretched".to_owned(),
+            false => format!("with --regions {} --stretched", made.regions.join(",")),
+        };
+        return Err(LocalError::Regions { data: config.data.clone(), flags });
+    }
     for (flag, asked, made) in [
         ("--nodes", config.nodes, made.nodes),
         ("--zones", config.zones, made.zones.unwrap_or(made.nodes)),
@@ -198,6 +209,7 @@ fn make(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
         cluster: new_cluster_id(),
         nodes: config.nodes.unwrap_or(NODES_DEFAULT),
         zones: config.zones,
+        regions: config.regions().to_vec(),
         cores_per_node: config.cores_per_node.unwrap_or(CORES_PER_NODE_DEFAULT),
         formed: false,
         encryption: encryption::create(config)?,
@@ -284,6 +296,7 @@ pub fn write_nodes(
         let mut node = node_config(config, made, entries, entry.id, storage);
         node.cluster.metadata = metadata.iter().map(SocketAddr::to_string).collect();
         node.admission.throttle = config.throttle;
+        node.node.listen = config.address_of(&entry.zone);
         if let Some(units) = config.partition_units {
             node.admission.partition_units = units;
         }
@@ -408,6 +421,10 @@ pub fn write_clients(
             let file = router_file(&config.data, number);
             let mut router = router_config(&LocalConfig { http, admin, ..config.clone() }, made, entries);
             router.admission.throttle = config.throttle;
+            if let Some(region) = config.regions().get(usize::from(number) - 1) {
+                (router.http.region, router.cluster.zone) = (region.clone(), Some(region.clone()));
+                router.cluster.source_address = config.address_of(region);
+            }
             write_documented(&file, evenkeel_router::KEYS, &router)?;
             Ok(file)
         };
@@ -443,6 +460,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             id: made.cluster.clone(),
             seeds: seeds(entries),
             zone: config.zone.clone(),
+            source_address: None,
             cached_routes: router::routes_default(),
             consistent_index_reads: None,
         },
@@ -505,6 +523,7 @@ mod tests {
     fn nodes_are_spread_over_the_zones_or_have_one_each() {
         let zones = |nodes, zones| {
             let made = StoredSettings {
+                regions: Vec::new(),
                 cluster: String::new(),
                 nodes,
                 zones,
@@ -536,6 +555,7 @@ mod tests {
     fn no_two_nodes_of_one_zone_hold_the_catalogue() {
         let copies = |nodes, zones| {
             let made = StoredSettings {
+                regions: Vec::new(),
                 cluster: String::new(),
                 nodes,
                 zones,

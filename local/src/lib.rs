@@ -36,12 +36,14 @@ mod ports;
 mod processes;
 mod routers;
 mod startup_notice;
+mod stretched;
 mod threads;
 
 pub use client_keys::CLIENT_KEYS;
 pub use ephemeral::EphemeralDirectory;
 pub use layout::new_cluster_id;
 pub use ports::reserve_port;
+pub use stretched::{Stretch, region_address};
 
 use certificates::CertificateError;
 use evenkeel_authentication::{KeyFileError, SealingKey};
@@ -85,6 +87,8 @@ pub struct LocalConfig {
     pub region: String,
     /// The router's zone, whose replicas serve eventually consistent reads. If `None`, leaders serve them.
     pub zone: Option<String>,
+    /// Set if the zones are regions; fixed when the directory is created.
+    pub stretch: Option<Stretch>,
     /// Whether nodes and routers run as separate processes.
     pub processes: bool,
     /// Whether the router verifies signatures.
@@ -150,6 +154,7 @@ impl LocalConfig {
             admin: SocketAddr::new(HOST, 0),
             region: REGION_DEFAULT.to_owned(),
             zone: None,
+            stretch: None,
             processes: false,
             authentication: AuthenticationMode::Off,
             accept_without_effect: false,
@@ -213,6 +218,14 @@ pub enum LocalError {
         made: u16,
         /// The requested value.
         asked: u16,
+    },
+    /// The regions differ from the directory's creation settings.
+    #[error("{} was created {flags}; start it that way, or choose another directory", data.display())]
+    Regions {
+        /// The directory.
+        data: PathBuf,
+        /// The flags at creation.
+        flags: String,
     },
     /// The directory cannot be created or used.
     #[error("cannot store data in {}: {source}; choose another directory", data.display())]
@@ -458,6 +471,7 @@ fn start_processes(
     let former = layout::former_entries(config, &made);
     let entries = former.map_or_else(|| layout::choose_entries(&made, config.metadata_servers), Ok)?;
     layout::write_nodes(config, &made, &entries, storage)?;
+    config.start_relays(&entries)?;
     let mut programs = programs(config, made.nodes);
     let mut servers = programs.split_off(entries.len());
     let router_programs = servers.split_off(config.metadata_servers.into());

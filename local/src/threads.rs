@@ -39,6 +39,7 @@ impl Threads {
             let choose = || layout::choose_entries(&made, config.metadata_servers);
             let entries = former.take().map_or_else(choose, Ok)?;
             layout::write_nodes(config, &made, &entries, storage)?;
+            config.start_relays(&entries)?;
             tries += 1;
             match start_nodes(config, &entries, made.formed) {
                 Ok(nodes) => break (entries, nodes),

@@ -231,7 +231,7 @@ impl SplitController<'_> {
     /// Transfers a new child's leadership to the member on the least loaded core. Until then both children are led
     /// where the parent was. With a leader zone, placement separates them within that zone instead.
     async fn lead_elsewhere(self, term: Term, half: &PartitionRow) -> Result<(), StepError> {
-        if self.catalogue.view().await?.leader_zone(half.table).is_some() {
+        if self.catalogue.view().await?.leader_zone(half.table, |_| true).is_some() {
             return Ok(());
         }
         let now_ns = self.runtime.now_ns();

@@ -25,6 +25,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::streams::remnant_of;
+use evenkeel_model::catalogue::stretched::RegionRole;
 use evenkeel_model::catalogue::{
     FIRST_VERSION, PartitionRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow, TableSettings,
     TableStatus, Throughput,
@@ -209,6 +210,11 @@ impl TableController<'_> {
     /// Rejects a leader zone without nodes.
     async fn check_leader_zone(self, table: &TableRow) -> Result<(), ControlError> {
         let Some(zone) = table.leader_zone() else { return Ok(()) };
+        if table.region_role(zone) == Some(RegionRole::Witness) {
+            return Err(ControlError::Invalid(format!(
+                "region {zone} is the table's witness; choose a replica as the leader zone"
+            )));
+        }
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
         let zones: BTreeSet<&str> = present.map(|node| node.zone.as_str()).collect();

@@ -8,14 +8,15 @@ use crate::page::Entry;
 use crate::route;
 use crate::tree::{SearchResult, Tree};
 use evenkeel_model::catalogue::streams::remnant_of;
+use evenkeel_model::catalogue::stretched::{RegionRole, is_internal_tag};
 use evenkeel_model::catalogue::{
     NodeRow, PartitionRow, RowError, TableRow, TableStatus, nodes_prefix, partitions_prefix, security_prefix,
     tables_prefix, users_prefix,
 };
 use evenkeel_model::key::{collection_prefix, decode_key, encode_item_key};
 use evenkeel_model::{
-    Attributes, Ballot, ItemError, ItemView, KeySchema, KeyValue, MemberKind, NodeId, ShardAddr, TableId,
-    encode_item,
+    AttributeValue, Attributes, Ballot, ItemError, ItemView, KeySchema, KeyValue, MemberKind, NodeId,
+    ShardAddr, TableId, encode_item,
 };
 use evenkeel_wire::message::{NodeAddress, PartitionLocation, RouteVersion};
 use rustc_hash::FxHashMap;
@@ -24,7 +25,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The attribute of a table's row that requests never need.
+/// The attribute with a table's tags. Requests need only the one that names a witness.
 const TAGS: &str = "tags";
 /// Bytes of a table's id at the beginning of a route's key.
 const TABLE_BYTES: usize = 8;
@@ -143,7 +144,16 @@ impl Map {
             return Ok(());
         }
         let mut attributes = attributes.into_vec();
-        attributes.retain(|attribute| !matches!(kind, Kind::Table) || attribute.name != TAGS);
+        attributes.retain_mut(|attribute| match &mut attribute.value {
+            AttributeValue::M(tags) if matches!(kind, Kind::Table) && attribute.name == TAGS => {
+                tags.retain(|tag| {
+                    is_internal_tag(&tag.name)
+                        && matches!(&tag.value, AttributeValue::S(role) if role == RegionRole::Witness.name())
+                });
+                !tags.is_empty()
+            }
+            _ => true,
+        });
         // Omit the write timestamp, so that equal rows have equal bytes everywhere.
         self.keep(key, &encode_item(&Attributes::new(attributes)))
     }

@@ -42,6 +42,8 @@ mod settings;
 mod splits;
 #[doc(hidden)]
 pub mod streams;
+#[doc(hidden)]
+pub mod stretched;
 mod users;
 
 pub use features::{TableFeatures, is_hidden};

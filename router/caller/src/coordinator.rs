@@ -10,10 +10,13 @@ mod groups;
 mod ledger;
 mod parts;
 mod snapshot;
+mod spare_rows;
 
 pub use ledger::delete_ledger_row;
+pub use spare_rows::{SpareRows, open_spare_row};
 
-use crate::{Caller, Error, Options, Step, StoredItem, Transport, Verdict};
+use crate::join::alongside;
+use crate::{Caller, Error, Options, Step, StoredItem, Transaction, Transport, Verdict};
 use attempt::Attempt;
 use claim::Claim;
 use evenkeel_model::catalogue::TableRow;
@@ -161,6 +164,9 @@ pub trait TransactionHost {
     ) -> impl Future<Output = Result<Arc<TableRow>, Error>>;
     /// Runs [`delete_ledger_row`] in the background, with a deadline of its own.
     fn spawn_cleanup(&self, transaction: u128);
+
+    /// The same for [`open_spare_row`].
+    fn spawn_spare_row(&self, zone: Option<String>);
     /// Awaited before each step. The simulator pauses and crashes coordinators here.
     fn before_step(&self, _step: Step) -> impl Future<Output = ()> {
         ready(())
@@ -202,18 +208,33 @@ struct Coordinator<'a, H: TransactionHost> {
 
 impl<'a, H: TransactionHost> Coordinator<'a, H> {
     async fn run(self) -> Result<TransactOutcome, Error> {
-        let mut claim = None;
+        let (mut claim, mut first) = (None, None);
         if self.is_named {
+            if self.host.caller().is_stretched() {
+                first = Some(self.begin().await?);
+            }
+            // Between regions, prepares do not wait for the claim. A single group would commit at once, so it does.
+            let preparing = async {
+                if let Some(attempt) = first.as_mut().filter(|attempt| attempt.groups.len() > 1) {
+                    attempt.run_until(Transaction::is_prepared).await;
+                }
+            };
             let name = TransactName { token: self.request.token, hash: self.request.hash };
-            match Claim::acquire(self.host, self.options, name, self.actions).await {
-                Ok(None) => return Ok(TransactOutcome::OtherRequest),
+            match alongside(preparing, Claim::acquire(self.host, self.options, name, self.actions)).await {
+                Ok(Some(acquired)) => claim = Some(acquired),
                 // The cluster cannot create the ledger while it does not know every node's version. No claims exist
                 // then, and the first item's partition checks the token, as in a cluster of mixed versions.
                 Err(Error::Invalid { .. }) => {}
-                acquired => claim = acquired?,
+                failed => {
+                    if let Some(mut attempt) = first.filter(|attempt| attempt.transaction.is_prepared()) {
+                        attempt.transaction.abort();
+                        attempt.run().await;
+                    }
+                    return failed.map(|_| TransactOutcome::OtherRequest);
+                }
             }
         }
-        let outcome = self.run_attempts().await;
+        let outcome = self.run_attempts(first).await;
         let may_be_written = matches!(
             outcome,
             Ok(TransactOutcome::Done { .. } | TransactOutcome::Before) | Err(Error::OutcomeUnknown { .. })
@@ -224,10 +245,13 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         outcome
     }
 
-    async fn run_attempts(mut self) -> Result<TransactOutcome, Error> {
+    async fn run_attempts(mut self, mut first: Option<Attempt<'a, H>>) -> Result<TransactOutcome, Error> {
         let (mut misfits, mut conflicts, mut backoff) = (0, 0, Backoff::default());
         loop {
-            let mut attempt = self.begin().await?;
+            let mut attempt = match first.take() {
+                Some(begun) => begun,
+                None => self.begin().await?,
+            };
             let verdict = attempt.run().await;
             let refused = match verdict {
                 Verdict::Committed => return Ok(attempt.done()),
@@ -267,7 +291,20 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
         let parts: Vec<Part<'_>> = self.actions.iter().map(Transact::part).collect();
         let groups =
             self.host.caller().grouped(&parts, self.items_max, self.options, self.were_apart).await?;
-        Ok(Attempt::new(self.host, self.options, self.actions, groups, self.request, &self.times))
+        let mut attempt =
+            Attempt::new(self.host, self.options, self.actions, groups, self.request, &self.times);
+        let caller = self.host.caller();
+        if attempt.groups.len() > 1 && caller.is_stretched() {
+            let state = caller.0.state();
+            let route = caller.cached(&parts[0].destination());
+            let zone = route.as_ref().map(|route| &*route.replicas.first().zone);
+            (attempt.number, attempt.has_spare_row) = match state.spare_rows.take(zone, attempt.time) {
+                Some(id) => (id, true),
+                None => (spare_rows::id_led_in(self.host, zone, self.options).await?, false),
+            };
+            self.host.spawn_spare_row(zone.map(str::to_owned));
+        }
+        Ok(attempt)
     }
 }
 

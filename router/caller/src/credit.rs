@@ -56,6 +56,7 @@ pub struct CreditPermit<'a> {
     bytes: u64,
     stage: Stage,
     completed_us: Option<u64>,
+    is_long_path: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -98,7 +99,7 @@ impl Credit {
             state.next_ticket += 1;
             Stage::Waiting { ticket }
         };
-        CreditPermit { credit: self, bytes, stage, completed_us: None }
+        CreditPermit { credit: self, bytes, stage, completed_us: None, is_long_path: false }
     }
 
     /// The number of waiting requests.
@@ -178,8 +179,14 @@ impl CreditPermit<'_> {
 
     /// Returns the credit of a request that was served.
     #[inline]
-    pub fn complete(mut self, now_us: u64) {
-        self.completed_us = Some(now_us);
+    pub fn complete(self, now_us: u64) {
+        self.complete_on_path(now_us, false);
+    }
+
+    /// The same for a request that may have crossed regions.
+    #[inline]
+    pub fn complete_on_path(mut self, now_us: u64, is_long: bool) {
+        (self.completed_us, self.is_long_path) = (Some(now_us), is_long);
     }
 }
 
@@ -191,7 +198,10 @@ impl Drop for CreditPermit<'_> {
             self.stage = state.take_decision(ticket).unwrap_or(Stage::Rejected);
         }
         if let Stage::Granted { at_us } = self.stage {
-            self.completed_us.into_iter().for_each(|now_us| state.complete(at_us, now_us));
+            if let Some(now_us) = self.completed_us {
+                state.window.is_long_path = self.is_long_path;
+                state.complete(at_us, now_us);
+            }
             state.release(self.bytes);
         }
     }

@@ -23,3 +23,17 @@ pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     .await;
     running.into_iter().map(|(_, output)| output.expect("all have ended")).collect()
 }
+
+/// Runs a future together with one that has no result.
+pub(crate) async fn alongside<F: Future>(other: impl Future<Output = ()>, future: F) -> F::Output {
+    let (mut other, mut future, mut is_done) = (Box::pin(other), Box::pin(future), false);
+    let output = poll_fn(|context| {
+        is_done = is_done || other.as_mut().poll(context).is_ready();
+        future.as_mut().poll(context)
+    })
+    .await;
+    if !is_done {
+        other.await;
+    }
+    output
+}

@@ -11,3 +11,6 @@ pub const LOST_WRITE_REPORTED_FAILED: Mutant =
     Mutant("client: a write whose reply is lost counts as not sent");
 /// One partition commits before the ledger has the decision.
 pub const FINISHED_BEFORE_DECIDED: Mutant = Mutant("client: a transaction is finished before it is decided");
+/// Recovery deletes the row without finishing the transaction.
+pub const PARTICIPANTS_NOT_RECORDED: Mutant =
+    Mutant("client: a spare ledger row is committed without participants");

@@ -136,7 +136,7 @@ impl<T: Transport> Caller<'_, T> {
         Ok(resolved.route)
     }
 
-    fn cached(self, to: &Destination<'_>) -> Option<Arc<Route>> {
+    pub(crate) fn cached(self, to: &Destination<'_>) -> Option<Arc<Route>> {
         lock(self.0.cache()).find(to.table.id, to.sought, to.key)
     }
 

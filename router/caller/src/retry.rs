@@ -24,6 +24,10 @@ pub struct CallerState {
     pub budget: Mutex<RetryBudget>,
     /// The availability zone whose replicas serve eventually consistent reads.
     pub zone: Option<String>,
+    /// Whether the cluster's zones are regions.
+    pub is_stretched: AtomicBool,
+    /// Ledger rows for later transactions, in such a cluster.
+    pub spare_rows: crate::SpareRows,
     /// Present if slow eventually consistent gets are hedged.
     pub hedging: Option<Mutex<Hedging>>,
     /// The idempotency tokens of writes.
@@ -88,7 +92,7 @@ impl<'t, T: Transport> Caller<'t, T> {
             progress.options.now = None;
         }
         let answer = self.retry_loop(write, &mut progress).await.inspect_err(count)?;
-        permit.complete(self.0.microseconds(self.0.now()));
+        permit.complete_on_path(self.0.microseconds(self.0.now()), self.is_stretched());
         Ok(answer)
     }
 
@@ -310,6 +314,11 @@ impl<'t, T: Transport> Caller<'t, T> {
 
     pub(crate) fn counters(self) -> &'t Counters {
         &self.0.state().counters
+    }
+
+    /// Whether the cluster's zones are regions.
+    pub fn is_stretched(self) -> bool {
+        self.0.state().is_stretched.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_closed(self) -> bool {

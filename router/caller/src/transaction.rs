@@ -113,6 +113,20 @@ impl Transaction {
         mem::take(&mut self.next)
     }
 
+    /// Whether all groups are prepared, and the decision has not been handed out.
+    pub fn is_prepared(&self) -> bool {
+        self.next == [Step::Decide]
+    }
+
+    /// Aborts instead of deciding, if it is prepared.
+    pub fn abort(&mut self) {
+        if self.is_prepared() {
+            self.next = self.all_groups(|group| Step::Finish(group, false));
+            self.next.push(Step::Close);
+            self.verdict = Some(Verdict::Refused);
+        }
+    }
+
     /// Handles the result of a step.
     pub fn hear(&mut self, step: Step, heard: StepOutcome) {
         match step {

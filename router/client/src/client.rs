@@ -142,6 +142,8 @@ impl Client {
                     retry: config.retry,
                     budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
                     zone: config.zone.clone(),
+                    is_stretched: AtomicBool::new(false),
+                    spare_rows: Default::default(),
                     hedging,
                     tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
                     counters,
@@ -363,7 +365,7 @@ impl Drop for Owner {
 pub(crate) fn dialer(config: &ClientConfig, counters: Arc<Counters>) -> Result<Dialer, Error> {
     // Reject an unusable TLS configuration early.
     quic_config(config.tls.get()).map_err(Error::invalid)?;
-    let endpoint = Endpoint::bind(counters.clone())
+    let endpoint = Endpoint::bind(counters.clone(), config.tls.source_address)
         .map_err(|error| Error::Unavailable { message: format!("cannot open a UDP socket: {error}") })?;
     Ok(Dialer::new(endpoint, config.tls.clone(), config.cluster, random(), counters))
 }

@@ -64,6 +64,13 @@ impl ClientConfig {
         self
     }
 
+    /// Connects from this local address; `None` lets the kernel choose. Replacing [`tls`](Self::tls) undoes it.
+    #[must_use]
+    pub fn with_source_address(mut self, address: Option<std::net::IpAddr>) -> ClientConfig {
+        self.tls.source_address = address;
+        self
+    }
+
     /// Uses the connections that nodes reserve for operators, which stay available at the client connection limit. Only
     /// for administrators' and routers' certificates. Replacing [`tls`](Self::tls) undoes it.
     #[must_use]

@@ -100,10 +100,11 @@ impl BulkQueues {
     pub async fn run<T>(
         &self,
         permit: CreditPermit<'_>,
+        is_stretched: bool,
         mut request: impl Future<Output = Result<T, ApiError>> + Unpin,
     ) -> Result<T, ApiError> {
         let response = tokio::time::timeout(HOLD_MAX, &mut request).await.ok().transpose()?;
-        permit.complete(self.now_us());
+        permit.complete_on_path(self.now_us(), is_stretched);
         match response {
             Some(response) => Ok(response),
             None => request.await,
@@ -135,7 +136,7 @@ mod tests {
             [0; 3].map(|_| queues.queues[0].request(MANY_ITEMS_BYTES, 0, u64::MAX));
         assert!(!third.is_granted());
         tokio::select! {
-            _ = queues.run::<()>(first, std::future::pending()) => unreachable!(),
+            _ = queues.run::<()>(first, false, std::future::pending()) => unreachable!(),
             granted = tokio::time::timeout(TIMEOUT, third.granted()) => assert_eq!(granted, Ok(true)),
         }
     }

@@ -125,6 +125,9 @@ pub struct ClusterSection {
     /// The router's availability zone, whose replicas serve eventually consistent reads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// The local address of connections to nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_address: Option<std::net::IpAddr>,
     /// Maximum cached routes per worker.
     #[serde(default = "routes_default")]
     pub cached_routes: usize,

@@ -243,7 +243,7 @@ impl Frontend {
         };
         let running = std::pin::pin!(operations::run(&call, scratch));
         match permit {
-            Some(permit) => Box::pin(self.bulk.run(permit, running)).await,
+            Some(permit) => Box::pin(self.bulk.run(permit, call.client.is_stretched(), running)).await,
             None => running.await,
         }
     }

@@ -150,8 +150,8 @@ const CLUSTER: &[Key] = &[
         ValueKind::Text,
         "\"a\"",
         "The router's availability zone. Eventually consistent reads go to replicas in this zone, or to \
-         leaders if it is not set.",
-    ),
+         leaders if it is not set. In a stretched cluster, its region.", ),
+    Key::optional("source_address", ValueKind::Text, "\"10.0.0.5\"", "The local IP address of connections to nodes. By default the kernel chooses."),
     Key::usually(
         "cached_routes",
         ValueKind::Number,

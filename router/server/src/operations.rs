@@ -15,6 +15,7 @@ mod restores;
 mod stream_lookup;
 mod stream_tags;
 mod streams;
+mod strong_tables;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -121,6 +122,7 @@ impl Call<'_> {
         match table.status {
             TableStatus::Active => {
                 self.asked.tables.borrow_mut().push(table.clone());
+                strong_tables::check_served(self, &table)?;
                 Ok(OpenTable { client, table })
             }
             TableStatus::Creating | TableStatus::Deleting => Err(ApiError::table_not_found()),

@@ -397,5 +397,7 @@ fn client_config(config: &RouterConfig, tls: ClientTls) -> Result<ClientConfig, 
     client.cached_routes = config.cluster.cached_routes;
     // Even without authentication, the audit settings come with the users.
     client.follow_users = true;
-    Ok(client.with_address_file(default_path(&config.tls.certificate).with_extension("seeds")))
+    Ok(client
+        .with_source_address(config.cluster.source_address)
+        .with_address_file(default_path(&config.tls.certificate).with_extension("seeds")))
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# OpenTofu applies, changes and destroys an encrypted table with resource policies, and a global table with two
-# replicas. It finds no drift in between.
+# OpenTofu applies, changes and destroys an encrypted table with resource policies, and global tables of both
+# kinds. It finds no drift in between.
 #
 #   tests/cluster/opentofu/run.sh [EVENKEEL]
 #
@@ -122,6 +122,16 @@ global_table() {
     stop
 }
 
+strong_tables() {
+    start strong.tf --stretched --regions us-east-1,eu-west-1,ap-south-1 --region-delay 10ms
+    check tofu apply -auto-approve
+    check tofu plan -detailed-exitcode
+    check tofu destroy -auto-approve
+    check has_no_table .
+    stop
+}
+
+strong_tables
 global_table
 scenario --encrypt 2
 scenario --accept-without-effect 1 -var condition_key=aws:SourceVpce \

@@ -61,6 +61,7 @@ mod service_manager;
 mod stale_disk;
 mod startup_wait;
 mod stored;
+mod stretched;
 mod test_double;
 mod throughput;
 mod unattended;

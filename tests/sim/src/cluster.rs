@@ -89,6 +89,8 @@ pub struct Shape {
     pub throttle: Throttle,
     /// Whether all nodes but the second encrypt their disks, as during a conversion.
     pub is_encrypted: bool,
+    /// If the zones are regions, the round trip between each zone's two others.
+    pub round_trips_ms: Option<[u64; REPLICAS]>,
     /// Its position among several regions, if there are any.
     pub region: Option<(usize, Rc<Setup>)>,
 }
@@ -119,6 +121,14 @@ impl Shape {
     /// The availability zone of a node.
     pub fn zone(&self, node: usize) -> usize {
         node % REPLICAS
+    }
+
+    /// The round trip between two nodes, if they are in different regions.
+    pub fn round_trip(&self, one: usize, other: usize) -> Option<std::time::Duration> {
+        let (one, other) = (self.zone(one), self.zone(other));
+        self.round_trips_ms
+            .filter(|_| one != other)
+            .map(|all| std::time::Duration::from_millis(all[REPLICAS - one - other]))
     }
 
     /// The name of a key; keys are numbered through all partitions.

@@ -89,7 +89,7 @@ const fn row(mutant: Mutant, scenario: Scenario, violation: &'static str) -> Row
 }
 
 /// All mutants of random runs. Those that need several rare events at once have [scripted](crate::scripted) tests.
-pub static TABLE: [Row; 76] = [
+pub static TABLE: [Row; 77] = [
     row(partition::SENT_BEFORE_DURABLE, Scenario::PowerCuts, "promise broken").trap(1),
     row(partition::SWAP_BEFORE_LEARNED, Scenario::LogReplicas, "taken in early").trap(8),
     row(IDENTITY_REUSED, Scenario::Replacements, "false alarm: * outdated disk image").trap(9),
@@ -184,4 +184,5 @@ pub static TABLE: [Row; 76] = [
     row(control::ADDED_SHARDS_IGNORED, Scenario::AddedShards, "no recovery: added shards"),
     row(partition::DELTA_KEEPS_DELETED, Scenario::CatchUp, "copies differ"),
     row(partition::DELTA_STARTS_LATE, Scenario::CatchUp, "wrong: an incremental snapshot"),
+    row(caller::PARTICIPANTS_NOT_RECORDED, Scenario::Stretched, "tables differ").focus(Focus::Transactions),
 ];

@@ -33,6 +33,17 @@ pub enum Delivery {
     Twice(u64, u64),
 }
 
+impl Delivery {
+    /// The same delivery over a longer path.
+    pub fn later(self, by_ns: u64) -> Delivery {
+        match self {
+            Delivery::Lost => Delivery::Lost,
+            Delivery::Arrives(delay_ns) => Delivery::Arrives(delay_ns + by_ns),
+            Delivery::Twice(first_ns, second_ns) => Delivery::Twice(first_ns + by_ns, second_ns + by_ns),
+        }
+    }
+}
+
 /// All links.
 #[derive(Clone, Default, Debug)]
 pub struct Network {

@@ -100,6 +100,8 @@ pub struct Report {
 
 /// One seed in this many encrypts its disks.
 const ENCRYPTED_EVERY: u64 = 7;
+/// One seed in this many has zones that are up to 200 ms apart.
+const STRETCHED_EVERY: u64 = 19;
 
 /// A run: a seed, and the deviations from it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -151,6 +153,14 @@ impl Plan {
         !self.omits_extras && self.seed % every == remainder
     }
 
+    /// The distances of the zones, if they are regions.
+    fn round_trips_ms(&self) -> Option<[u64; 3]> {
+        let is_drawn = self.scenario.is_none() && self.has_extra(STRETCHED_EVERY, 17);
+        let mut random = Random::new(!self.seed);
+        (is_drawn || self.scenario == Some(Scenario::Stretched))
+            .then(|| [(); 3].map(|()| 10 * (1 + random.below(20))))
+    }
+
     /// Whether anything is left out, so that the run need not reach the counts of a full seed.
     fn is_reduced(&self) -> bool {
         self.faults_max.is_some() || !self.spared.is_empty()
@@ -189,6 +199,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         padding_bytes: if plan.has_extra(LARGE_ITEMS_EVERY, 5) { OUTCOMES_BYTES_MAX / 4 } else { 0 },
         items: None,
         is_encrypted: plan.is_encrypted(),
+        round_trips_ms: plan.round_trips_ms(),
         region: None,
         throttle: Throttle::None,
     };

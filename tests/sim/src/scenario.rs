@@ -50,6 +50,8 @@ pub enum Scenario {
     LostResponses,
     /// Conditional writes on leaders that are cut off.
     Isolation,
+    /// Regions up to 200 ms apart, which are cut off.
+    Stretched,
     /// Nodes that are lost and replaced.
     Replacements,
     /// Delayed commands to drop replicas that have been replaced.
@@ -177,6 +179,9 @@ impl Scenario {
             Scenario::Isolation => {
                 (swarm.isolation, swarm.always_slow, workload.conditional, shape.keys) = (true, true, 5, 1);
                 (swarm.fault_ns_min, swarm.fault_pause_ns) = (1_500_000_000, 800_000_000);
+            }
+            Scenario::Stretched => {
+                (swarm.isolation, swarm.transfers, swarm.fault_pause_ns) = (true, true, 2_000_000_000)
             }
             Scenario::Replacements => (swarm.emptied_disks, swarm.late_drops) = (true, true),
             Scenario::LateDrops => (swarm.late_drops, workload.think_ns_max) = (true, 320_000_000),

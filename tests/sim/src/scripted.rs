@@ -60,6 +60,7 @@ fn shape(nodes: usize) -> Shape {
         padding_bytes: 0,
         items: None,
         is_encrypted: false,
+        round_trips_ms: None,
         region: None,
         throttle: crate::cluster::Throttle::None,
     }

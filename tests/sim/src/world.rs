@@ -425,7 +425,8 @@ impl<C: Core> World<C> {
                 if let Some(lost) = self.network.retransmit(from.node, to.node, &mut fate, &mut self.random) {
                     self.slot_mut(from).outbox.count_packets(to, lost);
                 }
-                self.post(fate, Event::Message { from, to, message });
+                let path = self.shape.round_trip(from.node, to.node).unwrap_or_default() / 2;
+                self.post(fate.later(path.as_nanos() as u64), Event::Message { from, to, message });
             }
             Outgoing::Answer { client, .. } if client % 2 == 1 && self.now_ns < self.muted_until => {
                 self.seen.note("answer lost");

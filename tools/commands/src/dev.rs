@@ -9,6 +9,7 @@ mod network;
 mod pairing;
 mod regions;
 mod sidecars;
+mod stretched;
 
 use crate::encryption::RootKeyOptions;
 use crate::output::{announce, tell};
@@ -188,7 +189,7 @@ impl DevArguments {
     fn cluster(&self, metrics: MetricsRenderer) -> Result<LocalConfig, clap::Error> {
         self.addresses.check()?;
         let (api, admin) = (self.addresses.api(PORT_DEFAULT), self.addresses.admin());
-        self.regions.check([api.port(), admin.port(), self.beside.console_port.unwrap_or(0)])?;
+        self.regions.check([api.port(), admin.port(), self.beside.console_port.unwrap_or(0)], self.nodes)?;
         Ok(LocalConfig {
             commit: crate::build_info::commit(),
             data: self.data.clone().unwrap_or_else(|| DATA_DEFAULT.into()),
@@ -200,6 +201,7 @@ impl DevArguments {
             admin: self.addresses.admin(),
             region: REGION_DEFAULT.to_owned(),
             zone: self.zone.clone(),
+            stretch: None,
             processes: self.processes,
             authentication: self.authentication,
             accept_without_effect: self.accept_without_effect,
@@ -236,7 +238,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     let is_supervised = region_index.is_some();
     if !is_supervised {
         arguments.addresses.warning(arguments.authentication).into_iter().for_each(tell);
-        if !arguments.regions.regions.is_empty() {
+        if !arguments.regions.regions.is_empty() && !arguments.regions.stretched {
             return runtime.block_on(regions::supervise(
                 &arguments.regions,
                 config.data,
@@ -254,6 +256,11 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         if let Some(directory) = &ephemeral {
             config.data = directory.data();
         }
+        let links = arguments
+            .regions
+            .stretched
+            .then(|| stretched::configure(&arguments.regions, &mut config))
+            .transpose()?;
         let (data, region) = (config.data.clone(), config.region.clone());
         if is_supervised {
             let (is_paired, given_up) = (signals.has_input.clone(), config.given_up.clone());
@@ -270,7 +277,8 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
         crate::migrate::record_endpoint(&data, connectable(cluster.endpoint()), &region);
         // A script that waits for the first line may use or restore this user at once.
         let key = first_user(&cluster).await;
-        announce_cluster(&cluster, &data, began.elapsed());
+        links.into_iter().for_each(|links| link::serve(&data, links));
+        announce_cluster(&cluster, &arguments.regions, &data, began.elapsed());
         let rest = async { announce_rest(&cluster, arguments, region_index.unwrap_or(0), &key?).await };
         let beside = match rest.await {
             Ok(beside) => beside,
@@ -301,11 +309,21 @@ fn catch_hangup() -> std::io::Result<Option<Signal>> {
     (ignored & (1 << (hangup.as_raw_value() - 1)) == 0).then(|| signal(hangup)).transpose()
 }
 
-fn announce_cluster(cluster: &LocalCluster, data: &std::path::Path, took: Duration) {
+fn announce_cluster(
+    cluster: &LocalCluster,
+    regions: &RegionArguments,
+    data: &std::path::Path,
+    took: Duration,
+) {
     let endpoint = format!("http://{}", cluster.endpoint());
     announce(format_args!("ready: {endpoint}"));
+    if regions.stretched {
+        let endpoints = cluster.endpoints().into_iter().map(|address| format!("http://{address}"));
+        regions::announce_endpoints(&regions.regions, endpoints, data);
+    }
+    let routers = if regions.stretched { "three routers" } else { "a router" };
     announce(format_args!(
-        "{} storage nodes and a router, ready after {} ms",
+        "{} storage nodes and {routers}, ready after {} ms",
         cluster.node_count(),
         took.as_millis()
     ));

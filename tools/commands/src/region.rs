@@ -4,6 +4,7 @@ mod detach;
 mod pair;
 mod remove;
 pub mod status;
+pub mod stretch;
 mod verify;
 
 use crate::cluster::ClusterError;
@@ -45,6 +46,10 @@ enum RegionCommand {
     ///
     /// Its writes reach no other region. To rejoin the global table instead, see docs/regions.md.
     Detach(detach::DetachArguments),
+    /// Declare that this cluster's three zones are regions, for MultiRegionConsistency=STRONG.
+    ///
+    /// Routers and clients then keep lookups in their own region. No restart is needed; see docs/stretched.md.
+    Stretch(stretch::StretchArguments),
 }
 
 /// Why the command failed.
@@ -58,6 +63,7 @@ pub fn run(arguments: &RegionArguments) -> Result<(), CommandError> {
         RegionCommand::Verify(arguments) => verify::run(arguments),
         RegionCommand::Remove(arguments) => remove::run(arguments),
         RegionCommand::Detach(arguments) => Ok(detach::run(arguments)?),
+        RegionCommand::Stretch(arguments) => Ok(stretch::run(arguments)?),
     }
 }
 

@@ -246,7 +246,11 @@ pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
         schema: row.schema.clone(),
         throughput: row.throughput,
         deletion_protection: row.deletion_protection && !is_copy,
-        tags: if is_copy { Vec::new() } else { row.tags.clone().into_iter().collect() },
+        tags: if is_copy {
+            Vec::new()
+        } else {
+            row.user_tags().map(|(key, value)| (key.clone(), value.clone())).collect()
+        },
     };
     let settings = SettingsChange {
         class: row.settings.class,

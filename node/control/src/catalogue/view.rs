@@ -10,6 +10,7 @@ use crate::limits::KEYS_NOTED_MAX;
 use crate::slices::Slices;
 use crate::tables::indexes::table_of;
 use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{
     PartitionRow, TableRow, TableStatus, partitions_prefix, table_key, tables_prefix,
 };
@@ -47,6 +48,8 @@ pub(crate) struct CatalogueView {
     index: BTreeMap<Subset, BTreeSet<PartitionId>>,
     /// How often a table's leader zone has changed.
     pub leader_zone_changes: u64,
+    /// The number of tables that prefer each zone.
+    leader_zones: BTreeMap<String, usize>,
     /// Whether a census has seen this view since it was loaded.
     pub is_counted: bool,
     /// Partitions whose rows have changed. The census removes them.
@@ -65,10 +68,19 @@ impl CatalogueView {
         if id == TableId::CATALOGUE { Some(TableStatus::Active) } else { Some(self.table(id)?.status) }
     }
 
-    /// The leader zone of a table. A global index has that of its base table.
-    pub fn leader_zone(&self, id: TableId) -> Option<&str> {
+    /// The leader zone of a table, a `usable` one if it has a choice. A global index has that of its base table.
+    pub fn leader_zone(&self, id: TableId, usable: impl Fn(&str) -> bool) -> Option<&str> {
         let base = self.table_ids.get(&table_key(table_of(&self.table(id)?.name)))?;
-        self.table(*base)?.leader_zone()
+        self.table(*base)?.preferred_zone(usable)
+    }
+
+    /// The leader zone of a partition of the ledger, whose keys are divided evenly among the tables' leader zones.
+    pub fn ledger_zone(&self, row: &PartitionRow) -> Option<&str> {
+        self.table(row.table).filter(|table| table.name == LEDGER)?;
+        let start = u16::from_be_bytes([0, 1].map(|at| row.lower.get(at).copied().unwrap_or(0)));
+        // Rounded up, because the bounds of even ranges are rounded down.
+        let share = (usize::from(start.saturating_add(1)) * self.leader_zones.len()) >> u16::BITS;
+        self.leader_zones.keys().nth(share).map(String::as_str)
     }
 
     pub fn partition(&self, id: PartitionId) -> Option<&PartitionRow> {
@@ -94,7 +106,10 @@ impl CatalogueView {
         if before != after {
             self.changed_tables.extend(versions.iter().flatten().map(|row| row.id));
         }
-        let [before, after] = versions.map(|row| row.and_then(TableRow::leader_zone));
+        let [before, after] = versions.map(|row| row?.preferred_zone(|_| true));
+        before.and_then(|zone| self.leader_zones.get_mut(zone)).into_iter().for_each(|count| *count -= 1);
+        after.into_iter().for_each(|zone| *self.leader_zones.entry(zone.to_owned()).or_default() += 1);
+        self.leader_zones.retain(|_, count| *count > 0);
         self.leader_zone_changes += u64::from(before != after);
         if let Some(row) = row {
             self.table_ids.insert(key.to_vec(), row.id);

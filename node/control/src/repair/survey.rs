@@ -187,10 +187,12 @@ impl RepairController<'_> {
         survey.unready.borrow_mut().retain(|_, (_, at_ms)| is_recent(*at_ms));
         // A new replica of these might crash its node too.
         let quarantined = self.control.quarantined();
+        let is_up = |zone: &str| nodes.iter().any(|node| node.zone == zone && node.life == NodeStatus::Up);
         let mut group = |row: &PartitionRow| {
             let status = catalogue.status(row.table)?;
-            let zone =
-                zones.entry(row.table).or_insert_with(|| catalogue.leader_zone(row.table).map(Rc::from));
+            let zone = zones
+                .entry(row.table)
+                .or_insert_with(|| catalogue.leader_zone(row.table, is_up).map(Rc::from));
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
             let is_held = self.control.changes.is_busy(row.id) && !steps.contains(&row.id);
             // A restored partition gets its other members before it serves requests.
@@ -202,7 +204,7 @@ impl RepairController<'_> {
                 id: row.id,
                 bytes: known.as_ref().map_or(0, |known| known.bytes),
                 leader: known.as_ref().map(|known| known.leader),
-                leader_zone: zone.clone(),
+                leader_zone: zone.clone().or_else(|| catalogue.ledger_zone(row).map(Rc::from)),
                 is_return_delayed: false,
                 needs_copy_soon: known.as_ref().is_some_and(|known| known.needs_copy_soon),
                 traffic: known.map_or(0, |known| known.traffic),

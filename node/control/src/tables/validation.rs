@@ -6,6 +6,7 @@ pub(crate) use features::check_features;
 
 use crate::ControlError;
 use evenkeel_model::catalogue::Throughput;
+use evenkeel_model::catalogue::stretched::{REGION_COUNT, is_internal_tag};
 use evenkeel_model::limits::{
     KEY_ATTRIBUTE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN, TAG_KEY_CHARACTERS_MAX,
     TAG_VALUE_CHARACTERS_MAX, TAGS_MAX,
@@ -24,7 +25,9 @@ pub(crate) fn throughput(billing: &ArchivedBilling) -> Option<Throughput> {
 }
 
 pub(crate) fn check_tags(tags: &BTreeMap<String, String>) -> Result<(), ControlError> {
-    if tags.len() > TAGS_MAX {
+    // A region has at most two internal tags.
+    let internal_count = tags.keys().filter(|key| is_internal_tag(key)).take(2 * REGION_COUNT).count();
+    if tags.len() - internal_count > TAGS_MAX {
         return Err(ControlError::Invalid(format!("a table can have at most {TAGS_MAX} tags")));
     }
     let allowed = |(key, value): (&String, &String)| {

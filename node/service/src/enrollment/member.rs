@@ -81,7 +81,8 @@ async fn forward<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, node: NamedNo
         }
     };
     // The local replica may not know that it was replaced, or who has joined since.
-    let places: BTreeSet<_> = service.catalogue().into_iter().chain(service.identity.nodes.holders()).collect();
+    let places: BTreeSet<_> =
+        service.catalogue().into_iter().chain(service.identity.nodes.holders()).collect();
     let places = places.into_iter();
     let responses = all(places.map(|place| service.runtime.within(FORWARD_TIMEOUT, ask(place)))).await;
     let found = responses.iter().flatten().flatten().find_map(|frame| decode::<Enrolled>(frame).ok());

@@ -9,13 +9,14 @@ use crate::rpc::{LocalShard, MapClient};
 use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::session::Session;
 use crate::transport::host_port;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::catalogue::stretched::STRETCHED_SETTING;
 use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{AskLed, AskMetadata, MetadataServer, MetadataState};
-use evenkeel_wire::{Frame, RefusalCode, decode};
+use evenkeel_wire::{Frame, RefusalCode, decode, encode_with_hint};
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -123,7 +124,12 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             requests: self.counts.items(),
             ..map
         };
-        Ok(reply(&frame.header, &state))
+        let is_stretched =
+            self.directory.get().is_some_and(|known| known.security.get(STRETCHED_SETTING).is_some());
+        let (hint, mut response) =
+            (if is_stretched { MetadataState::STRETCHED } else { &[] }, BytesMut::new());
+        encode_with_hint(&mut response, hint, &state, frame.header.request_id, 0);
+        Ok(response.freeze())
     }
 
     /// Whether a server on another node, not known to be slow, could take this one's look-ups.

@@ -227,6 +227,11 @@ pub struct MetadataState {
     pub requests: u64,
 }
 
+impl MetadataState {
+    /// The hint that precedes the message if the cluster's zones are regions. It cannot be the start of an address.
+    pub const STRETCHED: &[u8] = b"\0zones are regions";
+}
+
 /// A metadata server's address.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MetadataServer {

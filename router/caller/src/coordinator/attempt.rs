@@ -14,6 +14,9 @@ pub(super) struct Attempt<'a, H: TransactionHost> {
     /// The action indexes for each partition.
     pub(super) groups: Vec<Vec<usize>>,
     pub(super) number: u128,
+    /// Whether its ledger row was opened in advance.
+    pub(super) has_spare_row: bool,
+    pub(super) transaction: Transaction,
     pub(super) request: RequestName,
     /// The coordinator's wall clock at the start.
     pub(super) time: u64,
@@ -42,16 +45,35 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         let (time, times) = (host.caller().0.wall_ns(), times.to_vec());
         let answers = groups.iter().map(|_| None).collect();
         let (number, decided, error) = (unique_id(host.caller().0), 0, None);
-        Attempt { host, options, actions, groups, number, request, time, times, decided, answers, error }
+        let transaction = Transaction::new(groups.len());
+        Attempt {
+            host,
+            options,
+            actions,
+            groups,
+            number,
+            has_spare_row: false,
+            transaction,
+            request,
+            time,
+            times,
+            decided,
+            answers,
+            error,
+        }
     }
 
-    /// Runs all steps and returns the outcome.
+    /// Runs the remaining steps and returns the outcome.
     pub(super) async fn run(&mut self) -> Verdict {
-        let mut transaction = Transaction::new(self.groups.len());
-        loop {
-            let steps = transaction.steps();
+        self.run_until(|_| false).await;
+        self.transaction.verdict().unwrap_or(Verdict::Unknown)
+    }
+
+    pub(super) async fn run_until(&mut self, pauses: fn(&Transaction) -> bool) {
+        while !pauses(&self.transaction) {
+            let steps = self.transaction.steps();
             if steps.is_empty() {
-                return transaction.verdict().unwrap_or(Verdict::Unknown);
+                return;
             }
             if steps.contains(&Step::Decide) {
                 // Partitions advance their clocks to this time, so derive it only from times they have accepted.
@@ -61,7 +83,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             let ended = join_all(doing).await;
             for (step, ended) in steps.into_iter().zip(ended) {
                 let heard = self.note(step, ended);
-                transaction.hear(step, heard);
+                self.transaction.hear(step, heard);
             }
         }
     }

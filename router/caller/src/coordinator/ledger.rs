@@ -3,6 +3,7 @@
 
 use super::Backoff;
 use super::attempt::Attempt;
+use crate::mutants::PARTICIPANTS_NOT_RECORDED;
 use crate::{
     Change, Consistency, Error, GetItem, Options, StepOutcome, TransactionHost, Transport, WriteItem,
 };
@@ -10,26 +11,37 @@ use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::ITEM_BYTES_MAX;
-use evenkeel_model::{AttributeValue, Number, encode_item};
+use evenkeel_model::{Attribute, AttributeValue, Attributes, Number, encode_item};
 use evenkeel_wire::message::WriteOptions;
 use std::time::Duration;
 
 /// The decision makes a row larger, and must never be rejected for its size: the items would stay locked.
 const PENDING_ROW_BYTES_MAX: u64 = ITEM_BYTES_MAX as u64 - 256;
 
-/// Writes the row, as pending.
-pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<StepOutcome, Error> {
+pub(super) fn pending_row(id: u128, groups: Vec<(String, Vec<u8>)>, time: u64) -> LedgerRow {
+    let gone_at = Duration::from_nanos(time).as_secs() + ledger::KEPT_SECONDS;
+    LedgerRow { id, state: State::Pending, groups, time, gone_at }
+}
+
+fn row_of(attempt: &Attempt<'_, impl TransactionHost>) -> LedgerRow {
     let group = |places: &Vec<usize>| {
         let first = &attempt.actions[places[0]];
         (first.table.name.clone(), first.key.clone())
     };
-    let row = LedgerRow {
-        id: attempt.number,
-        state: State::Pending,
-        groups: attempt.groups.iter().map(group).collect(),
-        time: attempt.time,
-        gone_at: Duration::from_nanos(attempt.host.caller().0.wall_ns()).as_secs() + ledger::KEPT_SECONDS,
-    };
+    pending_row(attempt.number, attempt.groups.iter().map(group).collect(), attempt.time)
+}
+
+/// Writes the row as pending, unless the attempt has a spare one.
+pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<StepOutcome, Error> {
+    let row = row_of(attempt);
+    match attempt.has_spare_row {
+        true => drop(encode_pending(&row)?),
+        false => create(attempt.host, &row, attempt.options).await?,
+    }
+    Ok(StepOutcome::Done)
+}
+
+fn encode_pending(row: &LedgerRow) -> Result<Vec<u8>, Error> {
     let item = encode_item(&row.to_attributes());
     let row_bytes = stored_item_bytes(&item);
     if row_bytes > PENDING_ROW_BYTES_MAX {
@@ -39,12 +51,21 @@ pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<
             row.groups.len()
         )));
     }
+    Ok(item)
+}
+
+pub(super) async fn create<H: TransactionHost>(
+    host: &H,
+    row: &LedgerRow,
+    options: Options<'_, H::Transport>,
+) -> Result<(), Error> {
+    let item = encode_pending(row)?;
     let write = Write {
-        key: ledger::key(attempt.number),
+        key: ledger::key(row.id),
         change: Change::Put(&item),
         condition: Some(Condition::absent(ledger::ID).encode()),
     };
-    write.run(attempt.host, attempt.options).await.map(|()| StepOutcome::Done)
+    write.run(host, options).await
 }
 
 /// Marks the row committed, unless the transaction was already cancelled.
@@ -56,11 +77,23 @@ pub(super) async fn decide(
     let time = update.operand(SetOperand::Value(AttributeValue::N(Number::from(decided))));
     update.actions.push(Action::Set(Path::attribute(ledger::DECIDED), time));
     let (program, key_item) = (update.encode(), encode_item(&ledger::key_attributes(attempt.number)));
+    // A spare row lacks the participants, so it is replaced whole.
+    let whole = (attempt.has_spare_row && !attempt.host.caller().0.mutant_enabled(PARTICIPANTS_NOT_RECORDED))
+        .then(|| {
+            let mut row = LedgerRow { state: State::Committed, ..row_of(attempt) }.to_attributes().into_vec();
+            row.push(Attribute {
+                name: ledger::DECIDED.to_owned(),
+                value: AttributeValue::N(decided.into()),
+            });
+            encode_item(&Attributes::new(row))
+        });
     let (mut may_be_done, mut backoff) = (false, Backoff::default());
     loop {
         let write = Write {
             key: ledger::key(attempt.number),
-            change: Change::Update { program: &program, key_item: &key_item },
+            change: whole
+                .as_deref()
+                .map_or(Change::Update { program: &program, key_item: &key_item }, Change::Put),
             condition: Some(Condition::equals(ledger::STATE, State::Pending.value()).encode()),
         };
         let error = match write.run(attempt.host, attempt.options).await {

@@ -15,6 +15,8 @@ const REBASE_US: u64 = 5_000_000;
 #[derive(Debug)]
 pub(super) struct Window {
     pub bytes: u64,
+    /// Between regions, each lost packet delays all requests in flight by a round trip. That is no sign of a queue.
+    pub is_long_path: bool,
     bytes_min: u64,
     /// The mean latency without this sender's own queueing.
     base_us: u64,
@@ -35,6 +37,7 @@ impl Window {
     pub fn new(bytes_min: u64) -> Window {
         Window {
             bytes: bytes_min,
+            is_long_path: false,
             bytes_min,
             base_us: u64::MAX,
             small_for_us: 0,
@@ -65,7 +68,7 @@ impl Window {
         if mean_us < self.base_us || peak_bytes <= self.bytes_min / 4 || self.small_for_us >= REBASE_US {
             (self.base_us, self.small_for_us) = (mean_us, 0);
         }
-        let accepted_us = self.base_us * 5 / 4 + DELAY_TARGET_US;
+        let accepted_us = self.base_us * if self.is_long_path { 10 } else { 5 } / 4 + DELAY_TARGET_US;
         let wanted = self.bytes * accepted_us / mean_us + self.bytes_min / 4;
         let most = if peak_bytes >= self.bytes { 2 * self.bytes } else { self.bytes };
         self.bytes = wanted.clamp(self.bytes / 2, most).clamp(self.bytes_min, GROWTH_MAX * self.bytes_min);

@@ -6,12 +6,28 @@ use evenkeel_caller::Error;
 use evenkeel_model::catalogue::pairing::{
     LOCAL_REGION_SETTING, LocalRegion, PEER_REGION_PREFIX, Pairings, PeerRegion, REMOVED_REGION_PREFIX,
 };
+use evenkeel_model::catalogue::stretched::{STRETCHED_SETTING, declared_regions};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{AskPeerTrust, PeerTrust, PingRegion, RegionError, RegionPong};
 use std::time::Duration;
 
 #[doc(hidden)]
 impl Client {
+    /// The client's configured zone.
+    pub fn zone(&self) -> Option<&str> {
+        self.inner().config.zone.as_deref()
+    }
+
+    /// Whether the cluster's zones were regions when the client last refreshed its metadata servers.
+    pub fn is_stretched(&self) -> bool {
+        self.caller().is_stretched()
+    }
+
+    /// Reads those regions from the catalogue, by name. There are none unless the cluster is stretched.
+    pub async fn stretched_regions(&self) -> Result<Vec<String>, Error> {
+        Ok(self.security_row(STRETCHED_SETTING).await?.as_ref().map(declared_regions).unwrap_or_default())
+    }
+
     /// Reads the pairings from the catalogue.
     pub async fn pairings(&self) -> Result<Pairings, Error> {
         Ok(Pairings::from_rows(&self.security_rows().await?))

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use evenkeel_availability::{READS, WRITES};
 use evenkeel_caller::{
     Backoff, Caller, Error, Options, Transact, TransactGetOutcome, TransactName, TransactOutcome,
-    TransactionHost, check_actions, check_items, delete_ledger_row, transact,
+    TransactionHost, check_actions, check_items, delete_ledger_row, open_spare_row, transact,
 };
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
@@ -92,6 +92,11 @@ impl TransactionHost for Host {
             .inner()
             .links
             .spawn(async move { delete_ledger_row(&host, transaction, host.0.options()).await });
+    }
+
+    fn spawn_spare_row(&self, zone: Option<String>) {
+        let host = Host(self.0.untraced());
+        self.0.inner().links.spawn(async move { open_spare_row(&host, zone, host.0.options()).await });
     }
 
     /// The first transaction that needs the ledger creates it.

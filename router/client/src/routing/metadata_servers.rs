@@ -3,6 +3,8 @@
 //! A look-up sent with a request prefers the request's shard, if that is a metadata server. One that a caller waits for
 //! prefers the client's first healthy server, by rendezvous hashing (Thaler and Ravishankar, 1998). The [`Balancer`]
 //! spreads all others, and those that would overload a preferred server.
+//!
+//! In a stretched cluster, other regions' servers are used only while none in the client's region is healthy.
 
 use crate::client::Inner;
 use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
@@ -46,6 +48,8 @@ pub(crate) struct Servers {
 struct KnownServers {
     told: Vec<MetadataServer>,
     servers: Vec<Server>,
+    /// How many of the first servers are near enough to share the load.
+    near_count: usize,
     balancer: Balancer,
 }
 
@@ -91,7 +95,11 @@ impl Servers {
     pub(crate) fn pick(&self, mode: LookupMode<&Arc<Link>>) -> Option<Arc<Link>> {
         let known = self.known.load();
         let own = known.first(|_| true)?;
-        let balanced = |preferred| known.balancer.pick(preferred, |at| !known.servers[at].is_left());
+        let balanced = |preferred: Option<usize>| {
+            known
+                .balancer
+                .pick(preferred.filter(|at| *at < known.near_count), |at| !known.servers[at].is_left())
+        };
         let server = match mode {
             LookupMode::Usual | LookupMode::Consistent if self.is_pinned() => own,
             LookupMode::Usual | LookupMode::Consistent => {
@@ -146,10 +154,16 @@ impl Servers {
     }
 
     /// Replaces the server list.
-    fn take(&self, mut told: Vec<MetadataServer>) {
-        told.sort_by_cached_key(|server| rank(self.random, server));
+    fn take(&self, mut told: Vec<MetadataServer>, region: Option<&str>) {
+        let is_local = |server: &MetadataServer| {
+            let target = region.and(server.place).and_then(|place| self.links.dialer().target(place));
+            target.is_some_and(|target| Some(&*target.zone) == region)
+        };
+        told.sort_by_cached_key(|server| (!is_local(server), rank(self.random, server)));
+        let near_count =
+            Some(told.partition_point(is_local)).filter(|count| *count > 0).unwrap_or(told.len());
         let before = self.known.load();
-        if before.told == told {
+        if before.told == told && before.near_count == near_count {
             return;
         }
         let link = |server: &MetadataServer| match before.told.iter().position(|known| known == server) {
@@ -162,7 +176,12 @@ impl Servers {
             is_left: AtomicBool::new(false),
         };
         let servers = told.iter().map(server).collect();
-        self.known.store(Arc::new(KnownServers { balancer: Balancer::new(told.len()), told, servers }));
+        self.known.store(Arc::new(KnownServers {
+            balancer: Balancer::new(near_count),
+            near_count,
+            told,
+            servers,
+        }));
     }
 
     fn link(&self, server: &MetadataServer) -> Arc<Link> {
@@ -176,7 +195,7 @@ impl Servers {
     async fn go_back(&self) {
         let known = self.known.load_full();
         for server in &known.servers {
-            if server.is_left() && state_of(&server.link).await.is_some_and(|state| state.is_whole) {
+            if server.is_left() && state_of(&server.link).await.is_some_and(|(state, _)| state.is_whole) {
                 server.is_left.store(false, Ordering::Relaxed);
             }
         }
@@ -190,10 +209,10 @@ fn rank(random: u64, server: &MetadataServer) -> u64 {
     hasher.finish()
 }
 
-/// Fetches the state and server list of a shard or standalone server.
-async fn state_of(link: &Arc<Link>) -> Option<MetadataState> {
+/// Fetches the state and server list of a shard or standalone server, and whether the cluster is stretched.
+async fn state_of(link: &Arc<Link>) -> Option<(MetadataState, bool)> {
     let frame = ask_once(link, &AskMetadata {}, Kind::MetadataState).await.ok()?;
-    decode::<MetadataState>(&frame).ok().map(MetadataState::from)
+    Some((decode::<MetadataState>(&frame).ok()?.into(), frame.body.starts_with(MetadataState::STRETCHED)))
 }
 
 impl Inner {
@@ -213,10 +232,18 @@ impl Inner {
             nodes.extend_from_slice(holders.replicas.targets());
         }
         nodes.extend(self.links.dialer().nodes().iter().filter_map(|node| Target::of(node, ShardId(0))));
+        let zone = self.config.zone.as_deref();
+        if self.state.is_stretched.load(Ordering::Relaxed) {
+            // Each region's nodes may list their own standalone servers.
+            let local =
+                nodes.iter().position(|node| Some(&*node.zone) == zone && !self.links.is_suspected(node));
+            local.into_iter().for_each(|at| nodes[..=at].rotate_right(1));
+        }
         for target in nodes.into_iter().take(NODES_ASKED_MAX) {
             let state = state_of(&self.links.link(&target)).await;
-            if let Some(state) = state.filter(|state| !state.servers.is_empty()) {
-                servers.take(state.servers);
+            if let Some((state, is_stretched)) = state.filter(|(state, _)| !state.servers.is_empty()) {
+                self.state.is_stretched.store(is_stretched, Ordering::Relaxed);
+                servers.take(state.servers, zone.filter(|_| is_stretched));
                 break;
             }
         }

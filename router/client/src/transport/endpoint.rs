@@ -31,7 +31,7 @@ use quinn::{AsyncUdpSocket, ClientConfig};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::future::poll_fn;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -48,9 +48,9 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// An endpoint on a socket for both families, or for IPv4 where there is no IPv6. Must be called in a runtime.
-    pub(crate) fn bind(counters: Arc<Counters>) -> io::Result<Endpoint> {
-        let socket = socket()?;
+    /// An endpoint at `source`, or else for both families where there is IPv6. Must be called in a runtime.
+    pub(crate) fn bind(counters: Arc<Counters>, source: Option<IpAddr>) -> io::Result<Endpoint> {
+        let socket = socket(source)?;
         #[cfg(target_os = "linux")]
         let batches = Some(Arc::new(sendmmsg::BatchSender::new(socket.clone())) as _);
         #[cfg(not(target_os = "linux"))]
@@ -121,9 +121,11 @@ type PlatformSocket = socket::Socket;
 #[cfg(not(unix))]
 type PlatformSocket = dyn AsyncUdpSocket;
 
-fn socket() -> io::Result<Arc<PlatformSocket>> {
-    let bound =
-        bind((Ipv6Addr::UNSPECIFIED, 0).into()).or_else(|_| bind((Ipv4Addr::UNSPECIFIED, 0).into()))?;
+fn socket(source: Option<IpAddr>) -> io::Result<Arc<PlatformSocket>> {
+    let bound = match source {
+        Some(source) => bind((source, 0).into()),
+        None => bind((Ipv6Addr::UNSPECIFIED, 0).into()).or_else(|_| bind((Ipv4Addr::UNSPECIFIED, 0).into())),
+    }?;
     #[cfg(unix)]
     let socket = Arc::new(socket::Socket::new(bound.into())?);
     #[cfg(not(unix))]

@@ -20,6 +20,8 @@ pub struct ClientTls {
     pub(crate) class: ConnectionClass,
     /// Where nodes were last reached. It is here because `ClientConfig` cannot gain fields.
     pub(crate) addresses: Arc<super::addresses::AddressBook>,
+    /// The local address of connections.
+    pub(crate) source_address: Option<std::net::IpAddr>,
 }
 
 struct Source {
@@ -82,7 +84,12 @@ impl ClientTls {
 
     fn of(config: Arc<rustls::ClientConfig>, watched: Option<WatchedFiles>, trust: Arc<Trust>) -> ClientTls {
         let source = Source { newest: ArcSwap::new(config), watched, trust, polled: AtomicU64::new(0) };
-        ClientTls { source: Arc::new(source), class: ConnectionClass::Client, addresses: Arc::default() }
+        ClientTls {
+            source: Arc::new(source),
+            class: ConnectionClass::Client,
+            addresses: Arc::default(),
+            source_address: None,
+        }
     }
 
     /// Loads certificates and key from the files listed in `named_in`. New connections pick up replaced files.

@@ -1,7 +1,9 @@
 //! The part of a table's description that lists its replicas.
 
 use super::{push, table_arn};
+use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::global::{GlobalTableRow, Member};
+use evenkeel_model::catalogue::stretched::RegionRole;
 use serde_json::{Value, json};
 
 /// The `TableStatus` of a global table whose local table is active.
@@ -19,6 +21,30 @@ pub(super) fn write_replicas(out: &mut Vec<u8>, global: &GlobalTableRow) {
     out.extend_from_slice(br#","GlobalTableVersion":"2019.11.21","MultiRegionConsistency":"EVENTUAL""#);
     let is_protected = global.disassociation_protection;
     push(out, format_args!(r#","Replicas":{replicas},"DisassociationProtectionEnabled":{is_protected}"#));
+}
+
+/// The same for a strongly consistent table, as seen from the region `own`. Writes nothing for other tables.
+pub(super) fn write_strong_replicas(out: &mut Vec<u8>, own: &str, table: &TableRow) {
+    let indexes: Vec<Value> =
+        table.duties.global.iter().map(|index| json!({ "IndexName": index.name })).collect();
+    let mut replicas = Vec::new();
+    for (role, region) in table.region_roles() {
+        if role == RegionRole::Witness {
+            let witness = json!({ "RegionName": region, "WitnessStatus": "ACTIVE" });
+            push(out, format_args!(r#","GlobalTableWitnesses":[{witness}]"#));
+        } else if region != own {
+            replicas.push(without_nulls(json!({
+                "RegionName": region,
+                "ReplicaStatus": "ACTIVE",
+                "ReplicaArn": table_arn(region, &table.name),
+                "GlobalSecondaryIndexes": (!indexes.is_empty()).then_some(&indexes),
+            })));
+        }
+    }
+    if !replicas.is_empty() {
+        out.extend_from_slice(br#","GlobalTableVersion":"2019.11.21","MultiRegionConsistency":"STRONG""#);
+        push(out, format_args!(r#","Replicas":{}"#, Value::from(replicas)));
+    }
 }
 
 fn describe(global: &GlobalTableRow, peer: &Member) -> Value {

@@ -87,6 +87,7 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     if let Some(global) = global {
         write_replicas(out, global);
     }
+    super::replicas::write_strong_replicas(out, region, table);
     if let Some(key) = sse_key {
         out.extend_from_slice(br#","SSEDescription":{"Status":"ENABLED","SSEType":"KMS","KMSMasterKeyArn":"#);
         // Tools compare an ARN with the one that they sent.
@@ -218,7 +219,7 @@ pub fn table_arn(region: &str, table: &str) -> String {
 /// Writes the response to ListTagsOfResource.
 pub fn write_tags(out: &mut Vec<u8>, table: &TableRow) {
     out.extend_from_slice(b"{\"Tags\":");
-    write_list(out, *b"[]", &table.tags, |out, (key, value)| {
+    write_list(out, *b"[]", table.user_tags(), |out, (key, value)| {
         out.extend_from_slice(b"{\"Key\":");
         write_string(out, key);
         out.extend_from_slice(b",\"Value\":");

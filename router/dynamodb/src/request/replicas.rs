@@ -73,8 +73,11 @@ pub struct ReplicaUpdate {
 const KEY_CHARACTERS_MAX: usize = 2048;
 const REGION_CHARACTERS_MAX: usize = 255;
 
-/// Checks the list.
-pub(super) fn read_replica_updates(list: Vec<ReplicaUpdateJson>) -> Result<Vec<ReplicaUpdate>, ApiError> {
+/// Checks the list with this member name.
+pub(super) fn read_replica_updates(
+    list: Vec<ReplicaUpdateJson>,
+    member: &str,
+) -> Result<Vec<ReplicaUpdate>, ApiError> {
     let mut updates = Vec::new();
     for (number, ReplicaUpdateJson { create, update, delete, disassociate }) in (1..).zip(list) {
         let before = updates.len();
@@ -85,7 +88,7 @@ pub(super) fn read_replica_updates(list: Vec<ReplicaUpdateJson>) -> Result<Vec<R
             (ReplicaAction::Disassociate, "disassociate", disassociate),
         ] {
             let Some(json) = json else { continue };
-            json.check(action, &format!("replicaUpdates.{number}.member.{name}"))?;
+            json.check(action, &format!("{member}.{number}.member.{name}"))?;
             updates.push(json.into_update(action)?);
         }
         if updates.len() == before {
@@ -94,6 +97,11 @@ pub(super) fn read_replica_updates(list: Vec<ReplicaUpdateJson>) -> Result<Vec<R
             )));
         }
     }
+    Ok(updates)
+}
+
+/// Checks the updates of a table that is replicated between paired clusters.
+pub(super) fn check_eventual(updates: &[ReplicaUpdate]) -> Result<(), ApiError> {
     if updates.len() > 1 && updates.iter().any(|update| update.action != ReplicaAction::Update) {
         return Err(ApiError::validation(
             "Update table operation with more than one create or delete replica actions not allowed: send each Create, Delete or Disassociate in its own request",
@@ -103,7 +111,7 @@ pub(super) fn read_replica_updates(list: Vec<ReplicaUpdateJson>) -> Result<Vec<R
         Some(region) => {
             Err(ApiError::invalid_values(format_args!("ReplicaUpdates has two actions for region {region}")))
         }
-        None => Ok(updates),
+        None => Ok(()),
     }
 }
 
@@ -181,6 +189,7 @@ mod tests {
     fn parse(updates: &Value, mut others: Value) -> Result<UpdateTable, ApiError> {
         (others["TableName"], others["ReplicaUpdates"]) = (json!("orders"), updates.clone());
         UpdateTable::parse(others.to_string().as_bytes())
+            .and_then(|request| request.check_eventual().map(|()| request))
     }
 
     #[test]

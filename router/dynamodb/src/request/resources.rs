@@ -124,10 +124,11 @@ impl UntagResource {
     pub fn parse(body: &[u8]) -> Result<UntagResource, ApiError> {
         let json: ResourceJson = decode(body)?;
         let (table, stream_ms) = table_or_stream(json.resource_arn.as_deref())?;
-        let keys = json.tag_keys.unwrap_or_default();
+        let mut keys = json.tag_keys.unwrap_or_default();
         if keys.is_empty() {
             return Err(ApiError::validation("Atleast one Tag Key needs to be provided as Input."));
         }
+        keys.retain(|key| !evenkeel_model::catalogue::stretched::is_internal_tag(key));
         Ok(UntagResource { arn: json.resource_arn.unwrap_or_default(), stream_ms, table, keys })
     }
 }

@@ -2,7 +2,9 @@
 
 use super::indexes::keys::{Definition, check_definitions};
 use super::indexes::{Changed, IndexChanges, IndexUpdate, IndexUpdateJson, check_updates, read_updates};
-use super::replicas::{ReplicaAction, ReplicaUpdate, ReplicaUpdateJson, read_replica_updates};
+use super::replicas::{
+    ReplicaAction, ReplicaUpdate, ReplicaUpdateJson, check_eventual, read_replica_updates,
+};
 use super::settings::{EncryptionJson, OnDemandThroughput, SseSpecification, WarmThroughput};
 use super::tables::{BILLING_MODES, StreamJson, ThroughputJson, check_units, table_class, units};
 use crate::constraint::Constraints;
@@ -33,7 +35,7 @@ struct UpdateJson {
     encryption: Option<EncryptionJson>,
     multi_region_consistency: Option<String>,
     global_table_settings_replication_mode: Option<IgnoredAny>,
-    global_table_witness_updates: Option<Vec<IgnoredAny>>,
+    global_table_witness_updates: Option<Vec<ReplicaUpdateJson>>,
     vector_index_updates: Option<Vec<IgnoredAny>>,
 }
 
@@ -62,12 +64,16 @@ pub struct UpdateTable {
     pub encryption: Option<SseSpecification>,
     /// The replica updates.
     pub replicas: Vec<ReplicaUpdate>,
+    /// The witness updates.
+    pub witnesses: Vec<ReplicaUpdate>,
+    /// Whether `MultiRegionConsistency` is `STRONG`.
+    pub is_strong: bool,
     /// Whether the local replica rejects Disassociate.
     pub disassociation_protection: Option<bool>,
 }
 
 const NOTHING_TO_CHANGE: &str = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required";
-const NOT_STRONG: &str = "The parameter MultiRegionConsistency is not supported yet with the value STRONG; omit it, or use EVENTUAL";
+const NOT_STRONG: &str = "The parameter MultiRegionConsistency is not supported yet with the value STRONG; omit it, or use EVENTUAL. That applies to this kind of cluster; STRONG works on one cluster that is stretched over three regions: see docs/regions.md and docs/stretched.md";
 const ON_DEMAND_HAS_NO_UNITS: &str =
     "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST";
 
@@ -96,15 +102,9 @@ impl UpdateTable {
             return Err(ApiError::invalid_values(ON_DEMAND_HAS_NO_UNITS));
         }
         let throughput = json.provisioned_throughput.as_ref().map(units).transpose()?;
-        if consistency == Some("STRONG") {
-            return Err(ApiError::validation(NOT_STRONG));
-        }
+
         ApiError::refuse(&[
             ("GlobalTableSettingsReplicationMode", json.global_table_settings_replication_mode.is_some()),
-            (
-                "GlobalTableWitnessUpdates",
-                json.global_table_witness_updates.is_some_and(|list| !list.is_empty()),
-            ),
             ("VectorIndexUpdates", json.vector_index_updates.is_some_and(|list| !list.is_empty())),
         ])?;
         let deletion_protection = json.deletion_protection_enabled;
@@ -122,11 +122,33 @@ impl UpdateTable {
             indexes: read_updates(index_updates, definitions)?,
             stream: stream.map(new_view).transpose()?,
             encryption,
-            replicas: read_replica_updates(json.replica_updates.unwrap_or_default())?,
+            replicas: read_replica_updates(json.replica_updates.unwrap_or_default(), "replicaUpdates")?,
+            witnesses: read_replica_updates(
+                json.global_table_witness_updates.unwrap_or_default(),
+                "globalTableWitnessUpdates",
+            )?,
+            is_strong: consistency == Some("STRONG"),
             disassociation_protection: json.disassociation_protection_enabled,
         };
-        request.check_combination(consistency.is_some())?;
+        request.check_combination(consistency == Some("EVENTUAL"))?;
         Ok(request)
+    }
+
+    /// Checks the replica updates of a table that is replicated between paired clusters.
+    ///
+    /// # Errors
+    /// What only a stretched cluster accepts.
+    pub fn check_eventual(&self) -> Result<(), ApiError> {
+        if self.is_strong {
+            return Err(ApiError::validation(NOT_STRONG));
+        }
+        ApiError::refuse(&[("GlobalTableWitnessUpdates", !self.witnesses.is_empty())])?;
+        check_eventual(&self.replicas)
+    }
+
+    /// Whether it has replica or witness updates, or asks for strong consistency.
+    pub fn changes_regions(&self) -> bool {
+        !self.replicas.is_empty() || !self.witnesses.is_empty() || self.is_strong
     }
 
     fn check_combination(&self, has_consistency: bool) -> Result<(), ApiError> {
@@ -138,7 +160,7 @@ impl UpdateTable {
                 "MultiRegionConsistency requires a Create action in ReplicaUpdates",
             ));
         }
-        match (self.changes_table(), !self.replicas.is_empty(), self.disassociation_protection.is_some()) {
+        match (self.changes_table(), self.changes_regions(), self.disassociation_protection.is_some()) {
             (false, false, false) => Err(ApiError::validation(NOTHING_TO_CHANGE)),
             (true, _, true) | (_, true, true) => alone("DisassociationProtectionEnabled"),
             (true, true, _) if !self.has(ReplicaAction::Update) => alone("Replica modification"),
@@ -294,7 +316,10 @@ mod tests {
             ("GlobalTableSettingsReplicationMode", r#""ENABLED""#),
         ] {
             let body = format!(r#"{{"TableName":"abc","{name}":{value}}}"#);
-            let refused = UpdateTable::parse(body.as_bytes()).unwrap_err().message;
+            let refused = UpdateTable::parse(body.as_bytes())
+                .and_then(|request| request.check_eventual())
+                .unwrap_err()
+                .message;
             assert_eq!(refused, format!("The parameter {name} is not supported yet"));
         }
     }

@@ -1,6 +1,6 @@
 //! Point-in-time recovery: its status and restorable window.
 
-use super::{Call, replicas, respond};
+use super::{Call, replicas, respond, strong_tables};
 use crate::archive::{Archive, store_error, unavailable};
 use crate::audit::now_ms;
 use crate::response::{ApiResponse, api_error};
@@ -11,6 +11,7 @@ use evenkeel_dynamodb::request::{DescribeOfTable, UpdateContinuousBackups};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::Objects;
 use evenkeel_model::Timestamp;
+use evenkeel_model::catalogue::TableRow;
 use std::time::Duration;
 
 /// Timeout of a settings change. Any remaining archiving continues afterwards.
@@ -21,12 +22,10 @@ const NS_PER_MS: u64 = 1_000_000;
 /// DescribeContinuousBackups.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(DescribeOfTable::parse).await?;
-    let backups = match call.archive {
+    let table = exists(call, &request.table).await?;
+    let backups = match call.archive.filter(|_| !strong_tables::declines_recovery(call, &table)) {
         Some(archive) => look(call, archive, &request.table, None).await?,
-        None => {
-            exists(call, &request.table).await?;
-            ContinuousBackups::default()
-        }
+        None => disabled(call),
     };
     Ok(answer(&backups))
 }
@@ -34,18 +33,24 @@ pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// UpdateContinuousBackups.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateContinuousBackups::parse).await?;
+    let table = exists(call, &request.table).await;
+    let strong = table.as_ref().ok().filter(|table| table.region_roles().next().is_some());
     // Terraform disables recovery on every new replica.
-    if !request.is_on && call.archive.is_none() && replicas::of_table(call, &request.table).await?.is_some() {
-        let recovery = call.client.recovery(&request.table, None).await;
-        match recovery.map(|recovery| recovery.days) {
-            // Nodes without an archive return `Internal`.
-            Ok(None) | Err(Error::Internal { .. }) => return Ok(answer(&ContinuousBackups::default())),
-            Ok(Some(_)) => {}
-            Err(error) => return Err(backing_up(&request.table, error)),
+    if let Some(table) = strong.filter(|_| !request.is_on || call.archive.is_some()) {
+        let was_on = is_enabled(call, &table.name).await?;
+        let is_shared = strong_tables::choose_recovery(call, table, request.is_on, was_on).await?;
+        if !request.is_on && (is_shared || !was_on) {
+            return Ok(answer(&disabled(call)));
         }
+    } else if !request.is_on
+        && call.archive.is_none()
+        && replicas::of_table(call, &request.table).await?.is_some()
+        && !is_enabled(call, &request.table).await?
+    {
+        return Ok(answer(&disabled(call)));
     }
     let archive = call.archive()?;
-    exists(call, &request.table).await?;
+    table?;
     let change = match request.is_on {
         true => {
             archive.switch_on(call.client).await?;
@@ -63,13 +68,26 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     Ok(answer(&backups))
 }
 
+async fn is_enabled(call: &Call<'_>, table: &str) -> Result<bool, ApiError> {
+    match call.client.recovery(table, None).await {
+        Ok(recovery) => Ok(recovery.days.is_some()),
+        // Nodes without an archive return this.
+        Err(Error::Internal { .. }) => Ok(false),
+        Err(error) => Err(backing_up(table, error)),
+    }
+}
+
+fn disabled(call: &Call<'_>) -> ContinuousBackups {
+    ContinuousBackups { are_kept: call.archive.is_some(), ..ContinuousBackups::default() }
+}
+
 fn answer(backups: &ContinuousBackups) -> ApiResponse {
     respond(|out| reply::write_continuous_backups(out, backups))
 }
 
 /// Rejects a backup request for a missing table.
-pub(super) async fn exists(call: &Call<'_>, table: &str) -> Result<(), ApiError> {
-    call.client.describe_table(table).await.map(drop).map_err(|error| backing_up(table, error))
+pub(super) async fn exists(call: &Call<'_>, table: &str) -> Result<TableRow, ApiError> {
+    call.client.describe_table(table).await.map_err(|error| backing_up(table, error))
 }
 
 /// Applies the change, if any, and returns a table's continuous backup status.

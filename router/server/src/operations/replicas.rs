@@ -8,6 +8,9 @@ use evenkeel_client::global_tables::{GlobalTableRow, Overrides, REPLICA_DENIED, 
 use evenkeel_dynamodb::request::{IndexUpdate, ReplicaAction, ReplicaUpdate, UpdateTable};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 
+pub(super) const EMPTY_UPDATE: &str =
+    "There are no actions specified in the Replica Update Action of the request.";
+
 /// The replicas of a table, if it is global.
 pub(super) async fn of_table(call: &Call<'_>, table: &str) -> Result<Option<GlobalTableRow>, ApiError> {
     call.client.global_table(table).await.map_err(api_error)
@@ -50,9 +53,7 @@ pub(super) async fn check(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
             )));
         };
         if *overrides == Overrides::default() {
-            return Err(ApiError::validation(
-                "There are no actions specified in the Replica Update Action of the request.",
-            ));
+            return Err(ApiError::validation(EMPTY_UPDATE));
         }
         // The control plane checks each part as well, but only after it has applied the earlier ones.
         if request.changes_table() || request.replicas.len() > 1 {

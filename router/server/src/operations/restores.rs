@@ -97,7 +97,7 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
 /// Fails if the target table exists.
 async fn is_free(call: &Call<'_>, target: &str) -> Result<(), ApiError> {
     match exists(call, target).await {
-        Ok(()) => Err(table_exists(target)),
+        Ok(_) => Err(table_exists(target)),
         Err(error) if error.kind == ErrorKind::TableNotFound => Ok(()),
         Err(error) => Err(error),
     }

@@ -2,7 +2,7 @@
 
 use super::batch::all;
 use super::stream_tags::StreamTags;
-use super::{Call, backups, encryption, policies, replicas, respond, restores};
+use super::{Call, backups, encryption, policies, replicas, respond, restores, strong_tables};
 use crate::response::{ApiResponse, after_commit, api_error};
 use evenkeel_client::{
     Client, CreateTable, Error, FeaturesChange, IndexCapacity, IndexChange, StreamChange, TableChange,
@@ -105,6 +105,7 @@ pub(super) async fn created(
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::DeleteTable::parse).await?;
     let name = &request.table;
+    strong_tables::check_deletion(call, name).await?;
     if let Some(archive) = call.archive {
         backups::before_deletion(call, archive, name).await?;
     }
@@ -122,9 +123,13 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 /// UpdateTable.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::UpdateTable::parse).await?;
+    let regions = strong_tables::regions_for(call, &request).await?;
     replicas::authorize(call, &request).await?;
     encryption::check(call, request.encryption.as_ref()).await?;
     let mut row = named_row(call.client, &request.table).await?;
+    if let Some(row) = strong_tables::update(call, &request, &row, &regions).await? {
+        return describe_as("TableDescription", call, &row, Details::Optional).await;
+    }
     replicas::check(call, &request).await?;
     if request.changes_table() {
         row = change_table(call, &request, row).await?;
@@ -310,6 +315,9 @@ async fn change_tags(
     match call.client.update_table(table, change).await {
         Ok(_) => Ok(ApiResponse::done(Vec::new())),
         Err(Error::TableNotFound { .. }) => Err(resource_not_found(arn)),
+        Err(Error::Invalid { message }) if message.contains("leader zone") => {
+            Err(ApiError::validation(message))
+        }
         // Everything else was checked when the request was read.
         Err(Error::Invalid { .. }) => Err(request::too_many_tags()),
         Err(error) => Err(changing(table, error)),
@@ -377,7 +385,7 @@ fn bare(row: &TableRow) -> TableDescription<'_> {
 }
 
 fn table_answer(member: &str, call: &Call<'_>, table: &TableDescription<'_>) -> ApiResponse {
-    respond(|out| reply::write_table(out, member, call.region, table))
+    respond(|out| reply::write_table(out, member, strong_tables::own_region(call, table.row), table))
 }
 
 fn in_use(message: String) -> ApiError {

@@ -7,6 +7,7 @@ mod cost;
 mod crash;
 mod failover;
 mod limits;
+mod region_loss;
 mod rolling_restart;
 mod scale;
 mod tables;

@@ -10,7 +10,8 @@ use crate::names::table_name;
 use crate::transactions::{ClientMode, TransactionPlan, draw};
 use evenkeel_caller::{
     Caller, Change, Error, Options, Step, Transact, TransactGetOutcome, TransactKind, TransactName,
-    TransactOutcome, TransactionHost, Transport, Verdict, WriteItem, delete_ledger_row, transact,
+    TransactOutcome, TransactionHost, Transport, Verdict, WriteItem, delete_ledger_row, open_spare_row,
+    transact,
 };
 use evenkeel_expression::{Action, Condition, Path, Update};
 use evenkeel_host::Runtime;
@@ -115,6 +116,11 @@ impl TransactionHost for Host {
     fn spawn_cleanup(&self, transaction: u128) {
         let (host, options) = (Host::new(&self.client, Fault::None), options(&self.client));
         self.client.env.runtime.spawn(async move { delete_ledger_row(&host, transaction, options).await });
+    }
+
+    fn spawn_spare_row(&self, zone: Option<String>) {
+        let (host, options) = (Host::new(&self.client, Fault::None), options(&self.client));
+        self.client.env.runtime.spawn(async move { open_spare_row(&host, zone, options).await });
     }
 
     async fn before_step(&self, next: Step) {

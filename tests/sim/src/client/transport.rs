@@ -109,7 +109,11 @@ fn warm_hedging() -> Mutex<Hedging> {
 
 impl SimTransport {
     /// A client with an empty cache. Its zone, hedging and retry limit vary with `id`.
-    pub fn new(id: u64, env: &Rc<Environment>, faults: Faults) -> Rc<SimTransport> {
+    pub fn new(id: u64, env: &Rc<Environment>, mut faults: Faults) -> Rc<SimTransport> {
+        // A real connection stays up while its request waits for another region.
+        let round_trip =
+            Duration::from_millis(env.shape.round_trips_ms.into_iter().flatten().max().unwrap_or(0));
+        faults.silence = faults.silence.max(5 * round_trip);
         let state = CallerState {
             retry: RetryPolicy {
                 attempts_max: if id % 8 == 7 { 3 } else { 16 },
@@ -122,6 +126,8 @@ impl SimTransport {
             tokens: Tokens::new(u128::from(id) + 1),
             counters: Arc::default(),
             closed: false.into(),
+            is_stretched: env.shape.round_trips_ms.is_some().into(),
+            spare_rows: Default::default(),
             waiting_writes: Arc::default(),
         };
         Rc::new_cyclic(|this| SimTransport {

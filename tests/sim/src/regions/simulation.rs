@@ -142,6 +142,7 @@ impl Simulation {
             items: Some(items.clone()),
             throttle: Throttle::None,
             is_encrypted: false,
+            round_trips_ms: None,
             region: Some((number, setup.clone())),
         };
         let shapes = setup.sizes.iter().enumerate().map(shape);

@@ -38,6 +38,8 @@ pub struct ObservedOutbox {
     pub links: std::rc::Rc<FramedLinks>,
     /// The disk was restored from an older copy.
     pub is_old: bool,
+    /// The longest round trip to another region.
+    pub round_trip: Option<std::time::Duration>,
 }
 
 impl Outbox for ObservedOutbox {
@@ -49,6 +51,10 @@ impl Outbox for ObservedOutbox {
             self.outbox.watch().report(format!("{from} takes part with an older copy of its disk"));
         }
         self.links.send(to, message);
+    }
+
+    fn long_round_trip(&self, _to: ShardAddr) -> Option<std::time::Duration> {
+        self.round_trip
     }
 }
 

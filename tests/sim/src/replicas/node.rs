@@ -104,9 +104,17 @@ impl Node {
         let archive = start.archive.as_ref().map(|archive| connect(archive, &runtime));
         let archive = ShardArchive::new(archive, start.node.settings.clone(), &engine, runtime.clone());
         let links = FramedLinks::new(own, runtime.clone(), outbox.clone());
+        let round_trip =
+            (0..start.shape.nodes).filter_map(|other| start.shape.round_trip(start.place.node, other)).max();
         let mut config = super::core_config(
             own,
-            ObservedOutbox { from: own, outbox: outbox.clone(), links: links.clone(), is_old: start.is_old },
+            ObservedOutbox {
+                from: own,
+                outbox: outbox.clone(),
+                links: links.clone(),
+                is_old: start.is_old,
+                round_trip,
+            },
         );
         config.epoch = start.epoch;
         config.verifier = archive.verifier();

@@ -35,6 +35,8 @@ pub enum Impairment {
     SlowDrive,
     /// It loses a fifth of its packets.
     PacketLoss,
+    /// Nothing reaches or leaves it.
+    Isolation,
 }
 
 /// What happened in a period.
@@ -65,7 +67,23 @@ pub struct Scene {
 impl Scene {
     /// Fills a table and starts the quiet clients.
     pub fn new(seed: u64, mutants: &'static [Mutant]) -> Scene {
-        let shape = Shape { keys: KEYS, padding_bytes: PADDING_BYTES, ..super::shape(REPLICAS) };
+        Scene::with_shape(
+            Shape { keys: KEYS, padding_bytes: PADDING_BYTES, ..super::shape(REPLICAS) },
+            seed,
+            mutants,
+        )
+    }
+
+    /// The same with a small table, and a region per node.
+    pub fn stretched(round_trips_ms: [u64; REPLICAS], seed: u64, mutants: &'static [Mutant]) -> Scene {
+        Scene::with_shape(
+            Shape { round_trips_ms: Some(round_trips_ms), ..super::shape(REPLICAS) },
+            seed,
+            mutants,
+        )
+    }
+
+    fn with_shape(shape: Shape, seed: u64, mutants: &'static [Mutant]) -> Scene {
         let mut cluster = ScriptedCluster::with_shape(shape, seed, false, mutants);
         cluster.write_all(0);
         let (world, runtime) = (&cluster.world, TestRuntime::new(seed));
@@ -124,6 +142,13 @@ impl Scene {
             Impairment::SlowReads => world.slot_mut(core).read_interval_ns = 100_000_000,
             Impairment::SlowDrive => world.slot_mut(core).slow_until = u64::MAX,
             Impairment::PacketLoss => world.network.lose_packets(node),
+            Impairment::Isolation => {
+                for other in (0..REPLICAS).filter(|other| *other != node).map(End::Node).chain([End::Clients])
+                {
+                    world.network.cut(other, End::Node(node));
+                    world.network.cut(End::Node(node), other);
+                }
+            }
         }
     }
 

@@ -307,6 +307,7 @@ fn shape() -> Shape {
         items: None,
         throttle: Throttle::None,
         is_encrypted: false,
+        round_trips_ms: None,
         region: None,
     }
 }

@@ -75,3 +75,23 @@ fn writers_that_outrun_the_flushes_are_paced_and_move_no_leader() {
     let rejects_often = |period: &Period| period.rejected.values().sum::<u64>() * 100 > period.succeeded;
     assert!(!rejects_often(&paced) && rejects_often(&unpaced));
 }
+
+#[test]
+fn requests_resume_within_three_seconds_of_losing_any_region() {
+    for (seed, round_trips_ms) in (0..).zip([[30, 60, 80], [200, 200, 10], [200; 3]]) {
+        let mut scene = Scene::stretched(round_trips_ms, seed, &[]);
+        for region in 0..3 {
+            scene.impair(region, Impairment::Isolation);
+            scene.run(3);
+            let period = scene.run(2);
+            println!("seed={seed} {round_trips_ms:?} without {region}: {period:?}");
+            assert!(
+                period.failed == 0 && period.succeeded > 50 && period.latency_max < Duration::from_secs(1)
+            );
+            scene.heal();
+            assert_eq!(scene.run(3).failed, 0);
+        }
+    }
+    let forms = || drop(Scene::stretched([200; 3], 0, &[evenkeel_partition::mutants::PATH_IGNORED]));
+    assert!(std::panic::catch_unwind(forms).is_err(), "no election fits into fixed timeouts");
+}

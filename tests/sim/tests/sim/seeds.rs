@@ -54,3 +54,10 @@ fn orphans_that_logged_a_split_learn_from_the_catalogue_that_it_was_chosen() {
     assert!(!orphans::drops_a_replica_with_an_unapplied_split(&[mutants::LOGGED_SPLIT_NOT_APPLIED]));
     assert!(orphans::drops_a_replica_with_an_unapplied_split(&[]));
 }
+
+#[test]
+fn transactions_between_regions_are_atomic() {
+    let (scenario, focus) = (Some(Scenario::Stretched), Some(evenkeel_sim::focus::Focus::Transactions));
+    let plan = Plan { scenario, focus, has_features: true, omits_extras: true, ..Plan::default() };
+    assert_eq!(Replicas::sweep(seeds(4), 1, &plan).failure, None);
+}

@@ -186,7 +186,7 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
                 true => client.set_leader_zone(name, zone.as_deref()).await?,
                 false => client.describe_table(name).await?,
             };
-            match (cluster.output, row.leader_zone()) {
+            match (cluster.output, row.preferred_zone(|_| true)) {
                 (Output::Table, Some(zone)) => {
                     print(&format!("table {name} prefers leaders in zone {zone}\n"))?
                 }
@@ -271,7 +271,9 @@ fn list(tables: &[TableRow]) -> String {
 }
 
 fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> String {
-    let tags: Vec<String> = row.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let regions: Vec<String> =
+        row.region_roles().map(|(role, region)| format!("{region} ({})", role.name())).collect();
+    let tags: Vec<String> = row.user_tags().map(|(key, value)| format!("{key}={value}")).collect();
     let lines = [
         ("status", Some(row.status.name().to_owned())),
         ("partition key", Some(key(&row.schema.partition))),
@@ -281,7 +283,8 @@ fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> Strin
         ("billing", Some(billing(row))),
         ("created", Some(format!("{} ago", span(now_ms.saturating_sub(row.created_ms))))),
         ("protected", row.deletion_protection.then(|| "from deletion".to_owned())),
-        ("leader zone", row.leader_zone().map(str::to_owned)),
+        ("regions", (!regions.is_empty()).then(|| format!("{}; STRONG", regions.join(", ")))),
+        ("leader zone", row.preferred_zone(|_| true).map(str::to_owned)),
         ("tags", (!tags.is_empty()).then(|| tags.join(", "))),
     ];
     let present = lines.into_iter().filter_map(|(what, value)| Some([what.to_owned(), value?]));
@@ -302,8 +305,8 @@ pub fn as_json(row: &TableRow, counts: Option<(u64, u64)>) -> Value {
         "write_units": row.throughput.map(|units| units.write_units),
         "created_ms": row.created_ms,
         "deletion_protection": row.deletion_protection,
-        "leader_zone": row.leader_zone(),
-        "tags": row.tags,
+        "leader_zone": row.preferred_zone(|_| true),
+        "tags": row.user_tags().collect::<std::collections::BTreeMap<_, _>>(),
     });
     for (name, value) in features::as_json(&row.duties) {
         table[name] = value;

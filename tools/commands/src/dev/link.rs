@@ -4,7 +4,7 @@
 
 use super::network::Link;
 use super::{DATA_DEFAULT, DevError};
-use crate::output::{announce, columns};
+use crate::output::{announce, columns, tell};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -68,16 +68,23 @@ pub fn run(LinkArguments { command, data }: &LinkArguments) -> Result<(), DevErr
 }
 
 /// Serves the command for as long as the runtime runs. The caller holds the directory's lock.
-pub fn serve(data: &Path, links: Links) -> io::Result<()> {
+pub fn serve(data: &Path, links: Links) {
     let _ = std::fs::remove_file(data.join(SOCKET_FILE));
-    let listener = with_socket_path(data, |path| UnixListener::bind(path))?;
+    let listener = match with_socket_path(data, |path| UnixListener::bind(path)) {
+        Ok(listener) => listener,
+        Err(error) => {
+            return tell(format_args!(
+                "warning: `evenkeel dev link` is unavailable: no socket in {}: {error}",
+                data.display()
+            ));
+        }
+    };
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             // The command reports a missing response.
             let _ = tokio::time::timeout(TIMEOUT, respond(stream, &links)).await;
         }
     });
-    Ok(())
 }
 
 /// A socket's path is limited to 107 bytes, so it goes through a descriptor of the directory.

@@ -2,7 +2,7 @@
 
 use super::DevError;
 use super::link::Links;
-use super::network::Link;
+use super::network::{ANY_PORT, Link, relay};
 use super::regions::RegionArguments;
 use evenkeel_client::{Client, ClientConfig, ClientFile};
 use evenkeel_model::catalogue::pairing::{Gateway, LocalRegion, PeerRegion};
@@ -34,8 +34,7 @@ pub async fn pair_all(arguments: &RegionArguments, data: &Path) -> Result<Links,
     }
     for (index, one) in regions.iter().enumerate() {
         for other in &regions[index + 1..] {
-            let (delay, loss_percent) = (arguments.region_delay, arguments.region_loss);
-            let link = Arc::new(Link { delay, loss_percent, is_cut: false.into() });
+            let link = Link::start(arguments.region_delay, arguments.region_loss)?;
             one.pair(other, &link).await?;
             other.pair(one, &link).await?;
             links.insert([one.own.name.clone(), other.own.name.clone()], link);
@@ -81,8 +80,8 @@ impl Region {
             PeerRegion::new(&other.own.name, other.cluster, &other.ca, Vec::new(), vec!["*".to_owned()]);
         peer.forwarding = true;
         for gateway in &other.own.gateways {
-            peer.gateways
-                .push(link.relay_to(SocketAddr::from((Ipv4Addr::LOCALHOST, gateway.port)))?.to_string());
+            let (target, link) = (SocketAddr::from((Ipv4Addr::LOCALHOST, gateway.port)), link.clone());
+            peer.gateways.push(relay(ANY_PORT, target, move |_| Some(link.clone()))?.to_string());
         }
         retry(&self.own.name, async || self.client.pair_region(&peer).await).await
     }

@@ -23,10 +23,12 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::task::JoinSet;
 
-const LOCK_FILE: &str = "regions.lock";
+pub const LOCK_FILE: &str = "regions.lock";
 const REGIONS_MAX: usize = 8;
 /// A handshake between gateways must fit in their connect timeout.
 const DELAY_MAX: Duration = Duration::from_millis(500);
+/// Half the longest round trip of a stretched cluster.
+const STRETCHED_DELAY_MAX: Duration = Duration::from_millis(100);
 const LOSS_PERCENT_MAX: f64 = 20.0;
 const PAIRING_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A region's first line of output: its nodes run, and its router waits for a line from the supervisor.
@@ -41,6 +43,10 @@ pub struct RegionArguments {
     /// ports from --port and store their data in DIR/REGION. The other flags apply to each.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = region_name, conflicts_with = "demo")]
     pub regions: Vec<String>,
+    /// Instead run one cluster over three regions, for MultiRegionConsistency=STRONG. Each region has a router, and nodes
+    /// are assigned round-robin. Fixed when the directory is created.
+    #[arg(long, requires = "regions", conflicts_with_all = ["zone", "zones", "metadata_servers"])]
+    pub stretched: bool,
     /// One-way delay between regions, such as 40ms for a round trip of 80 ms.
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = delay, requires = "regions")]
     pub region_delay: Duration,
@@ -75,10 +81,20 @@ fn loss(text: &str) -> Result<f64, String> {
 
 impl RegionArguments {
     /// Checks the list of regions, and that each gets its own ports.
-    pub fn check(&self, first_ports: [u16; 3]) -> Result<(), clap::Error> {
+    pub fn check(&self, first_ports: [u16; 3], nodes: Option<u16>) -> Result<(), clap::Error> {
         let invalid =
             |reason: String| Err(clap::Error::raw(ErrorKind::InvalidValue, format!("--regions: {reason}\n")));
         let (regions, count) = (&self.regions, self.regions.len());
+        if self.stretched && (count != 3 || nodes.is_some_and(|nodes| nodes < 3)) {
+            return invalid(
+                "--stretched needs exactly three regions, and at least three --nodes in all".to_owned(),
+            );
+        }
+        if self.stretched && self.region_delay > STRETCHED_DELAY_MAX {
+            return invalid(format!(
+                "--stretched supports a --region-delay of at most {STRETCHED_DELAY_MAX:?}"
+            ));
+        }
         if count == 1 || count > REGIONS_MAX {
             return invalid(format!("expected 2 to {REGIONS_MAX} names, such as us-east-1,eu-west-1"));
         }
@@ -197,6 +213,11 @@ fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
     let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
     evenkeel_driver::make_directory(data).map_err(unusable)?;
     let is_region = |entry: fs::DirEntry| regions.iter().any(|name| entry.file_name() == name.as_str());
+    if fs::read_to_string(data.join("local.toml")).is_ok_and(|settings| settings.contains("\nregions = ")) {
+        return Err(
+            LocalError::Regions { data: data.to_owned(), flags: "with --stretched".to_owned() }.into()
+        );
+    }
     if !data.join(LOCK_FILE).exists() && !fs::read_dir(data).map_err(unusable)?.flatten().all(is_region) {
         return Err(DevError::Regions(format!(
             "{} is not empty and was not created with --regions; choose another directory with --data. To use an \
@@ -221,12 +242,7 @@ async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Process
     for (name, output) in names.iter().zip(&mut outputs) {
         output.next_line().await?.filter(|line| line == UNPAIRED).ok_or_else(|| failed(name))?;
     }
-    if let Err(error) = link::serve(data, pairing::pair_all(arguments, data).await?) {
-        tell(format_args!(
-            "warning: `evenkeel dev link` is unavailable: no socket in {}: {error}",
-            data.display()
-        ));
-    }
+    link::serve(data, pairing::pair_all(arguments, data).await?);
     let first = ClientFile::read(&std::path::absolute(data)?.join(&names[0]).join("client.toml"))?;
     fs::write(data.join("client.toml"), toml::to_string(&first).map_err(std::io::Error::other)?)?;
     // The first region's port opens last, so a client that waits for it can call every region.
@@ -236,10 +252,7 @@ async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Process
         started.insert(0, read_announcement(output).await.ok_or_else(|| failed(name))?);
     }
     announce(format_args!("ready: {}", started[0].0));
-    for (name, (endpoint, _)) in names.iter().zip(&started) {
-        announce(format_args!("region:      {name} {endpoint}"));
-    }
-    announce(format_args!("cut a link:  evenkeel dev link cut {} --data {}\n", names[1], data.display()));
+    announce_endpoints(names, started.iter().map(|(endpoint, _)| endpoint.clone()), data);
     for (name, (_, lines)) in names.iter().zip(&started) {
         announce(format_args!("{name}: {}", lines.join("\n")));
     }
@@ -247,6 +260,14 @@ async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Process
         tell(format_args!("region {name} has exited"));
     }
     Err(DevError::Regions("all regions have exited".to_owned()))
+}
+
+/// Prints each region's endpoint, and how to cut one off.
+pub fn announce_endpoints(names: &[String], endpoints: impl Iterator<Item = String>, data: &Path) {
+    for (name, endpoint) in names.iter().zip(endpoints) {
+        announce(format_args!("region:      {name} {endpoint}"));
+    }
+    announce(format_args!("cut a link:  evenkeel dev link cut {} --data {}\n", names[1], data.display()));
 }
 
 /// A region's endpoint and its further lines of output, unless it exits first.

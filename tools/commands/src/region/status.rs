@@ -31,6 +31,10 @@ pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
         let pairings = client.pairings().await?;
         let (peers, retired) = tokio::join!(probe(client, &pairings), retired_authorities(client, &pairings));
         let tables = super::global_tables(client, &arguments.tables).await?;
+        let stretched = client.stretched_regions().await?;
+        if !stretched.is_empty() && matches!(arguments.cluster.output, Output::Table) {
+            print(&super::stretch::summary(&stretched))?;
+        }
         Ok(match (arguments.cluster.output, pairings.name()) {
             (Output::Json, name) => print_json(&json!({
                 "region": name,
@@ -39,7 +43,9 @@ pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
                 "global_tables": regions::as_json(&tables),
                 "problems": regions::problems(&tables),
                 "warnings": retired,
+                "stretched_regions": stretched,
             })),
+            (Output::Table, None) if !stretched.is_empty() => Ok(()),
             (Output::Table, None) => print("this cluster is not paired with any region; see `evenkeel region pair --help`\n"),
             (Output::Table, Some(name)) => {
                 let rows: Vec<_> = peers.iter().map(peer_row).collect();

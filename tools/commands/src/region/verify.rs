@@ -40,6 +40,9 @@ pub fn run(arguments: &VerifyArguments) -> Result<(), CommandError> {
 impl VerifyArguments {
     async fn verify(&self, client: &Client) -> Result<(), CommandError> {
         let tables = global_tables(client, &self.tables).await?;
+        if tables.is_empty() && client.is_stretched() {
+            return Err("the regions of a stretched cluster hold replicas of the same partitions; compare them with `evenkeel partition scrub`".into());
+        }
         if tables.is_empty() {
             return Err(
                 "there are no global tables to verify; add a replica with UpdateTable (docs/regions.md)"

@@ -61,7 +61,7 @@ async fn echo((mut send, mut receive): (SendStream, RecvStream)) {
 }
 
 fn endpoint() -> Endpoint {
-    Endpoint::bind(Arc::default()).unwrap()
+    Endpoint::bind(Arc::default(), None).unwrap()
 }
 
 fn request(id: u64, body: &[u8]) -> Bytes {
@@ -127,7 +127,7 @@ impl AsyncUdpSocket for LossySocket {
 
 #[tokio::test]
 async fn all_is_answered_although_datagrams_are_lost_and_the_socket_is_full() {
-    let poor = Arc::new(LossySocket { socket: socket().unwrap(), tries: AtomicUsize::new(0) });
+    let poor = Arc::new(LossySocket { socket: socket(None).unwrap(), tries: AtomicUsize::new(0) });
     let (server, endpoint) =
         (Server::start(), Endpoint::on(poor.clone(), Some(poor.clone()), Arc::default()).unwrap());
     let lines = [server.echoing(&endpoint).await, server.echoing(&endpoint).await];

@@ -17,6 +17,7 @@ fn shape() -> Shape {
         padding_bytes: 0,
         items: None,
         is_encrypted: false,
+        round_trips_ms: None,
         region: None,
         throttle: evenkeel_sim::cluster::Throttle::None,
     }

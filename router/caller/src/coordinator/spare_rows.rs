@@ -1,0 +1,74 @@
+//! Ledger rows that are opened ahead of their transactions, which saves a round trip between regions.
+//!
+//! A row must exist before any prepare, because recovery takes a missing row for an abort. It need not list the
+//! participants until it is committed. Each transaction takes one row and orders another, so the pool grows to the
+//! client's concurrency. Rows that are never used expire.
+
+use super::{ledger, unique_id};
+use crate::{Destination, Error, Options, TransactionHost, Transport, lock};
+use evenkeel_model::catalogue::features::ledger::{KEPT_SECONDS, key};
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+const ROWS_MAX: usize = 1024;
+/// Far below a row's lifetime.
+const AGE_NS_MAX: u64 = KEPT_SECONDS / 24 * 1_000_000_000;
+/// If a zone leads a third of the ledger, one search in 17,000 misses it.
+const DRAWS_MAX: usize = 24;
+
+/// A client's unused rows, oldest first.
+#[derive(Default)]
+pub struct SpareRows(Mutex<VecDeque<SpareRow>>);
+
+struct SpareRow {
+    id: u128,
+    zone: Option<String>,
+    opened_ns: u64,
+}
+
+impl SpareRows {
+    /// Takes the id of a row that was opened for this zone.
+    pub(super) fn take(&self, zone: Option<&str>, wall_ns: u64) -> Option<u128> {
+        let mut rows = lock(&self.0);
+        let is_usable =
+            |row: &SpareRow| row.zone.as_deref() == zone && wall_ns.abs_diff(row.opened_ns) < AGE_NS_MAX;
+        let at = rows.iter().rposition(is_usable)?;
+        rows.remove(at).map(|row| row.id)
+    }
+}
+
+/// Adds a row to the client's pool. If that fails, a later transaction opens its own.
+pub async fn open_spare_row<H: TransactionHost>(
+    host: &H,
+    zone: Option<String>,
+    options: Options<'_, H::Transport>,
+) {
+    let Ok(id) = id_led_in(host, zone.as_deref(), options).await else { return };
+    let opened_ns = host.caller().0.wall_ns();
+    if ledger::create(host, &ledger::pending_row(id, Vec::new(), opened_ns), options).await.is_ok() {
+        let mut rows = lock(&host.caller().0.state().spare_rows.0);
+        if rows.len() == ROWS_MAX {
+            rows.pop_front();
+        }
+        rows.push_back(SpareRow { id, zone, opened_ns });
+    }
+}
+
+/// A new transaction id whose row is led in a zone, if the ledger has leaders there.
+pub(super) async fn id_led_in<H: TransactionHost>(
+    host: &H,
+    zone: Option<&str>,
+    options: Options<'_, H::Transport>,
+) -> Result<u128, Error> {
+    let caller = host.caller();
+    let first = unique_id(caller.0);
+    let Some(zone) = zone else { return Ok(first) };
+    let table = host.ledger(options).await?;
+    // This look-up refreshes the routes of partitions that are otherwise avoided.
+    caller.partition_of(Destination::owner(&table, &key(first)), options, false).await?;
+    let is_near = |id: &u128| {
+        let route = caller.cached(&Destination::owner(&table, &key(*id)));
+        route.is_none_or(|route| &*route.replicas.first().zone == zone)
+    };
+    Ok((0..DRAWS_MAX).map(|_| unique_id(caller.0)).find(is_near).unwrap_or(first))
+}

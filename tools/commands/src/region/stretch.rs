@@ -1,0 +1,90 @@
+//! `evenkeel region stretch`: declares that a cluster's zones are regions.
+
+use crate::cluster::{ClusterArguments, ClusterError};
+use crate::output::{Output, print, print_json};
+use clap::Args;
+use evenkeel_client::{Client, Error};
+use evenkeel_model::NodeStatus;
+use evenkeel_model::catalogue::pairing::check_region_name;
+use evenkeel_model::catalogue::stretched::{REGION_COUNT, STRETCHED_SETTING};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+/// Arguments of `evenkeel region stretch`.
+#[derive(Args)]
+pub struct StretchArguments {
+    /// Withdraw the declaration. No data moves.
+    #[arg(long)]
+    off: bool,
+    #[command(flatten)]
+    cluster: ClusterArguments,
+}
+
+/// Runs the command.
+pub fn run(arguments: &StretchArguments) -> Result<(), ClusterError> {
+    arguments.cluster.ask(async |client| {
+        let regions = if arguments.off { Vec::new() } else { zones(client).await? };
+        if client.stretched_regions().await? != regions {
+            check_tables(client).await?;
+            declare(client, &regions).await?;
+        }
+        Ok(match arguments.cluster.output {
+            Output::Json => print_json(&json!({ "stretched_regions": regions })),
+            Output::Table if arguments.off => print("this cluster is not stretched\n"),
+            Output::Table => print(&summary(&regions)),
+        }?)
+    })
+}
+
+/// One line about a stretched cluster.
+pub fn summary(regions: &[String]) -> String {
+    format!(
+        "this cluster is stretched over {}; every table is stored in all three regions\n",
+        regions.join(", ")
+    )
+}
+
+/// Stores the regions; none withdraw the declaration.
+pub async fn declare(client: &Client, regions: &[String]) -> Result<(), Error> {
+    let mut regions = regions.to_vec();
+    regions.sort_unstable();
+    let value = (!regions.is_empty()).then(|| regions.join(",").into_bytes());
+    client.change_security(STRETCHED_SETTING, value, None).await.map(drop)
+}
+
+async fn zones(client: &Client) -> Result<Vec<String>, Error> {
+    let nodes = client.cluster_state().await?.nodes.into_iter().filter(|node| node.life != NodeStatus::Gone);
+    let zones = Vec::from_iter(nodes.map(|node| node.address.zone).collect::<BTreeSet<_>>());
+    if zones.len() != REGION_COUNT {
+        let message = format!(
+            "a stretched cluster needs exactly three zones, one per region; this one has {}",
+            zones.join(", ")
+        );
+        return Err(Error::Invalid { message });
+    }
+    zones
+        .iter()
+        .try_for_each(|zone| check_region_name(zone))
+        .map_err(|message| Error::Invalid { message })?;
+    let pairings = client.pairings().await?;
+    if let Some(zone) = zones.iter().find(|zone| pairings.peer(zone).is_some()) {
+        let message = format!(
+            "zone {zone} has the name of a paired region, which is a separate cluster; paired clusters cannot be joined into a stretched one"
+        );
+        return Err(Error::Invalid { message });
+    }
+    Ok(zones)
+}
+
+/// Strongly consistent tables name the regions.
+async fn check_tables(client: &Client) -> Result<(), Error> {
+    match client.tables().await?.iter().find(|table| table.region_roles().next().is_some()) {
+        Some(table) => Err(Error::Invalid {
+            message: format!(
+                "table {} has MultiRegionConsistency STRONG; first delete its replicas with UpdateTable, which keeps the items",
+                table.name
+            ),
+        }),
+        None => Ok(()),
+    }
+}
