@@ -23,7 +23,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Uploads each run's entries after the given position.
     pub(crate) async fn catch_up(self: &Rc<Self>, wanted: Vec<(LogRun, Position)>) {
         for (stretch, archived) in &wanted {
-            self.log.borrow_mut().know(stretch.partition, *archived);
+            self.log.borrow_mut().record_archived(stretch.partition, *archived);
         }
         let read = self.read_again(&wanted).await;
         for (stretch, archived) in wanted {
@@ -41,7 +41,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let mut log = Collector::new(self.runtime.clone(), self.settings.every);
         let mut ends = Ends::new();
         for (stretch, archived) in wanted {
-            log.know(stretch.partition, *archived);
+            log.record_archived(stretch.partition, *archived);
             ends.insert((stretch.partition, stretch.generation), (stretch.table, stretch.place()));
         }
         let about = |id, generation| match ends.get(&(id, generation)) {
@@ -93,7 +93,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             for (stretch, sent) in at_most(PARTITIONS_AT_ONCE, sending).await {
                 sent?;
                 if let Some(place) = stretch.place() {
-                    log.know(stretch.partition, place);
+                    log.record_archived(stretch.partition, place);
                 }
                 log.pass(stretch);
             }

@@ -74,7 +74,7 @@ impl<R: Runtime> Collector<R> {
     }
 
     /// Records that a partition is archived up to this position.
-    pub fn know(&mut self, partition: PartitionId, upto: Position) {
+    pub fn record_archived(&mut self, partition: PartitionId, upto: Position) {
         let known = self.known.entry(partition).or_insert(upto);
         if known.slot < upto.slot {
             *known = upto;

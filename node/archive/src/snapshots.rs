@@ -239,7 +239,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
         };
         let at = self.store_content(&partition, Destination::Bases, lost_from).await?;
-        self.log.borrow_mut().know(id, at);
+        self.log.borrow_mut().record_archived(id, at);
         self.bases.logs.borrow_mut().insert(id, RestoreLogs::default());
         Ok(())
     }

@@ -285,7 +285,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 self.renew_base(id, generation);
             }
             Ok(UploadDecision::Enough(archived)) => {
-                self.log.borrow_mut().know(id, archived);
+                self.log.borrow_mut().record_archived(id, archived);
                 stretch.pass_mark(archived);
                 self.see_again(stretch, self.every_ns());
             }
@@ -401,7 +401,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         archived: Position,
     ) -> Result<UploadDecision, ObjectError> {
         match stretch.behind(archived) {
-            Suffix::Nothing => self.log.borrow_mut().know(folder.partition, archived),
+            Suffix::Nothing => self.log.borrow_mut().record_archived(folder.partition, archived),
             Suffix::Apart => return Ok(UploadDecision::Apart),
             _ if stretch.is_enough(archived) => return Ok(UploadDecision::Enough(archived)),
             Suffix::Records(records) => self.send(folder, stretch.generation, archived, records).await?,
@@ -462,7 +462,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let (mut at, mut rest) = (behind, records);
         if at.slot > Slot(0) && self.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
             (at, rest) = behind_first(rest);
-            self.log.borrow_mut().know(folder.partition, at);
+            self.log.borrow_mut().record_archived(folder.partition, at);
         }
         while !rest.is_empty() {
             let bytes = first_records(rest, &self.runtime).await;
@@ -477,7 +477,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 self.object_rooms.borrow_mut().keep(room.into());
             }
             at = Position { slot: name.last, checksum: name.after };
-            self.log.borrow_mut().know(folder.partition, at);
+            self.log.borrow_mut().record_archived(folder.partition, at);
             rest = &rest[bytes..];
         }
         Ok(())

@@ -55,7 +55,7 @@ pub(crate) trait LocalShard {
     fn health(&self) -> &Rc<Health>;
     fn wall_ns(&self) -> u64;
     fn is_silent(&self, node: NodeId) -> bool;
-    fn is_forgetful(&self) -> bool;
+    fn may_lack_replicas(&self) -> bool;
     fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState>;
     fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError>;
     fn make_member<'a>(
@@ -173,8 +173,8 @@ impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
         self.shard.is_silent(node)
     }
 
-    fn is_forgetful(&self) -> bool {
-        self.shard.is_forgetful()
+    fn may_lack_replicas(&self) -> bool {
+        self.shard.may_lack_replicas()
     }
 
     fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState> {

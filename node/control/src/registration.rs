@@ -94,12 +94,12 @@ pub async fn replace_lost<D: Disk, R: Runtime, Asking: Future<Output = bool>>(
     shard: &Shard<D, R>,
     is_seen_to: impl Fn() -> Asking,
 ) {
-    while shard.is_forgetful() || shard.broken().iter().any(has_others) {
+    while shard.may_lack_replicas() || shard.broken().iter().any(has_others) {
         if !is_seen_to().await {
             runtime.sleep(REJOIN_PAUSE).await;
             continue;
         }
-        shard.forget_no_more();
+        shard.confirm_replicas();
         // The remaining broken replicas are not in the catalogue.
         for copy in shard.broken().into_iter().filter(has_others) {
             let dropped = shard.drop_partition(copy.id, copy.generation, copy.member).await;

@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let term = self.partition.readable().await?;
         self.partition.global().check_readable()?;
         let ballot = self.partition.ballot();
-        self.know_locks().await?;
+        self.load_locks().await?;
         let (before, shown_bytes) = (self.partition.applied(), Cell::new(0));
         let reading = keys.iter().map(|key| self.get_versioned(key, ballot, &shown_bytes));
         let items = at_most(READS_AT_ONCE_MAX, reading).await.into_iter().collect::<Result<_, _>>()?;
@@ -150,7 +150,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// See [`WriteError`]; all are retryable.
     pub async fn token_of(self, transaction: u128) -> Result<Option<u128>, WriteError> {
         self.partition.lead().await?;
-        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.load_locks().await.map_err(WriteError::from_read)?;
         Ok(self.locks.token_of(transaction))
     }
 

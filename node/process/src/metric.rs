@@ -62,7 +62,7 @@ impl Metric {
     ///
     /// # Panics
     /// If it is not a counter.
-    pub fn rising(&self, labels: Vec<Label>) -> Counter {
+    pub fn register_counter(&self, labels: Vec<Label>) -> Counter {
         assert_eq!(self.kind, MetricKind::Counter, "{}", self.name);
         counter!(description: self.help, self.name, labels)
     }
@@ -71,7 +71,7 @@ impl Metric {
     ///
     /// # Panics
     /// If it is not a gauge.
-    pub fn moving(&self, labels: Vec<Label>) -> Gauge {
+    pub fn register_gauge(&self, labels: Vec<Label>) -> Gauge {
         assert_eq!(self.kind, MetricKind::Gauge, "{}", self.name);
         gauge!(description: self.help, self.name, labels)
     }

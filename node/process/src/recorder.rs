@@ -94,9 +94,9 @@ mod tests {
         metrics::with_local_recorder(&recorder, || {
             let puts = Metric::counter("puts_total", "Puts.");
             for table in ["b", "a\\\"\n", "b"] {
-                puts.rising(vec![Label::new("table", table), Label::new("core", "0")]).increment(2);
+                puts.register_counter(vec![Label::new("table", table), Label::new("core", "0")]).increment(2);
             }
-            Metric::gauge("offset_seconds", "Offset.").moving(Vec::new()).set(-0.5);
+            Metric::gauge("offset_seconds", "Offset.").register_gauge(Vec::new()).set(-0.5);
         });
         let expected = r#"# HELP offset_seconds Offset.
 # TYPE offset_seconds gauge

@@ -123,8 +123,8 @@ struct Watch<Take> {
 impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     fn new(file: &Path, used: Pem, take: Take) -> Watch<Take> {
         let (file, expiring) = (file.display().to_string(), first_end(&used));
-        let urgency = CERTIFICATE_URGENCY.moving(vec![Label::new("file", file.clone())]);
-        let left = CERTIFICATE_EXPIRES.moving(vec![Label::new("file", file.clone())]);
+        let urgency = CERTIFICATE_URGENCY.register_gauge(vec![Label::new("file", file.clone())]);
+        let left = CERTIFICATE_EXPIRES.register_gauge(vec![Label::new("file", file.clone())]);
         let (fault, remark) = (None, Warning::default());
         let other_warnings = Box::new(|_| Vec::new());
         Watch {

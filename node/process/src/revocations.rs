@@ -17,8 +17,8 @@ const STALE_AFTER_S: u64 = 60;
 /// Publishes the metrics, labelled with the process's certificate file.
 pub(crate) fn publish(trust: &Trust, file: &str, now_s: u64) {
     let labels = || vec![Label::new("file", file.to_owned())];
-    REVOKED.moving(labels()).set(trust.revoked().len() as f64);
-    LIST_AGE.moving(labels()).set(trust.age_s(now_s).map_or(-1.0, |age_s| age_s as f64));
+    REVOKED.register_gauge(labels()).set(trust.revoked().len() as f64);
+    LIST_AGE.register_gauge(labels()).set(trust.age_s(now_s).map_or(-1.0, |age_s| age_s as f64));
 }
 
 /// The warnings for `/readyz`.

@@ -131,7 +131,8 @@ impl GlobalReporter {
     }
 
     fn set<T>(&mut self, old: &mut Series, labels: Vec<Label>, definitions: &[Definition<T>], source: &T) {
-        let register = || definitions.iter().map(|(metric, _)| metric.moving(labels.clone())).collect();
+        let register =
+            || definitions.iter().map(|(metric, _)| metric.register_gauge(labels.clone())).collect();
         let gauges = old.remove(&labels).unwrap_or_else(register);
         gauges.iter().zip(definitions).for_each(|(gauge, (_, read))| gauge.set(read(source)));
         self.series.insert(labels, gauges);

@@ -44,8 +44,8 @@ impl MapReporter {
     /// Registers a core's handles with these labels.
     pub fn new(own: &[Label]) -> MapReporter {
         MapReporter {
-            counters: COUNTERS.map(|metric| metric.rising(own.to_vec())),
-            gauges: GAUGES.map(|metric| metric.moving(own.to_vec())),
+            counters: COUNTERS.map(|metric| metric.register_counter(own.to_vec())),
+            gauges: GAUGES.map(|metric| metric.register_gauge(own.to_vec())),
         }
     }
 

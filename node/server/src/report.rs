@@ -71,15 +71,16 @@ impl Reporter {
         report_stalls(core, stall_threshold, &labels);
         let own = labels.to_vec();
         Reporter {
-            clock_offset: CLOCK_OFFSET.moving(own.clone()),
+            clock_offset: CLOCK_OFFSET.register_gauge(own.clone()),
             latency: LatencyReporter::new(core, &labels),
-            counters: COUNTERS.iter().map(|(metric, _)| metric.rising(own.clone())).collect(),
-            gauges: GAUGES.iter().map(|(metric, _)| metric.moving(own.clone())).collect(),
-            requests: COUNTED.map(|kind| REQUESTS.rising(with(&own, "kind", format!("{kind:?}")))),
-            refused: COUNTED.map(|kind| REFUSALS.rising(with(&own, "kind", format!("{kind:?}")))),
-            throttled: Throttled::ALL.map(|reason| THROTTLED.rising(with(&own, "reason", reason.name()))),
+            counters: COUNTERS.iter().map(|(metric, _)| metric.register_counter(own.clone())).collect(),
+            gauges: GAUGES.iter().map(|(metric, _)| metric.register_gauge(own.clone())).collect(),
+            requests: COUNTED.map(|kind| REQUESTS.register_counter(with(&own, "kind", format!("{kind:?}")))),
+            refused: COUNTED.map(|kind| REFUSALS.register_counter(with(&own, "kind", format!("{kind:?}")))),
+            throttled: Throttled::ALL
+                .map(|reason| THROTTLED.register_counter(with(&own, "reason", reason.name()))),
             jobs_failing: Job::ALL.map(|job| {
-                (!job.is_condition()).then(|| JOBS_FAILING.moving(with(&own, "kind", job.name())))
+                (!job.is_condition()).then(|| JOBS_FAILING.register_gauge(with(&own, "kind", job.name())))
             }),
             quarantined: HashMap::new(),
             natives: HashMap::new(),
@@ -152,7 +153,8 @@ impl Reporter {
             pause(&service.runtime).await;
             let handles = self.natives.entry(table).or_insert_with(|| {
                 let name = if table == OTHER_TABLES { "(others)".to_owned() } else { table.to_string() };
-                [NATIVE_READS, NATIVE_WRITES].map(|metric| metric.rising(with(&self.own, "table_id", &*name)))
+                [NATIVE_READS, NATIVE_WRITES]
+                    .map(|metric| metric.register_counter(with(&self.own, "table_id", &*name)))
             });
             for (handle, units) in handles.iter().zip([used.reads, used.writes]) {
                 handle.absolute(units.as_f64() as u64);
@@ -186,7 +188,7 @@ impl Reporter {
         for &id in quarantined.keys() {
             self.quarantined
                 .entry(id)
-                .or_insert_with(|| QUARANTINED.moving(with(&self.own, "partition", id.to_string())));
+                .or_insert_with(|| QUARANTINED.register_gauge(with(&self.own, "partition", id.to_string())));
         }
         for (id, handle) in &self.quarantined {
             handle.set(u8::from(quarantined.contains_key(id)));
@@ -197,11 +199,11 @@ impl Reporter {
 impl ClusterGauges {
     fn new(own: &[Label]) -> ClusterGauges {
         ClusterGauges {
-            partitions: COPIES.map(|copies| CLUSTER_PARTITIONS.moving(with(own, "copies", copies))),
-            copies_missing: CLUSTER_COPIES_MISSING.moving(own.to_vec()),
-            rows_decoded: CATALOGUE_ROWS_DECODED.rising(own.to_vec()),
-            out_of_sync: CLUSTER_OUT_OF_SYNC.moving(own.to_vec()),
-            nodes: NodeStatus::ALL.map(|life| CLUSTER_NODES.moving(with(own, "life", life.name()))),
+            partitions: COPIES.map(|copies| CLUSTER_PARTITIONS.register_gauge(with(own, "copies", copies))),
+            copies_missing: CLUSTER_COPIES_MISSING.register_gauge(own.to_vec()),
+            rows_decoded: CATALOGUE_ROWS_DECODED.register_counter(own.to_vec()),
+            out_of_sync: CLUSTER_OUT_OF_SYNC.register_gauge(own.to_vec()),
+            nodes: NodeStatus::ALL.map(|life| CLUSTER_NODES.register_gauge(with(own, "life", life.name()))),
         }
     }
 

@@ -23,8 +23,9 @@ pub fn report_stalls(core: &Core, threshold: Duration, labels: &[Label]) {
     let (labels, limiter) = (labels.to_vec(), RefCell::new(LogLimiter::default()));
     let name: Vec<_> = labels.iter().map(|label| format!("{} {}", label.key(), label.value())).collect();
     let name = name.join(" ");
-    let counter =
-        move |task: &str| TASK_STALLS.rising([&labels[..], &[Label::new("task", task.to_owned())]].concat());
+    let counter = move |task: &str| {
+        TASK_STALLS.register_counter([&labels[..], &[Label::new("task", task.to_owned())]].concat())
+    };
     let off_cpu = counter(OFF_CPU);
     if threshold.is_zero() {
         return;

@@ -198,7 +198,7 @@ pub async fn bootstrap_catalogue<D: Disk, R: Runtime>(
     // If part of the WAL is lost, partition 0 may have been here before.
     let here = shard.serving(row.id, CATALOGUE_GENERATION).is_some()
         || shard.broken_copy(row.id).is_some()
-        || shard.is_forgetful();
+        || shard.may_lack_replicas();
     let Some(&founder) = founders.iter().find(|founder| founder.place == *place && !here) else {
         return Ok(());
     };

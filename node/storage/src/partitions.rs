@@ -53,7 +53,7 @@ pub(crate) struct Partitions {
     /// The WAL being replayed has gaps, so missing records mean a corrupt partition.
     pub(crate) is_salvage: bool,
     /// The shard may have lost entire partitions without a trace.
-    pub(crate) is_forgetful: bool,
+    pub(crate) may_lack_replicas: bool,
     /// The runs that have written the WAL.
     pub(crate) history: History,
     /// The caller's shard-level memo.
@@ -132,7 +132,7 @@ impl Partitions {
             uncut: BTreeMap::new(),
             orphans: FxHashMap::default(),
             is_salvage: false,
-            is_forgetful: false,
+            may_lack_replicas: false,
             history: History::default(),
             memo: Rc::default(),
             gone: Vec::new(),
@@ -434,7 +434,7 @@ impl Partitions {
         let (history, memo) = (self.history.clone(), self.memo.clone());
         let manifest = Manifest {
             log_frame: 0,
-            is_forgetful: self.is_forgetful,
+            may_lack_replicas: self.may_lack_replicas,
             history,
             memo,
             bookmarks: None,

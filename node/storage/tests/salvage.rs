@@ -170,7 +170,10 @@ fn check(world: &World, disk: &MemoryDisk, lost: &FrameHeader) {
         );
         let [gap] = &recovery.gaps[..] else { panic!("{:?}", recovery.gaps) };
         assert_eq!((gap.first, gap.last, gap.offset), (frame, frame, u64::from(lost.offset)));
-        assert_eq!((gap.had_records, recovery.is_forgetful), (lost.record_count > 0, lost.record_count > 0));
+        assert_eq!(
+            (gap.had_records, recovery.may_lack_replicas),
+            (lost.record_count > 0, lost.record_count > 0)
+        );
         for partition in &recovery.partitions {
             engine.apply_to(partition.id, partition.last_slot);
             assert_eq!(engine.damage(partition.id), partition.missing.map(Damage::Log));
@@ -241,12 +244,12 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_r
         disk = disk.cut_power(|_, _, _| false);
         let runtime = TestRuntime::new(5 + start);
         let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
-        assert_eq!(recovery.is_forgetful, start < 2);
+        assert_eq!(recovery.may_lack_replicas, start < 2);
         let expected: Vec<PartitionId> = if start == 2 { vec![FLIPPED, IDLE] } else { ids.to_vec() };
         assert_eq!(damaged(&recovery).into_keys().collect::<Vec<_>>(), expected);
         assert!(items(&runtime, &disk, &engine, BUSY) == world.items_without(BUSY, busy));
         if start == 1 {
-            engine.forget_no_more();
+            engine.confirm_replicas();
             runtime.block_on(&disk, engine.repair(BUSY, b"meta", b"state")).unwrap();
         }
         runtime.block_on(&disk, engine.close()).unwrap();

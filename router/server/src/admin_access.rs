@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_can_come_from_elsewhere_is_asked() {
+    fn non_loopback_listeners_require_authentication() {
         let asked = |address: &str| guard(address.parse().unwrap(), UserSource::default());
         for loopback in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"] {
             assert!(asked(loopback).is_none(), "{loopback}");

@@ -116,7 +116,7 @@ impl TableAvailability {
             // Register both, so that the first failure is an increase and not a new series.
             let [done, failed] = handles.get_or_init(|| {
                 ["done", "failed"].map(|outcome| {
-                    metric::TABLE_REQUESTS.rising(vec![
+                    metric::TABLE_REQUESTS.register_counter(vec![
                         Label::new("table", table.to_owned()),
                         Label::new("way", way),
                         Label::new("outcome", outcome),
@@ -146,8 +146,8 @@ impl WorkerAvailability {
             unknown: TableAvailability::default(),
             latency: Default::default(),
             activity: WorkerActivity::new(),
-            repeated: metric::REPEATED.rising(Vec::new()),
-            lost: metric::LOST.rising(Vec::new()),
+            repeated: metric::REPEATED.register_counter(Vec::new()),
+            lost: metric::LOST.register_counter(Vec::new()),
         }
     }
 

@@ -180,11 +180,12 @@ impl Handles {
         let [of, index] = named(table);
         let labels = || vec![Label::new("table", of.to_owned()), Label::new("index", index.to_owned())];
         Handles {
-            consumed: metric::CONSUMED.map(|metric| metric.rising(labels())),
-            provisioned: (table != OTHERS).then(|| metric::PROVISIONED.map(|metric| metric.moving(labels()))),
+            consumed: metric::CONSUMED.map(|metric| metric.register_counter(labels())),
+            provisioned: (table != OTHERS)
+                .then(|| metric::PROVISIONED.map(|metric| metric.register_gauge(labels()))),
             last: Cell::new(None),
-            throttled: metric::THROTTLE_EVENTS.map(|metric| metric.rising(labels())),
-            throttled_requests: metric::THROTTLED_REQUESTS.rising(labels()),
+            throttled: metric::THROTTLE_EVENTS.map(|metric| metric.register_counter(labels())),
+            throttled_requests: metric::THROTTLED_REQUESTS.register_counter(labels()),
         }
     }
 }

@@ -118,25 +118,27 @@ impl MetricsReporter {
             CLASSES.map(|class| {
                 let mut labels = with("operation", operation.name().to_owned());
                 labels.push(Label::new("class", class));
-                table::REQUESTS.rising(labels)
+                table::REQUESTS.register_counter(labels)
             })
         };
         let bounds = BUCKETS_US.iter().map(u64::to_string).chain(["+Inf".to_owned()]);
         MetricsReporter {
             answered: Operation::ALL.iter().map(of_operation).collect(),
-            unknown: table::REQUESTS_UNKNOWN.rising(own.clone()),
+            unknown: table::REQUESTS_UNKNOWN.register_counter(own.clone()),
             durations: LatencyReporter::new(own.clone()),
-            latency: bounds.map(|bound| table::LATENCY_BUCKET.rising(with("le", bound))).collect(),
-            latency_sum_us: table::LATENCY_SUM.rising(own.clone()),
-            latency_count: table::LATENCY_COUNT.rising(own.clone()),
-            bytes_in: table::RECEIVED.rising(own.clone()),
-            bytes_out: table::SENT.rising(own.clone()),
-            signatures: Verdict::ALL
-                .map(|verdict| table::SIGNATURES.rising(with("verdict", verdict.name().to_owned()))),
-            connections: table::CONNECTIONS.moving(own.clone()),
-            ended: CloseReason::ALL
-                .map(|reason| table::CONNECTIONS_ENDED.rising(with("reason", reason.name().to_owned()))),
-            client: table::CLIENT.map(|metric| metric.rising(own.clone())),
+            latency: bounds.map(|bound| table::LATENCY_BUCKET.register_counter(with("le", bound))).collect(),
+            latency_sum_us: table::LATENCY_SUM.register_counter(own.clone()),
+            latency_count: table::LATENCY_COUNT.register_counter(own.clone()),
+            bytes_in: table::RECEIVED.register_counter(own.clone()),
+            bytes_out: table::SENT.register_counter(own.clone()),
+            signatures: Verdict::ALL.map(|verdict| {
+                table::SIGNATURES.register_counter(with("verdict", verdict.name().to_owned()))
+            }),
+            connections: table::CONNECTIONS.register_gauge(own.clone()),
+            ended: CloseReason::ALL.map(|reason| {
+                table::CONNECTIONS_ENDED.register_counter(with("reason", reason.name().to_owned()))
+            }),
+            client: table::CLIENT.map(|metric| metric.register_counter(own.clone())),
         }
     }
 

@@ -426,7 +426,7 @@ pub trait Core: Sized + 'static {
     fn residents(&self) -> Option<Vec<HostedReplica>>;
 
     /// Whether it rejects initial members because its WAL lost records.
-    fn is_forgetful(&self) -> bool {
+    fn may_lack_replicas(&self) -> bool {
         false
     }
 

@@ -46,7 +46,7 @@ fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
     };
     let all_seen = (0..world.shape.nodes).all(|node| world.is_working(node));
     // A group that is split now would lack the member there.
-    let forgets = world.cores().any(|(place, core)| place.node == node && core.is_forgetful());
+    let forgets = world.cores().any(|(place, core)| place.node == node && core.may_lack_replicas());
     if !all_seen || forgets || newest.len() < catalogue.partitions.len() || !newest.iter().all(is_whole) {
         return;
     }

@@ -367,8 +367,8 @@ impl Core for Replicas {
         })
     }
 
-    fn is_forgetful(&self) -> bool {
-        self.node.get().is_some_and(|node| node.shard.is_forgetful())
+    fn may_lack_replicas(&self) -> bool {
+        self.node.get().is_some_and(|node| node.shard.may_lack_replicas())
     }
 
     fn listed(disk: &MemoryDisk) -> Vec<usize> {

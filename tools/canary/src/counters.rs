@@ -47,7 +47,7 @@ impl Counters {
         let shown = labels.iter().map(|(name, value)| Label::new(*name, value.clone())).collect();
         let place = (metric.name, labels);
         if self.counts.len() < SERIES_MAX || self.counts.contains_key(&place) {
-            metric.rising(shown).increment(more);
+            metric.register_counter(shown).increment(more);
             *self.counts.entry(place).or_default() += more;
         }
     }

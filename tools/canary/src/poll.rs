@@ -174,9 +174,9 @@ impl Poller {
             said.heartbeats.as_ref().map(|all| all.iter().filter(|one| !one.is_young(now_s)).count());
         let is_on_duty = said.heartbeats.as_ref().is_none_or(|all| is_on_duty(canary.name(), all, now_s));
         canary.state.is_on_duty.set(is_on_duty);
-        SILENT.moving(Vec::new()).set(silent.unwrap_or(0) as f64);
+        SILENT.register_gauge(Vec::new()).set(silent.unwrap_or(0) as f64);
         WITHOUT_QUORUM
-            .moving(Vec::new())
+            .register_gauge(Vec::new())
             .set(said.state.as_ref().map_or(0, ClusterState::without_quorum) as f64);
 
         let of_cluster = cluster::samples(said.state.as_ref(), &said.servers, silent);
@@ -196,7 +196,7 @@ impl Poller {
         for alarm in ALARMS {
             let lasts = lasting.iter().any(|lasting| lasting.alarm.name == alarm.name);
             let name = vec![Label::new("alarm", alarm.name)];
-            ALARM_LASTS.moving(name).set(f64::from(u8::from(lasts)));
+            ALARM_LASTS.register_gauge(name).set(f64::from(u8::from(lasts)));
         }
         let is_heard = is_heard(&settings);
         let is_ours = |lasting: &FiringAlarm| is_told(lasting, is_heard, is_on_duty);

@@ -82,7 +82,7 @@ impl Catalogue {
     /// shards under their ids.
     fn may_have_lost_ids(&self) -> bool {
         let is_only = self.partition().redirect().members.places.len() == 1;
-        is_only && self.shard.is_forgetful()
+        is_only && self.shard.may_lack_replicas()
     }
 }
 

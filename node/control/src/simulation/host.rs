@@ -213,7 +213,7 @@ impl LocalShard for Host {
         false
     }
 
-    fn is_forgetful(&self) -> bool {
+    fn may_lack_replicas(&self) -> bool {
         false
     }
 

@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         self.partition.lead().await?;
         let (term, transactions) = (self.partition.life.term(), self.partition.transactions());
         self.floor_for(batch)?;
-        transactions.know_locks().await.map_err(WriteError::from_read)?;
+        transactions.load_locks().await.map_err(WriteError::from_read)?;
         let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new() };
         self.merge_rows(&batch.rows, &mut merge).await?;
         for _ in 0..LOCK_WAITS_MAX {

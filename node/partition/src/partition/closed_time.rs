@@ -77,7 +77,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// When the oldest transaction was prepared whose outcome is not proposed yet.
     async fn oldest_prepared(&self) -> Result<Option<Timestamp>, WriteError> {
-        self.transactions().know_locks().await.map_err(WriteError::from_read)?;
+        self.transactions().load_locks().await.map_err(WriteError::from_read)?;
         let mut times = Vec::new();
         for (transaction, _) in self.transactions().open_transactions() {
             // A commit in several entries may delete the first rows meanwhile.

@@ -18,7 +18,7 @@ pub(crate) fn checked(item: &[u8]) -> Result<StoredHeader, ItemError> {
 }
 
 /// The item that results from a change, if any.
-pub(crate) fn made_of<'a>(
+pub(crate) fn apply_change<'a>(
     change: Change<'a>,
     old: Option<&Image>,
 ) -> Result<Option<EncodedItem<'a>>, WriteError> {

@@ -4,7 +4,7 @@
 //! never sees it. A retry can overtake the first attempt, so its rejection is logged before it is reported.
 
 use super::Partition;
-use super::encoding::made_of;
+use super::encoding::apply_change;
 use super::write::{Change, Outcome, Proposal, Sizes, WriteOptions, Written};
 use crate::error::WriteError;
 use crate::format::entry_metadata::EntryMetadata;
@@ -39,7 +39,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             TokenStatus::Rejected(Some(old)) if old.len() == HEADER_BYTES => {
                 // The error of an invalid update is not stored, but it recurs unless the item has changed.
                 let newest = Box::pin(self.newest(key)).await.map_err(WriteError::from_read)?;
-                return Err(made_of(change, newest.image.as_ref()).err().unwrap_or(WriteError::Forgotten));
+                return Err(apply_change(change, newest.image.as_ref())
+                    .err()
+                    .unwrap_or(WriteError::Forgotten));
             }
             TokenStatus::Rejected(old) => Outcome::ConditionFailed { old: old.map(unpacked_shared), sizes },
             TokenStatus::Done(RecordedOutcome { slot, old, new }) => Outcome::Written(Written {

@@ -3,7 +3,7 @@
 //! Nothing is awaited between the latched read and the proposal, where leadership is checked again. A response that
 //! reveals an unchosen write waits until it is chosen. This module knows nothing of messages or WAL records.
 
-use super::encoding::made_of;
+use super::encoding::apply_change;
 use super::{Image, Partition};
 use crate::changelog::derived_rows::DerivedRows;
 use crate::error::{ReadError, WriteError};
@@ -331,7 +331,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             PreviousItem::Unread => None,
             PreviousItem::Read(image, _) | PreviousItem::Full(image, _) => image,
         };
-        let made = made_of(change, old)?;
+        let made = apply_change(change, old)?;
         let item = made.as_ref().map(|(item, header)| (&item[..], *header));
         item.map_or(Ok(()), |(item, _)| self.check_item(item, 0))?;
         if let (PreviousItem::Full(..), Some((_, header))) = (before, item)

@@ -118,8 +118,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Whether replicas may have been lost here without a trace. If so, no initial member is created, because it may
     /// have existed before.
-    pub fn is_forgetful(&self) -> bool {
-        self.core.engine.is_forgetful()
+    pub fn may_lack_replicas(&self) -> bool {
+        self.core.engine.may_lack_replicas()
     }
 
     /// Exempts the partitions from this id on, which were created after the shard started.
@@ -128,8 +128,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Called once every member that the catalogue places here is here or has been replaced.
-    pub fn forget_no_more(&self) {
-        self.core.engine.forget_no_more();
+    pub fn confirm_replicas(&self) {
+        self.core.engine.confirm_replicas();
     }
 
     /// Restores the partition row and member identity of a sole replica that has lost them too.
@@ -170,7 +170,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Whether a replica of this partition may have been lost here without a trace.
     pub fn may_have_lost(&self, id: PartitionId) -> bool {
-        self.engine.is_forgetful() && self.first_new.get().is_none_or(|first| id < first)
+        self.engine.may_lack_replicas() && self.first_new.get().is_none_or(|first| id < first)
     }
 
     async fn accept_loss(&self, broken: &BrokenState) -> Result<Rc<Partition<D, R>>, RecoverError> {

@@ -3,7 +3,7 @@
 //! Peers expect a shard's incarnation and WAL position to increase, so the epoch forms the top byte of both. They need not
 //! know of epochs: they accept the new shard, and detect the old drive as a stale disk.
 //!
-//! The promises of the lost replicas are gone. The shard therefore starts [forgetful](Shard::is_forgetful), and its groups
+//! The promises of the lost replicas are gone. The shard therefore starts [forgetful](Shard::may_lack_replicas), and its groups
 //! replace those replicas with new members.
 
 use crate::mutants;
@@ -27,7 +27,7 @@ pub(super) fn enter<D: Disk, R: Runtime>(engine: &Engine<D, R>, runtime: &R, epo
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Whether the catalogue may still list replicas here that were lost in an earlier epoch.
     pub fn is_rebuilding(&self) -> bool {
-        self.core.hub.config.epoch > 0 && self.is_forgetful()
+        self.core.hub.config.epoch > 0 && self.may_lack_replicas()
     }
 }
 

@@ -44,7 +44,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             // The prepare was throttled already, and the keys stay locked until this is done.
             self.partition.retention().wait_for_log_replica().await?;
         }
-        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.load_locks().await.map_err(WriteError::from_read)?;
         self.locks.note_end(transaction, self.partition.last_timestamp());
         let mut is_known = false;
         loop {

@@ -256,7 +256,7 @@ impl Locks {
 
 impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Loads the locks unless they are known. The first call in a term waits until all adopted entries are applied.
-    pub(crate) async fn know_locks(self) -> Result<(), ReadError> {
+    pub(crate) async fn load_locks(self) -> Result<(), ReadError> {
         if !self.locks.are_unread.get() {
             return Ok(());
         }
@@ -321,7 +321,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             if !leads() {
                 return Ok(());
             }
-            self.know_locks().await?;
+            self.load_locks().await?;
             let known_ns = self.open_transactions().into_iter().map(|(_, known_ns)| known_ns);
             let rest = after.saturating_sub(Duration::from_nanos(known_ns.max().unwrap_or_default()));
             if rest.is_zero() {
@@ -338,7 +338,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     pub(crate) async fn until_free_of_transactions(self) -> Result<(), WriteError> {
         let until_ns = self.hub().runtime.now_ns() + CLOSED_FOR.as_nanos() as u64;
         self.locks.closed_until_ns.set(until_ns);
-        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.load_locks().await.map_err(WriteError::from_read)?;
         let free =
             self.partition.life.until(|| self.is_free_of_transactions() || self.partition.term().is_none());
         self.hub().runtime.within(CLOSED_FOR, free).await.ok_or(WriteError::Conflict)
@@ -351,7 +351,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     /// Waits briefly for a locked key. Fails with [`WriteError::Conflict`] if it stays locked.
     pub(crate) async fn until_unlocked(self, key: &[u8]) -> Result<(), WriteError> {
-        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.load_locks().await.map_err(WriteError::from_read)?;
         let free = self.partition.life.until(|| !self.locks.holds(key));
         // A coordinator in another region holds a lock for four round trips.
         let timeout = LOCK_TIMEOUT + Duration::from_nanos(4 * self.hub().peers.round_trip_ns());

@@ -10,7 +10,7 @@ use crate::format::features::TransactionState;
 use crate::global::versions::Versioning;
 use crate::mutants;
 use crate::partition::Image;
-use crate::partition::encoding::{checked, made_of};
+use crate::partition::encoding::{apply_change, checked};
 use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key};
 use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::write::{Proposal, holds};
@@ -64,7 +64,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.partition.lead().await?;
         let term = self.partition.life.term();
         self.partition.retention().apply_backpressure().await?;
-        self.know_locks().await.map_err(WriteError::from_read)?;
+        self.load_locks().await.map_err(WriteError::from_read)?;
         if !self.may_leave_traces() {
             return Err(Refused::Busy.into());
         }
@@ -341,7 +341,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
 /// The item that a change leaves, if any, validated as the commit will validate it.
 fn new_item(change: Change<'_>, before: Option<&Image>) -> Result<Option<Vec<u8>>, WriteError> {
-    let Some((item, header)) = made_of(change, before)? else { return Ok(None) };
+    let Some((item, header)) = apply_change(change, before)? else { return Ok(None) };
     if matches!(change, Change::Update { .. }) {
         checked(&item)?;
     }

@@ -106,8 +106,8 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
     report_stalls(core, THRESHOLD_DEFAULT, &labels);
     let reporter = MapReporter::new(&labels);
     let (latency, stalls) = (HistogramHandle::new(LOOKUPS, &labels), StallReporter::new(core, &labels));
-    let connections = CLIENT_CONNECTIONS.moving(labels.to_vec());
-    CLIENT_CONNECTIONS_MAX.moving(labels.to_vec()).set(endpoint.statistics().client_connections_max);
+    let connections = CLIENT_CONNECTIONS.register_gauge(labels.to_vec());
+    CLIENT_CONNECTIONS_MAX.register_gauge(labels.to_vec()).set(endpoint.statistics().client_connections_max);
     let (mut ready, mut reminded) = (Some(ready), core.now());
     loop {
         plan.pulse.beat(0, Instant::now());

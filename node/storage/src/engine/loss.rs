@@ -8,19 +8,19 @@ use evenkeel_model::{Generation, MemberKind, PartitionId};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Whether this shard may have lost entire partitions without a trace.
-    pub fn is_forgetful(&self) -> bool {
-        self.inner.partitions.borrow().is_forgetful
+    pub fn may_lack_replicas(&self) -> bool {
+        self.inner.partitions.borrow().may_lack_replicas
     }
 
     /// Sets that flag on an empty shard that succeeds a lost one. Durable with the next checkpoint commit.
     pub fn mark_forgetful(&self) {
-        self.inner.partitions.borrow_mut().is_forgetful = true;
+        self.inner.partitions.borrow_mut().may_lack_replicas = true;
     }
 
     /// Clears that flag once the control plane has handled the missing partitions. Durable with the next checkpoint
     /// commit.
-    pub fn forget_no_more(&self) {
-        self.inner.partitions.borrow_mut().is_forgetful = false;
+    pub fn confirm_replicas(&self) {
+        self.inner.partitions.borrow_mut().may_lack_replicas = false;
     }
 
     /// Atomically drops and recreates a partition.

@@ -79,7 +79,8 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         let config = pages_config(&anchored.superblock);
         let (pages, opened) = Pages::open_with(disk.clone(), runtime.clone(), config, keys).await?;
         let mut partitions = Partitions::new(u64::MAX, 0);
-        (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, opened.manifest.is_forgetful);
+        (partitions.is_salvage, partitions.may_lack_replicas) =
+            (is_salvage, opened.manifest.may_lack_replicas);
         for row in &opened.manifest.partitions {
             let partition = checkpointed(&pages, row.clone(), &mut partitions).await?;
             partitions.insert(row.id, partition);

@@ -66,7 +66,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let (manifest, mut checkpoint) = (opened.manifest, opened.sequence);
         let checkpointed_partitions = async || {
             let mut partitions = Partitions::new(table_bytes_max, notes_ns);
-            (partitions.is_salvage, partitions.is_forgetful) = (is_salvage, manifest.is_forgetful);
+            (partitions.is_salvage, partitions.may_lack_replicas) = (is_salvage, manifest.may_lack_replicas);
             (partitions.history, partitions.memo) = (manifest.history.clone(), manifest.memo.clone());
             for row in &manifest.partitions {
                 let partition = checkpointed(&pages, row.clone(), &mut partitions).await?;
@@ -168,7 +168,7 @@ async fn write_down<D: Disk, R: Runtime>(
     partitions: &mut Partitions,
 ) -> Result<u64, OpenError> {
     let mut manifest = before.clone();
-    manifest.is_forgetful = partitions.is_forgetful;
+    manifest.may_lack_replicas = partitions.may_lack_replicas;
     for row in &mut manifest.partitions {
         if partitions.mark_damaged(row) {
             row.mark_damaged();
@@ -203,7 +203,7 @@ pub(super) fn describe(found: &RecoveredWal, partitions: &mut Partitions) -> Res
         cut: found.cut.clone(),
         life: found.segment_next,
         gaps: found.gaps.clone(),
-        is_forgetful: partitions.is_forgetful,
+        may_lack_replicas: partitions.may_lack_replicas,
     })
 }
 

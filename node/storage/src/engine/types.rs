@@ -101,7 +101,7 @@ pub struct Recovery {
     /// Lost ranges of acknowledged frames; empty unless the WAL was [salvaged](crate::Engine::salvage).
     pub gaps: Vec<Gap>,
     /// This shard may have lost entire partitions without a trace.
-    pub is_forgetful: bool,
+    pub may_lack_replicas: bool,
 }
 
 /// A torn WAL tail, in flight when the process or machine stopped.

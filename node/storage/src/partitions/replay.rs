@@ -154,7 +154,7 @@ impl Replay for Partitions {
     }
 
     fn gap(&mut self, last: u64) {
-        self.is_forgetful = true;
+        self.may_lack_replicas = true;
         self.map.values_mut().for_each(|partition| partition.doubt(last));
     }
 }

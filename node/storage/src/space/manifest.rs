@@ -177,7 +177,7 @@ pub struct Manifest {
     /// The WAL is durable up to this frame, including the drop records of omitted partitions.
     pub log_frame: u64,
     /// Records were lost, possibly including entire partitions.
-    pub is_forgetful: bool,
+    pub may_lack_replicas: bool,
     /// The runs that have written the WAL.
     pub history: History,
     /// The caller's shard-level memo.
@@ -211,7 +211,7 @@ impl EncodedManifest {
         let mut header = MANIFEST_MAGIC.to_le_bytes().to_vec();
         header.resize(24, 0);
         header.extend(partition_count.to_le_bytes());
-        header.extend((if manifest.is_forgetful { FLAG_FORGETFUL } else { 0 }).to_le_bytes());
+        header.extend((if manifest.may_lack_replicas { FLAG_FORGETFUL } else { 0 }).to_le_bytes());
         header.extend(manifest.log_frame.to_le_bytes());
         assert_eq!(header.len(), HEADER_BYTES);
         EncodedManifest { version: manifest.version_without_rows(), parts: vec![header] }
@@ -282,7 +282,7 @@ impl Manifest {
         if !self.history.0.is_empty() || !self.memo.is_empty() {
             return MANIFEST_VERSION_OF_RUNS;
         }
-        if self.is_forgetful { MANIFEST_VERSION_OF_LOSS } else { MANIFEST_VERSION }
+        if self.may_lack_replicas { MANIFEST_VERSION_OF_LOSS } else { MANIFEST_VERSION }
     }
 
     /// Decodes a manifest, which must match checkpoint `sequence` and a file of `blocks_total`.
@@ -338,8 +338,8 @@ impl Manifest {
         };
         let bookmarks =
             (version >= MANIFEST_VERSION_OF_BOOKMARKS).then(|| Bookmarks::decode(reader)).transpose()?;
-        let is_forgetful = flags & FLAG_FORGETFUL != 0;
-        Ok((Manifest { log_frame, is_forgetful, history, memo, bookmarks, partitions }, version))
+        let may_lack_replicas = flags & FLAG_FORGETFUL != 0;
+        Ok((Manifest { log_frame, may_lack_replicas, history, memo, bookmarks, partitions }, version))
     }
 
     /// The extents that the rows refer to.

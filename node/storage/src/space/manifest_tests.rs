@@ -55,7 +55,7 @@ fn extents() -> Extents {
 fn manifest() -> Manifest {
     Manifest {
         log_frame: 0xD8D7_D6D5_D4D3_D2D1,
-        is_forgetful: false,
+        may_lack_replicas: false,
         history: History::default(),
         memo: Rc::default(),
         bookmarks: None,
@@ -101,7 +101,7 @@ fn the_bytes_of_version_2_are_frozen() {
 fn losses_make_another_version_with_flags_in_fields_that_were_zero() {
     let whole = manifest().encode(7, &extents());
     let mut damaged = manifest();
-    (damaged.is_forgetful, damaged.partitions[0].is_damaged) = (true, true);
+    (damaged.may_lack_replicas, damaged.partitions[0].is_damaged) = (true, true);
     let mut bytes = damaged.encode(7, &extents());
     assert_eq!(Manifest::decode(&bytes, 7, BLOCKS).unwrap().manifest, damaged);
     assert_eq!([bytes[4], bytes[28], bytes[55]], [3, 1, 0x80]);
@@ -183,7 +183,7 @@ prop_compose! {
     fn partitions()(
         partitions in prop::collection::vec((0u64..3000, prop::collection::vec(any::<u8>(), 0..40), any::<[bool; 3]>()), 0..12),
         log_frame in any::<u64>(),
-        is_forgetful in any::<bool>(),
+        may_lack_replicas in any::<bool>(),
         runs in prop::collection::vec(any::<[u64; 3]>(), 0..4),
         memo in prop::collection::vec(any::<u8>(), 0..40),
     ) -> Manifest {
@@ -196,7 +196,7 @@ prop_compose! {
             .collect();
         let runs = runs.into_iter().map(|[id, first, last]| Run { id, first, last }).collect();
         let (history, memo) = (History(runs), Rc::from(memo));
-        Manifest { log_frame, is_forgetful, history, memo, bookmarks: None, partitions: by_id.into_values().collect() }
+        Manifest { log_frame, may_lack_replicas, history, memo, bookmarks: None, partitions: by_id.into_values().collect() }
     }
 }
 

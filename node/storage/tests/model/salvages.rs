@@ -68,7 +68,7 @@ impl World {
         let is_known = |id| recovery.partitions.iter().any(|found| found.id == id);
         let mut certain =
             candidates[0].keys().filter(|id| candidates.iter().all(|model| model.contains_key(id)));
-        if let Some(id) = certain.find(|id| !is_known(**id)).filter(|_| !recovery.is_forgetful) {
+        if let Some(id) = certain.find(|id| !is_known(**id)).filter(|_| !recovery.may_lack_replicas) {
             return Err(broken(format!("partition {id} is gone without a report: {:?}", recovery.gaps)));
         }
         runtime.stop();
