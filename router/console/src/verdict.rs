@@ -85,7 +85,12 @@ pub fn verdict(state: &ClusterState, servers: &[MetadataReport]) -> Verdict {
     let down = away.iter().filter(|node| node.life == NodeStatus::Down).take(NODES_NAMED_MAX);
     let start = |node: &&NodeState| {
         let address = &node.address;
-        format!("Restart node {}: {}:{}", address.id, address.host, address.port_base)
+        format!(
+            "Restart node {}: {}:{}",
+            address.id,
+            evenkeel_process::config::in_url(&address.host),
+            address.port_base
+        )
     };
     let todo = down.map(start).chain(state.waiting.iter().cloned()).chain(faulty).collect();
     Verdict { urgency, says, todo }

@@ -119,7 +119,8 @@ function describe(node, { copies_wanted: wanted, replace_after_ms: patience }) {
     life === 'down' && node.copies > 0 && wanted > 1 && copied && `rebuilt elsewhere ${copied}`,
   ];
   const disk = ['down', 'gone'].includes(life) ? null : [node.used_bytes, node.free_bytes];
-  return { node: node.node, zone: node.zone, address: `${node.host}:${node.port}`, life, word, notes, disk };
+  const host = node.host.includes(":") ? `[${node.host}]` : node.host;
+  return { node: node.node, zone: node.zone, address: `${host}:${node.port}`, life, word, notes, disk };
 }
 
 /** Without a leader: which nodes respond when they are contacted directly. */

@@ -1,6 +1,7 @@
 //! `evenkeel console`: shows a cluster in a browser.
 
 use crate::cluster::client_file;
+use crate::dev::listen::ListenAddress;
 use crate::output::{announce, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
@@ -9,7 +10,7 @@ use evenkeel_console::Console;
 use evenkeel_process::https::{HTTP1, HttpTlsSection, Https, HttpsError};
 use evenkeel_router::admin_access::{self, UserSource};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,13 +24,13 @@ pub struct ConsoleArguments {
     /// init`.
     #[arg(long, value_name = "FILE", default_value = "./evenkeel-data/client.toml", value_parser = client_file())]
     cluster: PathBuf,
-    /// Port to listen on; 0 picks a free port.
+    /// Port to listen on, unless --listen has one; 0 picks a free port.
     #[arg(long, value_name = "PORT", default_value_t = 8080)]
     console_port: u16,
-    /// Address to listen on. A non-loopback address requires the name and password of a user with read permission on
-    /// all tables.
+    /// Address to listen on, as IP or IP:PORT. A non-loopback address requires the name and password of a user with read
+    /// permission on all tables.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
-    listen: IpAddr,
+    listen: ListenAddress,
     /// Serve only HTTPS, with this PEM certificate and its chain. It is reloaded when it changes.
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_certificate: Option<PathBuf>,
@@ -68,7 +69,7 @@ pub enum ConsoleError {
 pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     // Created first, so that it outlives the guard's client.
     let runtime = waiting_runtime()?;
-    let address = SocketAddr::new(arguments.listen, arguments.console_port);
+    let address = arguments.listen.or_port(arguments.console_port);
     let connected = UserSource::default();
     let guard = admin_access::guard(address, connected.clone());
     let mut config = ClientConfig::from_file(&arguments.cluster)?.for_operator();

@@ -4,7 +4,7 @@
 //! SIGINT or SIGTERM stops it gracefully, and so does SIGHUP with `--ephemeral`.
 
 mod link;
-mod listen;
+pub mod listen;
 mod network;
 mod pairing;
 mod regions;

@@ -28,6 +28,7 @@ mod encryption;
 mod exit;
 mod gameday;
 mod health;
+mod help;
 mod import;
 mod init;
 mod inspect;
@@ -200,7 +201,14 @@ enum Command {
 
 /// Runs the command that the process's arguments name.
 pub fn run() -> ExitCode {
-    let command = Arguments::parse().command;
+    // A usage error or a request for help is parsed again, so that other runs do not render the groups.
+    let Arguments { command } = Arguments::try_parse().unwrap_or_else(|error| {
+        help::grouped(<Arguments as clap::CommandFactory>::command())
+            .try_get_matches()
+            .err()
+            .unwrap_or(error)
+            .exit()
+    });
     telemetry::log_to_standard_error(match command {
         Command::Dev(_) => telemetry::DEV_FILTER,
         Command::Stream(_) => migrate::STREAM_FILTER,

@@ -175,7 +175,7 @@ fn list(state: &ClusterState, names: &BTreeMap<NodeId, String>) -> String {
             node.address.id.to_string()
                 + &names.get(&node.address.id).map(|name| format!(" ({name})")).unwrap_or_default(),
             node.address.zone.clone(),
-            format!("{}:{}", node.address.host, node.address.port_base),
+            format!("{}:{}", evenkeel_process::config::in_url(&node.address.host), node.address.port_base),
             node.address.shards.to_string(),
             life(node).to_owned(),
             node.life_ms.map_or("-".to_owned(), span),

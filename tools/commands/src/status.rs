@@ -150,7 +150,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), StatusError> {
 fn text(state: &ClusterState, problems: &Problems) -> String {
     let mut zones: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in present(state) {
-        zones.entry(&node.address.zone).or_default().push(described(state, node));
+        zones.entry(&node.address.zone).or_default().push(format!("node {}", described(state, node)));
     }
     let rows: Vec<_> = zones.into_iter().map(|(zone, nodes)| [zone.to_owned(), nodes.join(", ")]).collect();
     let mut lines = vec![columns(["ZONE", "NODES"], &rows), copies(state)];
@@ -295,7 +295,7 @@ mod tests {
         ];
         assert_eq!(
             text(&state(nodes)),
-            "ZONE  NODES\na     1 up, 4 up\nb     2 up\n\n7 partitions with three copies\n"
+            "ZONE  NODES\na     node 1 up, node 4 up\nb     node 2 up\n\n7 partitions with three copies\n"
         );
     }
 

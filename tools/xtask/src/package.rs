@@ -153,6 +153,10 @@ fn lay_out(workspace: &Workspace, tree: &Tree, binary: &Path) -> Result<(), Fail
     for (from, to) in FILES {
         tree.copy(&workspace.root.join(from), to)?;
     }
+    // Messages cite these pages.
+    Call::new("cp --recursive README.md ARCHITECTURE.md docs")
+        .path(&tree.0.join("usr/share/doc/evenkeel"))
+        .run(&workspace.root)?;
     // An upgrade leaves these as operators have changed them.
     let settings = FILES.iter().filter(|(_, to)| to.starts_with("etc/")).map(|(_, to)| format!("/{to}\n"));
     tree.write("DEBIAN/conffiles", settings.collect::<String>())?;

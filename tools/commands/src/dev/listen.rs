@@ -23,10 +23,18 @@ pub struct ListenArguments {
     admin_port: u16,
 }
 
+/// The value of `--listen`.
 #[derive(Clone, Copy)]
-struct ListenAddress {
+pub struct ListenAddress {
     ip: IpAddr,
     port: Option<u16>,
+}
+
+impl ListenAddress {
+    /// The address, with this port unless it has its own.
+    pub fn or_port(self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.ip, self.port.unwrap_or(port))
+    }
 }
 
 impl FromStr for ListenAddress {
@@ -60,7 +68,7 @@ impl ListenArguments {
 
     /// The address of the DynamoDB API.
     pub fn api(&self, default_port: u16) -> SocketAddr {
-        SocketAddr::new(self.listen.ip, self.listen.port.or(self.port).unwrap_or(default_port))
+        self.listen.or_port(self.port.unwrap_or(default_port))
     }
 
     /// The address of the admin endpoint, which leaves loopback only if a port was chosen for it.
