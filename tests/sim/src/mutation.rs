@@ -184,5 +184,6 @@ pub static TABLE: [Row; 77] = [
     row(control::ADDED_SHARDS_IGNORED, Scenario::AddedShards, "no recovery: added shards"),
     row(partition::DELTA_KEEPS_DELETED, Scenario::CatchUp, "copies differ"),
     row(partition::DELTA_STARTS_LATE, Scenario::CatchUp, "wrong: an incremental snapshot"),
-    row(caller::PARTICIPANTS_NOT_RECORDED, Scenario::Stretched, "tables differ").focus(Focus::Transactions),
+    row(caller::PARTICIPANTS_NOT_RECORDED, Scenario::Stretched, "tables differ: * half of it is written")
+        .focus(Focus::Transactions),
 ];
