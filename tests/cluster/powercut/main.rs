@@ -112,6 +112,10 @@ async fn cut(
             Ok(()) => counts.kept += 1,
             Err(_) => counts.lost += 1,
         }
+        // The control only has to show that a lost write is noticed.
+        if name == "unflushed" && said.starts_with("LOST: writer") {
+            break;
+        }
     }
     Ok(())
 }
@@ -125,14 +129,15 @@ fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
 /// Starts the node on a disk image and verifies the acknowledged writes.
 async fn find(image: &Path, at: &Path, acknowledged: &Acknowledged, promised: usize) -> Result<(), String> {
     let mounted = Mounted::new(image, at, false).map_err(|error| error.to_string())?;
-    let dev = Dev::try_start(&at.join("data"), &NODE);
+    let dev = std::panic::catch_unwind(|| Dev::try_start(&at.join("data"), &NODE));
     let found = match dev {
-        Ok(dev) => {
+        Err(_) => Err("the node did not become ready".to_owned()),
+        Ok(Ok(dev)) => {
             let found = acknowledged.look_for(promised, &dev).await;
             dev.kill();
             found
         }
-        Err(exit) => Err(format!("the node did not start: {}: {}", exit.status, exit.said)),
+        Ok(Err(exit)) => Err(format!("the node did not start: {}: {}", exit.status, exit.said)),
     };
     mounted.unmount().map_err(|error| error.to_string())?;
     found
