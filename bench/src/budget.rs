@@ -22,7 +22,7 @@ use crate::report::Aim;
 use crate::target::{AccessArguments, Address};
 use clap::Args;
 use evenkeel_load::Kind;
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 use layers::{ClientLayer, Cost, Layers};
 use std::fmt;
 use std::path::Path;

@@ -15,7 +15,7 @@ use crate::target::{Protocol, TargetArguments, stop_on_signal};
 use clap::Args;
 use clients::{Observations, Plan};
 use evenkeel_history::{History, Limits, Outcome, Verdict, check, lines, reads};
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};

@@ -5,8 +5,8 @@ use crate::plot::{self, Scale, Series, Span, Timeline};
 use crate::results::report::{COLUMNS, pace, printable};
 use crate::results::{Figures, Results, Step, TimeSlice};
 use evenkeel_load::Kind;
+use evenkeel_model::text::date::date;
 use evenkeel_report::html::{document, escape};
-use evenkeel_units::date::date;
 use std::collections::BTreeSet;
 
 /// Renders the page.

@@ -6,7 +6,7 @@ use crate::error::BenchError;
 use crate::target::{TargetArguments, stop_on_signal};
 use clap::Args;
 use evenkeel_load::{Interval, Pace, Plan};
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 use std::fmt;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use crate::target::items::ITEM_BYTES_MIN;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, value_parser};
 use evenkeel_load::{Arrivals, Dataset, Keys, Kind, Pace, Plan, Sizes, Stage, Workload};
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;

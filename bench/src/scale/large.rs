@@ -10,7 +10,7 @@ use crate::items::TABLE;
 use crate::random::Random;
 use clap::{Args, value_parser};
 use evenkeel_client::Client;
-use evenkeel_units::size::size;
+use evenkeel_model::text::size::size;
 use futures_util::future::try_join_all;
 use std::cell::Cell;
 use std::collections::BTreeMap;

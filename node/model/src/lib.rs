@@ -2,9 +2,9 @@
 //!
 //! Every other crate speaks in these types, so they are defined once, below everything, and do no
 //! IO. What is persisted or sent is an encoding defined here ([`key`], [`number`], [`item`], [`system_rows`], [`changes`],
-//! [`index`]) and is frozen by golden-bytes tests: changing one is a format change and needs a new version.
+//! [`index`], [`log`]) and is frozen by golden-bytes tests: changing one is a format change and needs a new version.
 //!
-//! This crate knows nothing of logs, replication, sockets or JSON.
+//! This crate knows nothing of files, replication, sockets or JSON.
 
 pub mod catalogue;
 pub mod changes;
@@ -16,11 +16,13 @@ pub mod index;
 pub mod item;
 pub mod key;
 pub mod limits;
+pub mod log;
 pub mod number;
 pub mod place;
 #[doc(hidden)]
 pub mod redact;
 pub mod system_rows;
+pub mod text;
 pub mod time;
 pub mod units;
 pub mod value;

@@ -27,7 +27,7 @@ pub mod testing;
 pub mod tree;
 pub mod wal;
 
-use evenkeel_record::bytes;
+use evenkeel_model::log::bytes;
 
 pub use attribution::{Attribution, attributed};
 pub use engine::congestion::WriteDemand;
@@ -42,7 +42,7 @@ pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,
 };
 pub use evenkeel_cipher::{DataKey, DataKeys, KeyError};
-pub use evenkeel_record::{PayloadView, entry_metadata};
+pub use evenkeel_model::log::{PayloadView, entry_metadata};
 pub use history::LogEnd;
 pub use partition::Missing;
 pub use tree::{Limits, RunLimits, TreeError, item_hash};

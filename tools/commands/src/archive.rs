@@ -16,8 +16,8 @@ use evenkeel_archive::names::{Folder, SnapshotName};
 use evenkeel_archive::{Group, RebuildError};
 use evenkeel_host::ObjectError;
 use evenkeel_model::catalogue::RowError;
+pub use evenkeel_model::text::date as moment;
 use evenkeel_objects::StoreError;
-pub use evenkeel_units::date as moment;
 use std::path::PathBuf;
 
 pub use backups::{StoredBackup, list_all};

@@ -23,7 +23,7 @@ const EVENTS_MAX: usize = 10_000;
 pub struct AvailabilityArguments {
     /// Period to report, such as 12h or 7d. The cluster keeps 36 days.
     #[arg(long, value_name = "TIME", default_value = "7d")]
-    #[arg(value_parser = evenkeel_units::duration::parse)]
+    #[arg(value_parser = evenkeel_model::text::duration::parse)]
     since: Duration,
     /// Show only requests to this table.
     #[arg(long, value_name = "NAME")]

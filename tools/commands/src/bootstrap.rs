@@ -19,7 +19,7 @@ pub struct BootstrapArguments {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     nodes: u16,
     /// How long to wait.
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = evenkeel_units::duration::parse)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = evenkeel_model::text::duration::parse)]
     wait: Duration,
     /// Only wait for the nodes of an existing cluster.
     #[arg(long)]

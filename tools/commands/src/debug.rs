@@ -11,7 +11,7 @@ use crate::output::{PrintError, print, tell};
 use clap::{Args, Subcommand};
 use evenkeel_host::join::at_most;
 use evenkeel_machines::{Fleet, Machine};
-use evenkeel_units::date::rfc3339;
+use evenkeel_model::text::date::rfc3339;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //! A closed pipe is not an error: output is discarded and the command continues.
 
 use clap::ValueEnum;
-pub use evenkeel_units::{duration::span, size::size};
+pub use evenkeel_model::text::{duration::span, size::size};
 use serde_json::Value;
 use std::fmt::Display;
 use std::io::{self, Write};

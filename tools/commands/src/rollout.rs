@@ -67,11 +67,11 @@ pub struct RolloutArguments {
     #[arg(long, value_name = "HOST")]
     from: Option<String>,
     /// How long to monitor the cluster after each zone.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = evenkeel_units::duration::parse)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = evenkeel_model::text::duration::parse)]
     watch: Duration,
     /// How long to wait for a service to start and for all replicas to be in sync.
     #[arg(long = "timeout", alias = "patience")]
-    #[arg(value_name = "TIME", default_value = "5m", value_parser = evenkeel_units::duration::parse)]
+    #[arg(value_name = "TIME", default_value = "5m", value_parser = evenkeel_model::text::duration::parse)]
     timeout: Duration,
     /// Print the commands without running them.
     #[arg(long)]

@@ -79,7 +79,7 @@ pub struct Delivery {
     #[arg(long, value_name = "FILE")]
     machines: Option<PathBuf>,
     /// How long to wait for running processes at each step.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = evenkeel_units::duration::parse)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = evenkeel_model::text::duration::parse)]
     timeout: Duration,
     /// Continue despite unreachable machines, timeouts and safety checks. This may cause an outage.
     #[arg(long)]

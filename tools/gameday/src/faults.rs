@@ -4,7 +4,7 @@
 
 use crate::steps::Step;
 use evenkeel_machines::{Fleet, FleetError, Machine, RunningFault};
-use evenkeel_units::date::date;
+use evenkeel_model::text::date::date;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::task::spawn_local;

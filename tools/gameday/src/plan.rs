@@ -5,7 +5,7 @@ use crate::abort::AbortCondition;
 use evenkeel_canary::Alarm;
 use evenkeel_machines::{Action, Machine};
 use evenkeel_model::ClusterId;
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use std::fmt;

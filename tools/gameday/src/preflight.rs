@@ -12,7 +12,7 @@ use evenkeel_client::{Client, ClientConfig, ClientFile, CreateTable, Error, Even
 use evenkeel_http::users::known_or_new_key;
 use evenkeel_http::{Address, Connections, Endpoint, Fault, Protocol};
 use evenkeel_model::catalogue::Permissions;
-use evenkeel_units::date::date;
+use evenkeel_model::text::date::date;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

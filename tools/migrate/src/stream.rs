@@ -151,7 +151,7 @@ fn parse_start(text: &str) -> std::result::Result<Start, String> {
     match text.to_lowercase().as_str() {
         "latest" => Ok(Start::Latest),
         "oldest" | "trim_horizon" | "trim-horizon" => Ok(Start::Oldest),
-        _ => match evenkeel_units::date::parse(text) {
+        _ => match evenkeel_model::text::date::parse(text) {
             Ok(time) if UNIX_EPOCH + Duration::from_nanos(time.0) > SystemTime::now() => {
                 Err("the time is in the future".to_owned())
             }

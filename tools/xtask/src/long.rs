@@ -169,7 +169,7 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Search => {
             let line = "cargo test --profile quick -p evenkeel-paxos --test search -- --nocapture";
             let search = arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1));
-            vec![search, Call::new("bash node/paxos/spec/check.sh")]
+            vec![search, Call::new("bash node/replication/paxos/spec/check.sh")]
         }
         Part::Predictable => on_program(Call::new("bash tests/cluster/predictable/run.sh")),
         Part::Clients => on_program(Call::new("bash tests/cluster/clients/run.sh")),
@@ -290,7 +290,7 @@ mod tests {
             lines("search --seeds 0..7"),
             [
                 "EVENKEEL_LONG=1 EVENKEEL_SEEDS=0..7 cargo test --profile quick -p evenkeel-paxos --test search -- --nocapture",
-                "bash node/paxos/spec/check.sh"
+                "bash node/replication/paxos/spec/check.sh"
             ]
         );
         assert_eq!(

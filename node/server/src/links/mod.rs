@@ -10,7 +10,7 @@
 //! - A joining core must present the certificate of the node it claims to be. The two use the lower of their WAL format
 //!   versions; the join fails if either cannot read it.
 //!
-//! `node/link` defines the frames.
+//! `node/replication/link` defines the frames.
 
 mod active;
 mod chunks;

@@ -17,7 +17,7 @@ use evenkeel_model::{
 use smallvec::SmallVec;
 use std::rc::Rc;
 
-pub use evenkeel_record::{Operation, Position};
+pub use evenkeel_model::log::{Operation, Position};
 
 /// Configuration of a shard's engine.
 #[derive(Clone, Debug)]

@@ -59,7 +59,7 @@ impl Sums {
     /// An item's sums. Its hash covers key and stored image, which are identical on all replicas. System rows are hashed
     /// but not counted as items.
     pub(super) fn of_item(key: &[u8], image: &[u8]) -> Sums {
-        let hash = evenkeel_record::item_hash(key, image);
+        let hash = evenkeel_model::log::item_hash(key, image);
         Sums { items: u64::from(!is_system_row(image)), bytes: stored_item_bytes(image), hash }
     }
 

@@ -56,7 +56,7 @@ use inner::InnerView;
 use leaf::LeafView;
 use page::{PageHeader, PageView};
 
-pub use evenkeel_record::item_hash;
+pub use evenkeel_model::log::item_hash;
 
 /// Sizes of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

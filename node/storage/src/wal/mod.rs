@@ -22,7 +22,7 @@ pub(crate) mod tail_cache;
 pub(crate) mod writer;
 
 pub use commit::Durable;
-pub use evenkeel_record::record;
+pub use evenkeel_model::log::record;
 pub use newer_version::refuse_later;
 pub use recovery::Gap;
 

@@ -5,7 +5,7 @@
 use super::ALARMS;
 use super::alarm::{Alarm, DisplayUnit, Severity, filled};
 use super::rules::condition;
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 use std::fs;
 use std::path::{Path, PathBuf};
 

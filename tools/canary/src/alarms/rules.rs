@@ -1,7 +1,7 @@
 //! Renders the alarms as Prometheus rules.
 
 use super::alarm::{Aggregation, Alarm, DisplayUnit, Term, Threshold, TimeRange, Value, filled};
-use evenkeel_units::duration;
+use evenkeel_model::text::duration;
 
 /// The rules as Prometheus reads them: `evenkeel dashboard --rules`.
 pub fn prometheus_rules(alarms: &[Alarm]) -> String {

@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use evenkeel_http::{REDACTED, redact_url, url_credentials};
-use evenkeel_units::date::rfc3339;
+use evenkeel_model::text::date::rfc3339;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use http::{Request, StatusCode};
 use http_body_util::Full;

@@ -27,7 +27,7 @@ pub(super) struct SourceArguments {
 
 /// Parses a time or an age into milliseconds since the Unix epoch.
 pub(super) fn parse_time(text: &str) -> Result<u64, String> {
-    match evenkeel_units::duration::parse(text) {
+    match evenkeel_model::text::duration::parse(text) {
         Ok(age) => Ok(now_ms().saturating_sub(age.as_millis() as u64)),
         Err(_) => parse_moment(text)
             .map(|time| time.0 / 1_000_000)

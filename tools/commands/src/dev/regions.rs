@@ -66,7 +66,7 @@ fn delay(text: &str) -> Result<Duration, String> {
     let delay = if matches!(text, "0" | "0ms" | "0s") {
         Duration::ZERO
     } else {
-        evenkeel_units::duration::parse(text)?
+        evenkeel_model::text::duration::parse(text)?
     };
     (delay <= DELAY_MAX)
         .then_some(delay)

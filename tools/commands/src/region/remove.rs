@@ -7,7 +7,7 @@ use clap::Args;
 use evenkeel_client::Client;
 use evenkeel_client::global_tables::{FaultKind, GlobalTableRow, Link};
 use evenkeel_console::regions::unix_ms;
-use evenkeel_units::{date, duration};
+use evenkeel_model::text::{date, duration};
 use serde_json::{Value, json};
 use std::io;
 use std::time::{Duration, Instant};

@@ -7,7 +7,7 @@ use crate::output::{Output, print, print_json};
 use clap::Args;
 use evenkeel_client::{Client, KeyDifference, RegionComparison, VerifyOptions, encode_item};
 use evenkeel_model::Timestamp;
-use evenkeel_units::{date, duration};
+use evenkeel_model::text::{date, duration};
 use serde_json::{Value, json};
 use std::time::Duration;
 

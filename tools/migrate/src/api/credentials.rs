@@ -121,7 +121,7 @@ fn from_json(json: &str, source: &str) -> Result<Credentials> {
     let mut credentials = found.ok_or_else(|| failed(source, "expected JSON with an AccessKeyId"))??;
     if let Some(time) = json["Expiration"].as_str() {
         // With a time in another zone, the endpoint reports the expiry.
-        let time = evenkeel_units::date::parse(&time.replace("+00:00", "Z"));
+        let time = evenkeel_model::text::date::parse(&time.replace("+00:00", "Z"));
         credentials.expires_ms = time.map_or(u64::MAX, |time| time.0 / 1_000_000);
     }
     Ok(credentials)

@@ -31,7 +31,7 @@ pub struct MigrateArguments {
     #[arg(long)]
     pub(super) repair: bool,
     /// How long verification waits for a silent stream to explain a difference.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = evenkeel_units::duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = evenkeel_model::text::duration::parse)]
     pub(super) stream_timeout: Duration,
     /// Copy into a table that has items, and DELETE those that the source lacks.
     #[arg(long)]
@@ -92,7 +92,7 @@ pub struct Cutover {
     pub cutover: bool,
     /// How long the source must have no writes before the cut-over.
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "cutover")]
-    #[arg(value_parser = evenkeel_units::duration::parse)]
+    #[arg(value_parser = evenkeel_model::text::duration::parse)]
     pub quiet_period: Duration,
     /// Disable the source's stream to prove that it is drained, and compare only keys changed since the verification.
     #[arg(long, requires = "cutover")]

@@ -29,7 +29,7 @@ pub(super) async fn settle(jobs: &[Job<'_>]) -> Result {
 /// Succeeds if the source takes no writes and both sides are equal. The replay must stop immediately afterwards.
 pub(super) async fn drain(context: &Context<'_>, jobs: &[Job<'_>]) -> Result {
     let (options, began_ms) = (&context.arguments.cutover, context.source.api.now_ms());
-    let period = evenkeel_units::duration::argument(options.quiet_period);
+    let period = evenkeel_model::text::duration::argument(options.quiet_period);
     let (mut attempts, mut is_compared) = (0, false);
     jobs.iter().for_each(|job| job.late_until_ms.set(began_ms));
     loop {

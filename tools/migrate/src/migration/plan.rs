@@ -212,7 +212,7 @@ impl Plan {
 
     fn describe(&self) -> Vec<String> {
         let (name, table) = (&self.name, &self.settings.table);
-        let size = evenkeel_units::size::size(table["TableSizeBytes"].as_u64().unwrap_or(0));
+        let size = evenkeel_model::text::size::size(table["TableSizeBytes"].as_u64().unwrap_or(0));
         let copy = format!("copy about {} items ({size})", self.item_count());
         let mut lines = vec![match self.mode {
             Mode::Create => format!("{name}: create the table and {copy}"),

@@ -68,7 +68,7 @@ impl Progress {
 
 fn lag(jobs: &[Job<'_>]) -> String {
     match jobs.iter().min_by_key(|job| job.applied_ms.get()).filter(|job| job.applied_ms.get() > 0) {
-        Some(job) => evenkeel_units::duration::span(
+        Some(job) => evenkeel_model::text::duration::span(
             job.context.source.api.now_ms().saturating_sub(job.applied_ms.get()),
         ),
         None => "unknown".to_owned(),

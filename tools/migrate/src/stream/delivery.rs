@@ -30,7 +30,7 @@ pub struct HandlerArguments {
     #[arg(long, value_name = "FILE")]
     to_ca: Option<PathBuf>,
     /// Time limit of the handler per event.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = evenkeel_units::duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = evenkeel_model::text::duration::parse)]
     timeout: Duration,
     /// Append records that keep failing to this file, and continue. By default they are retried indefinitely.
     #[arg(long, value_name = "FILE")]

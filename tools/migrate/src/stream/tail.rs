@@ -84,7 +84,7 @@ impl Consumer for Printer {
 
 fn summary(record: &Value) -> String {
     let change = &record["dynamodb"];
-    let time = evenkeel_units::date::rfc3339(created_ms(record) / 1000);
+    let time = evenkeel_model::text::date::rfc3339(created_ms(record) / 1000);
     let mut fields = vec![time, text(&record["eventName"]).to_owned(), change["Keys"].to_string()];
     for (label, member) in [("old", "OldImage"), ("new", "NewImage")] {
         fields.extend(change.get(member).map(|image| format!("{label}={image}")));

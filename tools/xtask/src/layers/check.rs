@@ -16,7 +16,7 @@ pub enum Violation {
     )]
     Unlisted { directory: String },
     #[error(
-        "{directory} is in no layer: a crate is one directory, one level deep, with a line in the \
+        "{directory} is in no layer: each crate needs a line in the \
          table of tools/xtask/src/layers/rules.rs and in ARCHITECTURE.md"
     )]
     Unknown { directory: String },

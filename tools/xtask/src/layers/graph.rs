@@ -171,12 +171,13 @@ fn names_crate(masked: &str, package: &str) -> bool {
 fn unlisted(workspace: &Workspace, listed: &[String]) -> Result<Vec<String>, Failure> {
     let excluded = excluded(workspace)?;
     let mut found = Vec::new();
-    for folder in rules::RULES.folders {
+    let groups = listed.iter().filter_map(|member| Some(member.rsplit_once('/')?.0));
+    for folder in groups.chain(rules::RULES.folders.iter().copied()).collect::<BTreeSet<_>>() {
         let path = workspace.root.join(folder);
         if !path.is_dir() {
             continue;
         }
-        let mut candidates = vec![(*folder).to_owned()];
+        let mut candidates = vec![folder.to_owned()];
         for entry in std::fs::read_dir(&path).map_err(Failure::file(&path))? {
             let entry = entry.map_err(Failure::file(&path))?;
             candidates.push(format!("{folder}/{}", entry.file_name().to_string_lossy()));
@@ -188,6 +189,7 @@ fn unlisted(workspace: &Workspace, listed: &[String]) -> Result<Vec<String>, Fai
         found.append(&mut candidates);
     }
     found.sort();
+    found.dedup();
     Ok(found)
 }
 

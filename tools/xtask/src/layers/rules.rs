@@ -43,33 +43,31 @@ pub const RULES: Rules = Rules {
     folders: &["node", "router", "local", "bench", "tools", "tests"],
     crates: &[
         level(0, "node/model", "evenkeel-model"),
-        level(0, "node/host", "evenkeel-host"),
-        level(0, "node/cipher", "evenkeel-cipher"),
-        level(1, "node/units", "evenkeel-units"),
-        level(1, "node/audit", "evenkeel-audit"),
         level(2, "node/expression", "evenkeel-expression"),
-        level(2, "node/policy", "evenkeel-policy"),
-        level(2, "node/wire", "evenkeel-wire"),
-        level(3, "node/admission", "evenkeel-admission"),
-        level(3, "node/metadata", "evenkeel-metadata"),
-        level(2, "node/paxos", "evenkeel-paxos"),
-        level(1, "node/record", "evenkeel-record"),
+        level(0, "node/runtime/host", "evenkeel-host"),
+        level(2, "node/runtime/driver", "evenkeel-driver"),
+        level(2, "node/runtime/process", "evenkeel-process"),
+        level(0, "node/security/cipher", "evenkeel-cipher"),
+        level(1, "node/security/keys", "evenkeel-keys"),
+        level(1, "node/security/trust", "evenkeel-trust"),
+        level(2, "node/security/policy", "evenkeel-policy"),
+        level(1, "node/security/audit", "evenkeel-audit"),
+        level(2, "node/network/wire", "evenkeel-wire"),
+        level(1, "node/network/congestion", "evenkeel-congestion"),
+        level(3, "node/network/quic", "evenkeel-quic"),
         level(2, "node/storage", "evenkeel-storage"),
-        level(3, "node/partition", "evenkeel-partition"),
-        level(2, "node/driver", "evenkeel-driver"),
-        level(1, "node/congestion", "evenkeel-congestion"),
-        level(1, "node/trust", "evenkeel-trust"),
-        level(3, "node/quic", "evenkeel-quic"),
-        level(2, "node/process", "evenkeel-process"),
-        level(1, "node/keys", "evenkeel-keys"),
-        level(2, "node/objects", "evenkeel-objects"),
-        level(3, "node/archive-format", "evenkeel-archive-format"),
-        level(4, "node/archive-encryption", "evenkeel-archive-encryption"),
-        level(4, "node/archive", "evenkeel-archive"),
-        level(4, "node/control", "evenkeel-control"),
-        level(4, "node/changes", "evenkeel-changes"),
-        level(4, "node/regions", "evenkeel-regions"),
-        level(4, "node/link", "evenkeel-link"),
+        level(2, "node/replication/paxos", "evenkeel-paxos"),
+        level(3, "node/replication/partition", "evenkeel-partition"),
+        level(4, "node/replication/link", "evenkeel-link"),
+        level(4, "node/replication/changes", "evenkeel-changes"),
+        level(4, "node/replication/regions", "evenkeel-regions"),
+        level(3, "node/archive/format", "evenkeel-archive-format"),
+        level(4, "node/archive/encryption", "evenkeel-archive-encryption"),
+        level(2, "node/archive/objects", "evenkeel-objects"),
+        level(4, "node/archive/archiver", "evenkeel-archive"),
+        level(3, "node/cluster/metadata", "evenkeel-metadata"),
+        level(3, "node/cluster/admission", "evenkeel-admission"),
+        level(4, "node/cluster/control", "evenkeel-control"),
         level(5, "node/service", "evenkeel-node-service"),
         level(6, "node/server", "evenkeel-node"),
         level(2, "router/authentication", "evenkeel-authentication"),
@@ -224,8 +222,8 @@ mod tests {
     #[test]
     fn every_crate_is_named_after_its_directory_but_for_seven() {
         let exceptions = [
+            "evenkeel-archive",
             "evenkeel-node",
-            "evenkeel-node-service",
             "evenkeel-router",
             "evenkeel",
             "xtask",
@@ -233,8 +231,9 @@ mod tests {
             "evenkeel-cluster-tests",
         ];
         for Crate { directory, package, .. } in RULES.crates {
-            let last = directory.rsplit('/').next().unwrap();
-            let regular = *package == format!("evenkeel-{last}");
+            let path = format!("-{}", directory.replace('/', "-"));
+            let regular =
+                package.strip_prefix("evenkeel-").is_some_and(|name| path.ends_with(&format!("-{name}")));
             assert!(regular != exceptions.contains(package), "{directory} is {package}");
         }
     }

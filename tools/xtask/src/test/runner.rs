@@ -15,8 +15,14 @@ use crate::failure::Failure;
 use crate::run::{Call, SummaryFormat, TestCounts};
 
 /// The crates whose tests use much CPU time and no real clock.
-const SIMULATED: [&str; 6] =
-    ["tests/sim", "tests/node", "node/storage", "node/paxos", "node/control", "router/history"];
+const SIMULATED: [&str; 6] = [
+    "tests/sim",
+    "tests/node",
+    "node/storage",
+    "node/replication/paxos",
+    "node/cluster/control",
+    "router/history",
+];
 /// Tests that assert a latency or a rate, by target and name prefix.
 const ALONE: [(&str, &str); 3] =
     [("backends", ""), ("exclusive", "tables::"), ("exclusive", "scale::a_rolling_restart")];

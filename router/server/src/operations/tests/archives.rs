@@ -12,11 +12,11 @@ use evenkeel_dynamodb::Operation;
 use evenkeel_host::Objects;
 use evenkeel_model::catalogue::{Restored, table_key};
 use evenkeel_model::key::encode_key;
+use evenkeel_model::log::Position;
 use evenkeel_model::{
     AttributeValue, ClusterId, Generation, KeyValue, Part, PartitionId, Slot, Source, TableId, Timestamp,
     encode_item,
 };
-use evenkeel_record::Position;
 use evenkeel_wire::message::{Recovery, TableRestorePoint};
 use evenkeel_wire::{Kind, Refusal, RefusalCode};
 use serde_json::{Value, json};

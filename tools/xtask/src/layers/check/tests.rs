@@ -163,7 +163,7 @@ fn a_reserved_crate_is_refused_elsewhere() {
 #[test]
 fn a_misnamed_crate_is_refused() {
     let said = said_after(|graph| graph.packages.get_mut("evenkeel-quic").unwrap().name = "ek-quic".into());
-    assert_one(&said, &["node/quic is named ek-quic, expected evenkeel-quic"]);
+    assert_one(&said, &["node/network/quic is named ek-quic, expected evenkeel-quic"]);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn members_out_of_layer_order_are_refused() {
         let at = graph.members.iter().position(|member| member.directory == "node/storage").unwrap();
         graph.members.swap(at, at + 1);
     });
-    assert_one(&said, &["out of layer order: node/storage comes after node/partition"]);
+    assert_one(&said, &["out of layer order: node/storage comes after node/replication/paxos"]);
 }
 
 #[test]

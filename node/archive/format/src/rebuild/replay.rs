@@ -1,0 +1,120 @@
+//! Applies log entries in order.
+
+use super::AttemptError;
+use crate::descendants::children_in;
+use crate::format::{FormatError, Log};
+use crate::names::{Folder, LogName};
+use crate::plan::Plan;
+use crate::request::RebuildRequest;
+use crate::restore_point::{EntryPortion, RestorePoint};
+use crate::runs::LatestImages;
+use bytes::Bytes;
+use evenkeel_host::Objects;
+use evenkeel_model::log::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
+use evenkeel_model::log::{PayloadView, Position};
+
+/// A key range.
+pub(super) struct Range {
+    pub lower: Vec<u8>,
+    pub upper: Option<Vec<u8>>,
+}
+
+/// Log replay state.
+pub(super) struct Replay<'a, S> {
+    /// The last applied entry.
+    pub at: Position,
+    pub cut: RestorePoint,
+    /// The target key range. A split removes the sibling's keys from it.
+    pub range: Range,
+    pub newest: LatestImages<'a, S>,
+}
+
+impl Range {
+    pub fn holds(&self, key: &[u8]) -> bool {
+        self.lower.as_slice() <= key && self.upper.as_deref().is_none_or(|upper| key < upper)
+    }
+}
+
+impl<'a, S: Objects> Replay<'a, S> {
+    /// Starts at the plan's snapshot.
+    pub fn begin(wanted: &RebuildRequest, plan: &Plan, newest: LatestImages<'a, S>) -> Replay<'a, S> {
+        let (at, time) = match plan.base {
+            Some((_, base)) => (Position { slot: base.slot, checksum: base.checksum }, base.time),
+            None => Default::default(),
+        };
+        let range = Range { lower: wanted.lower.clone(), upper: wanted.upper.clone() };
+        Replay { at, cut: RestorePoint::new(wanted.until, at, time), range, newest }
+    }
+
+    /// Applies the log's entries that are not applied yet. `next` is the next log's folder, or the target partition's
+    /// after the last log.
+    pub async fn read(
+        &mut self,
+        (folder, name): &(Folder, LogName),
+        object: &Bytes,
+        (next, is_last): (Folder, bool),
+    ) -> Result<(), AttemptError> {
+        let corrupt = |fault| AttemptError::of(name.in_folder(*folder), fault);
+        let log = Log::open(name, *folder, object).map_err(corrupt)?;
+        let (mut before, mut last) = (log.before(), None);
+        for record in log.records() {
+            let record = record.map_err(corrupt)?;
+            let RecordHeader { slot, partition, kind, .. } = record.header;
+            let is_next =
+                (slot, partition, kind) == (before.slot.next(), folder.partition, RecordKind::Entry);
+            if !is_next || record.checksum != stored_checksum(&record.header, before.checksum, record.payload)
+            {
+                return Err(corrupt(FormatError::Corrupt("its entries are not consecutive")));
+            }
+            before = Position { slot, checksum: record.checksum };
+            if slot == self.at.slot && before != self.at {
+                return Err(AttemptError::Apart((slot, self.at.checksum, *name)));
+            }
+            if slot > self.at.slot {
+                self.pass(before, &record).map_err(corrupt)?;
+                self.newest.make_room().await?;
+            }
+            last = Some(record);
+        }
+        if before != (Position { slot: name.last, checksum: name.after }) {
+            return Err(corrupt(FormatError::Corrupt("its last entry does not match its name")));
+        }
+        // A restore point before the split belongs to the parent.
+        if next != *folder && name.is_end && self.cut.at == self.at {
+            let mut halves = last.and_then(|last| children_in(&last)).into_iter().flatten();
+            match halves.find(|half| half.id == next.partition) {
+                Some(half) => self.clip(half.lower, half.upper),
+                // The target may descend from a child that was split again.
+                None if is_last => {}
+                None => {
+                    return Err(corrupt(FormatError::Corrupt(
+                        "the next partition is not one of its children",
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn pass(&mut self, at: Position, record: &RecordView<'_>) -> Result<(), FormatError> {
+        let payload = PayloadView::read(record.payload)?;
+        self.at = at;
+        let share = self.cut.pass(at, &record.header, &payload);
+        if share != EntryPortion::Nothing {
+            for (key, image) in payload.changes().filter(|(key, _)| self.range.holds(key)) {
+                self.newest.put(key, image.map(|image| share.image(image)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Narrows the range to a child partition.
+    fn clip(&mut self, lower: Vec<u8>, upper: Option<Vec<u8>>) {
+        let Range { lower: from, upper: to } = &mut self.range;
+        *from = lower.max(std::mem::take(from));
+        *to = match (to.take(), upper) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            (one, other) => one.or(other),
+        };
+    }
+}

@@ -1,0 +1,22 @@
+//! A shard's host interfaces: a disk ([`Disk`]), tasks, clocks and random numbers ([`Runtime`]), and an object store
+//! ([`Objects`]). [`join`] runs several futures concurrently in one task. A [`Histogram`] counts latencies.
+//!
+//! `node/runtime/driver` and `node/archive/objects` implement them on Linux. The in-memory versions (feature `memory`) tear, lose and
+//! corrupt writes and run on virtual time, so everything above this crate can be tested deterministically from a seed.
+//!
+//! This crate does not interpret stored data.
+
+pub mod disk;
+pub mod histogram;
+pub mod join;
+#[cfg(feature = "memory")]
+pub mod memory;
+pub mod objects;
+pub mod runtime;
+mod slicer;
+
+pub use disk::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, SECTOR_BYTES, SystemError};
+pub use histogram::{Histogram, HistogramSnapshot};
+pub use objects::{ObjectError, ObjectInfo, ObjectListing, Objects};
+pub use runtime::{Mutant, Runtime, Urgency};
+pub use slicer::Slicer;
