@@ -4,12 +4,14 @@ use crate::availability::Days;
 use crate::cache::{Cached, CachedByKey};
 use crate::live::{Live, MINUTES_MAX};
 use crate::outage::{Outage, RECOVER};
+use crate::table_browser::TableBrowser;
 use crate::verdict::verdict;
 use crate::{heat, json_view, pages, regions, slow_requests};
 use bytes::Bytes;
 use evenkeel_availability::is_own;
 use evenkeel_client::health::{self, ClusterHealth};
 use evenkeel_client::{Client, ClientConfig, Error, NodeVersions, TableRow, now_s};
+use evenkeel_http::Endpoint;
 use evenkeel_model::catalogue::is_hidden;
 use evenkeel_process::https::Https;
 use evenkeel_process::{Guard, RequestHead, Site, WebServer};
@@ -33,8 +35,8 @@ const HOURS: RangeInclusive<u64> = 1..=168;
 /// Longest argument: the name of a table.
 const ARGUMENT_BYTES_MAX: usize = 255;
 
-/// The page loads no external resources and cannot be framed.
-const HEADERS: [(HeaderName, &str); 5] = [
+/// The page loads no external resources. Other sites cannot frame it, or navigate a window that shows it.
+const HEADERS: [(HeaderName, &str); 6] = [
     (
         CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
@@ -42,6 +44,7 @@ const HEADERS: [(HeaderName, &str); 5] = [
     ),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
     (REFERRER_POLICY, "no-referrer"),
     // Connections are limited, and browsers would hold idle ones.
     (CONNECTION, "close"),
@@ -66,6 +69,7 @@ pub struct Console {
     live: Live,
     overviews: CachedByKey,
     live_tables: Cached,
+    table_browser: TableBrowser,
 }
 
 /// Why there is no data.
@@ -83,7 +87,8 @@ enum DataError {
 
 impl Console {
     /// Serves a cluster's console at an address. `client` is set once the cluster responds. Without a guard, the
-    /// request's host must be an IP address or `localhost`, to prevent DNS rebinding.
+    /// request's host must be an IP address or `localhost`, to prevent DNS rebinding. `router`, an endpoint without
+    /// credentials, enables the table browser.
     ///
     /// # Errors
     /// If it cannot listen at the address, or cannot start its thread.
@@ -93,6 +98,7 @@ impl Console {
         address: SocketAddr,
         guard: Option<Guard>,
         https: Option<Https>,
+        router: Option<Endpoint>,
     ) -> io::Result<WebServer> {
         let seconds = Duration::from_secs;
         let console = Console {
@@ -112,6 +118,7 @@ impl Console {
             traces: CachedByKey::new(seconds(60)),
             availability: CachedByKey::new(seconds(60)),
             days: Days::default(),
+            table_browser: TableBrowser::new(router),
         };
         WebServer::open("console", address, console, guard, https, REQUEST_TIMEOUT)
     }
@@ -164,6 +171,11 @@ impl Site for Console {
         let mut response = if !self.is_guarded && !names_this_machine(&asked.headers) {
             let how = "open the console by the address of this machine, or as localhost\n";
             plain(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", how.into())
+        } else if let (&Method::POST, Some(operation)) =
+            (&asked.method, asked.uri.path().strip_prefix("/api/"))
+        {
+            let (status, json) = self.table_browser.respond(operation, &asked.headers).await;
+            plain(status, "application/json", json)
         } else if asked.method != Method::GET {
             let mut refused = plain(
                 StatusCode::METHOD_NOT_ALLOWED,

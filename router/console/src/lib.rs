@@ -1,4 +1,4 @@
-//! The read-only web console: its pages and their data.
+//! The web console: a read-only view of the cluster, and an optional table browser.
 //!
 //! This crate knows nothing of how a cluster is started.
 
@@ -13,6 +13,7 @@ mod pages;
 pub mod problems;
 pub mod regions;
 mod slow_requests;
+mod table_browser;
 mod verdict;
 
 pub use console::Console;

@@ -14,6 +14,7 @@ pub struct Page {
 }
 
 const HTML: &str = "text/html; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 macro_rules! pages {
@@ -24,7 +25,7 @@ macro_rules! pages {
 
 const PAGES: &[Page] = pages! {
     "/" is HTML, "index.html";
-    "/console.css" is "text/css; charset=utf-8", "console.css";
+    "/console.css" is STYLE, "console.css";
     "/icon.svg" is "image/svg+xml", "icon.svg";
     "/console.js" is SCRIPT, "console.js";
     "/ask.js" is SCRIPT, "ask.js";
@@ -38,6 +39,11 @@ const PAGES: &[Page] = pages! {
     "/keys.js" is SCRIPT, "keys.js";
     "/tables.js" is SCRIPT, "tables.js";
     "/slowest.js" is SCRIPT, "slowest.js";
+    "/browse" is HTML, "browse.html";
+    "/browse.css" is STYLE, "browse.css";
+    "/browse.js" is SCRIPT, "browse.js";
+    "/api.js" is SCRIPT, "api.js";
+    "/items.js" is SCRIPT, "items.js";
 };
 
 /// The file at a path.

@@ -143,6 +143,28 @@ impl Endpoint {
         Endpoint { authority: address.to_string(), ..self.clone() }
     }
 
+    /// This endpoint, signing with these credentials for this region.
+    pub fn signed_by(self, key: AccessKey, session_token: Option<String>, region: &str) -> Endpoint {
+        Endpoint { signer: Some(Signer { key, session_token, region: region.to_owned() }), ..self }
+    }
+
+    /// As [`Connections::send_with`], on a new connection.
+    ///
+    /// # Errors
+    /// If there is no response, or its body exceeds `bytes_max`.
+    pub async fn send_once(
+        &self,
+        operation: &str,
+        body: Bytes,
+        headers: &HeaderMap,
+        bytes_max: usize,
+    ) -> Result<Answer, Fault> {
+        let request = self.request(operation, body, headers, &mut DayKeys::default())?;
+        let response = self.connect().await?.send(request, bytes_max).await.map_err(|error| lost(&error))?;
+        let (head, body) = response.into_parts();
+        Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
+    }
+
     async fn connect(&self) -> Result<Connection, Fault> {
         let connected = timeout(CONNECTED_WITHIN, Connection::open(&self.authority, self.tls.as_ref())).await;
         connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| self.unreached(&error))

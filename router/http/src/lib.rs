@@ -1,4 +1,4 @@
-//! The HTTP client of the canary, game days, benchmarks, the CLI and the tests.
+//! The HTTP client of the canary, game days, benchmarks, the console, the CLI and the tests.
 //!
 //! A [`Connection`] sends any request. [`Connections`] is a pool that signs and sends DynamoDB operations.
 

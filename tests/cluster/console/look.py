@@ -18,6 +18,7 @@ import time
 import urllib.request
 
 import incident
+import table_browser
 from browser import Browser
 
 SCREENS = [(1280, 800, "light"), (1280, 800, "dark"), (390, 844, "light"), (390, 844, "dark")]
@@ -37,7 +38,7 @@ PANELS = {
 
 TOO_WIDE = """[...document.querySelectorAll('body *')].filter((element) => {
     const place = element.getBoundingClientRect();
-    return place.width > 0 && place.right > document.documentElement.clientWidth + 1 && !element.closest('.key, legend');
+    return place.width > 0 && place.right > document.documentElement.clientWidth + 1 && !element.closest('.key, legend, .scroll table');
 }).map((element) => `${element.tagName} ${element.id || element.className}`)"""
 
 # Contrast as WCAG 2 counts it, of each text with the nearest background that is painted.
@@ -144,12 +145,17 @@ def look(browser, url, screen, pictures):
     for panel, has_data in PANELS.items():
         is_there = browser.until(has_data, 30)
         check(f"{name}: {panel} shows data", "" if is_there else browser.run(f"document.getElementById('{panel}')?.innerText"))
+    inspect(browser, name, pictures)
+    check(f"{name}: each control is reached by keyboard", ", ".join(sorted(unreached(browser))))
+    check(f"{name}: the browser reports no error", "; ".join(browser.errors))
+
+
+def inspect(browser: Browser, name: str, pictures: pathlib.Path) -> None:
+    """Takes a screenshot, and checks layout, contrast and escaping."""
     browser.picture(pictures / f"{name}.png")
     check(f"{name}: nothing is wider than the window", browser.run(TOO_WIDE))
     check(f"{name}: each text can be read", browser.run(PALE))
     check(f"{name}: texts are no markup", browser.run("document.querySelectorAll('main img').length"))
-    check(f"{name}: each control is reached by keyboard", ", ".join(sorted(unreached(browser))))
-    check(f"{name}: the browser reports no error", "; ".join(browser.errors))
 
 
 def unreached(browser):
@@ -190,6 +196,8 @@ def main():
                 look(browser, console, screen, pictures)
             lose_a_node(browser, data)
             ended.set()
+            with incident.Scenario(evenkeel, browser, check, data.parent) as scenario:
+                table_browser.run(scenario, console, api, lambda name: inspect(browser, name, pictures))
             for play in (incident.first_seconds, incident.outage):
                 with incident.Scenario(evenkeel, browser, check, data.parent) as scenario:
                     play(scenario, pictures)

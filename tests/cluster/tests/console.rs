@@ -1,7 +1,8 @@
 //! The data behind the console.
 
+use evenkeel_authentication::AccessKey;
 use evenkeel_client::{Client, Reporter, ReporterKind, Tally, Windows, now_s};
-use evenkeel_cluster_tests::http::followed;
+use evenkeel_cluster_tests::http::{access_key, followed};
 use evenkeel_cluster_tests::{Answer, Dev, Http, Wait, native, until};
 use http_body_util::Full;
 use hyper::{Method, Request};
@@ -23,6 +24,19 @@ impl Console {
         let mut http = Http::connect(&self.0).await.expect("the console takes connections");
         let request = Request::builder().method(method).uri(path).header("host", host).body(Full::default());
         http.request(request.expect("a well-formed request")).await.expect("an answer")
+    }
+
+    /// Scans a table as the table browser does.
+    async fn scan(&self, table: &str, key: Option<&AccessKey>) -> Answer {
+        let mut request = Request::post("/api/Scan")
+            .header("host", "localhost")
+            .header("origin", "http://localhost")
+            .header("x-evenkeel-request", json!({ "TableName": table }).to_string());
+        if let Some(key) = key {
+            request = request.header("x-evenkeel-credentials", format!("{}:{}:", key.id, *key.secret));
+        }
+        let mut http = Http::connect(&self.0).await.expect("the console takes connections");
+        http.request(request.body(Full::default()).expect("a well-formed request")).await.expect("a response")
     }
 
     async fn get(&self, path: &str) -> Value {
@@ -136,5 +150,29 @@ async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
         assert_eq!(console.ask(Method::GET, path, "localhost").await.status, 400, "{path}");
     }
     client.close().await;
+    dev.stop();
+}
+
+#[tokio::test]
+async fn the_table_browser_has_only_the_permissions_of_the_signed_in_user() {
+    let dev = Dev::temporary(&["--nodes", "1", "--console-port", "0", "--authentication", "enforce"]);
+    for table in ["orders", "salaries"] {
+        dev.text_of(&["table", "create", table, "--partition-key", "id"]);
+    }
+    let ann = access_key(&dev.json_of(&["user", "create", "ann", "--allow", "read:orders"]));
+    let console = Console::of(&dev).await;
+    until!(console.scan("orders", Some(&ann)).await.status == 200);
+
+    let wrong_secret = AccessKey { id: ann.id.clone(), ..AccessKey::generate() };
+    for (table, key, expected) in [
+        ("orders", None, "MissingAuthenticationTokenException"),
+        ("orders", Some(&wrong_secret), "InvalidSignatureException"),
+        ("salaries", Some(&ann), "AccessDeniedException"),
+    ] {
+        let (kind, message) = console.scan(table, key).await.error();
+        assert!(kind.ends_with(expected), "{kind}: {message}");
+    }
+    let audit = ["audit", "show", "--user", "ann", "--table", "salaries", "-o", "json"];
+    until!(dev.text_of(&audit).contains("evenkeel-console"));
     dev.stop();
 }

@@ -7,6 +7,7 @@ use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_client::{Blame, Client, ClientConfig, ClientFileError};
 use evenkeel_console::Console;
+use evenkeel_http::{Address, Endpoint, EndpointError, Protocol};
 use evenkeel_process::https::{HTTP1, HttpTlsSection, Https, HttpsError};
 use evenkeel_router::admin_access::{self, UserSource};
 use std::io;
@@ -37,6 +38,18 @@ pub struct ConsoleArguments {
     /// Private key of --tls-certificate.
     #[arg(long, value_name = "FILE", requires = "tls_certificate")]
     tls_key: Option<PathBuf>,
+    /// Enable the table browser, which calls the router at this URL with each user's own access key. On a non-loopback
+    /// address it requires --tls-certificate.
+    #[arg(long, value_name = "URL", value_parser = router_url)]
+    table_browser: Option<Address>,
+    /// CA certificates for an https:// URL in --table-browser [default: the system's].
+    #[arg(long, value_name = "FILE", requires = "table_browser")]
+    router_ca: Option<PathBuf>,
+}
+
+fn router_url(url: &str) -> Result<Address, &'static str> {
+    let is_http = |address: &Address| matches!(address.protocol, Protocol::Http | Protocol::Https);
+    url.parse().ok().filter(is_http).ok_or("expected a router's URL, such as https://db1:8000")
 }
 
 /// Why the console ended.
@@ -51,6 +64,12 @@ pub enum ConsoleError {
     /// The certificate or its key cannot be used.
     #[error("--tls-{0}")]
     Https(#[from] HttpsError),
+    /// The router's host name or CA file cannot be used.
+    #[error("--table-browser: {0}")]
+    Router(#[from] EndpointError),
+    /// Secret access keys would cross the network in plain text.
+    #[error("--table-browser on a non-loopback address requires --tls-certificate, to protect access keys")]
+    TlsRequired,
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
@@ -72,6 +91,11 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     let address = arguments.listen.or_port(arguments.console_port);
     let connected = UserSource::default();
     let guard = admin_access::guard(address, connected.clone());
+    if arguments.table_browser.is_some() && guard.is_some() && arguments.tls_certificate.is_none() {
+        return Err(ConsoleError::TlsRequired);
+    }
+    let ca = arguments.router_ca.as_deref();
+    let router = arguments.table_browser.as_ref().map(|url| Endpoint::with_key(url, None, ca)).transpose()?;
     let mut config = ClientConfig::from_file(&arguments.cluster)?.for_operator();
     config.follow_users = guard.is_some();
     let files = arguments.tls_certificate.clone().zip(arguments.tls_key.clone());
@@ -79,7 +103,7 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
     let (https, _renewal) = https.transpose()?.unzip();
     runtime.block_on(async {
         let mut signals = StopSignals::catch()?;
-        let server = Console::open(connected.clone(), config.clone(), address, guard, https);
+        let server = Console::open(connected.clone(), config.clone(), address, guard, https, router);
         let server = server.map_err(|source| ConsoleError::Listen { address, source })?;
         announce(format_args!("console: {}", server.url()));
         tokio::select! {

@@ -139,7 +139,7 @@ enum Command {
     Gameday(gameday::GamedayArguments),
     /// Upgrade the cluster zone by zone, and roll back automatically on client-visible errors.
     Rollout(rollout::RolloutArguments),
-    /// Serve a read-only web console.
+    /// Serve the web console.
     Console(console::ConsoleArguments),
     /// Check that this machine can run a node, router or metadata server, and suggest fixes.
     ///

@@ -1,10 +1,12 @@
 //! The optional console and canary of `evenkeel dev`.
 
+use super::listen::connectable;
 use super::regions::nth_port;
 use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
 use evenkeel_console::Console;
+use evenkeel_http::Endpoint;
 use evenkeel_local::LocalCluster;
 use evenkeel_process::{ConfigError, WebServer};
 use evenkeel_router::admin_access::{self, UserSource};
@@ -16,7 +18,8 @@ const CANARY_PER_SECOND: u32 = 1;
 /// What is wanted.
 #[derive(Args)]
 pub struct SidecarArguments {
-    /// Serve the console on this port of the --listen address; 0 picks a free port [default: no console].
+    /// Serve the console and its table browser on this port of the --listen address; 0 picks a free port [default: no
+    /// console].
     #[arg(long, value_name = "PORT")]
     pub console_port: Option<u16>,
     /// Run a canary that probes the cluster and records its availability.
@@ -103,7 +106,9 @@ async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client
     config.follow_users = admin_access::are_asked(address);
     let client = Client::connect(config.clone()).await?;
     let users = UserSource::new(client.clone().into());
-    match Console::open(users.clone(), config, address, admin_access::guard(address, users), None) {
+    let guard = admin_access::guard(address, users.clone());
+    let router = Endpoint::plain(connectable(cluster.endpoint()));
+    match Console::open(users, config, address, guard, None, Some(router)) {
         Ok(server) => Ok((server, client)),
         Err(source) => {
             client.close().await;
