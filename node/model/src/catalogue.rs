@@ -58,13 +58,6 @@ pub use users::*;
 
 pub(crate) use reader::{Reader, integer, integer_in, map, text};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    PasswordHash as PassHash, Permission as Right, Permissions as Rights, PermissionsError as RightsError,
-    SettingsAckRow as ToldRow, TableFeatures as Duties, features as duties,
-};
-
 const TABLE: &str = "table";
 const PARTITION: &str = "partition";
 const SEQUENCE: &str = "sequence";

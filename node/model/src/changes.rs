@@ -21,13 +21,6 @@ use crate::item::{HEADER_BYTES, ItemView, StoredHeader, encode_item, system_row_
 use crate::value::{AttributeValue, Attributes};
 use rkyv::{Archive, Serialize};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ArchivedFeedPosition as ArchivedTurn, Backfill as Walk, FeedPosition as Turn,
-    FeedPositionResolver as TurnResolver, IndexCursor as Sent,
-};
-
 /// Bytes between the header and the key.
 const FIELDS_BYTES: usize = 24;
 

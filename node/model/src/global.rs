@@ -18,10 +18,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::fmt;
 
-// `SystemRow` is a released exhaustive type, so these two kinds are not among its variants.
-const SCHEDULE: u8 = 7;
-const TOMBSTONE: u8 = 8;
-const TOMBSTONE_SUFFIX: [u8; 4] = [0, 0, 0, TOMBSTONE];
+const TOMBSTONE_SUFFIX: [u8; 4] = [0, 0, 0, SystemRow::Tombstone as u8];
 /// Marks the replica id of an expiry.
 const EXPIRY_BIT: u64 = 1 << 63;
 
@@ -173,18 +170,18 @@ pub fn deleted_key<'a>(key: &'a [u8], image: &[u8]) -> Option<&'a [u8]> {
 
 /// The half-open part of a margin that never holds a tombstone. That of a partition's first item may be in the rest.
 pub fn bookkeeping_rows(margin: &SystemRange) -> (Vec<u8>, Vec<u8>) {
-    (margin.key(SystemRow::Head, &[]), [margin.begin(), &[TOMBSTONE]].concat())
+    (margin.key(SystemRow::Head, &[]), margin.key(SystemRow::Tombstone, &[]))
 }
 
 /// The key of the row that schedules the purge of a tombstone.
 pub fn schedule_key(margin: &SystemRange, time: Timestamp, item_key: &[u8]) -> Vec<u8> {
-    [margin.begin(), &[SCHEDULE], &time.0.to_be_bytes(), item_key].concat()
+    [margin.begin(), &[SystemRow::Purge as u8], &time.0.to_be_bytes(), item_key].concat()
 }
 
 /// The version time and the item key in a [`schedule_key`].
 pub fn parse_schedule_key<'a>(margin: &SystemRange, key: &'a [u8]) -> Option<(Timestamp, &'a [u8])> {
-    let (time, item_key) =
-        key.strip_prefix(margin.begin())?.strip_prefix(&[SCHEDULE])?.split_first_chunk()?;
+    let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == SystemRow::Purge)?;
+    let (time, item_key) = rest.split_first_chunk()?;
     Some((Timestamp(u64::from_be_bytes(*time)), item_key))
 }
 

@@ -32,13 +32,6 @@ use rkyv::{Archive, Serialize};
 
 pub use builder::{Container, ItemBuilder};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ArchivedReturnContent as ArchivedWanted, ReturnContent as Wanted,
-    ReturnContentResolver as WantedResolver, is_system_row as is_aside, system_row_image as aside_image,
-};
-
 /// Bytes of the header of a stored item.
 pub const HEADER_BYTES: usize = 32;
 const VERSION: u16 = 1;

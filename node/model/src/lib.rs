@@ -38,7 +38,3 @@ pub use place::{MemberKind, NodeStatus, ReplicaDescriptor, ShardAddr};
 pub use time::{HybridClock, LogTime, Timestamp};
 pub use units::Units;
 pub use value::{ArchivedAttribute, ArchivedAttributeValue, Attribute, AttributeValue, Attributes};
-
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{NodeStatus as NodeLife, ReplicaDescriptor as Seat, ShardAddr as Place, system_rows as aside};

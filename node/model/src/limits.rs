@@ -3,10 +3,6 @@
 //! Source: "Quotas and limits in Amazon DynamoDB" in its developer guide. The log, the wire and the front have limits
 //! of their own, in `limits.rs` of their crates. Where those depend on these, assertions say so.
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::FEATURES_BYTES_MAX as DUTIES_BYTES_MAX;
-
 /// Largest item: names and values by DynamoDB's size rules.
 pub const ITEM_BYTES_MAX: usize = 400 * 1024;
 /// Largest partition key value.

@@ -4,15 +4,6 @@ use crate::ids::{MemberId, NodeId, ShardId};
 use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{
-    ArchivedNodeStatus as ArchivedNodeLife, ArchivedReplicaDescriptor as ArchivedSeat,
-    ArchivedShardAddr as ArchivedPlace, NodeStatus as NodeLife, NodeStatusResolver as NodeLifeResolver,
-    ReplicaDescriptor as Seat, ReplicaDescriptorResolver as SeatResolver, ShardAddr as Place,
-    ShardAddrResolver as PlaceResolver,
-};
-
 /// A shard address: one core of the cluster.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardAddr {

@@ -15,10 +15,6 @@
 use crate::key::{INDEX_TABLE, skip_value};
 use crate::limits::LOCAL_INDEXES_MAX;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::{SystemRange as Margin, SystemRow as Aside};
-
 /// Bytes of the hash with which every key begins.
 const HASH_BYTES: usize = 8;
 const MARK: [u8; 3] = [0; 3];
@@ -43,18 +39,17 @@ pub enum SystemRow {
     Token = 5,
     /// A scheduled deletion. Margin; the due time in Unix milliseconds, u64 big-endian, and the full key.
     Due = 6,
+    /// The scheduled purge of a tombstone. Margin; the version time, u64 big-endian, and the item's key.
+    Purge = 7,
+    /// A deleted item of a global table ([`crate::global`]). After the item; no suffix.
+    Tombstone = 8,
 }
 
 impl SystemRow {
-    fn from_byte(byte: u8) -> Option<SystemRow> {
-        let all = [
-            SystemRow::Head,
-            SystemRow::Change,
-            SystemRow::Cursor,
-            SystemRow::Prepared,
-            SystemRow::Token,
-            SystemRow::Due,
-        ];
+    /// The kind that is stored as this byte.
+    pub fn from_byte(byte: u8) -> Option<SystemRow> {
+        use SystemRow::*;
+        let all = [Head, Change, Cursor, Prepared, Token, Due, Purge, Tombstone];
         all.into_iter().find(|kind| *kind as u8 == byte)
     }
 }
@@ -144,9 +139,9 @@ pub fn kind_of(key: &[u8]) -> Option<SystemRow> {
 
 /// Adjusts a requested split key so that it separates no item from its system rows and, with local indexes, divides no
 /// item collection.
-pub fn split_key(wish: &[u8], keeps_collections: bool) -> Vec<u8> {
-    let collection = if keeps_collections { collection_of(wish) } else { None };
-    let mut key = collection.unwrap_or(wish).to_vec();
+pub fn split_key(requested: &[u8], keeps_collections: bool) -> Vec<u8> {
+    let collection = if keeps_collections { collection_of(requested) } else { None };
+    let mut key = collection.unwrap_or(requested).to_vec();
     let Some(behind_hash) = key.get(HASH_BYTES..) else { return key };
     let mark = mark_in(behind_hash);
     let before = &behind_hash[..mark.unwrap_or(behind_hash.len())];
@@ -292,9 +287,9 @@ mod tests {
 
         #[test]
         fn a_split_parts_no_item_from_its_rows(keys in keys(), at in any::<usize>(), cut in 0usize..12) {
-            let wish = &keys[at % keys.len()];
-            let wish = &wish[..wish.len().saturating_sub(cut)];
-            let split = split_key(wish, false);
+            let requested = &keys[at % keys.len()];
+            let requested = &requested[..requested.len().saturating_sub(cut)];
+            let split = split_key(requested, false);
             prop_assert_eq!(&split_key(&split, false), &split);
             for key in &keys {
                 let row = behind_item(key, SystemRow::Token, &[0xFF; 16]);
@@ -302,7 +297,7 @@ mod tests {
                 // A system row stays on its item's side.
                 prop_assert!(split_key(&row, false) > *key);
             }
-            let moved = keys.iter().filter(|key| (key.as_slice() < wish) != (**key < split)).count();
+            let moved = keys.iter().filter(|key| (key.as_slice() < requested) != (**key < split)).count();
             prop_assert!(moved <= 1, "{moved} items change sides");
         }
 
@@ -311,8 +306,8 @@ mod tests {
             let items: Vec<_> = sorts.iter().map(|sort| encode_key(&partition, Some(sort))).collect();
             let rows = items.iter().map(|item| local_key(3, &sorts[0], item).unwrap());
             let all: Vec<_> = rows.chain(items.clone()).collect();
-            for wish in &all {
-                let split = split_key(&wish[..wish.len().saturating_sub(cut)], true);
+            for requested in &all {
+                let split = split_key(&requested[..requested.len().saturating_sub(cut)], true);
                 let left = all.iter().filter(|key| **key < split).count();
                 prop_assert!(left == 0 || left == all.len(), "{left} of {} are parted", all.len());
             }

@@ -14,13 +14,14 @@
 //! # }
 //! ```
 //!
-//! The API has three levels. All their types are exported here, so no other crate is needed.
+//! The API has three levels. Most programs need only the first, and the types on this page. The types of the modules
+//! below can also be imported from the crate root.
 //!
 //! | level | entry points | for |
 //! |---|---|---|
-//! | items | [`Client::items`], [`Client::batch`], [`Client::transaction`] | programs with their own types |
-//! | attributes | [`Client::get`], [`Client::put`], [`Client::query`], … | dynamically typed items |
-//! | encoded | [`Client::get_encoded`], [`Client::write_encoded`], … | programs that encode keys, items and conditions themselves |
+//! | [`items`] | [`Client::items`], [`Client::batch`], [`Client::transaction`] | programs with their own types |
+//! | [`attributes`] | [`Client::get`], [`Client::put`], [`Client::query`], … | dynamically typed items |
+//! | [`encoded`] | [`Client::get_encoded`], [`Client::write_encoded`], … | programs that encode keys, items and conditions themselves |
 //!
 //! The encodings are in [`model`] and [`expression`].
 //!
@@ -62,6 +63,7 @@ pub mod health;
 #[doc(hidden)]
 pub mod index_tables;
 pub mod limits;
+pub mod model;
 mod routing;
 #[doc(hidden)]
 pub mod sessions;
@@ -71,66 +73,101 @@ pub mod testing;
 pub mod tls;
 mod transport;
 
-pub use admin::archive::{
-    ArchiveState, CoreArchive, KeyRange, Recovery, RecoveryChange, ReferenceCompared, RestoreTable,
-    Restoring, TableRestorePoint,
-};
-pub use admin::availability::{AvailabilityRecord, now_s};
-pub use admin::data_loss::accept_loss;
-pub use admin::heat::{Heat, HotKey, PartitionHeat, Remedy};
-pub use admin::metadata::MetadataReport;
-pub use admin::partitions::{
-    PartitionDescription, ReplicaComparison, ReplicaDescription, ReplicaDifference, ReplicaReport,
-};
-pub use admin::tables::{CreateTable, TableChange};
-pub use admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
-pub use admin::verification::{KeyDifference, RegionComparison, VerifyOptions};
-pub use admin::versions::{Adoption, NodeVersions};
-pub use api::attributes::{PageKey, Query, ResultPage, SortCondition};
-pub use api::encoded::{Attempt, RangeRequest, WriteOptions};
-pub use api::indexes::{FeaturesChange, IndexCapacity};
-pub use api::items::{
-    AttributePath, AttributeSize, Batch, BatchFailure, Binary, Condition, Decimal, GetItem, GetItems, Index,
-    ItemFault, ItemKey, ItemStream, Items, QueryItems, ScanItems, Set, ToItem, ToKey, ToKeyValue, ToValue,
-    Transaction, TransactionFailure, UpdateItem, WriteItem, attribute,
-};
-pub use api::lanes::{Ended, Lanes};
-pub use api::page::ItemPage;
-pub use api::streams::{FeedPage, FeedShard};
-pub use api::table_lookup::KeyHint;
+pub use admin::tables::CreateTable;
+pub use api::items::{Batch, Condition, Items, Transaction, attribute};
 pub use client::{Client, ConnectError};
 pub use config::ClientConfig;
-pub use evenkeel_availability::{
-    EventKind, EventRow, Reporter, ReporterKind, Tally, Window, WindowRow, Windows,
-};
-pub use evenkeel_caller::{
-    Blame, BudgetPolicy, Change, ClientStatistics, Consistency, Error, HedgePolicy, Quota, RetryPolicy,
-    SeedFailure, StoredItem, Transact, TransactGetOutcome, TransactKind, TransactName, TransactOutcome,
-    TransactReason, Written,
-};
+pub use evenkeel_caller::Error;
+pub use evenkeel_expression as expression;
+pub use failover::FailoverClient;
+
+/// Request builders and conversions for a program's own types.
+pub mod items {
+    pub use crate::api::items::{
+        AttributePath, AttributeSize, BatchFailure, Binary, Decimal, GetItem, GetItems, Index, ItemFault,
+        ItemKey, ItemStream, QueryItems, ScanItems, Set, ToItem, ToKey, ToKeyValue, ToValue,
+        TransactionFailure, UpdateItem, WriteItem,
+    };
+}
+
+/// Dynamically typed items, keys and queries.
+pub mod attributes {
+    pub use crate::api::attributes::{PageKey, Query, ResultPage, SortCondition};
+    pub use evenkeel_caller::Consistency;
+    pub use evenkeel_model::{Attribute, AttributeValue, Attributes, KeyValue, Number, NumberError};
+}
+
+/// Requests and results with keys, items and conditions that are already encoded.
+pub mod encoded {
+    pub use crate::api::encoded::{Attempt, RangeRequest, WriteOptions};
+    pub use crate::api::lanes::{Ended, Lanes};
+    pub use crate::api::page::ItemPage;
+    pub use crate::api::streams::{FeedPage, FeedShard};
+    pub use crate::api::table_lookup::KeyHint;
+    pub use evenkeel_caller::{
+        Change, StoredItem, Transact, TransactGetOutcome, TransactKind, TransactName, TransactOutcome,
+        TransactReason, Written,
+    };
+    pub use evenkeel_model::item::ReturnContent;
+    pub use evenkeel_model::key::encode_key;
+    pub use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, ItemError, ItemView, encode_item};
+    pub use evenkeel_wire::message::{ReasonCode, WriteToken};
+}
+
+/// Table schemas, settings and restores.
+pub mod tables {
+    pub use crate::admin::archive::{Recovery, RecoveryChange, RestoreTable, Restoring, TableRestorePoint};
+    pub use crate::admin::tables::TableChange;
+    pub use crate::api::indexes::{FeaturesChange, IndexCapacity};
+    pub use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
+    pub use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
+    pub use evenkeel_wire::message::{ExpiryChange, IndexChange, StreamChange};
+}
+
+/// Configuration files, TLS, retries and the details of errors.
+pub mod connection {
+    pub use crate::failover::FailoverError;
+    pub use crate::file::{ClientFile, ClientFileError, TlsFiles};
+    pub use crate::transport::identity::ClientTls;
+    pub use evenkeel_caller::{Blame, BudgetPolicy, HedgePolicy, Quota, RetryPolicy, SeedFailure};
+}
+
+/// Administration of nodes, partitions, users and the archive.
+pub mod cluster {
+    pub use crate::admin::archive::{ArchiveState, CoreArchive, KeyRange, ReferenceCompared};
+    pub use crate::admin::data_loss::accept_loss;
+    pub use crate::admin::metadata::MetadataReport;
+    pub use crate::admin::partitions::{
+        PartitionDescription, ReplicaComparison, ReplicaDescription, ReplicaDifference, ReplicaReport,
+    };
+    pub use crate::admin::users::{KnownKey, KnownUser, NewAccessKey, UserAction, UserSettings};
+    pub use crate::admin::verification::{KeyDifference, RegionComparison, VerifyOptions};
+    pub use crate::admin::versions::{Adoption, NodeVersions};
+    pub use evenkeel_model::{ClusterId, NodeId, PartitionId};
+    pub use evenkeel_wire::frame::VersionSupport;
+    pub use evenkeel_wire::message::{
+        ClusterState, EndangeredPartition, HealingState, MetadataServer, MetadataState, NodeAddress,
+        NodeChange, NodeState, PartitionLocation, ShardLoad, Shares, TakeShares, Versions,
+    };
+}
+
+/// Statistics, traces, hot keys and availability.
+pub mod monitoring {
+    pub use crate::admin::availability::{AvailabilityRecord, now_s};
+    pub use crate::admin::heat::{Heat, HotKey, PartitionHeat, Remedy};
+    pub use crate::telemetry::latency::OperationLatencies;
+    pub use crate::telemetry::trace::{FoundTrace, Trace};
+    pub use evenkeel_availability::{
+        EventKind, EventRow, Reporter, ReporterKind, Tally, Window, WindowRow, Windows,
+    };
+    pub use evenkeel_caller::ClientStatistics;
+    pub use evenkeel_wire::message::{SlowRequest, TracePart, TraceStep};
+}
+
+#[doc(hidden)]
+pub use self::{attributes::*, cluster::*, connection::*, encoded::*, items::*, monitoring::*, tables::*};
 #[doc(hidden)]
 pub use evenkeel_caller::{Credit, CreditPermit};
-pub use evenkeel_expression as expression;
-pub use evenkeel_model as model;
-pub use evenkeel_model::catalogue::{TableRow, TableStatus, Throughput};
-pub use evenkeel_model::item::ReturnContent;
-pub use evenkeel_model::key::encode_key;
-pub use evenkeel_model::{
-    ArchivedAttribute, ArchivedAttributeValue, Attribute, AttributeValue, Attributes, ClusterId, ItemError,
-    ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, NodeId, Number, NumberError, PartitionId,
-    encode_item,
-};
-pub use evenkeel_wire::frame::VersionSupport;
-pub use evenkeel_wire::message::{
-    ClusterState, EndangeredPartition, ExpiryChange, HealingState, IndexChange, MetadataServer,
-    MetadataState, NodeAddress, NodeChange, NodeState, PartitionLocation, ReasonCode, ShardLoad, Shares,
-    SlowRequest, StreamChange, TakeShares, TracePart, TraceStep, Versions, WriteToken,
-};
-pub use failover::{FailoverClient, FailoverError};
-pub use file::{ClientFile, ClientFileError, TlsFiles};
-pub use telemetry::latency::OperationLatencies;
-pub use telemetry::trace::{FoundTrace, Trace};
-pub use transport::identity::ClientTls;
 
 // Names from earlier releases.
 #[doc(hidden)]

@@ -62,7 +62,7 @@ impl Archive {
     /// An empty store. Its faults come from `seed`.
     pub fn new(seed: u64, mutants: &'static [Mutant]) -> Archive {
         let store = MemoryObjects::new(TestRuntime::new(seed), seed);
-        let (random, cut) = (RefCell::new(Random::new(seed)), RefCell::default());
+        let (random, cut) = (RefCell::new(Random(seed)), RefCell::default());
         let (empty, is_replaced) = (MemoryObjects::new(TestRuntime::new(seed), seed), Rc::default());
         Archive { inner: Rc::new(Inner { store, empty, is_replaced, random, mutants, cut }) }
     }

@@ -156,7 +156,7 @@ impl Plan {
     /// The distances of the zones, if they are regions.
     fn round_trips_ms(&self) -> Option<[u64; 3]> {
         let is_drawn = self.scenario.is_none() && self.has_extra(STRETCHED_EVERY, 17);
-        let mut random = Random::new(!self.seed);
+        let mut random = Random(!self.seed);
         (is_drawn || self.scenario == Some(Scenario::Stretched))
             .then(|| [(); 3].map(|()| 10 * (1 + random.below(20))))
     }
@@ -186,7 +186,7 @@ pub(crate) fn said(panic: &dyn Any) -> String {
 }
 
 fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
-    let mut random = Random::new(plan.seed);
+    let mut random = Random(plan.seed);
     let sizes = [(3, 2), (3, 2), (4, 2), (6, 1)];
     let (nodes, cores) = sizes[usize::try_from(random.below(4)).expect("it is below four")];
     let mut shape = Shape {

@@ -79,7 +79,7 @@ impl ScriptedCluster {
     fn with_shape(shape: Shape, seed: u64, archives: bool, mutants: &'static [Mutant]) -> ScriptedCluster {
         let archive = Archive::new(1, mutants);
         let kept = archives.then(|| archive.clone());
-        let mut world = World::new(shape, kept, Swarm::calm(), Random::new(seed), mutants, false);
+        let mut world = World::new(shape, kept, Swarm::calm(), Random(seed), mutants, false);
         world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
         let (sequence, answer) = Default::default();
         let mut scene = ScriptedCluster { world, operator: Operator::new(0), archive, sequence, answer };

@@ -18,7 +18,7 @@ use evenkeel_history::serial::{self, Chain, Version};
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::{Cause, Change, FeedPosition, Head};
-use evenkeel_model::global::{deleted_key, parse_schedule_key};
+use evenkeel_model::global::deleted_key;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::index::{Projection, local_key, project, projected};
 use evenkeel_model::item::{HEADER_BYTES, is_system_row};
@@ -113,16 +113,15 @@ impl Content {
             match margin.parse(key) {
                 Some((SystemRow::Change, turn)) => self.add_change(turn, image),
                 Some((SystemRow::Prepared, _)) => self.prepared += 1,
-                Some(_) => {}
-                None if parse_schedule_key(&margin, key).is_some() => {}
-                None if deleted_key(key, image).is_some() => self.tombstones += 1,
-                None if !is_system_row(image) => {
+                Some((kind, _)) if kind != SystemRow::Tombstone => {}
+                _ if deleted_key(key, image).is_some() => self.tombstones += 1,
+                _ if !is_system_row(image) => {
                     self.items.insert(key.clone(), image.clone());
                 }
-                None if key.windows(4).skip(8).any(|bytes| bytes == [0, 0, 0, SystemRow::Token as u8]) => {
+                _ if key.windows(4).skip(8).any(|bytes| bytes == [0, 0, 0, SystemRow::Token as u8]) => {
                     self.names += 1;
                 }
-                None => {
+                _ => {
                     self.local.insert(key.clone(), image.clone());
                 }
             }

@@ -165,7 +165,7 @@ impl<C: Core> World<C> {
             cache_drops: 0,
             news: swarm.news,
             swarm,
-            fault_random: Random::new(random.bits()),
+            fault_random: Random(random.bits()),
             random,
             seen,
             watch,

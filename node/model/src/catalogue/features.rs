@@ -14,10 +14,6 @@ use crate::value::{AttributeValue, Attributes};
 use rkyv::{Archive, Serialize};
 use std::collections::BTreeSet;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::TableFeatures as Duties;
-
 /// The ledger of transactions.
 pub const LEDGER: &str = ":transactions";
 

@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn the_bytes_of_an_entry_are_frozen() {
         let bytes = written(&header(RecordKind::Entry), 7, &operations());
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = crate::hex::Hex(&bytes).to_string();
         assert_eq!(
             hex,
             "0807060504030201141312110100050028272625242322213433323128000000\

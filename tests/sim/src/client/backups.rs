@@ -56,7 +56,7 @@ pub struct Journal {
 
 /// Inserts one or three new items at a time. Some coordinators crash halfway.
 pub async fn insert(client: Rc<SimTransport>, journal: Rc<Journal>) {
-    let (mut random, runtime) = (Random::new(client.random()), &client.env.runtime);
+    let (mut random, runtime) = (Random(client.random()), &client.env.runtime);
     loop {
         client.sleep(Duration::from_millis(random.below(300))).await;
         let mut actions = Vec::new();
@@ -127,7 +127,7 @@ async fn request(client: &SimTransport, message: &impl Message) -> Option<Frame>
 
 /// Creates a table with point-in-time recovery, and takes restore points of it, by the same requests as a router.
 pub async fn administer(client: Rc<SimTransport>, journal: Rc<Journal>, archive: Archive, number: u32) {
-    let (mut random, runtime, name) = (Random::new(client.random()), &client.env.runtime, table_name(number));
+    let (mut random, runtime, name) = (Random(client.random()), &client.env.runtime, table_name(number));
     let create = CreateTable {
         name: name.clone(),
         schema: items::schema(),

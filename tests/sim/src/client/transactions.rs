@@ -152,7 +152,7 @@ pub fn options(client: &SimTransport) -> Options<'static, SimTransport> {
 
 /// Runs one operation after the other, until the end of the run.
 pub async fn run(client: Rc<SimTransport>, items: Rc<Items>) {
-    let mut random = Random::new(client.random());
+    let mut random = Random(client.random());
     let (transactions, shape) = (client.env.watch.transactions(), &client.env.shape);
     let EventRates { pause_ns_max, sessions, reads, .. } = transactions.habits();
     loop {

@@ -73,7 +73,7 @@ enum Fault {
 
 /// Draws the clusters and the table. Single nodes are common because they cost a fraction of the CPU time.
 pub fn setup(seed: u64) -> Setup {
-    let mut random = Random::new(!seed);
+    let mut random = Random(!seed);
     let regions = 2 + random.below(2);
     let size = |_| match random.below(32) {
         0 => (3, 2),

@@ -96,7 +96,7 @@ pub fn run(
 
 impl Region {
     fn new(shape: Shape, runtime: &TestRuntime, mutants: &'static [Mutant]) -> Region {
-        let mut world = World::new(shape, None, Swarm::calm(), Random::new(runtime.random()), mutants, false);
+        let mut world = World::new(shape, None, Swarm::calm(), Random(runtime.random()), mutants, false);
         for node in 0..world.shape.nodes {
             world.jump_wall(node, -world.wall_error_ns(node));
         }

@@ -49,7 +49,7 @@ pub(super) fn begin<C: Core>(
     if !swarm.duties {
         return Focus::default();
     }
-    let focus = plan.focus.unwrap_or_else(|| Focus::draw(&mut Random::new(plan.seed)));
+    let focus = plan.focus.unwrap_or_else(|| Focus::draw(&mut Random(plan.seed)));
     let nodes = if focus == Focus::Zones { NODES_MAX } else { shape.nodes.min(NODES_MAX) };
     (shape.nodes, shape.cores, shape.padding_bytes) = (nodes, 1, 0);
     (shape.partitions, shape.keys) = (shape.nodes, shape.keys.max(KEYS_MIN));

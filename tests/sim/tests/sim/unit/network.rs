@@ -6,7 +6,7 @@ use evenkeel_sim::swarm::Swarm;
 
 #[test]
 fn a_cut_holds_in_one_direction_until_it_is_repaired() {
-    let (mut network, mut random) = (Network::default(), Random::new(1));
+    let (mut network, mut random) = (Network::default(), Random(1));
     let (one, other) = (End::Node(0), End::Node(1));
     network.cut(one, other);
     for _ in 0..100 {
@@ -19,7 +19,7 @@ fn a_cut_holds_in_one_direction_until_it_is_repaired() {
 
 #[test]
 fn losses_repeats_and_delays_are_as_frequent_as_they_should_be() {
-    let mut random = Random::new(1);
+    let mut random = Random(1);
     let swarm = Swarm {
         drop: 100_000,
         duplicate: 200_000,

@@ -5,7 +5,7 @@ use evenkeel_sim::swarm::{RouteUpdates, Swarm};
 
 #[test]
 fn what_metadata_servers_hear_is_limited_in_a_third_of_all_seeds() {
-    let seeds: Vec<Swarm> = (0..600).map(|seed| Swarm::draw(&mut Random::new(seed))).collect();
+    let seeds: Vec<Swarm> = (0..600).map(|seed| Swarm::draw(&mut Random(seed))).collect();
     for news in [RouteUpdates::Reported, RouteUpdates::Compared] {
         let limited = seeds.iter().filter(|swarm| swarm.news == news);
         assert!((60..140).contains(&limited.count()), "{news:?}");

@@ -141,7 +141,7 @@ fn an_item_that_was_not_due_must_not_expire() {
 
 #[test]
 fn a_transaction_is_whole_and_written_once() {
-    let (transactions, mut random) = (Transactions::default(), Random::new(1));
+    let (transactions, mut random) = (Transactions::default(), Random(1));
     let txn = transactions.take(1, 4, &mut random).expect("the first one is new");
     transactions.hear(txn.number, Verdict::Unknown);
     let mut store = Store::new();

@@ -6,7 +6,7 @@ use evenkeel_sim::transactions::{ClientMode, HistoryEvent, TransactionPlan, Tran
 
 #[test]
 fn a_transaction_is_asked_for_until_its_client_hears_how_it_ended() {
-    let (transactions, mut random) = (Transactions::default(), Random::new(1));
+    let (transactions, mut random) = (Transactions::default(), Random(1));
     let first = transactions.take(6, 1, &mut random).expect("there was none before");
     transactions.hear(first.number, Verdict::Unknown);
     transactions.hear(first.number, Verdict::InProgress);
@@ -24,7 +24,7 @@ fn a_transaction_is_asked_for_until_its_client_hears_how_it_ended() {
 
 #[test]
 fn a_refusal_counts_only_if_no_other_attempt_may_be_in_flight() {
-    let (transactions, mut random) = (Transactions::default(), Random::new(1));
+    let (transactions, mut random) = (Transactions::default(), Random(1));
     let taken: Vec<TransactionPlan> = (0..60).filter_map(|_| transactions.take(6, 1, &mut random)).collect();
     for txn in transactions.all() {
         transactions.hear(txn.number, Verdict::Refused);
@@ -36,7 +36,7 @@ fn a_refusal_counts_only_if_no_other_attempt_may_be_in_flight() {
 
 #[test]
 fn the_last_transactions_have_nothing_in_common() {
-    let (transactions, mut random) = (Transactions::default(), Random::new(1));
+    let (transactions, mut random) = (Transactions::default(), Random(1));
     transactions.change_mood(ClientMode::Leaving);
     let last: Vec<Vec<usize>> =
         std::iter::from_fn(|| transactions.take(7, 2, &mut random)).map(|txn| txn.adds).collect();
