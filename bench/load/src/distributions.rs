@@ -8,7 +8,7 @@ const ADDED_RANKS: u64 = 1_000;
 /// A uniform sample from `0.0..1.0`.
 pub fn share(random: &mut Random) -> f64 {
     // A float holds 53 bits.
-    (random.draw() >> 11) as f64 / (1u64 << 53) as f64
+    (random.bits() >> 11) as f64 / (1u64 << 53) as f64
 }
 
 /// An exponential sample with mean 1.
@@ -20,7 +20,7 @@ pub fn exponential(random: &mut Random) -> f64 {
 /// A weighted random choice. At least one weight must be nonzero.
 pub fn weighted<T: Copy>(random: &mut Random, choices: &[(T, u32)]) -> T {
     let all: u64 = choices.iter().map(|(_, weight)| u64::from(*weight)).sum();
-    let mut left = random.below(all);
+    let mut left = random.uniform(all);
     let chosen = choices.iter().find(|(_, weight)| {
         let is_chosen = left < u64::from(*weight);
         left = left.saturating_sub(u64::from(*weight));

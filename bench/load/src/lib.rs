@@ -32,7 +32,6 @@ pub mod open_loop;
 pub mod operation;
 mod pacer;
 pub mod plan;
-pub mod random;
 pub mod recording;
 pub mod run;
 mod serve;
@@ -45,6 +44,7 @@ pub mod workload;
 
 pub use arrivals::ArrivalTimes;
 pub use backlog::Backlog;
+pub use evenkeel_host::random;
 pub use interval::{Faults, Interval, Latencies};
 pub use operation::{Dataset, Fault, FaultKind, Kind, Operation, Session, Sizes, Target, ThreadIndex};
 pub use pacer::Pacer;

@@ -469,15 +469,15 @@ impl Picker {
     pub fn pick(&mut self) -> Pick {
         self.version += 1;
         self.owed = self.owed.saturating_sub(1);
-        let number = self.random.below(self.items / self.of) * self.of + self.at;
+        let number = self.random.uniform(self.items / self.of) * self.of + self.at;
         Pick { number, version: self.version }
     }
 }
 
-impl Random {
-    /// For reader `at` of a step.
-    pub fn of(request: &Request, at: u64) -> Random {
-        Random(mix((u64::from(request.epoch) << 32) | (1 << 31) | at))
+impl Request {
+    /// The generator of reader `at`.
+    pub fn random(&self, at: u64) -> Random {
+        Random(mix((u64::from(self.epoch) << 32) | (1 << 31) | at))
     }
 }
 

@@ -71,14 +71,14 @@ impl Iterator for Operations {
             return (item < *items).then(|| Operation::Put { item, version: 0, bytes: size(bytes, random) });
         };
         // Random versions make writes distinct enough.
-        let (kind, version) = (distributions::weighted(random, &mix.kinds), random.draw() as u32);
+        let (kind, version) = (distributions::weighted(random, &mix.kinds), random.bits() as u32);
         let existing = next_item.load(Ordering::Relaxed);
         Some(match kind {
             Kind::Get | Kind::GetAny => {
                 Operation::Get { item: mix.keys.choose(random, existing), is_consistent: kind == Kind::Get }
             }
             Kind::Put => {
-                let is_new = random.below(100) < u64::from(mix.inserts_percent);
+                let is_new = random.uniform(100) < u64::from(mix.inserts_percent);
                 let item = if is_new { new_item() } else { mix.keys.choose(random, existing) };
                 Operation::Put { item, version, bytes: size(bytes, random) }
             }
@@ -89,7 +89,7 @@ impl Iterator for Operations {
             }
             Kind::Query | Kind::Scan => {
                 let item = mix.keys.choose(random, existing);
-                let items_max = 1 + random.below(u64::from(mix.range_items_max)) as u32;
+                let items_max = 1 + random.uniform(u64::from(mix.range_items_max)) as u32;
                 match kind {
                     Kind::Query => Operation::Query { item, items_max },
                     _ => Operation::Scan { item, items_max },
@@ -126,7 +126,7 @@ impl Mix {
 fn size(sizes: &Sizes, random: &mut Random) -> u32 {
     match sizes {
         Sizes::Fixed(bytes) => *bytes,
-        Sizes::Between(least, most) => least + random.below(u64::from(most - least) + 1) as u32,
+        Sizes::Between(least, most) => least + random.uniform(u64::from(most - least) + 1) as u32,
         Sizes::Weighted(sizes) => distributions::weighted(random, sizes),
     }
 }
@@ -170,9 +170,9 @@ impl KeyChooser {
     /// An item below `existing`.
     fn choose(&mut self, random: &mut Random, existing: u64) -> u64 {
         match self {
-            KeyChooser::Uniform => random.below(existing),
+            KeyChooser::Uniform => random.uniform(existing),
             // Ignores new items, or every insert would change which items are popular.
-            KeyChooser::Zipfian { ranks, items } => Random(ranks.draw(random)).below(*items),
+            KeyChooser::Zipfian { ranks, items } => Random(ranks.draw(random)).uniform(*items),
             KeyChooser::Latest(ranks) => {
                 ranks.grow(existing);
                 existing - 1 - ranks.draw(random)
@@ -180,9 +180,9 @@ impl KeyChooser {
             KeyChooser::HotSpot { hot_items, operations_share } => {
                 let is_hot = distributions::share(random) < *operations_share || *hot_items == existing;
                 if is_hot {
-                    random.below(*hot_items)
+                    random.uniform(*hot_items)
                 } else {
-                    *hot_items + random.below(existing - *hot_items)
+                    *hot_items + random.uniform(existing - *hot_items)
                 }
             }
             KeyChooser::Sequential { next, step } => {

@@ -1,6 +1,6 @@
 //! Benchmark steps for blocking engines, with one thread per writer and reader.
 
-use crate::steps::{self, Data, Io, Outcome, Picker, Random, Request, Span, Step, Tally};
+use crate::steps::{self, Data, Io, Outcome, Picker, Request, Span, Step, Tally};
 use crate::{Fault, Peer};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -151,12 +151,12 @@ fn reader<'a>(
 ) -> impl FnOnce() -> Tally + Send + 'a {
     move || {
         let mut tally = Tally::default();
-        let mut random = Random::of(request, at);
+        let mut random = request.random(at);
         for _ in 0..gets_max {
             if span.is_over() {
                 break;
             }
-            let number = random.below(among);
+            let number = random.uniform(among);
             let began = Instant::now();
             let got = peer.get(&steps::key(number), &mut |value| tally.get(began, number, value));
             if let Err(fault) = got {

@@ -124,7 +124,7 @@ fn read_some(
     let block = &mut memory[at..at + BLOCK_BYTES];
     for read in 0..reads {
         thread::sleep(Duration::from_secs_f64(read as f64 / per_second).saturating_sub(start.elapsed()));
-        let offset = random.below(blocks) * BLOCK_BYTES as u64;
+        let offset = random.uniform(blocks) * BLOCK_BYTES as u64;
         let began = Instant::now();
         if began.duration_since(start) >= lasts {
             break;

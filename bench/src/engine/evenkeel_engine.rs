@@ -204,10 +204,9 @@ impl EvenkeelEngine {
     }
 
     async fn query(&self, outcome: &mut Outcome, seconds: f64) -> Result<(), String> {
-        let (span, mut random, mut tally) =
-            (Span::of(seconds), Random::of(&self.request, 0), Tally::default());
+        let (span, mut random, mut tally) = (Span::of(seconds), self.request.random(0), Tally::default());
         while !span.is_over() {
-            let (number, began) = (random.below(self.request.data.items), Instant::now());
+            let (number, began) = (random.uniform(self.request.data.items), Instant::now());
             let (lower, items_max) = (steps::key(number).to_vec(), QUERY_ITEMS);
             let query =
                 RangeQuery { lower, upper: None, reverse: false, items_max, bytes_max: SCAN_PAGE_BYTES };
@@ -314,13 +313,13 @@ impl EvenkeelEngine {
     /// Gets some of the first items until the span is over, at most `gets_max` times.
     async fn read(self: Rc<Self>, at: u64, among: u64, gets_max: u64, span: Span) -> Tally {
         let mut tally = Tally::default();
-        let mut random = Random::of(&self.request, at);
+        let mut random = self.request.random(at);
         for get in 0..gets_max {
             self.wait_for_turn(&span, get).await;
             if span.is_over() {
                 break;
             }
-            let number = random.below(among);
+            let number = random.uniform(among);
             let key = steps::key(number);
             let began = Instant::now();
             match self.engine.get(partition(&key), &key).await {

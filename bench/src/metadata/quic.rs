@@ -102,7 +102,7 @@ fn frames(tables: usize) -> Vec<Bytes> {
     let names: Vec<String> = (0..tables).map(|number| tables::name(TABLES, number as u32)).collect();
     (0..FRAMES)
         .map(|_| {
-            let mut key = || items::encoded_key(random.below(u32::MAX.into()) as u32);
+            let mut key = || items::encoded_key(random.uniform(u32::MAX.into()) as u32);
             let keys: Vec<(&str, Vec<u8>)> =
                 (0..BATCH).map(|at| (names[at % tables].as_str(), key())).collect();
             request(keys.iter().map(|(table, key)| (*table, key.as_slice())), 1)

@@ -63,7 +63,7 @@ impl World {
 
     /// A random table index and key.
     pub fn key(self, random: &mut Random) -> (u64, [u8; 8]) {
-        (random.below(self.tables), random.draw().to_be_bytes())
+        (random.uniform(self.tables), random.bits().to_be_bytes())
     }
 }
 
@@ -85,7 +85,7 @@ fn partition(table: TableId, at: u64) -> PartitionRow {
     let id = table.0 + 1 + at;
     let descriptor = |zone: u32| {
         // Vary the node by partition and by zone.
-        let turn = Random(id ^ u64::from(zone) << 60).draw();
+        let turn = Random(id ^ u64::from(zone) << 60).bits();
         let node = NodeId(1 + zone * NODES_OF_ZONE + (turn % u64::from(NODES_OF_ZONE)) as u32);
         let place = ShardAddr { node, shard: ShardId((turn >> 32) as u16 % SHARDS) };
         ReplicaDescriptor { member: MemberId(zone + 1), kind: MemberKind::Storage, place }

@@ -207,7 +207,7 @@ mod tests {
     fn run(seed: u64, slower: f64) -> Results {
         let mut random = Random(seed);
         let mut about = |middle: f64, percent: f64| {
-            middle * (1.0 + percent / 100.0 * (random.below(2_001) as f64 / 1_000.0 - 1.0))
+            middle * (1.0 + percent / 100.0 * (random.uniform(2_001) as f64 / 1_000.0 - 1.0))
         };
         let turn = |second: u32| {
             let intended = Percentiles {

@@ -251,7 +251,7 @@ impl Plan {
         let mut random = Random(u64::from(rate) << 32 | u64::from(writer));
         while !writes.is_over.get() {
             ticks.tick().await;
-            let number = random.below((self.shape.items / IN_FLIGHT).into()) as u32 * IN_FLIGHT + writer;
+            let number = random.uniform((self.shape.items / IN_FLIGHT).into()) as u32 * IN_FLIGHT + writer;
             let began = Instant::now();
             table.check(number).await?;
             table.put(number).await?;

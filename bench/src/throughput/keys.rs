@@ -40,7 +40,7 @@ impl Keys {
     /// The number of the next item.
     pub fn draw(&self, random: &mut Random) -> u32 {
         // A float holds 53 bits.
-        let at = (random.draw() >> 11) as f64 / (1u64 << 53) as f64;
+        let at = (random.bits() >> 11) as f64 / (1u64 << 53) as f64;
         // The last cumulative probability is 1, and `at` is less.
         self.numbers[self.parts.partition_point(|part| *part <= at)]
     }

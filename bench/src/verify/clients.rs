@@ -61,8 +61,8 @@ pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) 
         let (mut random, mut chooser) = (Random(number), Chooser::default());
         loop {
             let era = recorder.clock.now().as_secs() / KEYS_LAST.as_secs();
-            let key = format!("{prefix:x}-{era}-{}", random.below(plan.keys.into()));
-            let request = chooser.request(&recorder, MIX, &key, random.below(16));
+            let key = format!("{prefix:x}-{era}-{}", random.uniform(plan.keys.into()));
+            let request = chooser.request(&recorder, MIX, &key, random.uniform(16));
             let outcome = execute(number, &key, request).await;
             chooser.observe(&key, request, outcome);
             if matches!(outcome, Outcome::Failed | Outcome::Unknown) {

@@ -69,7 +69,7 @@ fn returned_space_is_reused_and_a_full_disk_only_delays_that() {
 /// Fills and drops partitions, and cuts the power while holes are punched or filled. Returns the most bytes returned.
 fn run(seed: u64, mutants: &'static [Mutant]) -> u64 {
     println!("seed={seed}");
-    let (mut random, mut disk) = (Random::new(seed), MemoryDisk::faulty(Faults::crashes_only(seed)));
+    let (mut random, mut disk) = (Random(seed), MemoryDisk::faulty(Faults::crashes_only(seed)));
     let (mut model, mut returned, mut config) = (BTreeMap::new(), 0, config());
     config.wal.wal_bytes_max = 16 << 20;
     for _ in 0..8 {

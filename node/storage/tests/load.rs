@@ -52,7 +52,7 @@ fn a_crash_while_it_is_loaded_leaves_nothing_and_behind_it_all() {
     let seeds = seeds(SEEDS);
     for seed in seeds.clone() {
         println!("seed={seed}");
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let disk = MemoryDisk::faulty(Faults::crashes_only(seed));
         let runtime = TestRuntime::new(seed);
         let (engine, _) = open(&runtime, &disk, config()).unwrap();

@@ -32,7 +32,7 @@ impl KnownLog {
         for id in [P1, P2] {
             runtime.block_on(&disk, engine.create_partition(id, G1, b"meta")).unwrap();
         }
-        let (entries, random) = (Vec::new(), Random::new(seed));
+        let (entries, random) = (Vec::new(), Random(seed));
         let mut known = KnownLog { runtime, disk, engine, random, entries, applied: 0 };
         for slot in 1..=ITEMS {
             known.append(slot, 3000);

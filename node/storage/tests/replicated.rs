@@ -296,7 +296,7 @@ impl Model {
 fn random_logs_of_many_ballots_survive_restarts() {
     for seed in seeds(300) {
         println!("seed={seed}");
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let (mut runtime, mut disk, mut engine) = started_with(config());
         let mut model = Model::default();
         for step in 0..120u64 {

@@ -36,7 +36,7 @@ impl Table {
             RunLimits { base_bytes_min: 0, size_ratio_min: 0, step_bytes: 512 << 10, ..RunLimits::DEFAULT };
         (config.pages.cache_bytes, config.pages.step_bytes) = (512 << 10, 4 << 20);
         config.pages.limits = Limits { runs, ..Limits::default() };
-        let mut table = Table { shard: Shard::new(config), random: Random::new(1), image_bytes, key };
+        let mut table = Table { shard: Shard::new(config), random: Random(1), image_bytes, key };
         table.shard.run(table.shard.engine.create_partition(P1, G1, b"")).unwrap();
         table.write(0..items, false);
         table

@@ -68,7 +68,7 @@ fn no_partition_is_rejected_below_its_share() {
     let mut refused = 0;
     for seed in seeds(SEEDS) {
         println!("seed={seed}");
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let count = 2 + random.below(12);
         let mut config = EngineConfig { table_bytes_max: TABLE_BYTES_MAX, ..config() };
         config.wal.wal_bytes_max = 1024 * config.wal.segment_bytes;

@@ -49,7 +49,7 @@ struct Tree {
 type Trees = BTreeMap<u64, Tree>;
 
 fn leaf_bytes(number: u64, blocks: u32) -> Vec<u8> {
-    let mut random = Random::new(number);
+    let mut random = Random(number);
     (0..blocks as usize * BLOCK_BYTES / 8).flat_map(|_| random.bits().to_le_bytes()).collect()
 }
 
@@ -334,7 +334,7 @@ fn reopen(
         pages,
         mutant,
         runtime: runtime.clone(),
-        random: Rc::new(RefCell::new(Random::new(seed))),
+        random: Rc::new(RefCell::new(Random(seed))),
         model: Rc::new(RefCell::new(model)),
         rules,
     };
@@ -351,7 +351,7 @@ fn reopen(
 /// Runs successive incarnations on one disk until `crashes` have crashed.
 fn run(seed: u64, faults: Faults, crashes: u64, rules: Rules) -> (Tally, FaultCounts) {
     let mut disk = MemoryDisk::faulty(faults);
-    let mut random = Random::new(seed ^ 0x5EED);
+    let mut random = Random(seed ^ 0x5EED);
     let mut model = Model::default();
     for crash in 0..=crashes {
         let world = match reopen(&disk, random.bits(), model, rules) {
@@ -470,7 +470,7 @@ fn no_damage_is_ever_returned_as_data() {
     let (mut tally, mut counts) = (Tally::default(), [0; 7]);
     for seed in seeds(50) {
         println!("seed={seed}");
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let mut ppm = || if random.once_in(3) { (random.below(8000)) as u32 } else { 0 };
         let faults = Faults {
             lost_write_ppm: ppm(),

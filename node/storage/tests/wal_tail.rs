@@ -78,7 +78,7 @@ impl KnownLog {
     fn new(seed: u64) -> KnownLog {
         let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::faulty(Faults::crashes_only(seed)));
         let (engine, _) = open(&runtime, &disk, followed(32)).unwrap();
-        let (random, written, durable) = (Random::new(seed), Vec::new(), Rc::default());
+        let (random, written, durable) = (Random(seed), Vec::new(), Rc::default());
         let (next, held, lives) = ((0, Some(0)), (0, 0), 0);
         let mut known = KnownLog { random, disk, runtime, engine, written, durable, next, held, lives };
         known.create(P1);

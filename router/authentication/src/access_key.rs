@@ -12,8 +12,6 @@ const PERMANENT_PREFIX: &str = "AKEV";
 const TEMPORARY_PREFIX: &str = "ASEV";
 /// The owner that session tokens are bound to.
 const TOKEN_OWNER: &str = "session";
-/// Letters and digits of RFC 4648's base32.
-const BASE32: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
 /// An access key with its secret.
 #[derive(Clone, PartialEq, Eq)]
@@ -37,11 +35,11 @@ impl AccessKey {
     }
 
     fn of_kind(prefix: &str) -> AccessKey {
-        let mut bytes = Zeroizing::new([0; 46]);
+        let mut bytes = Zeroizing::new([0; 40]);
         random(&mut *bytes);
-        let (id, secret) = bytes.split_at(16);
-        let id = id.iter().map(|byte| char::from(BASE32[usize::from(byte & 31)]));
-        AccessKey { id: prefix.chars().chain(id).collect(), secret: Zeroizing::new(BASE64.encode(secret)) }
+        let (id, secret) = bytes.split_at(10);
+        let id = prefix.to_owned() + &data_encoding::BASE32.encode(id);
+        AccessKey { id, secret: Zeroizing::new(BASE64.encode(secret)) }
     }
 
     /// Encrypts the secret, bound to this access key and user.

@@ -2,29 +2,28 @@
 
 use crate::head::RequestHead;
 use crate::request::{BodyHash, SIGNATURE_PARAMETER};
+use data_encoding::HEXLOWER;
 use http::uri::Authority;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use ring::digest::{Digest, SHA256, digest};
 use smallvec::SmallVec;
 
-const DIGITS: &[u8; 16] = b"0123456789abcdef";
+/// Everything but the unreserved characters of RFC 3986, section 2.3.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Text to be hashed. That of a typical request stays on the stack.
 pub(crate) type Text = SmallVec<[u8; 1024]>;
 
-/// The lower-case hexadecimal digits of a byte.
-fn digits(byte: u8) -> [u8; 2] {
-    [byte >> 4, byte & 15].map(|nibble| DIGITS[usize::from(nibble)])
-}
-
 /// Writes bytes as lower-case hexadecimal digits.
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().copied().flat_map(digits).map(char::from).collect()
+    HEXLOWER.encode(bytes)
 }
 
 /// Appends a SHA-256 hash in hexadecimal.
 pub(crate) fn push_hash(out: &mut Text, hash: &Digest) {
-    let bytes: [u8; 32] = hash.as_ref().try_into().expect("SHA-256 has 32 bytes");
-    out.extend_from_slice(bytes.map(digits).as_flattened());
+    let mut digits = [0; 64];
+    HEXLOWER.encode_mut(hash.as_ref(), &mut digits);
+    out.extend_from_slice(&digits);
 }
 
 /// Appends lines, each with its line feed.
@@ -37,25 +36,8 @@ pub(crate) fn push_lines(out: &mut Text, lines: &[&str]) {
 
 /// Reads 64 lower-case hexadecimal digits.
 pub(crate) fn unhex(text: &str) -> Option<[u8; 32]> {
-    let digits = text.as_bytes();
-    if digits.len() != 64 {
-        return None;
-    }
-    // A table, because branches on random digits are mispredicted.
-    const VALUES: [u8; 256] = {
-        let (mut values, mut value) = ([u8::MAX; 256], 0);
-        while value < DIGITS.len() {
-            values[DIGITS[value] as usize] = value as u8;
-            value += 1;
-        }
-        values
-    };
-    let value = |digit: u8| Some(VALUES[usize::from(digit)]).filter(|value| *value != u8::MAX);
     let mut bytes = [0; 32];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = value(pair[0])? << 4 | value(pair[1])?;
-    }
-    Some(bytes)
+    (text.len() == 64 && HEXLOWER.decode_mut(text.as_bytes(), &mut bytes).is_ok()).then_some(bytes)
 }
 
 /// The request's host, if it has a port. Some clients sign the host alone but send the port too.
@@ -131,7 +113,7 @@ fn path(path: &str) -> String {
     let mut out = String::new();
     for segment in &kept {
         out.push('/');
-        percent_encode(&mut out, segment.as_bytes());
+        out.extend(percent_encode(segment.as_bytes(), ESCAPED));
     }
     if out.is_empty() || path.ends_with('/') {
         out.push('/');
@@ -141,11 +123,7 @@ fn path(path: &str) -> String {
 
 /// The canonical query string: parameters uniformly encoded and sorted.
 fn query(query: &str, without: &str) -> String {
-    let encoded = |text: &str| {
-        let mut out = String::with_capacity(text.len());
-        percent_encode(&mut out, &percent_decode(text));
-        out
-    };
+    let encoded = |text: &str| percent_encode(&percent_decode(text), ESCAPED).to_string();
     let mut pairs: Vec<(String, String)> = parameters(query)
         .filter(|(name, _)| *name != without)
         .map(|(name, value)| (encoded(name), encoded(value)))
@@ -161,38 +139,9 @@ pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
     pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
 }
 
-/// RFC 3986, section 2.3: everything but unreserved characters becomes `%XX`.
-fn percent_encode(out: &mut String, bytes: &[u8]) {
-    for &byte in bytes {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => out.push(char::from(byte)),
-            _ => {
-                out.push('%');
-                out.push_str(&hex(&[byte]).to_ascii_uppercase());
-            }
-        }
-    }
-}
-
 /// Decodes percent escapes. A `%` without two hex digits is kept literally.
 pub fn percent_decode(text: &str) -> Vec<u8> {
-    let bytes = text.as_bytes();
-    let digit = |at: usize| bytes.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while let Some(&byte) = bytes.get(at) {
-        match (byte, digit(at + 1), digit(at + 2)) {
-            (b'%', Some(high), Some(low)) => {
-                out.push((high << 4 | low) as u8);
-                at += 3;
-            }
-            _ => {
-                out.push(byte);
-                at += 1;
-            }
-        }
-    }
-    out
+    percent_decode_str(text).collect()
 }
 
 #[cfg(test)]

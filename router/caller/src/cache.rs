@@ -80,7 +80,7 @@ impl RouteCache {
         let is_less = routes_max < self.routes_max;
         self.routes_max = routes_max;
         // Free ring slots would be scanned on every later miss.
-        if is_less && self.routes.room() > routes_max {
+        if is_less && self.routes.capacity() > routes_max {
             self.forget_tables();
         }
     }

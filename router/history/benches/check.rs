@@ -4,19 +4,11 @@
 //! `cargo bench -p evenkeel-history` prints the figures and fails if the first takes a second.
 
 use evenkeel_history::{Consistency, History, Image, Limits, Outcome, Request, Verdict, check};
+use evenkeel_host::random::Random;
 use std::time::{Duration, Instant};
 
 /// Longest time that a check of the usual history may take.
 const LIMIT: Duration = Duration::from_secs(1);
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
-    }
-}
 
 #[derive(Clone, Copy)]
 struct Workload {

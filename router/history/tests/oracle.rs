@@ -6,10 +6,11 @@
 
 mod common;
 
-use common::{Random, seed};
+use common::seed;
 use evenkeel_history::{
     Consistency, Explanation, History, Image, Limits, Operation, Outcome, Request, Verdict, check,
 };
+use evenkeel_host::random::Random;
 
 const HISTORIES: u64 = 200_000;
 const OPERATIONS_MAX: u64 = 7;

@@ -26,12 +26,12 @@ impl Random {
 
     /// From a known seed.
     pub fn from_seed(seed: u64) -> Random {
-        Random(evenkeel_gameday::Random::from_seed(seed))
+        Random(evenkeel_gameday::Random(seed))
     }
 
     /// Any number.
     pub fn draw(&mut self) -> u64 {
-        self.0.draw()
+        self.0.bits()
     }
 
     /// A number below `end`.

@@ -60,7 +60,7 @@ impl Transport for HttpTransport {
         if let Request::Put { value } | Request::PutIf { value, .. } = request {
             body["Item"][PADDING] = json!({ "S": padding(value) });
         }
-        let id = format!("{:016x}{:016x}", self.random.draw(), self.random.draw());
+        let id = format!("{:016x}{:016x}", self.random.bits(), self.random.bits());
         let (mut number, mut pause_max) = (1, PAUSE_MAX);
         loop {
             let result = match self.send(operation, &id, number, &body).await {
@@ -155,7 +155,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let router = Endpoint::with_key(&address, None, None).unwrap();
-        let mut client = HttpTransport::new([router], "chaos", Duration::from_secs(15), Random::from_seed(5));
+        let mut client = HttpTransport::new([router], "chaos", Duration::from_secs(15), Random(5));
         let busy = (503, r#"{"__type":"x#ServiceUnavailableException"}"#);
         let answers = [busy, (400, r#"{"__type":"x#ThrottlingException"}"#), (200, "{}"), busy, busy, busy];
         let asking = async { [client.ask("a", PUT).await, client.ask("a", PUT).await] };

@@ -13,7 +13,6 @@ pub mod http_transport;
 mod intervals;
 mod plan;
 mod preflight;
-mod random;
 mod report;
 mod steps;
 mod watch;
@@ -21,8 +20,8 @@ pub mod workload;
 
 pub use day::{GameDay, GamedayError, run};
 pub use evenkeel_load::history::Clock;
+pub use evenkeel_load::random::Random;
 pub use plan::Plan;
-pub use random::Random;
 pub use steps::{Addresses, rehearse};
 
 /// Formats an error.

@@ -278,7 +278,7 @@ fn drawn(
     if kinds.is_empty() || machines.is_empty() {
         return Err("cannot generate random faults: kinds or machines are missing".to_owned());
     }
-    let mut random = Random::from_seed(seed);
+    let mut random = Random(seed);
     let mut between = |(least, most): (u64, u64)| least + random.below(most - least + 1);
     let (mut faults, mut at) = (Vec::new(), Duration::from_secs(between(DRAWN_PAUSE_S)));
     while faults.len() < FAULTS_MAX {

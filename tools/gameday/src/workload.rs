@@ -238,11 +238,11 @@ pub fn start_clients(
     over_http: impl Fn(Random) -> HttpTransport,
     seed: u64,
 ) -> Vec<JoinHandle<()>> {
-    let mut random = Random::from_seed(seed);
+    let mut random = Random(seed);
     let mut clients = Vec::new();
     for partition in 0..record.ranges.count() {
         for at in 0..CLIENTS {
-            let (number, mut random) = (clients.len(), Random::from_seed(random.draw()));
+            let (number, mut random) = (clients.len(), Random(random.bits()));
             let record = Rc::clone(record);
             clients.push(match at < CLIENTS / 2 {
                 true => {
@@ -250,7 +250,7 @@ pub fn start_clients(
                     spawn_local(run_client(record, number as u64, partition, random, transport))
                 }
                 false => {
-                    let transport = over_http(Random::from_seed(random.draw()));
+                    let transport = over_http(Random(random.bits()));
                     spawn_local(run_client(record, number as u64, partition, random, transport))
                 }
             });
@@ -343,7 +343,7 @@ fn item(key: &str, value: i64) -> Attributes {
 
 /// Padding whose length depends on the number.
 pub fn padding(value: i64) -> String {
-    let bytes = Random::from_seed(value.unsigned_abs()).below(PADDING_BYTES_MAX);
+    let bytes = Random(value.unsigned_abs()).below(PADDING_BYTES_MAX);
     "x".repeat(bytes as usize)
 }
 

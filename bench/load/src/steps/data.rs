@@ -129,7 +129,7 @@ pub(super) fn identity(value: &[u8]) -> Option<(u64, u64)> {
 pub fn is_value_of(value: &[u8], number: u64) -> bool {
     identity(value).is_some_and(|(found, version)| {
         let is_item = read_u64(value, 24) == Some(0);
-        found == number && (is_item || read_u64(value, HEADER_BYTES) == Some(filler(number, version).draw()))
+        found == number && (is_item || read_u64(value, HEADER_BYTES) == Some(filler(number, version).bits()))
     })
 }
 
@@ -149,7 +149,7 @@ impl Fields {
         let mut value = vec![0; bytes];
         let (header, body) = value.split_at_mut(HEADER_BYTES);
         for eight in body.chunks_mut(8).chain(header[24..].chunks_mut(8)) {
-            eight.copy_from_slice(&self.0.draw().to_le_bytes()[..eight.len()]);
+            eight.copy_from_slice(&self.0.bits().to_le_bytes()[..eight.len()]);
         }
         header[4..8]
             .copy_from_slice(&u32::try_from(bytes).expect("an item is smaller than 4 GiB").to_le_bytes());
@@ -157,9 +157,9 @@ impl Fields {
     }
 
     fn order(&mut self, number: u64) -> Attributes {
-        let lines = (0..4 + self.0.below(3)).map(|_| {
+        let lines = (0..4 + self.0.uniform(3)).map(|_| {
             map([
-                ("sku", AttributeValue::S(format!("SKU-{:06}", self.0.below(200_000)))),
+                ("sku", AttributeValue::S(format!("SKU-{:06}", self.0.uniform(200_000)))),
                 ("description", self.words(3)),
                 ("quantity", self.number(5)),
                 ("unit_price", self.number(20_000)),
@@ -169,7 +169,7 @@ impl Fields {
         let address = map([
             ("street", self.words(2)),
             ("city", self.words(1)),
-            ("postal_code", AttributeValue::S(format!("{:05}", self.0.below(100_000)))),
+            ("postal_code", AttributeValue::S(format!("{:05}", self.0.uniform(100_000)))),
             ("country", self.one_of(&["US", "DE", "GB", "JP"])),
         ]);
         Attributes::from_iter([
@@ -180,7 +180,7 @@ impl Fields {
             ("updated_at", self.time()),
             ("currency", self.one_of(&["USD", "EUR"])),
             ("total", self.number(100_000)),
-            ("is_gift", AttributeValue::Bool(self.0.below(10) == 0)),
+            ("is_gift", AttributeValue::Bool(self.0.uniform(10) == 0)),
             (
                 "payment",
                 map([("method", self.one_of(&["card", "invoice", "wallet"])), ("reference", self.id())]),
@@ -201,29 +201,29 @@ impl Fields {
             ("user", self.number(10_000_000)),
             ("duration_ms", self.number(5000)),
             ("status", self.number(5)),
-            ("expires_at", AttributeValue::N((1_800_000_000 + self.0.below(2_600_000)).into())),
+            ("expires_at", AttributeValue::N((1_800_000_000 + self.0.uniform(2_600_000)).into())),
         ])
     }
 
     fn number(&mut self, most: u64) -> AttributeValue {
-        AttributeValue::N((1 + self.0.below(most)).into())
+        AttributeValue::N((1 + self.0.uniform(most)).into())
     }
 
     fn id(&mut self) -> AttributeValue {
-        AttributeValue::S(format!("{:016x}", self.0.draw()))
+        AttributeValue::S(format!("{:016x}", self.0.bits()))
     }
 
     fn time(&mut self) -> AttributeValue {
-        let [month, day, hour, minute, second] = [12, 28, 24, 60, 60].map(|bound| self.0.below(bound));
+        let [month, day, hour, minute, second] = [12, 28, 24, 60, 60].map(|bound| self.0.uniform(bound));
         AttributeValue::S(format!("2026-{:02}-{:02}T{hour:02}:{minute:02}:{second:02}Z", month + 1, day + 1))
     }
 
     fn one_of(&mut self, texts: &[&str]) -> AttributeValue {
-        AttributeValue::S(texts[self.0.below(texts.len() as u64) as usize].to_owned())
+        AttributeValue::S(texts[self.0.uniform(texts.len() as u64) as usize].to_owned())
     }
 
     fn words(&mut self, count: usize) -> AttributeValue {
-        let words: Vec<_> = (0..count).map(|_| WORDS[self.0.below(WORDS.len() as u64) as usize]).collect();
+        let words: Vec<_> = (0..count).map(|_| WORDS[self.0.uniform(WORDS.len() as u64) as usize]).collect();
         AttributeValue::S(words.join(" "))
     }
 }

@@ -88,7 +88,7 @@ fn ratio(count: usize, median: Option<f64>, again: impl FnMut() -> Option<f64>) 
 
 /// Resamples with replacement.
 fn draw(figures: &[f64], random: &mut Random) -> Vec<f64> {
-    let one = |_: &f64| figures[random.below(figures.len() as u64) as usize];
+    let one = |_: &f64| figures[random.uniform(figures.len() as u64) as usize];
     figures.iter().map(one).collect()
 }
 
@@ -99,7 +99,7 @@ mod tests {
     /// Random samples between 95 and 105.
     fn figures(seed: u64, count: usize) -> Vec<f64> {
         let mut random = Random(seed);
-        (0..count).map(|_| 95.0 + random.below(10_000) as f64 / 1_000.0).collect()
+        (0..count).map(|_| 95.0 + random.uniform(10_000) as f64 / 1_000.0).collect()
     }
 
     #[test]

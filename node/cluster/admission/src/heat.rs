@@ -5,6 +5,7 @@
 //! clients may access keys periodically.
 
 use crate::allocation::per_second;
+use evenkeel_host::random::Random;
 use evenkeel_model::Units;
 use evenkeel_wire::message::{HotKey, Remedy};
 
@@ -37,7 +38,7 @@ pub struct Heat {
     began_us: u64,
     /// Whether the load was high at the last analysis.
     was_high: bool,
-    dice: Rng,
+    random: Random,
 }
 
 /// The result of analysing the samples.
@@ -58,23 +59,6 @@ struct Sample {
     is_whole: bool,
     /// The load it represents.
     steps: u32,
-}
-
-/// A fast, low-quality PRNG (xorshift, Marsaglia 2003).
-struct Rng(u64);
-
-impl Rng {
-    fn roll(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    /// Returns a number in `0..end`.
-    fn below(&mut self, end: i64) -> i64 {
-        (self.roll() >> 1).cast_signed() % end.max(1)
-    }
 }
 
 impl Sample {
@@ -101,7 +85,7 @@ impl Heat {
             load: Units::ZERO,
             began_us: now_us,
             was_high: false,
-            dice: Rng(now_us | 1),
+            random: Random(now_us),
         }
     }
 
@@ -118,7 +102,7 @@ impl Heat {
         let mut steps = u32::try_from(whole).unwrap_or(u32::MAX);
         while self.until <= Units::ZERO {
             steps = steps.saturating_add(1);
-            self.until.0 += self.step.0 / 2 + self.dice.below(self.step.0);
+            self.until.0 += self.step.0 / 2 + self.random.below(self.step.0.cast_unsigned()).cast_signed();
         }
         if self.samples.len() == SAMPLES_MAX {
             self.thin_out();
@@ -129,11 +113,11 @@ impl Heat {
 
     /// Downsamples to free space: each step now represents more load.
     fn thin_out(&mut self) {
-        let Heat { samples, step, dice, .. } = self;
+        let Heat { samples, step, random, .. } = self;
         while samples.len() == SAMPLES_MAX {
             step.0 *= 2;
             samples.retain_mut(|sample| {
-                let is_rounded_up = sample.steps % 2 == 1 && dice.below(2) == 1;
+                let is_rounded_up = sample.steps % 2 == 1 && random.below(2) == 1;
                 sample.steps = sample.steps / 2 + u32::from(is_rounded_up);
                 sample.steps > 0
             });

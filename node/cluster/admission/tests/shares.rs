@@ -2,6 +2,7 @@
 //! admit a table's limit, however the load is distributed.
 
 use evenkeel_admission::{AccessKind, GlobalAdmission, LocalBuckets};
+use evenkeel_host::random::Random;
 use evenkeel_model::catalogue::{PartitionSettings, Throughput};
 use evenkeel_model::{TableId, Units};
 use evenkeel_wire::message::Shares;
@@ -27,7 +28,7 @@ struct World {
     answers: Vec<(u64, usize, Shares)>,
     lost_permille: u64,
     late_us_max: u64,
-    random: u64,
+    random: Random,
     /// When the table was created.
     made_us: u64,
     /// The table's limit in writes per second, and its settings version.
@@ -45,19 +46,12 @@ impl World {
             answers: Vec::new(),
             lost_permille: 0,
             late_us_max: 20_000,
-            random: 1,
+            random: Random(1),
             made_us: 0,
             limit: LIMIT,
             version: 1,
             now_us: 0,
         }
-    }
-
-    fn draw(&mut self, below: u64) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random % below
     }
 
     /// Offers each requester its `load` in writes per second. Returns the admitted writes as a fraction of the limit.
@@ -104,7 +98,8 @@ impl World {
         let asked = self.all_buckets[at].ask(self.now_us);
         let Some(global_admission) = &mut self.global_admission else { return };
         let shares = global_admission.give(&asked, |_| self.now_us - self.made_us, self.now_us);
-        let (is_lost, late_us) = (self.draw(1000) < self.lost_permille, self.draw(self.late_us_max));
+        let (is_lost, late_us) =
+            (self.random.below(1000) < self.lost_permille, self.random.below(self.late_us_max));
         if !is_lost {
             self.answers.push((self.now_us + late_us, at, shares));
         }

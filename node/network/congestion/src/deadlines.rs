@@ -76,11 +76,9 @@ mod tests {
 
     #[test]
     fn deadlines_match_a_plain_list() {
-        let (mut deadlines, mut model, mut state) = (Deadlines::default(), [None; 50], 1_u64);
-        let mut below = |end: usize| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (state >> 33) as usize % end
-        };
+        let (mut deadlines, mut model, mut random) =
+            (Deadlines::default(), [None; 50], evenkeel_host::random::Random(1));
+        let mut below = |end: usize| random.index(end);
         for now in 0..20_000 {
             let (handle, deadline) = (below(model.len()), (below(5) > 0).then_some(now + below(200)));
             model[handle] = deadline;

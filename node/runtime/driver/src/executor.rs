@@ -4,9 +4,9 @@
 
 use crate::{
     reactor::Reactor,
-    slots::Slots,
     tasks::{self, Priority, TrackedFuture},
 };
+use slab::Slab;
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
@@ -26,7 +26,7 @@ struct Task {
 thread_local! {
     /// A task's slot holds `None` while it is polled. Not dropped with the thread: `exit` in a panic hook would
     /// then run the destructors of all tasks.
-    static TASKS: RefCell<ManuallyDrop<Slots<Option<Task>>>> = RefCell::new(ManuallyDrop::new(Slots::with_capacity(0)));
+    static TASKS: RefCell<ManuallyDrop<Slab<Option<Task>>>> = RefCell::new(ManuallyDrop::new(Slab::new()));
     static QUEUE: RefCell<VecDeque<u32>> = RefCell::default();
 }
 
@@ -44,10 +44,10 @@ impl Wake for Schedule {
 /// Adds a task to the calling core.
 pub fn spawn(future: Pin<Box<dyn Future<Output = Option<()>>>>) {
     TASKS.with_borrow_mut(|tasks| {
-        let index = tasks.insert(None);
+        let index = tasks.insert(None) as u32;
         let waker = Waker::from(Arc::new(Schedule { index }));
         waker.wake_by_ref();
-        *tasks.get_mut(index) = Some(Task { future, waker });
+        tasks[index as usize] = Some(Task { future, waker });
     });
 }
 
@@ -62,7 +62,7 @@ pub fn run<T: 'static>(reactor: &Reactor, main: impl Future<Output = T> + 'stati
     spawn(Box::pin(main));
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| run_until_ended(reactor)));
     // Dropping a task may spawn another.
-    while !TASKS.with_borrow_mut(|tasks| mem::replace(&mut **tasks, Slots::with_capacity(0))).is_empty() {}
+    while !TASKS.with_borrow_mut(|tasks| mem::replace(&mut **tasks, Slab::new())).is_empty() {}
     outcome.unwrap_or_else(|panic| panic::resume_unwind(panic));
     output.take().expect("only the main task ends the core")
 }
@@ -79,10 +79,10 @@ fn run_until_ended(reactor: &Reactor) {
 fn poll_next() {
     let index = QUEUE.with_borrow_mut(VecDeque::pop_front).expect("the caller checked the queue");
     // A task that woke itself in its last poll is queued, but gone.
-    let Some(mut task) = TASKS.with_borrow_mut(|tasks| tasks.find(index)?.take()) else { return };
+    let Some(mut task) = TASKS.with_borrow_mut(|tasks| tasks.get_mut(index as usize)?.take()) else { return };
     if task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_ready() {
-        TASKS.with_borrow_mut(|tasks| tasks.remove(index));
+        TASKS.with_borrow_mut(|tasks| tasks.remove(index as usize));
     } else {
-        TASKS.with_borrow_mut(|tasks| *tasks.get_mut(index) = Some(task));
+        TASKS.with_borrow_mut(|tasks| tasks[index as usize] = Some(task));
     }
 }

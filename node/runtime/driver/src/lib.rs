@@ -31,7 +31,6 @@ mod reactor;
 mod runtime;
 mod self_test;
 mod slabs;
-mod slots;
 mod sparse;
 mod stall;
 mod system;

@@ -17,9 +17,10 @@ mod uring;
 pub use operations::{OpenFile, WriteMode};
 pub use uring::probe_io_uring;
 
-use crate::{buffer::BufferPool, busy_poll::Reads, cycles::Cycles, limits::RING_COMPLETIONS, slots::Slots};
+use crate::{buffer::BufferPool, busy_poll::Reads, cycles::Cycles, limits::RING_COMPLETIONS};
 use epoll::Epoll;
 use operations::{FileOperation, Owned};
+use slab::Slab;
 use std::{
     cell::{Cell, OnceCell, RefCell},
     fmt,
@@ -62,7 +63,8 @@ struct Slot {
 pub struct Reactor {
     /// Declared first: it must be dropped before the memory that `slots` and `pool` lend to it.
     backend: RefCell<Backend>,
-    slots: RefCell<Slots<Slot>>,
+    /// The kernel knows an operation by its index, so a slot is freed only after its completion.
+    slots: RefCell<Slab<Slot>>,
     pool: OnceCell<Rc<BufferPool>>,
     woken: RefCell<Vec<Waker>>,
     /// When completions and timers were last polled.
@@ -103,7 +105,7 @@ impl Reactor {
     fn new(backend: Backend) -> Rc<Reactor> {
         Rc::new(Reactor {
             backend: RefCell::new(backend),
-            slots: RefCell::new(Slots::with_capacity(RING_COMPLETIONS as usize)),
+            slots: RefCell::new(Slab::with_capacity(RING_COMPLETIONS as usize)),
             pool: OnceCell::new(),
             woken: RefCell::new(Vec::with_capacity(RING_COMPLETIONS as usize)),
             polled: Cell::new(Cycles::now()),
@@ -201,8 +203,9 @@ impl Reactor {
         let index = {
             let mut slots = self.slots.borrow_mut();
             let index =
-                slots.insert(Slot { progress: Progress::SINGLE, abandoned: false, waker: None, owned });
-            slots.get_mut(index).progress = queue(&mut self.backend.borrow_mut(), index);
+                slots.insert(Slot { progress: Progress::SINGLE, abandoned: false, waker: None, owned })
+                    as u32;
+            slots[index as usize].progress = queue(&mut self.backend.borrow_mut(), index);
             index
         };
         if self.with_uring(|uring| !self.is_held.get() || uring.is_full()) {
@@ -237,12 +240,12 @@ impl Reactor {
         let mut slots = self.slots.borrow_mut();
         let complete = |(index, part, result): (u32, usize, i32)| {
             any = true;
-            let slot = slots.get_mut(index);
+            let slot = &mut slots[index as usize];
             slot.progress.results[part] = result;
             slot.progress.outstanding -= 1;
             if slot.progress.outstanding == 0 {
                 match slot.abandoned {
-                    true => released.push(slots.remove(index)),
+                    true => released.push(slots.remove(index as usize)),
                     false => woken.extend(slot.waker.take()),
                 }
             }
@@ -264,11 +267,11 @@ impl Reactor {
 
     fn forget(&self, index: u32) {
         let mut slots = self.slots.borrow_mut();
-        let slot = slots.get_mut(index);
+        let slot = &mut slots[index as usize];
         slot.abandoned = true;
         let is_pending_poll = slot.progress.outstanding > 0 && !slot.owned.has_file();
         let waker = slot.waker.take();
-        let done = (slot.progress.outstanding == 0).then(|| slots.remove(index));
+        let done = (slot.progress.outstanding == 0).then(|| slots.remove(index as usize));
         // Dropping a waker or a file may re-enter the reactor.
         drop(slots);
         if is_pending_poll {
@@ -308,7 +311,7 @@ impl Drop for Reactor {
         }
         if !is_draining {
             // The kernel may still access the buffers of in-flight operations, so leak them.
-            mem::forget(self.slots.replace(Slots::with_capacity(0)));
+            mem::forget(self.slots.replace(Slab::new()));
         }
     }
 }
@@ -330,7 +333,7 @@ impl Submission {
     /// Whether the result has arrived.
     pub fn is_done(&self) -> bool {
         self.index
-            .is_none_or(|index| self.reactor.slots.borrow_mut().get_mut(index).progress.outstanding == 0)
+            .is_none_or(|index| self.reactor.slots.borrow_mut()[index as usize].progress.outstanding == 0)
     }
 }
 
@@ -341,7 +344,7 @@ impl Future for Submission {
         let index = self.index.expect("an operation is not polled after it was done");
         let slot = {
             let mut slots = self.reactor.slots.borrow_mut();
-            let slot = slots.get_mut(index);
+            let slot = &mut slots[index as usize];
             if slot.progress.outstanding > 0 {
                 if slot.waker.as_ref().is_none_or(|waker| !waker.will_wake(context.waker())) {
                     let old = slot.waker.replace(context.waker().clone());
@@ -350,7 +353,7 @@ impl Future for Submission {
                 }
                 return Poll::Pending;
             }
-            slots.remove(index)
+            slots.remove(index as usize)
         };
         self.index = None;
         Poll::Ready((slot.progress.results, slot.owned))

@@ -13,11 +13,11 @@ use crate::{
     cycles::Cycles,
     limits::SLICE_NS,
     mailbox::Mailbox,
-    slots::Slots,
     stall::{Stall, StallDetector},
     system,
 };
 use evenkeel_host::{Urgency, runtime::STARVATION_NS};
+use slab::Slab;
 use std::{
     cell::RefCell,
     collections::VecDeque,
@@ -40,7 +40,7 @@ thread_local! {
 struct Tasks {
     /// The core's mailbox id.
     core: u32,
-    slots: Slots<Task>,
+    slots: Slab<Task>,
     ready: usize,
     has_ended: bool,
     /// Deferred tasks by urgency. Entries of tasks that have been resumed otherwise are skipped.
@@ -91,7 +91,9 @@ struct Task {
 impl Tasks {
     fn wake(&mut self, number: u32) {
         let is_first = !self.has_deferred();
-        let Some(task) = self.slots.find(number).filter(|task| task.state != State::Ready) else { return };
+        let Some(task) = self.slots.get_mut(number as usize).filter(|task| task.state != State::Ready) else {
+            return;
+        };
         let urgency = self.deferring.or((task.priority == Priority::Background).then_some(Urgency::Low));
         let Some(urgency) = urgency.filter(|_| !self.has_ended) else {
             return self.schedule(number, SLICE_NS);
@@ -106,7 +108,7 @@ impl Tasks {
     }
 
     fn schedule(&mut self, number: u32, slice_ns: u64) {
-        let task = self.slots.get_mut(number);
+        let task = &mut self.slots[number as usize];
         (task.state, task.slice_ns) = (State::Ready, slice_ns);
         self.ready += 1;
         // This only puts the task into its queue.
@@ -122,7 +124,7 @@ impl Tasks {
             let queue = self.next_queue;
             self.next_queue = 1 - queue;
             let Some(number) = self.deferred[queue].pop_front() else { continue };
-            let Some(task) = self.slots.find(number) else { continue };
+            let Some(task) = self.slots.get_mut(number as usize) else { continue };
             task.is_queued[queue] = false;
             if task.state == State::Deferred {
                 return self.schedule(number, slice_ns);
@@ -139,7 +141,7 @@ impl Tasks {
     fn end_poll(&mut self) -> Option<(Stall, StallObserver)> {
         let poll_ns = self.next_slice();
         let (detector, observer) = self.stalls.as_mut()?;
-        let name = self.slots.get_mut(self.current).name;
+        let name = self.slots[self.current as usize].name;
         Some((detector.record_poll(name, poll_ns, system::thread_cpu_ns)?, Rc::clone(observer)))
     }
 }
@@ -152,7 +154,7 @@ fn with_tasks<T>(act: impl FnOnce(&mut Tasks) -> T) -> T {
 pub fn begin(mailbox: &Mailbox) {
     TASKS.set(Some(Tasks {
         core: mailbox.core(),
-        slots: Slots::with_capacity(0),
+        slots: Slab::new(),
         ready: 0,
         has_ended: false,
         deferred: Default::default(),
@@ -174,7 +176,7 @@ pub fn is_core_thread() -> bool {
 pub fn end() {
     with_tasks(|tasks| {
         tasks.has_ended = true;
-        tasks.slots.indices().for_each(|number| tasks.wake(number));
+        (0..tasks.slots.capacity() as u32).for_each(|number| tasks.wake(number));
     });
 }
 
@@ -231,7 +233,7 @@ pub fn defer(urgency: Urgency) -> impl Future<Output = ()> {
 
 /// Whether the current poll has used up its time slice.
 pub fn is_slice_over() -> bool {
-    with_tasks(|tasks| tasks.slice_start.elapsed_ns() >= tasks.slots.get_mut(tasks.current).slice_ns)
+    with_tasks(|tasks| tasks.slice_start.elapsed_ns() >= tasks.slots[tasks.current as usize].slice_ns)
 }
 
 /// Charges the time since the last poll to no task.
@@ -246,7 +248,7 @@ pub fn end_gap() {
 
 /// Renames the task being polled.
 pub fn set_name(name: &'static str) {
-    with_tasks(|tasks| tasks.slots.get_mut(tasks.current).name = name);
+    with_tasks(|tasks| tasks.slots[tasks.current as usize].name = name);
 }
 
 /// Reports polls of at least `threshold` from now on.
@@ -299,7 +301,7 @@ impl<F> TrackedFuture<F> {
                 state: State::Ready,
                 slice_ns: SLICE_NS,
                 is_queued: [false; 2],
-            })
+            }) as u32
         });
         TrackedFuture { number, future }
     }
@@ -311,7 +313,7 @@ impl<F: Future> Future for TrackedFuture<F> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let number = self.number;
         let core = with_tasks(|tasks| {
-            let task = tasks.slots.get_mut(number);
+            let task = &mut tasks.slots[number as usize];
             task.waker.get_or_insert_with(|| context.waker().clone());
             tasks.ready -= usize::from(mem::replace(&mut task.state, State::Waiting) == State::Ready);
             tasks.current = number;
@@ -335,7 +337,7 @@ impl<F> Drop for TrackedFuture<F> {
         let task = TASKS.try_with(|tasks| {
             let mut tasks = tasks.borrow_mut();
             let tasks = tasks.as_mut()?;
-            let task = tasks.slots.remove(self.number);
+            let task = tasks.slots.remove(self.number as usize);
             tasks.ready -= usize::from(task.state == State::Ready);
             Some(task)
         });

@@ -4,8 +4,9 @@
 
 mod heap;
 
-use crate::{cycles::Cycles, slots::Slots};
+use crate::cycles::Cycles;
 use heap::Heap;
+use slab::Slab;
 use std::{
     cell::{Cell, RefCell},
     future::poll_fn,
@@ -21,13 +22,13 @@ struct Timers {
     /// Deadlines, each with a number that keeps equal ones in order.
     deadlines: Heap<(Instant, u64)>,
     /// A slot belongs to its [`Timer`], even after that has fired.
-    wakers: Slots<Option<Waker>>,
+    wakers: Slab<Option<Waker>>,
     made: u64,
 }
 
 thread_local! {
     static TIMERS: RefCell<Timers> =
-        RefCell::new(Timers { deadlines: Heap::new(), wakers: Slots::with_capacity(0), made: 0 });
+        RefCell::new(Timers { deadlines: Heap::new(), wakers: Slab::new(), made: 0 });
     static LAST_READ: Cell<(Cycles, Instant)> = Cell::new((Cycles::now(), Instant::now()));
 }
 
@@ -58,7 +59,7 @@ pub fn fire() {
     let take = |timers: &mut Timers| {
         let (_, id) = timers.deadlines.first().filter(|((due, _), _)| has_passed(*due))?;
         timers.deadlines.remove(id);
-        timers.wakers.get_mut(id).take()
+        timers.wakers[id as usize].take()
     };
     while let Some(waker) = TIMERS.with_borrow_mut(take) {
         waker.wake();
@@ -95,12 +96,12 @@ impl Timer {
         let waker = context.waker().clone();
         let former = TIMERS.with_borrow_mut(|timers| {
             let (_, id) = *self.entry.get_or_insert_with(|| {
-                let id = timers.wakers.insert(None);
+                let id = timers.wakers.insert(None) as u32;
                 timers.made += 1;
                 timers.deadlines.insert((due, timers.made), id);
                 (due, id)
             });
-            timers.wakers.get_mut(id).replace(waker)
+            timers.wakers[id as usize].replace(waker)
         });
         // Dropping a waker may run arbitrary code.
         drop(former);
@@ -113,7 +114,7 @@ impl Timer {
         drop(TIMERS.try_with(|timers| {
             let mut timers = timers.borrow_mut();
             timers.deadlines.remove(id);
-            timers.wakers.remove(id)
+            timers.wakers.remove(id as usize)
         }));
     }
 }

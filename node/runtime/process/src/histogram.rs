@@ -1,11 +1,11 @@
 //! Exports the histograms of cores as Prometheus histograms in seconds.
 //!
-//! The `metrics` facade accepts only single observations, which it queues until the next scrape. Here a core counts in
+//! The `metrics` facade accepts only single observations, each an atomic update. On the request path a core counts in
 //! its own [`Histogram`](crate::Histogram) and periodically adds the increase to a shared series.
 
 use crate::metric::{Metric, MetricKind};
 use evenkeel_host::histogram::{BOUNDS_US, BUCKETS, HistogramSnapshot};
-use metrics::{GaugeFn, Label};
+use metrics::{GaugeFn, HistogramFn, Label};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -18,11 +18,33 @@ type Family = (Metric, BTreeMap<String, Arc<Series>>);
 static FAMILIES: Mutex<BTreeMap<&str, Family>> = Mutex::new(BTreeMap::new());
 
 #[derive(Debug, Default)]
-struct Series {
+pub(crate) struct Series {
     /// Not cumulative, so that a scrape during an update still sees a valid histogram.
     buckets: [AtomicU64; BUCKETS],
     /// The bits of an `f64`.
     sum_seconds: AtomicU64,
+}
+
+impl Series {
+    /// Appends its samples. Each label has a trailing comma.
+    pub(crate) fn render(&self, text: &mut String, name: &str, labels: &str) {
+        let mut count = 0;
+        for (bucket, (_, bound)) in self.buckets.iter().zip(bucket_bounds()) {
+            count += bucket.load(Relaxed);
+            text.push_str(&format!("{name}_bucket{{{labels}le=\"{bound}\"}} {count}\n"));
+        }
+        let labels = labels.strip_suffix(',').map_or_else(String::new, |labels| format!("{{{labels}}}"));
+        let sum = f64::from_bits(self.sum_seconds.load(Relaxed));
+        text.push_str(&format!("{name}_sum{labels} {sum}\n{name}_count{labels} {count}\n"));
+    }
+}
+
+impl HistogramFn for Series {
+    fn record(&self, seconds: f64) {
+        let index = BOUNDS_US.partition_point(|bound_us| (*bound_us as f64 / 1e6) < seconds);
+        self.buckets[index].fetch_add(1, Relaxed);
+        self.sum_seconds.increment(seconds);
+    }
 }
 
 /// Publishes one histogram. Handles with the same metric and labels add up to one series.
@@ -67,19 +89,10 @@ pub fn bucket_bounds() -> impl Iterator<Item = (u64, String)> {
 /// Renders all histograms of this process as Prometheus text.
 pub fn render_histograms() -> String {
     let families = FAMILIES.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let (mut text, bounds): (_, Vec<_>) = (String::new(), bucket_bounds().collect());
+    let mut text = String::new();
     for (name, (metric, family)) in families {
         text.push_str(&metric.header());
-        for (labels, series) in family {
-            let mut count = 0;
-            for (bucket, (_, bound)) in series.buckets.iter().zip(&bounds) {
-                count += bucket.load(Relaxed);
-                text.push_str(&format!("{name}_bucket{{{labels}le=\"{bound}\"}} {count}\n"));
-            }
-            let labels = labels.strip_suffix(',').map_or_else(String::new, |labels| format!("{{{labels}}}"));
-            let sum = f64::from_bits(series.sum_seconds.load(Relaxed));
-            text.push_str(&format!("{name}_sum{labels} {sum}\n{name}_count{labels} {count}\n"));
-        }
+        family.iter().for_each(|(labels, series)| series.render(&mut text, name, labels));
     }
     text
 }

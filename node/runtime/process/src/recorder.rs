@@ -1,13 +1,13 @@
-//! Exports counters and gauges as Prometheus text.
+//! Exports what the `metrics` facade records as Prometheus text.
 
-use crate::histogram::render_label;
+use crate::histogram::{Series, render_label};
 use crate::metric::MetricKind;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Stores the counters and gauges of the `metrics` facade. Clones share them.
+/// Stores the series of the `metrics` facade. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct MetricsRecorder {
     /// Locked only to register and to list series.
@@ -20,6 +20,7 @@ struct Family {
     help: SharedString,
     /// By rendered labels. A gauge holds the bits of an `f64`. Copied on write, so that a scrape holds the lock briefly.
     series: Arc<BTreeMap<String, Arc<AtomicU64>>>,
+    histograms: BTreeMap<String, Arc<Series>>,
 }
 
 impl MetricsRecorder {
@@ -27,7 +28,7 @@ impl MetricsRecorder {
     pub fn render(&self) -> String {
         let families = self.families.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut text = String::new();
-        for (name, Family { kind, help, series }) in families {
+        for (name, Family { kind, help, series, histograms }) in families {
             text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.name()));
             for (labels, value) in series.iter() {
                 let value = value.load(Relaxed);
@@ -36,6 +37,7 @@ impl MetricsRecorder {
                     _ => format!("{name}{labels} {value}\n"),
                 });
             }
+            histograms.iter().for_each(|(labels, series)| series.render(&mut text, &name, labels));
             text.push('\n');
         }
         text
@@ -43,7 +45,7 @@ impl MetricsRecorder {
 
     fn with_family<T>(&self, name: &str, kind: MetricKind, change: impl FnOnce(&mut Family) -> T) -> T {
         let mut families = self.families.lock().unwrap_or_else(PoisonError::into_inner);
-        let empty = || Family { kind, help: "".into(), series: Arc::default() };
+        let empty = || Family { kind, help: "".into(), series: Arc::default(), histograms: BTreeMap::new() };
         change(families.entry(name.to_owned()).or_insert_with(empty))
     }
 
@@ -66,7 +68,9 @@ impl Recorder for MetricsRecorder {
         self.with_family(name.as_str(), MetricKind::Gauge, |family| family.help = help);
     }
 
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
+        self.with_family(name.as_str(), MetricKind::Histogram, |family| family.help = help);
+    }
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         Counter::from_arc(self.register(key, MetricKind::Counter))
@@ -76,9 +80,11 @@ impl Recorder for MetricsRecorder {
         Gauge::from_arc(self.register(key, MetricKind::Gauge))
     }
 
-    /// Histograms are published through [`HistogramHandle`](crate::HistogramHandle) instead.
-    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::noop()
+    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+        let labels = key.labels().map(render_label).collect();
+        self.with_family(key.name(), MetricKind::Histogram, |family| {
+            Histogram::from_arc(family.histograms.entry(labels).or_default().clone())
+        })
     }
 }
 
@@ -87,6 +93,18 @@ mod tests {
     use super::*;
     use crate::Metric;
     use metrics::Label;
+
+    #[test]
+    fn observations_of_the_facade_are_exported() {
+        let recorder = MetricsRecorder::default();
+        for seconds in [0.25, 0.5, 99.0] {
+            metrics::with_local_recorder(&recorder, || metrics::histogram!("t").record(seconds));
+        }
+        let text = recorder.render();
+        for line in ["# TYPE t histogram", r#"t_bucket{le="0.25"} 1"#, "t_sum 99.75", "t_count 3"] {
+            assert!(text.lines().any(|found| found == line), "{line}\n{text}");
+        }
+    }
 
     #[test]
     fn handles_share_their_series_and_labels_are_escaped() {

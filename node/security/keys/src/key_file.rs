@@ -98,11 +98,8 @@ impl KeyFile {
 }
 
 fn parse(line: &str) -> Option<Secret> {
-    let byte = |pair: &[u8]| {
-        Some((char::from(pair[0]).to_digit(16)? << 4 | char::from(pair[1]).to_digit(16)?) as u8)
-    };
     let bytes = match line.len() == 2 * KEY_BYTES {
-        true => line.as_bytes().chunks(2).map(byte).collect(),
+        true => data_encoding::HEXLOWER_PERMISSIVE.decode(line.as_bytes()).ok(),
         false => BASE64_STANDARD.decode(line).ok(),
     };
     secret(&Zeroizing::new(bytes?))

@@ -46,7 +46,11 @@ fn decode(bytes: &[u8]) -> Option<String> {
 fn unwrap(text: &str) -> Option<String> {
     match text.as_bytes() {
         [b'"', ..] => serde_json::from_str(text).ok(),
-        [b'%', ..] => percent_decode(text),
+        [b'%', ..] => percent_encoding::percent_decode_str(text)
+            .decode_utf8()
+            .ok()
+            .filter(|decoded| decoded != text)
+            .map(Into::into),
         // `--output text` appends the revision.
         [b'{', .., b'0'..=b'9'] => {
             text.trim_end_matches(|one: char| one.is_ascii_digit()).strip_suffix('\t').map(str::to_owned)
@@ -56,14 +60,4 @@ fn unwrap(text: &str) -> Option<String> {
             WRAPPERS.iter().find_map(|name| object.take(name)).map(str::to_owned)
         }
     }
-}
-
-fn percent_decode(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    for part in text.split('%').skip(1) {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
 }

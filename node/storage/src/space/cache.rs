@@ -25,6 +25,7 @@ use crate::{
     tree::{compression, inner},
 };
 use evenkeel_cipher::KeyError;
+use evenkeel_host::random::Random;
 use evenkeel_host::{Disk, DiskError, FileId, Histogram, HistogramSnapshot, Runtime};
 use quick_cache::{Lifecycle, Weighter, unsync};
 use std::{
@@ -218,10 +219,7 @@ impl Hasher for BlockHasher {
     }
 
     fn write_u64(&mut self, value: u64) {
-        let mut bits = (self.0 ^ value).wrapping_add(0x9E37_79B9_7F4A_7C15);
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        self.0 = bits ^ (bits >> 31);
+        self.0 = Random(self.0 ^ value).bits();
     }
 
     fn finish(&self) -> u64 {

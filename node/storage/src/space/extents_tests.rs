@@ -221,7 +221,7 @@ fn blocks_change_their_state_only_as_the_rules_allow() {
             pins: Vec::new(),
         };
         let (unpublished, used) = (Vec::new(), Vec::new());
-        let mut world = World { extents: all_free(), model, unpublished, used, random: Random::new(seed) };
+        let mut world = World { extents: all_free(), model, unpublished, used, random: Random(seed) };
         for _ in 0..600 {
             world.step();
             world.model.settle();

@@ -93,7 +93,7 @@ fn the_bytes_of_version_2_are_frozen() {
                   00000000000000000000000000000000\
                   00000000000000000000000000000000\
                   03640abe019003e41960";
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex: String = evenkeel_model::hex::Hex(&bytes).to_string();
     assert_eq!(hex, golden);
 }
 

@@ -236,7 +236,7 @@ pub(super) mod tests {
                       00100000000000000300000000000000\
                       58575655545352510110000000000000\
                       03000000000000005957565554535251";
-        let hex: String = copy[..144].iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = evenkeel_model::hex::Hex(&copy[..144]).to_string();
         assert_eq!(hex, golden);
         assert!(copy[144..].iter().all(|byte| *byte == 0));
     }

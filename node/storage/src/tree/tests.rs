@@ -53,7 +53,7 @@ impl World {
         let limits = [Limits::SMALL, Limits::EAGER, Limits { runs: RunLimits::EAGER, ..Limits::SMALL }]
             [seed as usize % 3];
         let place = TreeLayout { partition: ID, limits, is_run: false };
-        World { random: Random::new(seed), disk, runtime, pages, place, root: None, model: Model::new() }
+        World { random: Random(seed), disk, runtime, pages, place, root: None, model: Model::new() }
     }
 
     pub(super) fn merge(&mut self, changes: &[(Vec<u8>, Option<Vec<u8>>)]) {

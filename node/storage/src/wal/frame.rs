@@ -346,7 +346,7 @@ mod tests {
                  10000000010000000050000007000000\
                  64636261000000007877767574737271"
             );
-            let hex: String = frame[..CHECKSUM_AT].iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex: String = evenkeel_model::hex::Hex(&frame[..CHECKSUM_AT]).to_string();
             assert_eq!(hex, golden);
             assert_eq!(format!("{checksum:032x}"), expected, "version {version}");
             assert_eq!(open(&frame), Ok((header, checksum)));

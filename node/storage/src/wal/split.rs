@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn the_bytes_of_a_split_are_frozen() {
         let payload = encode_split(b"key", &children());
-        let hex: String = payload.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = evenkeel_model::hex::Hex(&payload).to_string();
         assert_eq!(
             hex,
             "03006b6579\

@@ -115,7 +115,7 @@ impl World {
             fault_profile,
             mutants,
             seed,
-            random: Random::new(seed),
+            random: Random(seed),
             disk,
             runtime: TestRuntime::new(seed),
             engine: None,

@@ -160,7 +160,7 @@ fn a_cache_that_keeps_nothing_does_no_more_for_having_been_full() {
         let answered = ask(&mut cache, Some(&row), Some(told(5, 10, ("", Some("m")), 1, 1)));
         assert!(answered.table.is_some() && answered.route.is_some(), "a request can go by the answer alone");
         assert_eq!((owner(&mut cache, "a"), cache.table("berths")), (None, None));
-        assert_eq!(cache.routes.room(), 1, "a miss has no free places to search through");
+        assert_eq!(cache.routes.capacity(), 1, "a miss has no free places to search through");
     }
 }
 

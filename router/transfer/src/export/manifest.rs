@@ -86,7 +86,7 @@ pub fn write_file(out: &mut Vec<u8>, name: &str, items: u64, content: &[u8]) {
     let line = FileLine {
         item_count: items,
         md5_checksum: BASE64.encode(digest.as_slice()),
-        etag: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+        etag: evenkeel_model::hex::Hex(&digest).to_string(),
         data_file_s3_key: name,
     };
     write_json(out, &line);

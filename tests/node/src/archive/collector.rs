@@ -75,7 +75,7 @@ impl World {
             life,
             disk,
             engine,
-            random: Random::new(seed),
+            random: Random(seed),
             descriptions: Rc::clone(descriptions),
             here: Vec::new(),
             count: 0,

@@ -171,12 +171,12 @@ impl World {
         let runtime = TestRuntime::new(seed);
         let network = Rc::new(Network {
             runtime: runtime.clone(),
-            random: RefCell::new(Random::new(seed ^ 1)),
+            random: RefCell::new(Random(seed ^ 1)),
             shards: RefCell::new(vec![None, None]),
             faults: Cell::default(),
             batches: Cell::default(),
         });
-        let (random, counts) = (Random::new(seed), Rc::default());
+        let (random, counts) = (Random(seed), Rc::default());
         let disks = [MemoryDisk::automatic(), MemoryDisk::automatic()];
         let mut world = World { runtime, random, network, counts, disks, lives: [None, None], next: 10 };
         for (core, table) in [(TABLES, TABLE), (INDEXES, INDEX)] {

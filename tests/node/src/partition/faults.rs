@@ -20,7 +20,7 @@ struct Client {
 }
 
 async fn live(client: Rc<Client>, network: Rc<Network>, runtime: TestRuntime) {
-    let mut random = Random::new(client.session as u64);
+    let mut random = Random(client.session as u64);
     let max_wait = Duration::from_millis(400);
     let someone = |random: &mut Random| network.serving(random.below(3) as usize);
     while !client.stop.get() {

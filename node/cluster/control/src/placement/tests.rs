@@ -511,7 +511,7 @@ fn disturb(world: &mut World, random: &mut Random) {
 fn random_clusters_become_whole_again_whatever_happens() {
     for seed in seeds(SEEDS) {
         println!("seed={seed}");
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let zones = ["a", "b", "c", "d"];
         let mut world = World::new(&zones[..3 + random.below(2) as usize].repeat(2));
         world.set_shards(1 + random.below(3) as usize);

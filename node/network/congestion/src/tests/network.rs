@@ -137,7 +137,7 @@ impl Scenario {
         let (mut client, mut server) = connect(now, client, server);
         let (mut started, mut responses_due) = (VecDeque::new(), VecDeque::new());
         let (mut latencies, mut outcome) = (Vec::new(), Outcome::default());
-        let (mut random, mut is_open) = (Random::new(1), false);
+        let (mut random, mut is_open) = (Random(1), false);
         while latencies.len() < WARM_UP + REQUESTS {
             let answered = client.receive(now, self.response_bytes);
             latencies.extend(started.drain(..answered).map(|at: Instant| now - at));

@@ -146,7 +146,7 @@ mod tests {
             row: b"row".to_vec(),
         };
         let bytes = bootstrap_record.encode();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = evenkeel_model::hex::Hex(&bytes).to_string();
         assert_eq!(
             hex,
             "010000000200000002000000\

@@ -3,27 +3,10 @@
 
 use crate::node::Node;
 use crate::world::{Move, Violation, World};
+use evenkeel_host::random::Random;
 use evenkeel_model::Slot;
 use evenkeel_paxos::{Configuration, MemberId, MemberKind, Mutation, ReplicaRole, Settings};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-
-/// splitmix64: small, and the same everywhere.
-#[derive(Clone)]
-pub struct Random(pub u64);
-
-impl Random {
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    pub fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
-}
 
 /// The kinds of moves and how often each is made, before the seed changes that.
 const KINDS: [(&str, u64); 21] = [
@@ -206,7 +189,7 @@ impl Walk {
                 theme.favours.iter().find(|favour| favour.0 == name).map_or((1, 1), |f| (f.1, f.2));
             weight * times * 8 / by
         });
-        let mut weights = favoured.map(|weight| weight * [0, 1, 2, 4, 12][random.below(5)] / 2);
+        let mut weights = favoured.map(|weight| weight * [0, 1, 2, 4, 12][random.index(5)] / 2);
         for (at, (name, _)) in KINDS.iter().enumerate() {
             // Without these moves nothing happens at all.
             if ["deliver", "persist", "tick", "time", "support", "propose"].contains(name) {
@@ -248,7 +231,7 @@ impl Walk {
     }
 
     fn kind(&mut self) -> &'static str {
-        let mut at = self.random.next() % self.total.max(1);
+        let mut at = self.random.bits() % self.total.max(1);
         for ((name, _), &weight) in KINDS.iter().zip(&self.weights) {
             if at < weight {
                 return name;
@@ -261,7 +244,7 @@ impl Walk {
     /// Chooses a node for which `will_do` is true.
     fn any(&mut self, will_do: impl Fn(&World, usize) -> bool) -> Option<usize> {
         let nodes: Vec<usize> = (0..self.world.nodes.len()).filter(|&at| will_do(&self.world, at)).collect();
-        (!nodes.is_empty()).then(|| nodes[self.random.below(nodes.len())])
+        (!nodes.is_empty()).then(|| nodes[self.random.index(nodes.len())])
     }
 
     fn choose(&mut self) -> Option<Move> {
@@ -272,28 +255,28 @@ impl Walk {
                 self.any(|world, at| world.can(Move::Propose { node: at }))?
             }
             "persist" => self.any(|world, at| world.can(Move::Persist { node: at }))?,
-            _ => self.random.below(count),
+            _ => self.random.index(count),
         };
         if self.plan.grows && kind == "swap" {
             return self.change(node);
         }
-        if self.plan.ends && kind == "swap" && self.random.below(2) == 0 {
+        if self.plan.ends && kind == "swap" && self.random.index(2) == 0 {
             return Some(Move::End { node });
         }
-        let other = self.random.below(count);
+        let other = self.random.index(count);
         let third = match kind {
             "swap" => self.any(|world, add| world.can(Move::Swap { node, remove: other, add }))?,
-            _ => self.random.below(count),
+            _ => self.random.index(count),
         };
         let packets = self.world.packets.len();
-        let packet = if packets > 40 { 0 } else { self.random.below(packets) };
+        let packet = if packets > 40 { 0 } else { self.random.index(packets) };
         let step = match kind {
             "deliver" | "again" | "drop" if packets == 0 => return None,
             "deliver" => Move::Deliver { packet, again: false },
             "again" => Move::Deliver { packet, again: packets < 30 },
             "drop" => Move::Drop { packet },
             "persist" => Move::Persist { node },
-            "crash" => Move::Crash { node, records: self.random.below(4), entries: self.random.below(3) },
+            "crash" => Move::Crash { node, records: self.random.index(4), entries: self.random.index(3) },
             "restart" => Move::Restart { node },
             "wipe" if self.wipes < self.plan.wipes => {
                 self.wipes += 1;
@@ -323,11 +306,11 @@ impl Walk {
         let reserved = self.world.nodes.len().min(members.id_max.0 as usize);
         let new: Vec<usize> =
             (0..reserved).filter(|&at| !members.contains(MemberId(at as u32 + 1))).collect();
-        if new.len() < 2 || self.random.below(3) == 0 {
+        if new.len() < 2 || self.random.index(3) == 0 {
             return Some(Move::Reserve { node });
         }
-        let add = [0, 1].map(|_| new[self.random.below(new.len())]);
-        let remove = members.ids()[self.random.below(members.ids().len())].0 as usize - 1;
+        let add = [0, 1].map(|_| new[self.random.index(new.len())]);
+        let remove = members.ids()[self.random.index(members.ids().len())].0 as usize - 1;
         Some(match members.ids().len() {
             1 => Move::Grow { node, add },
             _ => Move::Swap { node, remove, add: add[0] },

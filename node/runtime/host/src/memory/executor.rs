@@ -80,7 +80,7 @@ impl TestRuntime {
                 wall_ahead_ns: Cell::new(0),
                 next_id: Cell::new(0),
                 slice_checks: Cell::new(0),
-                random: RefCell::new(Random::new(seed)),
+                random: RefCell::new(Random(seed)),
                 mutants: Cell::default(),
             }),
             is_over: Rc::default(),

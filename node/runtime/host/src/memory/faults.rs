@@ -154,7 +154,7 @@ pub(super) struct FaultState {
 
 impl FaultState {
     pub(super) fn new(config: Faults) -> Self {
-        let random = Random::new(config.seed);
+        let random = Random(config.seed);
         let (counts, damage) = (FaultCounts::default(), Vec::new());
         FaultState { config, counts, damage, random, next_append: None, next_write: None }
     }

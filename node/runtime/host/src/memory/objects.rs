@@ -86,7 +86,7 @@ impl<R: Runtime> MemoryObjects<R> {
             objects: RefCell::default(),
             faults: Cell::default(),
             calls: Cell::default(),
-            random: RefCell::new(Random::new(seed)),
+            random: RefCell::new(Random(seed)),
         };
         MemoryObjects { shared: Rc::new(shared), runtime }
     }

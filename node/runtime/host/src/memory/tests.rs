@@ -237,7 +237,7 @@ fn the_same_seed_gives_the_same_run() {
             ..Faults::crashes_only(seed)
         };
         let (runtime, disk) = made(faults);
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         for _ in 0..60 {
             let block = random.below(BLOCKS);
             let done = runtime.block_on(&disk, async {

@@ -9,7 +9,7 @@ use evenkeel_model::catalogue::PartitionRow;
 #[test]
 fn the_children_of_a_partition_are_those_that_were_not_split_again() {
     for seed in seeds(20) {
-        let (random, fixture) = (&mut Random::new(seed), Fixture::new(seed));
+        let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, 9);
         for history in &table {
             let (steps, half) = (history.steps.len(), history.steps.len() / 2);

@@ -62,7 +62,7 @@ fn put_backup(fixture: &Fixture, backup: &Backup) {
 #[test]
 fn what_is_promised_stays_whenever_the_deletion_is_interrupted() {
     for seed in seeds(20) {
-        let (random, fixture) = (&mut Random::new(seed), Fixture::new(seed));
+        let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, DAY_NS);
         table.iter().for_each(|history| archive(&fixture, history, random));
         let now = table.iter().map(|history| history.time().0).max().unwrap_or_default() + DAY_NS;

@@ -242,7 +242,7 @@ fn check<'a>(
 #[test]
 fn a_way_is_found_exactly_if_there_is_one_and_yields_what_was_there() {
     for seed in seeds(20) {
-        let (random, fixture) = (&mut Random::new(seed), Fixture::new(seed));
+        let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, 9);
         let holes = random.below(12);
         table.iter().for_each(|history| archive(&fixture, history, random, holes));
@@ -253,7 +253,7 @@ fn a_way_is_found_exactly_if_there_is_one_and_yields_what_was_there() {
 #[test]
 fn what_is_lost_damaged_or_was_never_chosen_leads_to_nothing_else() {
     for seed in seeds(20) {
-        let (random, fixture) = (&mut Random::new(seed), Fixture::new(seed));
+        let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, 9);
         for history in &table {
             archive(&fixture, history, random, 0);

@@ -220,7 +220,7 @@ impl World {
         let runtime = TestRuntime::new(seed);
         let network = Rc::new(Network {
             runtime: runtime.clone(),
-            random: RefCell::new(Random::new(seed ^ 1)),
+            random: RefCell::new(Random(seed ^ 1)),
             shards: RefCell::new(vec![None; 4]),
             faults: Cell::new(0),
             work: Cell::default(),
@@ -239,7 +239,7 @@ impl World {
         });
         let mut world = World {
             runtime,
-            random: Random::new(seed),
+            random: Random(seed),
             network,
             disks: (0..4).map(|_| MemoryDisk::held()).collect(),
             engines: vec![None; 4],

@@ -44,14 +44,12 @@ impl Api {
         if selector.trim().is_empty() {
             return Err("the label selector is empty, and would match every stateful set".to_owned());
         }
-        let encode = |byte: u8| match byte.is_ascii_alphanumeric() {
-            true => char::from(byte).to_string(),
-            false => format!("%{byte:02X}"),
-        };
+
         Ok(Api {
             server: format!("https://{host}:{port}"),
             namespace: read(&Path::new(SERVICE_ACCOUNT).join("namespace"))?,
-            selector: selector.bytes().map(encode).collect(),
+            selector: percent_encoding::utf8_percent_encode(selector, percent_encoding::NON_ALPHANUMERIC)
+                .collect(),
         })
     }
 

@@ -145,7 +145,7 @@ fn concurrent_repairs_and_moves_grow_with_shards() {
 fn random_clusters_without_copysets_converge_to_them_and_stay_after_a_failover() {
     for seed in seeds(SEEDS / 4) {
         println!("seed={seed}");
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let zones = &["a", "b", "c", "d", "e", "f"][..3 + random.below(4) as usize];
         let mut world = World::new(&zones.repeat(2));
         for node in &mut world.view.nodes {

@@ -90,7 +90,7 @@ fn busy_children_of_a_split_are_led_by_different_cores_of_the_zone() {
 #[test]
 fn random_clusters_converge_with_every_leader_in_its_zone() {
     for seed in seeds(SEEDS) {
-        let mut random = Random::new(seed);
+        let mut random = Random(seed);
         let zones = &["a", "b", "c", "d", "e"][..3 + random.below(3) as usize];
         let mut world = World::new(zones);
         world.found(40, 1 << 20);
