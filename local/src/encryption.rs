@@ -1,7 +1,8 @@
 //! The root key of a local cluster.
 
+use crate::LocalConfig;
+use crate::error::LocalError;
 use crate::layout::{StoredSettings, node_file};
-use crate::{LocalConfig, LocalError};
 use evenkeel_keys::{EncryptionSection, RootKey};
 use std::path::Path;
 

@@ -6,7 +6,8 @@
 //! | is killed or aborts | a shell that waits for it and its child processes to exit |
 //! | is killed together with that shell, or the machine crashes | the next ephemeral cluster in the same place |
 
-use crate::{LocalError, layout, tell};
+use crate::error::LocalError;
+use crate::{layout, tell};
 use rustix::io::{FdFlags, fcntl_setfd};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};

@@ -3,9 +3,10 @@
 use crate::certificates::{self, IdentityFiles};
 use crate::client_keys::CLIENT_KEYS;
 use crate::encryption::{self, ROOT_KEY_FILE};
+use crate::error::LocalError;
 use crate::ports::reserve_port;
 use crate::routers::{self, Addresses};
-use crate::{LocalConfig, LocalError, metadata};
+use crate::{LocalConfig, metadata};
 use evenkeel_client::{ClientFile, TlsFiles};
 use evenkeel_driver::{Requirements, make_directory, write_file};
 use evenkeel_keys::EncryptionSection;

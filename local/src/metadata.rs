@@ -1,8 +1,9 @@
 //! Dedicated metadata servers: names, addresses and in-process startup.
 
+use crate::LocalConfig;
+use crate::error::LocalError;
 use crate::layout::{self, HOST, StoredSettings};
 use crate::startup_notice::StartupNotice;
-use crate::{LocalConfig, LocalError};
 use evenkeel_node::NodeError;
 use evenkeel_node::config::{LogFormat, NodeEntry};
 use evenkeel_node::metadata::config::{ClusterSection, MetadataSection};

@@ -4,7 +4,8 @@
 //! disabled for it or it is a node that was removed from the cluster. Each shuts down gracefully when its standard
 //! input closes: on a stop request, or when this process exits for any reason.
 
-use crate::{LocalConfig, LocalError, layout, say_missing, tell};
+use crate::error::LocalError;
+use crate::{LocalConfig, layout, say_missing, tell};
 use evenkeel_node::REMOVED_STATUS;
 use evenkeel_process::overrides::is_override;
 use std::ffi::OsString;

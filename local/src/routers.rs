@@ -1,7 +1,8 @@
 //! The cluster's routers: names, addresses and in-process startup.
 
+use crate::LocalConfig;
+use crate::error::LocalError;
 use crate::layout::{PORTS, random_u64};
-use crate::{LocalConfig, LocalError};
 use evenkeel_router::RouterHandle;
 use evenkeel_router::config::RouterConfig;
 use std::io;

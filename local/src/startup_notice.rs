@@ -1,7 +1,8 @@
 //! Slow startup: reports what it is waiting for, and keeps waiting as long as the nodes run.
 
+use crate::error::LocalError;
 use crate::layout::CLIENT_FILE;
-use crate::{LocalConfig, LocalError, tell};
+use crate::{LocalConfig, tell};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_model::NodeStatus;
 use evenkeel_node::config::NodeEntry;

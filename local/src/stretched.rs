@@ -3,8 +3,9 @@
 //! Each region's nodes and router use a loopback address of their own. Nodes advertise the same ports on 127.0.0.1, where
 //! the caller runs relays. A relay thus knows the regions of both ends, and needs no privileges.
 
+use crate::LocalConfig;
+use crate::error::LocalError;
 use crate::layout::HOST;
-use crate::{LocalConfig, LocalError};
 use evenkeel_node::config::NodeEntry;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,9 +1,10 @@
 //! A cluster whose nodes, metadata servers and routers are threads of this process.
 
+use crate::error::LocalError;
 use crate::layout::{self, StoredSettings, node_file};
 use crate::routers::{self, Addresses};
 use crate::startup_notice::{StartupNotice, await_catalogue};
-use crate::{LocalConfig, LocalError, have_catalogue, metadata, say_missing};
+use crate::{LocalConfig, have_catalogue, metadata, say_missing};
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::metadata::MetadataHandle;
 use evenkeel_node::{NodeConfig, NodeError, NodeHandle};

@@ -2,7 +2,7 @@
 //!
 //! As in a single-member group, a write is appended to the WAL and applied once durable.
 
-use super::steps::{self, Io, Outcome, Pick, Picker, Random, Request, Span, Step, Tally};
+use super::steps::{self, Io, Outcome, Pick, Picker, Request, Span, Step, Tally};
 use crate::error::{BenchError, InPhase};
 use evenkeel_driver::{Core, CoreConfig, CoreDisk, CoreRuntime, DiskConfig, run_core};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
@@ -147,7 +147,7 @@ impl EvenkeelEngine {
         let mut outcome = Outcome::default();
         let first = steps::key(0);
         // Before the initial load the key is absent, but the get takes as long.
-        self.engine.get(partition(&first), &first).await.map_err(text)?;
+        self.engine.reader().get(partition(&first), &first).await.map_err(text)?;
         outcome.open_ms = began.elapsed().as_secs_f64() * 1000.0;
         match self.request.step {
             Step::Get { warm, .. } => self.warm(warm).await?,
@@ -210,7 +210,7 @@ impl EvenkeelEngine {
             let (lower, items_max) = (steps::key(number).to_vec(), QUERY_ITEMS);
             let query =
                 RangeQuery { lower, upper: None, reverse: false, items_max, bytes_max: SCAN_PAGE_BYTES };
-            let page = self.engine.range(partition(&query.lower), query).await.map_err(text)?;
+            let page = self.engine.reader().range(partition(&query.lower), query).await.map_err(text)?;
             tally.get(began, number, page.items.first().map(|(_, value)| &value[..]));
         }
         outcome.take(vec![tally], span.start.elapsed());
@@ -322,7 +322,7 @@ impl EvenkeelEngine {
             let number = random.uniform(among);
             let key = steps::key(number);
             let began = Instant::now();
-            match self.engine.get(partition(&key), &key).await {
+            match self.engine.reader().get(partition(&key), &key).await {
                 Ok(found) => tally.get(began, number, found.as_deref()),
                 Err(error) => {
                     tally.fault(text(error));
@@ -340,7 +340,7 @@ impl EvenkeelEngine {
     async fn warm(&self, items: u64) -> Result<(), String> {
         for number in 0..items {
             let key = steps::key(number);
-            self.engine.get(partition(&key), &key).await.map_err(text)?;
+            self.engine.reader().get(partition(&key), &key).await.map_err(text)?;
         }
         Ok(())
     }
@@ -381,7 +381,7 @@ impl EvenkeelEngine {
     async fn checkpoint_all(&self) -> Result<(), String> {
         for id in (0..PARTITIONS).map(PartitionId) {
             loop {
-                match self.engine.checkpoint(id, &[]).await {
+                match self.engine.trees().checkpoint(id, &[]).await {
                     Ok(()) => break,
                     // The background task is already checkpointing.
                     Err(CheckpointError::InProgress { .. }) => self.core.sleep(CHECKPOINT_AGAIN_AFTER).await,
@@ -389,7 +389,7 @@ impl EvenkeelEngine {
                 }
             }
         }
-        self.engine.commit_checkpoint().await.map_err(text)
+        self.engine.committer().commit_checkpoint().await.map_err(text)
     }
 
     async fn scan(&self, outcome: &mut Outcome) -> Result<(), String> {
@@ -399,7 +399,7 @@ impl EvenkeelEngine {
             loop {
                 let (reverse, items_max, bytes_max) = (false, usize::MAX, SCAN_PAGE_BYTES);
                 let query = RangeQuery { lower, upper: None, reverse, items_max, bytes_max };
-                let page = self.engine.range(id, query).await.map_err(text)?;
+                let page = self.engine.reader().range(id, query).await.map_err(text)?;
                 for (key, value) in &page.items {
                     outcome.scanned(key, value);
                 }
@@ -415,7 +415,7 @@ impl EvenkeelEngine {
     async fn look_for(&self, outcome: &mut Outcome, expected: &[(u64, u64)]) -> Result<(), String> {
         for &(number, version) in expected {
             let key = steps::key(number);
-            let found = self.engine.get(partition(&key), &key).await.map_err(text)?;
+            let found = self.engine.reader().get(partition(&key), &key).await.map_err(text)?;
             outcome.found(number, version, found.as_deref(), self.request.data);
         }
         Ok(())
@@ -472,12 +472,12 @@ impl EvenkeelEngine {
 
 /// Runs checkpoints as needed until the engine stops, as a shard does.
 async fn run_checkpoints(engine: Engine<CoreDisk, CoreRuntime>, runtime: CoreRuntime) {
-    while let Some(due) = engine.checkpoints_due().await {
+    while let Some(due) = engine.schedule().checkpoints_due().await {
         let mut failed = false;
         for id in due {
-            failed |= engine.checkpoint(id, &[]).await.is_err();
+            failed |= engine.trees().checkpoint(id, &[]).await.is_err();
         }
-        failed |= engine.commit_checkpoint().await.is_err();
+        failed |= engine.committer().commit_checkpoint().await.is_err();
         if failed {
             runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
         }

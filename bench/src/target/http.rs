@@ -1,7 +1,8 @@
 //! DynamoDB's API over HTTP/1.1: a router, or any other implementation.
 
+use super::Address;
+use super::access::{AccessArguments, CREATE_TIMEOUT, part_of};
 use super::items::{self, Template, Templates};
-use super::{AccessArguments, Address, CREATE_TIMEOUT, part_of};
 use crate::error::BenchError;
 use evenkeel_http::{Connections, Endpoint};
 use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, ThreadIndex};

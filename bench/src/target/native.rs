@@ -1,7 +1,8 @@
 //! The native client as a load target, with pre-encoded keys and items.
 
+use super::Address;
+use super::access::{AccessArguments, CREATE_TIMEOUT, part_of};
 use super::items::{self, Template, Templates};
-use super::{AccessArguments, Address, CREATE_TIMEOUT, part_of};
 use crate::error::BenchError;
 use evenkeel_client::{
     Blame, Change, Client, ClientConfig, Consistency, CreateTable, Error, Quota, RangeRequest, ReasonCode,

@@ -1,7 +1,8 @@
 //! Redis and etcd targets. Their clients live in `bench/replicated-peers`, which receives the plan and reports results
 //! every second.
 
-use super::{AccessArguments, Address};
+use super::Address;
+use super::access::AccessArguments;
 use crate::error::BenchError;
 use crate::replicated::process::{MANIFEST, Process};
 use evenkeel_load::{Interval, Plan};

@@ -1,9 +1,10 @@
 //! Tests every operation once against a cluster, over each protocol.
 
+use super::Address;
+use super::access::AccessArguments;
 use super::http::Http;
 use super::items::{self, MISSING};
 use super::native::Native;
-use super::{AccessArguments, Address};
 use crate::harness::temporary_directory;
 use crate::load;
 use evenkeel_client::{Client, Consistency};

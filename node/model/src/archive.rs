@@ -7,12 +7,12 @@ use crate::ids::{ClusterId, PartitionId, TableId};
 use crate::item::{ItemView, encode_item};
 use crate::time::Timestamp;
 use crate::value::{AttributeValue, Attributes};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 /// Archived content: one partition as of a time.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source {
     /// The cluster.
     pub cluster: ClusterId,
@@ -25,7 +25,7 @@ pub struct Source {
 }
 
 /// A range of keys, and where its content is.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Part {
     /// Inclusive lower bound of the encoded keys.
     pub lower: Vec<u8>,
@@ -125,27 +125,6 @@ impl Part {
     }
 }
 
-impl From<&ArchivedSource> for Source {
-    fn from(archived: &ArchivedSource) -> Source {
-        Source {
-            cluster: (&archived.cluster).into(),
-            table: (&archived.table).into(),
-            partition: (&archived.partition).into(),
-            time: (&archived.time).into(),
-        }
-    }
-}
-
-impl From<&ArchivedPart> for Part {
-    fn from(archived: &ArchivedPart) -> Part {
-        Part {
-            lower: archived.lower.to_vec(),
-            upper: archived.upper.as_ref().map(|upper| upper.to_vec()),
-            source: (&archived.source).into(),
-        }
-    }
-}
-
 impl fmt::Display for JobId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:014}-{:08x}", self.ms, self.random)
@@ -217,6 +196,8 @@ impl Backup {
         })
     }
 }
+
+crate::from_archived!(ArchivedSource as Source, ArchivedPart as Part);
 
 #[cfg(test)]
 mod tests {

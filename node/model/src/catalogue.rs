@@ -23,7 +23,7 @@ use crate::key::{KeyAttribute, KeySchema, KeyType, KeyValue, collection_prefix, 
 use crate::place::{MemberKind, ReplicaDescriptor, ShardAddr};
 use crate::system_rows::SystemRange;
 use crate::value::{Attribute, AttributeValue, Attributes, sorted_by_name};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[doc(hidden)]
@@ -56,6 +56,7 @@ pub use settings::*;
 pub use splits::*;
 pub use users::*;
 
+pub use reader::RowError;
 pub(crate) use reader::{Reader, integer, integer_in, map, text};
 
 const TABLE: &str = "table";
@@ -99,14 +100,6 @@ pub fn partitions_prefix() -> Vec<u8> {
     collection_prefix(&KeyValue::S(PARTITION.to_owned()))
 }
 
-/// A malformed catalogue row.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("catalogue row: attribute {attribute} is absent or malformed")]
-pub struct RowError {
-    /// The attribute at fault.
-    pub attribute: &'static str,
-}
-
 /// A table's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TableStatus {
@@ -136,7 +129,7 @@ impl TableStatus {
 }
 
 /// Provisioned throughput in capacity units per second. On-demand tables have none.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Throughput {
     /// Read capacity units.
     pub read_units: u64,

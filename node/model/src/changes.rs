@@ -19,7 +19,7 @@ use crate::catalogue::{Reader, RowError, integer, map};
 use crate::ids::{PartitionId, Slot, TableId};
 use crate::item::{HEADER_BYTES, ItemView, StoredHeader, encode_item, system_row_image};
 use crate::value::{AttributeValue, Attributes};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Bytes between the header and the key.
 const FIELDS_BYTES: usize = 24;
@@ -115,7 +115,9 @@ impl<'a> Change<'a> {
 }
 
 /// A change's position in its feed.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
+)]
 pub struct FeedPosition {
     /// The slot of the entry that has it.
     pub slot: Slot,

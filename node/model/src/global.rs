@@ -90,13 +90,6 @@ impl From<&ArchivedVersion> for Version {
     }
 }
 
-impl From<&ArchivedReplicationConfig> for ReplicationConfig {
-    fn from(archived: &ArchivedReplicationConfig) -> ReplicationConfig {
-        let Ok(config) = rkyv::deserialize::<ReplicationConfig, rkyv::rancor::Panic>(archived);
-        config
-    }
-}
-
 impl Ord for Version {
     fn cmp(&self, other: &Version) -> Ordering {
         let rank =
@@ -184,6 +177,8 @@ pub fn parse_schedule_key<'a>(margin: &SystemRange, key: &'a [u8]) -> Option<(Ti
     let (time, item_key) = rest.split_first_chunk()?;
     Some((Timestamp(u64::from_be_bytes(*time)), item_key))
 }
+
+crate::from_archived!(ArchivedReplicationConfig as ReplicationConfig);
 
 #[cfg(test)]
 mod tests {

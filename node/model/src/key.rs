@@ -61,16 +61,6 @@ impl KeyType {
     }
 }
 
-impl From<&ArchivedKeyType> for KeyType {
-    fn from(archived: &ArchivedKeyType) -> Self {
-        match archived {
-            ArchivedKeyType::S => KeyType::S,
-            ArchivedKeyType::N => KeyType::N,
-            ArchivedKeyType::B => KeyType::B,
-        }
-    }
-}
-
 /// One attribute of a key.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct KeyAttribute {
@@ -393,6 +383,8 @@ pub fn even_bounds(count: usize) -> Vec<Vec<u8>> {
 pub fn even_bound(index: u64, count: u64) -> Vec<u8> {
     if index == 0 { Vec::new() } else { (u64::MAX / count * index).to_be_bytes().to_vec() }
 }
+
+crate::from_archived!(ArchivedKeyType as KeyType);
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@
 
 pub mod catalogue;
 pub mod changes;
+mod from_archived;
 #[doc(hidden)]
 pub mod global;
 pub mod hex;

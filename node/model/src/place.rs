@@ -5,7 +5,9 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::fmt;
 
 /// A shard address: one core of the cluster.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
+)]
 pub struct ShardAddr {
     /// The node.
     pub node: NodeId,
@@ -34,17 +36,8 @@ pub enum MemberKind {
     Log,
 }
 
-impl From<&ArchivedMemberKind> for MemberKind {
-    fn from(archived: &ArchivedMemberKind) -> Self {
-        match archived {
-            ArchivedMemberKind::Storage => MemberKind::Storage,
-            ArchivedMemberKind::Log => MemberKind::Log,
-        }
-    }
-}
-
 /// A replica descriptor: a group member, its kind and its shard.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaDescriptor {
     /// Which member.
     pub member: MemberId,
@@ -54,18 +47,10 @@ pub struct ReplicaDescriptor {
     pub place: ShardAddr,
 }
 
-impl From<&ArchivedReplicaDescriptor> for ReplicaDescriptor {
-    fn from(archived: &ArchivedReplicaDescriptor) -> Self {
-        ReplicaDescriptor {
-            member: (&archived.member).into(),
-            kind: (&archived.kind).into(),
-            place: (&archived.place).into(),
-        }
-    }
-}
-
 /// A node's lifecycle state.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
+)]
 pub enum NodeStatus {
     /// Registered, but has not reported yet. Receives no replicas.
     Joining,
@@ -117,18 +102,11 @@ impl fmt::Display for NodeStatus {
     }
 }
 
-impl From<&ArchivedNodeStatus> for NodeStatus {
-    fn from(archived: &ArchivedNodeStatus) -> Self {
-        match archived {
-            ArchivedNodeStatus::Joining => NodeStatus::Joining,
-            ArchivedNodeStatus::Up => NodeStatus::Up,
-            ArchivedNodeStatus::Suspect => NodeStatus::Suspect,
-            ArchivedNodeStatus::Down => NodeStatus::Down,
-            ArchivedNodeStatus::Draining => NodeStatus::Draining,
-            ArchivedNodeStatus::Gone => NodeStatus::Gone,
-        }
-    }
-}
+crate::from_archived!(
+    ArchivedMemberKind as MemberKind,
+    ArchivedReplicaDescriptor as ReplicaDescriptor,
+    ArchivedNodeStatus as NodeStatus
+);
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@
 //! eventually consistent. A write costs one unit per KiB of the larger of the old and new item, even if its condition
 //! fails. A missing item costs as much as the smallest one.
 
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::ops::{Add, AddAssign, Neg, Sub, SubAssign};
 
 /// Bytes that one read unit pays for.
@@ -14,7 +14,9 @@ pub const WRITE_UNIT_BYTES: u64 = 1024;
 
 /// Capacity units in millionths, so that whole units per second times microseconds is exact. May be negative, because
 /// some requests are charged after execution. Arithmetic saturates.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
+)]
 pub struct Units(pub i64);
 
 impl Units {
@@ -95,7 +97,7 @@ impl From<&ArchivedUnits> for Units {
 }
 
 /// Units of reads and of writes.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Of reads.
     pub reads: Units,

@@ -5,7 +5,8 @@
 
 mod connections;
 
-use crate::shard::{CoreService, ShardPlan};
+use crate::core_types::CoreService;
+use crate::shard::ShardPlan;
 use connections::{Connections, GatewayHandler, REMOVED};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
@@ -43,7 +44,7 @@ impl<'a> GatewayPort<'a> {
             (self.plan.node.directory.subscribe(), self.plan.node.trust.changes());
         let mut logged = None;
         loop {
-            let pairings = self.service.pairings().unwrap_or_default();
+            let pairings = self.service.context.pairings().unwrap_or_default();
             let error = self.apply(&pairings).await.err().map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| error != logged) {
                 tracing::error!(
@@ -65,13 +66,14 @@ impl<'a> GatewayPort<'a> {
     /// Closes the port and its connections.
     pub async fn close(&self) {
         if let Some(open) = self.open.take() {
-            self.service.set_region_link(None);
+            self.service.gateway.set_region_link(None);
             open.endpoint.shutdown().await;
         }
     }
 
     async fn apply(&self, pairings: &Pairings) -> Result<(), Box<dyn Error>> {
-        let gateway = pairings.gateways().iter().find(|gateway| gateway.shard == self.service.identity.place);
+        let gateway =
+            pairings.gateways().iter().find(|gateway| gateway.shard == self.service.context.identity.place);
         let port = gateway.map(|gateway| gateway.port);
         if port != self.open.borrow().as_ref().map(|open| open.endpoint.local_addr().port()) {
             self.close().await;
@@ -112,7 +114,7 @@ impl<'a> GatewayPort<'a> {
             runtime.set_task_name("gateway");
             serving.await;
         });
-        self.service.set_region_link(Some(connections.clone()));
+        self.service.gateway.set_region_link(Some(connections.clone()));
         self.open.replace(Some(connections.clone()));
         Ok(connections)
     }

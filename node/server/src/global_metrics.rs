@@ -2,8 +2,7 @@
 //!
 //! Only the catalogue leader of a paired cluster reads them. Series cannot be removed, so obsolete ones are set to 0.
 
-use crate::report::pause;
-use crate::shard::CoreService;
+use crate::core_types::CoreService;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::{GlobalTableRow, Link};
 use evenkeel_process::Metric;
@@ -125,7 +124,7 @@ impl GlobalReporter {
                 self.set(&mut old, labels, OF_LINKS, link);
             }
             self.set(&mut old, labels, OF_TABLES, table);
-            pause(&service.runtime).await;
+            pause(&service.context.runtime).await;
         }
         old.values().flatten().for_each(|gauge| gauge.set(0));
     }
@@ -141,9 +140,15 @@ impl GlobalReporter {
 
 /// The tables that this shard reports; `None` if the read takes too long.
 async fn read(service: &CoreService) -> Option<Vec<GlobalTableRow>> {
-    let is_region = || service.pairings().is_some_and(|pairings| pairings.name().is_some());
-    let control =
-        service.control.borrow().clone().filter(|control| is_region() && control.overview().is_some());
+    let is_region = || service.context.pairings().is_some_and(|pairings| pairings.name().is_some());
+    let control = service.control.current().filter(|control| is_region() && control.overview().is_some());
     let Some(control) = control else { return Some(Vec::new()) };
-    service.runtime.within(READ_TIMEOUT, control.global_tables()).await.map(Result::unwrap_or_default)
+    service.context.runtime.within(READ_TIMEOUT, control.global_tables()).await.map(Result::unwrap_or_default)
+}
+
+/// Yields to requests between two steps of a round of metrics, if the time slice is over.
+pub async fn pause(runtime: &impl Runtime) {
+    if runtime.is_slice_over() {
+        runtime.yield_to_requests(evenkeel_host::Urgency::High).await;
+    }
 }

@@ -5,8 +5,8 @@
 //! full (it only reads and deletes), or if it serves look-ups and its map has been incomplete for long. After a restart
 //! it is ready only once its replicas have caught up.
 
+use crate::core_types::CoreShard;
 use crate::links::Links;
-use crate::shard::CoreShard;
 use evenkeel_process::Liveness;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,6 +1,6 @@
 //! The latency histograms of nodes and metadata servers.
 
-use crate::shard::CoreService;
+use crate::core_types::CoreService;
 use crate::stalls::TASK_STALLS;
 use evenkeel_driver::Core;
 use evenkeel_node_service::requests::TIMED;
@@ -90,12 +90,12 @@ impl LatencyReporter {
 
     /// Publishes the current values.
     pub fn report(&self, service: &CoreService) {
-        for (handle, histogram) in self.requests.iter().zip(&service.counts.latencies) {
+        for (handle, histogram) in self.requests.iter().zip(&service.context.counts.latencies) {
             handle.publish(histogram.snapshot());
         }
-        self.wal_sync.publish(service.shard.wal_sync_latency());
-        self.page_read.publish(service.shard.page_read_latency());
-        self.commit.publish(service.shard.commit_latency());
+        self.wal_sync.publish(service.context.shard.wal_sync_latency());
+        self.page_read.publish(service.context.shard.page_read_latency());
+        self.commit.publish(service.context.shard.commit_latency());
         self.region_delivery.publish(service.replicator.counts().lag.snapshot());
         self.stalls.report();
     }

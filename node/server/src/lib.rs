@@ -16,6 +16,7 @@
 mod archive;
 mod channels;
 pub mod config;
+mod core_types;
 mod dns;
 mod encryption;
 mod enrollment;

@@ -2,8 +2,8 @@
 //!
 //! A test compares the help texts with `docs/metrics.md`.
 
+use crate::core_types::CoreShard;
 use crate::links::Links;
-use crate::shard::CoreShard;
 use crate::{latency, map_metrics};
 use evenkeel_admission::Headroom;
 use evenkeel_archive::Archiver;

@@ -1,7 +1,7 @@
 //! Quarantines the replicas of a shard that have [panicked](crate::panics) repeatedly, and reports them until they are gone.
 
+use crate::core_types::CoreService;
 use crate::panics::{self, Panics};
-use crate::shard::CoreService;
 use evenkeel_driver::{CoreDisk, CoreRuntime};
 use evenkeel_host::Runtime;
 use evenkeel_model::PartitionId;
@@ -27,7 +27,7 @@ impl Quarantine {
         engine: &Engine<CoreDisk, CoreRuntime>,
         recovery: &Recovery,
     ) -> Quarantine {
-        if engine.oldest_key_id().is_some() {
+        if engine.key_rotation().oldest_key_id().is_some() {
             panics::omit_messages();
         }
         let replicas =
@@ -55,7 +55,7 @@ impl Quarantine {
 
     /// Reports the quarantined replicas now. The future withdraws each report when its replica is gone, and never resolves.
     pub fn watch(mut self, service: &CoreService) -> impl Future<Output = ()> {
-        let (shard, node) = (&service.shard, service.identity.place.node.0);
+        let (shard, node) = (&service.context.shard, service.context.identity.place.node.0);
         let mut watched = shard.quarantined();
         for &id in &watched {
             let panics = self.replicas.remove(&id).unwrap_or_default();
@@ -74,7 +74,7 @@ impl Quarantine {
         }
         async move {
             while !watched.is_empty() {
-                service.runtime.until_round(POLL_INTERVAL).await;
+                service.context.runtime.until_round(POLL_INTERVAL).await;
                 // One per round, in turn, to bound the load on the catalogue.
                 watched.rotate_left(1);
                 drop_if_orphaned(service, watched[0]).await;
@@ -92,14 +92,14 @@ impl Quarantine {
 
 /// Drops a replica whose partition no longer exists. Deleting a table does not reach replicas that were replaced.
 async fn drop_if_orphaned(service: &CoreService, id: PartitionId) {
-    let lineage = service.shard.lineage(id);
-    let Some(replica) = service.shard.broken_copy(id).filter(|_| !lineage.is_empty()) else { return };
+    let lineage = service.context.shard.lineage(id);
+    let Some(replica) = service.context.shard.broken_copy(id).filter(|_| !lineage.is_empty()) else { return };
     for related in lineage {
-        if !matches!(service.members.partition_row(related).await, Ok(None)) {
+        if !matches!(service.context.members.partition_row(related).await, Ok(None)) {
             return;
         }
     }
-    match service.shard.drop_partition(id, replica.generation, replica.member).await {
+    match service.context.shard.drop_partition(id, replica.generation, replica.member).await {
         Ok(()) => tracing::info!(partition = id.0, "dropped the quarantined replica of a deleted partition"),
         Err(error) => {
             tracing::warn!(partition = id.0, "cannot drop an orphaned quarantined replica: {error}")

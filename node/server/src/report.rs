@@ -2,7 +2,8 @@
 //!
 //! The request path only increments plain cells. The metrics are defined in `metric_table.rs`.
 
-use crate::global_metrics::GlobalReporter;
+use crate::core_types::{CoreService, CoreShard};
+use crate::global_metrics::{GlobalReporter, pause};
 use crate::latency::LatencyReporter;
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
@@ -11,7 +12,6 @@ use crate::metric_table::{
     CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS,
     REQUESTS, Sources, THROTTLED,
 };
-use crate::shard::{CoreService, CoreShard};
 use crate::stalls::report_stalls;
 use evenkeel_control::Overview;
 use evenkeel_driver::Core;
@@ -99,23 +99,23 @@ impl Reporter {
         endpoint: EndpointStatistics,
         room_bytes: u64,
     ) {
-        let (shard, archive) = (&*service.shard, &service.archive);
+        let (shard, archive) = (&*service.context.shard, &service.context.archive);
         let (archiver, archived) = (archive.archiver().ok(), archive.state());
         // Unknown before the archiver's first poll.
         let sent_ms = Some(archived.sent_ms).filter(|sent_ms| *sent_ms > 0);
-        let unsent_ms = |sent_ms| (service.runtime.wall_ns() / 1_000_000).saturating_sub(sent_ms);
+        let unsent_ms = |sent_ms| (service.context.runtime.wall_ns() / 1_000_000).saturating_sub(sent_ms);
         // Calls to the object store are retried on another thread.
         shard.health().record(Job::Archive, None, &archived.failure.as_ref().map_or(Ok(()), Err));
-        pause(&service.runtime).await;
-        let health = service.health();
-        pause(&service.runtime).await;
+        pause(&service.context.runtime).await;
+        let health = service.heartbeats.health();
+        pause(&service.context.runtime).await;
         self.report_health(shard, &health.job_counts);
         let sources = Sources {
             shard,
-            requests: &service.counts,
+            requests: &service.context.counts,
             links,
-            meters: &service.meters,
-            paced_writes: service.pacing.delayed.get(),
+            meters: &service.admission.meters,
+            paced_writes: service.admission.pacing.delayed.get(),
             changes: &service.changes,
             regions: service.replicator.counts(),
             region_buffer_bytes: service.replicator.buffered_bytes(),
@@ -139,18 +139,18 @@ impl Reporter {
             handle.set(read(&sources) as f64);
         }
         self.clock_offset.set(shard.clock().offset_ns() as f64 / 1e9);
-        pause(&service.runtime).await;
+        pause(&service.context.runtime).await;
         self.latency.report(service);
-        pause(&service.runtime).await;
-        for (index, (_, seen, refused)) in service.counts.by_kind().enumerate() {
+        pause(&service.context.runtime).await;
+        for (index, (_, seen, refused)) in service.context.counts.by_kind().enumerate() {
             self.requests[index].absolute(seen);
             self.refused[index].absolute(refused);
         }
         for (handle, reason) in self.throttled.iter().zip(Throttled::ALL) {
-            handle.absolute(service.meters.refused(reason));
+            handle.absolute(service.admission.meters.refused(reason));
         }
-        for (table, used) in service.meters.natives.used() {
-            pause(&service.runtime).await;
+        for (table, used) in service.admission.meters.natives.used() {
+            pause(&service.context.runtime).await;
             let handles = self.natives.entry(table).or_insert_with(|| {
                 let name = if table == OTHER_TABLES { "(others)".to_owned() } else { table.to_string() };
                 [NATIVE_READS, NATIVE_WRITES]
@@ -160,17 +160,21 @@ impl Reporter {
                 handle.absolute(units.as_f64() as u64);
             }
         }
-        pause(&service.runtime).await;
-        if let Some(control) = &*service.control.borrow() {
+        pause(&service.context.runtime).await;
+        if let Some(control) = &service.control.current() {
             let gauges = self.cluster.get_or_insert_with(|| ClusterGauges::new(&self.own));
             gauges.set(&control.overview().unwrap_or_default());
             gauges.rows_decoded.increment(control.take_rows_decoded());
         }
         self.global.report(service, &self.own).await;
-        let map_updater = service.map_updater();
+        let map_updater = service.maps.map_updater();
         if map_updater.is_some() || self.map.is_some() {
             let map = self.map.get_or_insert_with(|| MapReporter::new(&self.own));
-            map.report(map_updater.as_deref(), service.answers_lookups(), service.counts.look_ups.get());
+            map.report(
+                map_updater.as_deref(),
+                service.maps.answers_lookups(),
+                service.context.counts.look_ups.get(),
+            );
         }
         tell_of_differences(shard);
     }
@@ -214,13 +218,6 @@ impl ClusterGauges {
         }
         self.out_of_sync.set(overview.replicas_out_of_sync as f64);
         self.copies_missing.set(overview.copies_missing as f64);
-    }
-}
-
-/// Yields to requests between two steps of a round of metrics, if the time slice is over.
-pub async fn pause(runtime: &impl Runtime) {
-    if runtime.is_slice_over() {
-        runtime.yield_to_requests(evenkeel_host::Urgency::High).await;
     }
 }
 

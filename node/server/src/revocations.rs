@@ -1,8 +1,8 @@
 //! Keeps a server's revocation list current, and applies it and new certificates to its endpoints.
 
+use crate::core_types::CoreService;
 use crate::identity::Identity;
 use crate::peers::Peers;
-use crate::shard::CoreService;
 use evenkeel_control::Nodes;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
@@ -65,11 +65,11 @@ async fn close_all(core: &Core, endpoint: &Endpoint) {
 
 /// Adds the revocations that this node has read from the catalogue to its list.
 pub fn copy_from_catalogue(service: &CoreService) {
-    let age_s = service.node.directory.confirmed_age_s();
-    let Some(rows) = service.security_rows() else { return };
+    let age_s = service.context.node.directory.confirmed_age_s();
+    let Some(rows) = service.context.security_rows() else { return };
     let keys =
         rows.with_prefix(REVOKED_PREFIX).filter_map(|row| row.name[REVOKED_PREFIX.len()..].parse().ok());
-    service.node.trust.merge(keys, age_s, now_s().unsigned_abs());
+    service.context.node.trust.merge(keys, age_s, now_s().unsigned_abs());
 }
 
 /// Polls the catalogue's nodes in turn for a metadata server's list. Never returns.

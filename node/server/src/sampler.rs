@@ -1,6 +1,6 @@
 //! Takes a node's monitoring samples for the console. Each shard measures itself, and the first one stores the sum.
 
-use crate::shard::CoreService;
+use crate::core_types::CoreService;
 use evenkeel_host::Runtime;
 use evenkeel_model::ShardId;
 use evenkeel_node_service::meters::RequestTally;
@@ -49,7 +49,7 @@ impl Sampler {
 
     /// Takes a sample if one is due. Call this once per second.
     pub fn tick(&mut self, service: &CoreService, free_bytes: impl FnOnce() -> u64) {
-        let (span, place) = (self.sampled_at.elapsed(), service.identity.place);
+        let (span, place) = (self.sampled_at.elapsed(), service.context.identity.place);
         if span + ROUND_JITTER < INTERVAL {
             return;
         }
@@ -63,9 +63,9 @@ impl Sampler {
         let shards: Vec<_> = measurements.values().cloned().collect();
         drop(measurements);
         let (summary, detail) = self.sum(&shards);
-        let source = Source::Node(place.node.0, service.node.incarnation);
+        let source = Source::Node(place.node.0, service.context.node.incarnation);
         self.sequence += 1;
-        service.store_sample(
+        service.samples.store_sample(
             &Sample::encode(&source, self.sequence, span, summary),
             &Sample::encode(&source, self.sequence, span, detail),
         );
@@ -74,13 +74,20 @@ impl Sampler {
     fn measure(&mut self, service: &CoreService, span: Duration, free_bytes: u64) -> Measurement {
         let cpu_time = thread_cpu_time().unwrap_or(self.cpu_time);
         let busy = cpu_time.saturating_sub(std::mem::replace(&mut self.cpu_time, cpu_time));
-        let (now_ms, archived_ms) = (service.runtime.wall_ns() / 1_000_000, service.archive.state().sent_ms);
+        let (now_ms, archived_ms) =
+            (service.context.runtime.wall_ns() / 1_000_000, service.context.archive.state().sent_ms);
         let usage = NodeUsage {
             cpu: busy.div_duration_f32(span).min(1.0),
-            used_bytes: service.shard.disk_use().used_bytes,
+            used_bytes: service.context.shard.disk_use().used_bytes,
             free_bytes,
-            leaders: service.shard.leader_count(),
-            replica_lag_ms: service.health().lag_ms.iter().map(|(node, lag_ms)| (node.0, *lag_ms)).collect(),
+            leaders: service.context.shard.leader_count(),
+            replica_lag_ms: service
+                .heartbeats
+                .health()
+                .lag_ms
+                .iter()
+                .map(|(node, lag_ms)| (node.0, *lag_ms))
+                .collect(),
             index_lag_ms: service.changes.lag_ms.get(),
             archive_lag_ms: (archived_ms > 0).then(|| now_ms.saturating_sub(archived_ms)),
             ..NodeUsage::default()
@@ -91,7 +98,7 @@ impl Sampler {
             Rates { reads, writes, throttled, failed: 0.0 }
         };
         let (mut native, mut tables) = (Rates::default(), Vec::new());
-        for (table, [routed, direct]) in service.meters.take_requests() {
+        for (table, [routed, direct]) in service.admission.meters.take_requests() {
             native.add(rates(direct), 1.0);
             let mut both = rates(routed);
             both.add(rates(direct), 1.0);

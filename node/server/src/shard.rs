@@ -1,16 +1,18 @@
 //! One shard on its core: opens what is on disk, then serves until it is told to stop.
 
 use crate::config::NodeConfig;
+use crate::core_types::{CoreService, CoreShard};
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
 use crate::enrollment::{QuicSeeds, Record, SavedSeeds};
 use crate::gateway::GatewayPort;
+use crate::global_metrics::pause;
 use crate::health::Health;
 use crate::identity::Identity;
 use crate::links::Links;
 use crate::peers::Peers;
 use crate::quarantine::Quarantine;
-use crate::report::{Reporter, pause};
+use crate::report::Reporter;
 use crate::revocations;
 use crate::sampler::{Measurements, Sampler};
 use crate::store::{ShardStore, Store};
@@ -43,11 +45,6 @@ const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
 
 /// Polling interval while the scrub ends.
 const DRAIN_PAUSE: Duration = Duration::from_millis(1);
-
-/// The service as it runs on a core.
-pub type CoreService = evenkeel_node_service::Service<CoreDisk, CoreRuntime>;
-/// A shard as it runs on a core.
-pub type CoreShard = Shard<CoreDisk, CoreRuntime>;
 
 /// Why a shard did not start, or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -187,13 +184,13 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     });
     let saving = async {
         if plan.shard == ShardId(0) {
-            saved.follow(&runtime, &service.identity.nodes).await;
+            saved.follow(&runtime, &service.context.identity.nodes).await;
         }
         std::future::pending().await
     };
     let discovery = async {
         if !plan.config.cluster.seeds.is_empty() {
-            unless(saving, discover(&service, &seeds)).await;
+            unless(saving, discover(&service.heartbeats, &seeds)).await;
         }
         std::future::pending().await
     };
@@ -201,7 +198,7 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let ended = unless(discovery, working).await.expect("discovery never ends the work");
     runtime.set_task_name("shutdown");
     plan.flushed.send(()).ok();
-    service.flush_audit().await;
+    service.auditor.flush_audit().await;
     service.transfer_leaderships().await;
     links.close();
     service.drain().await;
@@ -234,20 +231,24 @@ async fn work(
             revocations::copy_from_catalogue(service);
         }
         reporter.report(service, links, endpoint.statistics(), room_bytes(plan, service)).await;
-        pause(&service.runtime).await;
+        pause(&service.context.runtime).await;
         sampler.tick(service, || room_bytes(plan, service));
-        pause(&service.runtime).await;
-        plan.health.set_catching_up(plan.shard.0.into(), service.health().health.is_catching_up);
-        plan.health.look(plan.shard.0.into(), &service.shard, links);
-        plan.health.look_at_map(plan.shard.0.into(), service.lacks_tables());
+        pause(&service.context.runtime).await;
+        plan.health.set_catching_up(plan.shard.0.into(), service.heartbeats.health().health.is_catching_up);
+        plan.health.look(plan.shard.0.into(), &service.context.shard, links);
+        plan.health.look_at_map(plan.shard.0.into(), service.maps.lacks_tables());
         if let Some(keys) = &plan.keys {
-            keys.report(plan.shard, service.shard.oldest_key_id(), &service.identity.nodes.map());
+            keys.report(
+                plan.shard,
+                service.context.shard.oldest_key_id(),
+                &service.context.identity.nodes.map(),
+            );
         }
         // A new node gets no requests before it has joined the cluster.
         if has_joined || !plan.store.is_fresh {
             ready.take().into_iter().for_each(|ready| ready());
         }
-        let is_full = service.shard.is_disk_full();
+        let is_full = service.context.shard.is_disk_full();
         if is_full != was_full {
             tell_of_disk(plan, is_full);
             was_full = is_full;
@@ -257,7 +258,7 @@ async fn work(
     // An error means that the node's handle is gone.
     let stopped = async {
         drop(stop.wait_for(|stop| *stop).await);
-        Box::pin(service.flush_archive()).await;
+        Box::pin(evenkeel_node_service::archive::flush_archive(&service.context)).await;
     };
     let guard = revocations::guard(core, endpoint, &plan.identity, &plan.node.trust);
     let gateway = GatewayPort::new(core, plan, service);
@@ -275,7 +276,7 @@ async fn work(
 
 /// The shard's free space: unused page file space plus its share of the space the file can grow into.
 fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
-    let (disk, storage) = (service.shard.disk_use(), &plan.config.storage);
+    let (disk, storage) = (service.context.shard.disk_use(), &plan.config.storage);
     let growth = storage.page_bytes_max.saturating_sub(disk.used_bytes + disk.spare_bytes);
     let ShardStore { directory, sharing_count, .. } = plan.storage();
     let free = free_bytes(directory).unwrap_or(u64::MAX) / sharing_count;
@@ -391,7 +392,7 @@ fn begin_scrub(core: &Core, plan: &ShardPlan, engine: &Engine<CoreDisk, CoreRunt
     runtime.spawn(async move {
         runtime.set_task_name("scrub");
         let report = |fault: &ScrubFault| tracing::error!(node, shard, "disk corruption: {fault}");
-        engine.scrub(|| live.scrub_bytes_per_second(), report).await;
+        engine.scrubber().scrub(|| live.scrub_bytes_per_second(), report).await;
         drop((engine, in_flight));
     });
     ended

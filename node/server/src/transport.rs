@@ -1,9 +1,9 @@
 //! Connects the service to QUIC: frames become requests, and the service's calls use [`Peers`].
 
 use crate::channels::Channels;
+use crate::core_types::CoreService;
 use crate::links::Links;
 use crate::peers::Peers;
-use crate::shard::CoreService;
 use evenkeel_control::{CallError, Reply};
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
@@ -40,7 +40,7 @@ impl QuicTransport {
     pub fn attach(&self, service: &Rc<CoreService>) {
         self.local.replace(Rc::downgrade(service));
         let (runtime, own, peers) =
-            (service.runtime, service.identity.place.shard, Rc::downgrade(&self.peers));
+            (service.context.runtime, service.context.identity.place.shard, Rc::downgrade(&self.peers));
         runtime.spawn(async move {
             while peers.upgrade().map(|peers| peers.close_idle(own)).is_some() {
                 runtime.until_round(IDLE_CHECK_INTERVAL).await;
@@ -87,10 +87,11 @@ impl QuicTransport {
 
 impl Transport for QuicTransport {
     fn request<'a>(&'a self, to: ShardAddr, request: Encoder<'a>) -> Reply<'a, Frame> {
-        let local = self.local.borrow().upgrade().filter(|service| service.identity.place == to);
+        let local = self.local.borrow().upgrade().filter(|service| service.context.identity.place == to);
         let Some(service) = local else { return Box::pin(self.peers.ask(to, request)) };
         let stopped = move || CallError::Unreachable { place: to, reason: "it is shutting down".to_owned() };
-        Box::pin(async move { service.serve_sibling(request(0)).await.ok_or_else(stopped) })
+        let response = service.context.serve_sibling(request(0));
+        Box::pin(async move { response.await.ok_or_else(stopped) })
     }
 
     fn handshake(&self, to: ShardAddr) -> Reply<'_, ()> {
@@ -162,7 +163,7 @@ impl ShardHandler {
 impl Handler for ShardHandler {
     fn opened(&self, connection: &Connection) {
         self.transport.opened(connection);
-        self.service.counts.opened();
+        self.service.context.counts.opened();
     }
 
     fn frames(&self, lane: &Lane, frames: impl Iterator<Item = Frame>) {
@@ -175,7 +176,7 @@ impl Handler for ShardHandler {
     }
 
     fn revoked(&self, connection: &Connection) {
-        self.service.audit_revoked(&QuicTransport::session(connection));
+        self.service.auditor.audit_revoked(&QuicTransport::session(connection));
     }
 
     fn lane_closed(&self, lane: &Lane) {
@@ -195,7 +196,7 @@ impl Handler for ShardHandler {
     fn closed(&self, connection: ConnectionId) {
         self.links.lost(connection);
         if self.transport.closed(connection) {
-            self.service.counts.closed();
+            self.service.context.counts.closed();
         }
     }
 }

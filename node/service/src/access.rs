@@ -4,6 +4,7 @@
 //! An allowed item request neither allocates nor locks. A user is denied only after a refresh, so that a new user, table
 //! or permission works at once.
 
+mod decision;
 pub(crate) mod directory;
 pub(crate) mod follower;
 pub(crate) mod rules;
@@ -11,17 +12,16 @@ pub(crate) mod rules;
 mod tests;
 pub(crate) mod users;
 
-use crate::response::{Rejection, malformed};
-use crate::service::Service;
+use crate::context::ShardContext;
+use crate::response::Rejection;
 use crate::session::{Principal, Session};
+use decision::{Denial, Grant};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::{ENFORCEMENT, SecurityRows};
-use evenkeel_model::{Generation, PartitionId, TableId};
+use evenkeel_model::catalogue::ENFORCEMENT;
 use evenkeel_partition::Page;
 use evenkeel_wire::message::ChangeSecurity;
-use evenkeel_wire::{DecodeError, Frame, Kind, RefusalCode, decode};
+use evenkeel_wire::{Frame, Kind, RefusalCode, decode};
 use rules::{Rule, is_exception, rule};
-use std::sync::Arc;
 use std::time::Duration;
 use users::User;
 
@@ -30,154 +30,139 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 /// A cluster cannot enforce before it has adopted this WAL version.
 const ENFORCEMENT_FROM: u16 = 5;
 
-/// On what terms a request is allowed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Grant {
-    Full,
-    /// Only for the user's own ledger rows, which the handler checks.
-    OwnRows,
+/// Whether a request may run without a task. If not, [`authorize`] decides.
+#[inline]
+pub(crate) fn is_allowed<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Kind,
+    frame: &Frame,
+) -> bool {
+    rule(kind).admits(session.principal)
+        || decide(context, session, kind, frame).is_ok_and(|grant| grant != Grant::OwnRows)
 }
 
-/// Why a request is not allowed.
-#[derive(Debug)]
-enum Denial {
-    /// Its certificate lacks the role.
-    Role,
-    /// Its user lacks a permission.
-    Permission {
-        table: Option<String>,
-        message: String,
-    },
-    /// The directory is not loaded, or lacks the table.
-    Unknown,
-    /// Its partition is not here.
-    Missing(PartitionId, Generation),
-    Malformed(DecodeError),
+/// Authorizes a request. Unknown kinds pass, because they have no handler.
+pub(crate) async fn authorize<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Option<Kind>,
+    frame: &Frame,
+) -> Result<(), Rejection> {
+    let Some(kind) = kind.filter(|&kind| !rule(kind).admits(session.principal)) else { return Ok(()) };
+    if decide(context, session, kind, frame).is_ok() {
+        return Ok(());
+    }
+    Box::pin(reconsider(context, session, kind, frame)).await
 }
 
-impl From<DecodeError> for Denial {
-    fn from(error: DecodeError) -> Denial {
-        Denial::Malformed(error)
+async fn reconsider<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Kind,
+    frame: &Frame,
+) -> Result<(), Rejection> {
+    let mut decision = decide(context, session, kind, frame);
+    if matches!(decision, Err(Denial::Permission { .. } | Denial::Unknown)) {
+        context.runtime.within(REFRESH_TIMEOUT, context.node.directory.refresh()).await;
+        decision = decide(context, session, kind, frame);
+    }
+    decision.map(drop).map_err(|denial| match denial {
+        Denial::Role => denied(context, session, Some(kind), None, &rule(kind).denial(session, kind)),
+        Denial::Permission { table, message } => {
+            denied(context, session, Some(kind), table.as_deref(), &message)
+        }
+        Denial::Unknown if context.directory.get().is_some() => {
+            Rejection::new(RefusalCode::WrongPartition, "the partition's table is not known on this node")
+        }
+        Denial::Unknown => Rejection::new(
+            RefusalCode::Overloaded,
+            "permissions are not loaded yet; retry shortly, or use an administrator's certificate",
+        ),
+        Denial::Missing(id, generation) => context.missing(id, generation),
+        Denial::Malformed(error) => error.into(),
+    })
+}
+
+/// Authorizes a request by its role alone.
+pub(crate) fn require_role<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Option<Kind>,
+) -> Result<(), Rejection> {
+    match kind.filter(|&kind| !rule(kind).admits(session.principal)) {
+        Some(kind) => Err(denied(context, session, Some(kind), None, &rule(kind).denial(session, kind))),
+        None => Ok(()),
     }
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    /// The cluster's security settings, once they are loaded.
-    pub fn security_rows(&self) -> Option<Arc<SecurityRows>> {
-        self.directory.get().map(|snapshot| snapshot.security.clone())
-    }
+/// Records a denial and returns its response.
+pub(crate) fn denied<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Option<Kind>,
+    table: Option<&str>,
+    message: &str,
+) -> Rejection {
+    context.counts.denied.update(|count| count + 1);
+    tracing::debug!(caller = session.caller(), ?kind, table, "access denied");
+    Rejection::new(RefusalCode::Forbidden, message)
+}
 
-    /// The name of a table, if it is known here.
-    pub fn table_name(&self, table: TableId) -> Option<Arc<str>> {
-        self.directory.get()?.tables.get(&table).map(|table| table.name.clone())
-    }
+/// Removes the catalogue rows that an application may not see.
+pub(crate) fn hide_rows<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    page: &mut Page,
+) {
+    let Some(name) = session.user() else { return };
+    let snapshot = context.directory.get();
+    let user = snapshot.as_ref().and_then(|snapshot| User::find(snapshot, name).ok());
+    page.items.retain(|(key, row)| user.as_ref().is_some_and(|user| user.sees_row(key, row)));
+    page.last.take_if(|key| !users::is_listable(key));
+}
 
-    /// Whether a request may run without a task. If not, [`Self::authorize`] decides.
-    #[inline]
-    pub(crate) fn is_allowed(&self, session: &Session, kind: Kind, frame: &Frame) -> bool {
-        rule(kind).admits(session.principal)
-            || self.decide(session, kind, frame).is_ok_and(|grant| grant != Grant::OwnRows)
+/// Decides on a request that its role alone does not allow.
+fn decide<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Kind,
+    frame: &Frame,
+) -> Result<Grant, Denial> {
+    let Some(name) = session.user() else { return decide_without_user(context, session, kind, frame) };
+    if !matches!(rule(kind), Rule::Items | Rule::Tables) {
+        return Err(Denial::Role);
     }
+    let table_of = |id, generation| {
+        let partition = context.shard.serving(id, generation).or_else(|| context.shard.children(id).pop());
+        partition.map(|partition| partition.row().table)
+    };
+    let snapshot = context.directory.get().ok_or(Denial::Unknown)?;
+    User::find(&snapshot, name)?.check(kind, frame, &table_of)
+}
 
-    /// Authorizes a request. Unknown kinds pass, because they have no handler.
-    pub(crate) async fn authorize(
-        &self,
-        session: &Session,
-        kind: Option<Kind>,
-        frame: &Frame,
-    ) -> Result<(), Rejection> {
-        let Some(kind) = kind.filter(|&kind| !rule(kind).admits(session.principal)) else { return Ok(()) };
-        if self.decide(session, kind, frame).is_ok() {
-            return Ok(());
-        }
-        Box::pin(self.reconsider(session, kind, frame)).await
+/// Until enforcement is on, a certificate without a user counts as an administrator's.
+fn decide_without_user<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Kind,
+    frame: &Frame,
+) -> Result<Grant, Denial> {
+    if is_exception(session.principal, kind, frame) {
+        return Ok(Grant::Full);
     }
-
-    async fn reconsider(&self, session: &Session, kind: Kind, frame: &Frame) -> Result<(), Rejection> {
-        let mut decision = self.decide(session, kind, frame);
-        if matches!(decision, Err(Denial::Permission { .. } | Denial::Unknown)) {
-            self.runtime.within(REFRESH_TIMEOUT, self.node.directory.refresh()).await;
-            decision = self.decide(session, kind, frame);
-        }
-        decision.map(drop).map_err(|denial| match denial {
-            Denial::Role => self.denied(session, Some(kind), None, &rule(kind).denial(session, kind)),
-            Denial::Permission { table, message } => {
-                self.denied(session, Some(kind), table.as_deref(), &message)
-            }
-            Denial::Unknown if self.directory.get().is_some() => {
-                Rejection::new(RefusalCode::WrongPartition, "the partition's table is not known on this node")
-            }
-            Denial::Unknown => Rejection::new(
-                RefusalCode::Overloaded,
-                "permissions are not loaded yet; retry shortly, or use an administrator's certificate",
-            ),
-            Denial::Missing(id, generation) => self.missing(id, generation),
-            Denial::Malformed(error) => malformed(error),
-        })
+    let locks_itself_out = decode::<ChangeSecurity>(frame).is_ok_and(|change| change.name == ENFORCEMENT);
+    if locks_itself_out || !rule(kind).admits(Principal { is_admin: true, ..Principal::default() }) {
+        return Err(Denial::Role);
     }
-
-    /// Authorizes a request by its role alone.
-    pub(crate) fn require_role(&self, session: &Session, kind: Option<Kind>) -> Result<(), Rejection> {
-        match kind.filter(|&kind| !rule(kind).admits(session.principal)) {
-            Some(kind) => Err(self.denied(session, Some(kind), None, &rule(kind).denial(session, kind))),
-            None => Ok(()),
-        }
+    match context.directory.get() {
+        Some(snapshot) if snapshot.is_enforced => return Err(Denial::Role),
+        None if context.shard.log_version() >= ENFORCEMENT_FROM => return Err(Denial::Unknown),
+        _ => {}
     }
-
-    /// Records a denial and returns its response.
-    pub(crate) fn denied(
-        &self,
-        session: &Session,
-        kind: Option<Kind>,
-        table: Option<&str>,
-        message: &str,
-    ) -> Rejection {
-        self.counts.denied.update(|count| count + 1);
-        tracing::debug!(caller = session.caller(), ?kind, table, "access denied");
-        Rejection::new(RefusalCode::Forbidden, message)
+    context.counts.unenforced.update(|count| count + 1);
+    if let Some(address) = session.address().filter(|_| !session.is_reported.replace(true)) {
+        tracing::info!(%address, caller = session.caller(), ?kind, "enforcement would deny this certificate");
     }
-
-    /// Removes the catalogue rows that an application may not see.
-    pub(crate) fn hide_rows(&self, session: &Session, page: &mut Page) {
-        let Some(name) = session.user() else { return };
-        let snapshot = self.directory.get();
-        let user = snapshot.as_ref().and_then(|snapshot| User::find(snapshot, name).ok());
-        page.items.retain(|(key, row)| user.as_ref().is_some_and(|user| user.sees_row(key, row)));
-        page.last.take_if(|key| !users::is_listable(key));
-    }
-
-    /// Decides on a request that its role alone does not allow.
-    fn decide(&self, session: &Session, kind: Kind, frame: &Frame) -> Result<Grant, Denial> {
-        let Some(name) = session.user() else { return self.decide_without_user(session, kind, frame) };
-        if !matches!(rule(kind), Rule::Items | Rule::Tables) {
-            return Err(Denial::Role);
-        }
-        let table_of = |id, generation| {
-            let partition = self.shard.serving(id, generation).or_else(|| self.shard.children(id).pop());
-            partition.map(|partition| partition.row().table)
-        };
-        let snapshot = self.directory.get().ok_or(Denial::Unknown)?;
-        User::find(&snapshot, name)?.check(kind, frame, &table_of)
-    }
-
-    /// Until enforcement is on, a certificate without a user counts as an administrator's.
-    fn decide_without_user(&self, session: &Session, kind: Kind, frame: &Frame) -> Result<Grant, Denial> {
-        if is_exception(session.principal, kind, frame) {
-            return Ok(Grant::Full);
-        }
-        let locks_itself_out = decode::<ChangeSecurity>(frame).is_ok_and(|change| change.name == ENFORCEMENT);
-        if locks_itself_out || !rule(kind).admits(Principal { is_admin: true, ..Principal::default() }) {
-            return Err(Denial::Role);
-        }
-        match self.directory.get() {
-            Some(snapshot) if snapshot.is_enforced => return Err(Denial::Role),
-            None if self.shard.log_version() >= ENFORCEMENT_FROM => return Err(Denial::Unknown),
-            _ => {}
-        }
-        self.counts.unenforced.update(|count| count + 1);
-        if let Some(address) = session.address().filter(|_| !session.is_reported.replace(true)) {
-            tracing::info!(%address, caller = session.caller(), ?kind, "enforcement would deny this certificate");
-        }
-        Ok(Grant::Full)
-    }
+    Ok(Grant::Full)
 }

@@ -6,6 +6,7 @@ mod maintenance;
 mod retention;
 
 pub use attachment::{Attachment, uses_store};
+pub use flush::flush_archive;
 pub(crate) use maintenance::maintain;
 
 use crate::settings::LiveSettings;
@@ -88,7 +89,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         let parts = archive.map(|archive| {
             if !archive.attachment.is_on() {
                 // No archiver will read the WAL.
-                engine.hold_log(engine.next_frame());
+                engine.wal().hold_log(engine.wal().next_frame());
             }
             let verifier = ArchiveVerifier::new(archive.store_proxy.clone());
             Parts { archive, live, engine: engine.clone(), background, verifier }
@@ -106,8 +107,8 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         let Some(parts) = &self.parts else { return };
         if !parts.archive.attachment.is_on() {
             // Segments that are held for a future archiver would block the rotation of a data key.
-            if parts.engine.oldest_key_id().is_some() {
-                parts.engine.hold_log(parts.engine.next_frame());
+            if parts.engine.key_rotation().oldest_key_id().is_some() {
+                parts.engine.wal().hold_log(parts.engine.wal().next_frame());
             }
             return;
         }
@@ -121,7 +122,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             reference_bytes_per_second: Box::new(move || live.reference_bytes_per_second()),
         };
         let (shard, engine) = (Rc::clone(shard), parts.engine.clone());
-        engine.keep_fresh(archive.fresh_bytes);
+        engine.wal().keep_fresh(archive.fresh_bytes);
         let archiver = Archiver::new(
             archive.cluster,
             shard,

@@ -8,17 +8,18 @@ mod trails;
 
 use crate::access::rules::{Rule, rule};
 use crate::access::users::table_in;
-use crate::response::{Rejection, malformed};
-use crate::service::Service;
+use crate::context::ShardContext;
+use crate::control_host::ControlHost;
+use crate::response::{Rejection, Response};
 use crate::session::Session;
-use actions::{ItemAccess, catalogue_read, describe, is_action, item_access, item_keys, unmet_condition};
-use bytes::Bytes;
+use actions::{
+    ItemAccess, add_table, catalogue_read, describe, is_action, item_access, item_keys, unmet_condition,
+};
 use evenkeel_audit::{
-    Budget, Category, Event, Identity, Outcome, Queue, Quotas, Source, Trail, key_parameter,
+    BATCH_BYTES_MAX, Budget, Category, Event, Identity, Outcome, Queue, Quotas, Source, Trail, key_parameter,
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::split_table_security_name;
-use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::{Attributes, ShardAddr, TableId};
@@ -31,18 +32,6 @@ use std::sync::Arc;
 
 /// The catalogue stores events once its leader has adopted this WAL version. Until then they wait in the queues.
 const AUDIT_FROM: u16 = 5;
-
-type Response = Result<Bytes, Rejection>;
-
-/// A shard's audit state.
-#[derive(Default)]
-pub(crate) struct Audit {
-    queue: Queue,
-    leader: Cell<Option<ShardAddr>>,
-    /// Used on the catalogue's leader.
-    budget: RefCell<Budget>,
-    quotas: RefCell<Quotas>,
-}
 
 fn identity(session: &Session) -> Identity {
     let sender = session.user().map_or_else(|| Identity::certificate(&session.caller()), Identity::user);
@@ -103,18 +92,39 @@ fn reporter(session: &Session) -> String {
         .map_or_else(|| session.caller(), |address| format!("{} at {}", session.caller(), address.ip()))
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// Records a shard's audit events, and stores those of the cluster on the catalogue's leader.
+pub struct Auditor<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    control: Rc<ControlHost<D, R>>,
+    queue: Queue,
+    leader: Cell<Option<ShardAddr>>,
+    budget: RefCell<Budget>,
+    quotas: RefCell<Quotas>,
+}
+
+impl<D: Disk, R: Runtime> Auditor<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>, control: Rc<ControlHost<D, R>>) -> Self {
+        Self {
+            queue: Queue::default(),
+            leader: Cell::default(),
+            budget: RefCell::default(),
+            quotas: RefCell::default(),
+            context,
+            control,
+        }
+    }
+
     /// Whether a request must run in [`Self::dispatch_management`].
     #[inline]
     pub(crate) fn is_management(&self, kind: Option<Kind>) -> bool {
-        kind.is_some_and(is_management) && self.node.directory.is_followed()
+        kind.is_some_and(is_management) && self.context.node.directory.is_followed()
     }
 
     /// Runs and records a management request.
     pub(crate) async fn dispatch_management(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
         let kind = Kind::from_number(frame.header.kind);
-        if !is_action(frame, self.identity.place.shard) {
-            return self.dispatch(session, kind, frame).await;
+        if !is_action(frame, self.context.identity.place.shard) {
+            return self.context.dispatch(session, frame).await;
         }
         let (response, event) = self.dispatch_as(self.event(session, frame), session, frame).await;
         if let Some(event) = event.filter(|_| !is_repeated(&response) && !is_denial(&response)) {
@@ -125,7 +135,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 {
                     self.store_event(event).await
                 }
-                _ => self.audit.queue.push(with_outcome(event, &response)),
+                _ => self.queue.push(with_outcome(event, &response)),
             }
         }
         response
@@ -133,11 +143,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Runs a management request for a router's user. The router records failures itself.
     pub(crate) async fn on_behalf(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
-        let request = decode::<OnBehalf>(frame).map_err(malformed)?;
+        let request = decode::<OnBehalf>(frame)?;
         let inner = open_whole(frame.body.slice_ref(&request.frame)).ok();
         let inner = inner.filter(|inner| Kind::from_number(inner.header.kind).is_some_and(is_management));
         let inner = inner.ok_or_else(|| invalid("OnBehalf must contain a management request"))?;
-        let (claimed, own) = (trails::decode_event(&request.event)?, self.event(session, &inner));
+        let (claimed, own) = (decode_event(&request.event)?, self.event(session, &inner));
         let mut event = Event {
             event_time: own.event_time,
             event_category: own.event_category,
@@ -158,7 +168,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         {
             match Kind::from_number(inner.header.kind) {
                 Some(Kind::ChangeReplicas) => self.store_event(event).await,
-                _ => self.audit.queue.push(event),
+                _ => self.queue.push(event),
             }
         }
         response
@@ -171,7 +181,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         session: &Session,
         frame: &Frame,
     ) -> (Response, Option<Event>) {
-        let request = Box::pin(self.dispatch(session, Kind::from_number(frame.header.kind), frame));
+        let request = Box::pin(self.context.dispatch(session, frame));
         match self.audit_control() {
             Ok(control) => control.audited(event, request).await,
             Err(_) => (request.await, Some(event)),
@@ -181,18 +191,21 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     /// What a request accesses, if that is a data event. Such a request runs as a task.
     #[inline]
     pub(crate) fn audited_access(&self, session: &Session, frame: &Frame) -> Option<(ItemAccess, Arc<str>)> {
-        if !session.is_native() || self.directory.get()?.audited.is_empty() {
+        if !session.is_native() || self.context.directory.get()?.audited.is_empty() {
             return None;
         }
         let access = item_access(frame)?;
-        let (table, snapshot) = (self.table_of(&access)?, self.directory.get()?);
+        let (table, snapshot) = (self.table_of(&access)?, self.context.directory.get()?);
         let name = &snapshot.tables.get(&table)?.name;
         snapshot.audited.includes(name.split(':').next()?, access.is_write).then(|| (access, name.clone()))
     }
 
     fn table_of(&self, &ItemAccess { partition, generation, .. }: &ItemAccess) -> Option<TableId> {
-        let replica =
-            self.shard.serving(partition, generation).or_else(|| self.shard.children(partition).pop());
+        let replica = self
+            .context
+            .shard
+            .serving(partition, generation)
+            .or_else(|| self.context.shard.children(partition).pop());
         Some(replica?.row().table)
     }
 
@@ -207,7 +220,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         response: &Response,
     ) {
         if is_denial(response) {
-            self.audit.queue.push(with_outcome(self.event(session, frame), response));
+            self.queue.push(with_outcome(self.event(session, frame), response));
         } else if let Some((access, table)) =
             access.or_else(|| self.audited_access(session, frame)).filter(|_| !is_repeated(response))
         {
@@ -218,7 +231,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let keys = self.audited_keys(&access, frame).unwrap_or_default();
             for key in keys.iter().map(|key| Some(key_parameter(key))).chain(keys.is_empty().then_some(None))
             {
-                self.audit.queue.record(
+                self.queue.record(
                     Trail::Data,
                     Some(&name),
                     (sender, access.action, &table, outcome, &key),
@@ -235,7 +248,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// The keys of a request's items, if its table records them.
     fn audited_keys(&self, access: &ItemAccess, frame: &Frame) -> Option<Vec<Attributes>> {
-        let (table, snapshot) = (self.table_of(access)?, self.directory.get()?);
+        let (table, snapshot) = (self.table_of(access)?, self.context.directory.get()?);
         let schema =
             &snapshot.tables.get(&table).filter(|table| snapshot.audited.has_keys(&table.name))?.schema;
         let named = |key: &Vec<u8>| {
@@ -254,11 +267,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Records a connection attempt with a revoked certificate.
     pub fn audit_revoked(&self, session: &Session) {
-        self.audit.queue.push(revoked_event(self.now_ms(), session));
+        self.queue.push(revoked_event(self.context.now_ms(), session));
     }
 
     fn event(&self, session: &Session, frame: &Frame) -> Event {
-        let mut event = request_event(self.now_ms(), session, &frame.header);
+        let mut event = request_event(self.context.now_ms(), session, &frame.header);
         if let Some(action) = catalogue_read(frame) {
             action.clone_into(&mut event.event_name);
             decode::<Get>(frame)
@@ -268,37 +281,30 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 .for_each(|table| add_table(&mut event, table));
         } else if let Some(access) = item_access(frame) {
             (event.event_name, event.event_category) = (access.action.to_owned(), Category::Data);
-            match self.table_of(&access).and_then(|table| self.table_name(table)) {
+            match self.table_of(&access).and_then(|table| self.context.table_name(table)) {
                 Some(table) => add_table(&mut event, &table),
                 None => event.add_resource("partition", access.partition),
             }
         }
         if let Ok(change) = decode::<ChangeSecurity>(frame)
             && let Some(table) =
-                split_table_security_name(&change.name).and_then(|(id, _)| self.table_name(id))
+                split_table_security_name(&change.name).and_then(|(id, _)| self.context.table_name(id))
         {
             add_table(&mut event, &table);
         }
         // A malformed request keeps the name of its kind.
-        let _ = describe(&mut event, frame, self.identity.place.node);
+        let _ = describe(&mut event, frame, self.context.identity.place.node);
         event
     }
-
-    fn now_ms(&self) -> u64 {
-        self.runtime.wall_ns() / 1_000_000
-    }
-}
-
-/// Adds a table, or the table and name of a global index.
-fn add_table(event: &mut Event, name: &str) {
-    let name = remnant_of(name).unwrap_or(name);
-    let index = name.split_once(':').filter(|(table, _)| !table.is_empty());
-    let table = format!("{:.255}", index.map_or(name, |(table, _)| table));
-    event.add_resource("table", &table);
-    event.add_parameter("tableName", table);
-    index.into_iter().for_each(|(_, index)| event.add_parameter("indexName", format!("{index:.255}")));
 }
 
 fn invalid(message: impl Into<String>) -> Rejection {
     Rejection::new(RefusalCode::Invalid, message)
+}
+
+pub(super) fn decode_event(line: &str) -> Result<Event, Rejection> {
+    if line.len() > BATCH_BYTES_MAX {
+        return Err(invalid(format!("an audit event exceeds {BATCH_BYTES_MAX} bytes")));
+    }
+    Event::decode(line).map_err(invalid)
 }

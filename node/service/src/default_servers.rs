@@ -4,14 +4,12 @@
 //! A node advertises a first shard only after that has confirmed a complete map, so clients are not sent to one that is
 //! loading or runs an earlier release.
 
-use crate::service::Service;
+use crate::context::ShardContext;
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{AskMetadata, ClusterMap, MapNode, MetadataState};
-use std::rc::Rc;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Each server polls every node and follows the catalogue's leader, so a limit keeps that traffic linear in the nodes.
@@ -20,16 +18,6 @@ const SERVERS_MAX: usize = 64;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Confirmed servers are probed in every Nth round.
 const RECHECK_ROUNDS: u64 = 4;
-
-/// The confirmed servers, shared by a node's shards.
-#[derive(Default)]
-pub(crate) struct ConfirmedServers(Mutex<Vec<ShardAddr>>);
-
-impl ConfirmedServers {
-    pub fn lock(&self) -> MutexGuard<'_, Vec<ShardAddr>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// The nodes whose first shards serve. A node that joins or leaves displaces at most one other.
 pub(crate) fn selected(map: &ClusterMap) -> Vec<&MapNode> {
@@ -42,25 +30,25 @@ pub(crate) fn selected(map: &ClusterMap) -> Vec<&MapNode> {
 }
 
 /// Keeps the node's confirmed servers current, if this is its first shard.
-pub(crate) async fn probe_servers<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
-    if service.identity.place.shard != ShardId(0) {
+pub(crate) async fn probe_servers<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
+    if context.identity.place.shard != ShardId(0) {
         return;
     }
     for round in 0_u64.. {
-        service.runtime.until_round(PROBE_INTERVAL).await;
-        let (map, is_default) = (service.identity.nodes.map(), service.node.settings.metadata().is_empty());
+        context.runtime.until_round(PROBE_INTERVAL).await;
+        let (map, is_default) = (context.identity.nodes.map(), context.node.settings.metadata().is_empty());
         let up = selected(&map).into_iter().filter(|node| is_default && node.life == NodeStatus::Up);
         let places = up.map(|node| ShardAddr { node: node.address.id, shard: ShardId(0) });
         let probe = |place: ShardAddr| async move {
             let is_due = (round + u64::from(place.node.0)).is_multiple_of(RECHECK_ROUNDS);
-            if !is_due && service.node.servers.lock().contains(&place) {
+            if !is_due && context.node.servers.lock().contains(&place) {
                 return Some(place);
             }
-            let response = service.ask_shard(place, &AskMetadata {}).await?;
+            let response = context.ask_shard(place, &AskMetadata {}).await?;
             decode::<MetadataState>(&response).ok()?.is_whole.then_some(place)
         };
         let confirmed = all(places.filter(|place| !map.catalogue.contains(place)).map(probe)).await;
-        *service.node.servers.lock() = confirmed.into_iter().flatten().collect();
+        *context.node.servers.lock() = confirmed.into_iter().flatten().collect();
     }
 }
 

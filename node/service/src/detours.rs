@@ -4,13 +4,12 @@
 //! only to a shard that has just responded, so a dead leader neither delays it nor makes its outcome unknown.
 
 use crate::access::rules::{Rule, rule};
+use crate::context::ShardContext;
 use crate::limits::PEER_CALL_TIMEOUT;
 use crate::mutants::DETOUR_DECLINED;
-use crate::relay::seal;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use crate::response::{Rejection, Response, reply};
 use crate::session::{Principal, Session};
-use bytes::Bytes;
+use crate::transport::seal;
 use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeId, ShardAddr};
@@ -31,13 +30,6 @@ const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 /// Leaves room for the client's identity.
 const REQUEST_BYTES_MAX: usize = BODY_BYTES_MAX - 4096;
 
-/// The detours through one shard.
-#[derive(Default)]
-pub(crate) struct Detours {
-    destinations: RefCell<BTreeMap<ShardAddr, Rc<Destination>>>,
-    in_flight_bytes: Cell<usize>,
-}
-
 /// A probe in flight holds a reference.
 #[derive(Default)]
 struct Destination {
@@ -48,18 +40,29 @@ fn declined(reason: String) -> Rejection {
     Rejection::new(RefusalCode::Unsupported, reason)
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// The detours through one shard.
+pub(crate) struct Detours<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    destinations: RefCell<BTreeMap<ShardAddr, Rc<Destination>>>,
+    in_flight_bytes: Cell<usize>,
+}
+
+impl<D: Disk, R: Runtime> Detours<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
+        Self { destinations: RefCell::default(), in_flight_bytes: Cell::default(), context }
+    }
+
     /// Handles the first leg.
-    pub(crate) async fn detour(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let request = decode::<Detour>(frame).map_err(malformed)?;
+    pub(crate) async fn detour(&self, session: &Session, frame: &Frame) -> Response {
+        let request = decode::<Detour>(frame)?;
         let (to, bytes) = (ShardAddr::from(&request.to), request.frame.len());
         if bytes > REQUEST_BYTES_MAX
             || !self.is_responding(to)
-            || self.runtime.mutant_enabled(DETOUR_DECLINED)
+            || self.context.runtime.mutant_enabled(DETOUR_DECLINED)
         {
             return Err(declined(format!("cannot pass the request on to {to}")));
         }
-        let in_flight = &self.detours.in_flight_bytes;
+        let in_flight = &self.in_flight_bytes;
         if in_flight.get() >= IN_FLIGHT_BYTES_MAX {
             return Err(declined(format!("too many requests are being passed on to {to}")));
         }
@@ -75,7 +78,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             address: session.address(),
             frame: &request.frame,
         };
-        match self.transport.ask(to, &detoured).await {
+        match self.context.transport.ask(to, &detoured).await {
             Ok(response) => Ok(seal(&response, frame.header.request_id).into()),
             Err(error) => Err(Rejection::new(RefusalCode::Unknown, error.to_string())),
         }
@@ -83,33 +86,29 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Whether a peer has answered a recent probe. Starts the next one if it is due.
     fn is_responding(&self, to: ShardAddr) -> bool {
-        if !self.shard.is_peer(to) {
+        if !self.context.shard.is_peer(to) {
             return false;
         }
-        let mut destinations = self.detours.destinations.borrow_mut();
+        let mut destinations = self.destinations.borrow_mut();
         let destination = destinations.entry(to).or_default();
         let age_ns = destination
             .responded_ns
             .get()
-            .map_or(u64::MAX, |at_ns| self.runtime.now_ns().saturating_sub(at_ns));
+            .map_or(u64::MAX, |at_ns| self.context.runtime.now_ns().saturating_sub(at_ns));
         if age_ns >= PROBE_INTERVAL_NS && Rc::strong_count(destination) == 1 {
             let (destination, transport, runtime) =
-                (destination.clone(), self.transport.clone(), self.runtime.clone());
-            self.runtime.spawn(async move {
+                (destination.clone(), self.context.transport.clone(), self.context.runtime.clone());
+            self.context.runtime.spawn(async move {
                 let response = transport.ask(to, &AskClock {}).await;
                 destination.responded_ns.set(response.ok().map(|_| runtime.now_ns()));
             });
         }
-        age_ns < CONFIRMED_NS + 2 * self.shard.round_trip_ns()
+        age_ns < CONFIRMED_NS + 2 * self.context.shard.round_trip_ns()
     }
 
     /// Handles the second leg.
-    pub(crate) async fn detoured(
-        self: &Rc<Self>,
-        sender: &Session,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        let detoured = decode::<Detoured>(frame).map_err(malformed)?;
+    pub(crate) async fn detoured(&self, sender: &Session, frame: &Frame) -> Response {
+        let detoured = decode::<Detoured>(frame)?;
         let mut request = open_whole(frame.body.slice_ref(&detoured.frame))
             .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
         if !Kind::from_number(request.header.kind).is_some_and(|kind| self.may_pass_on(sender, kind)) {
@@ -124,11 +123,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let at = address.map(|address| format!(" at {}", address.ip().to_canonical())).unwrap_or_default();
         let problem =
             format!("{}{at} cannot reach it, and sends through {}", client.caller(), sender.caller());
-        self.shard.health().record(Job::Path, None, &Err::<(), _>(problem));
+        self.context.shard.health().record(Job::Path, None, &Err::<(), _>(problem));
         request.header.request_id = frame.header.request_id;
         request.header.timeout_us = request.header.timeout_us.min(PEER_CALL_TIMEOUT.as_micros() as u64);
-        let response = Rc::clone(self).serve_one(client, request).await;
-        response.ok_or_else(|| Rejection::new(RefusalCode::Unknown, "the leader is shutting down"))
+        let response = self.context.serve_one(client, request).await;
+        response.map_err(|_| Rejection::new(RefusalCode::Unknown, "the leader is shutting down"))
     }
 
     /// A node gains no permission by naming a client. It may pass on what it could send itself, and changes of tables if
@@ -138,17 +137,17 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             _ if matches!(kind, Kind::Detour | Kind::Hello) => false,
             Rule::Anyone | Rule::Items | Rule::Monitor | Rule::RouterOrNode => true,
             Rule::Tables | Rule::Router | Rule::RouterOnly => {
-                self.catalogue().iter().any(|holder| sender.principal.may_be(holder.node))
+                self.context.catalogue().iter().any(|holder| sender.principal.may_be(holder.node))
             }
             Rule::Admin | Rule::Node | Rule::Never => false,
         }
     }
+}
 
-    /// Helps a client whose DNS fails or is stale.
-    pub(crate) fn locate_node(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let node = NodeId::from(&decode::<LocateNode>(frame).map_err(malformed)?.node);
-        let paths = self.transport.paths().into_iter().filter(|path| path.to.node == node);
-        let addresses: BTreeSet<_> = paths.map(|path| path.address.to_canonical()).collect();
-        Ok(reply(&frame.header, &NodeLocation { addresses: addresses.into_iter().collect() }))
-    }
+/// Helps a client whose DNS fails or is stale.
+pub(crate) fn locate_node<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let node = NodeId::from(&decode::<LocateNode>(frame)?.node);
+    let paths = context.transport.paths().into_iter().filter(|path| path.to.node == node);
+    let addresses: BTreeSet<_> = paths.map(|path| path.address.to_canonical()).collect();
+    Ok(reply(&frame.header, &NodeLocation { addresses: addresses.into_iter().collect() }))
 }

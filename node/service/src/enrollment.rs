@@ -11,7 +11,7 @@ pub(crate) mod member;
 pub use applicant::{Applicant, Assignment};
 pub use bootstrap::Bootstrap;
 
-use crate::service::Service;
+use crate::heartbeat::Heartbeats;
 use crate::transport::{Encoder, encoder, refusal_text};
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
@@ -71,10 +71,14 @@ async fn sample(runtime: &impl Runtime, seeds: &dyn Seeds) -> Vec<Result<SocketA
 
 /// Learns addresses from the seeds whenever heartbeats get no response, since the catalogue's leader may have moved. Never
 /// returns.
-pub async fn discover<D: Disk, R: Runtime>(service: &Service<D, R>, seeds: &dyn Seeds) {
-    let (runtime, own, nodes) = (&service.runtime, service.identity.place.node, &service.identity.nodes);
+pub async fn discover<D: Disk, R: Runtime>(heartbeats: &Heartbeats<D, R>, seeds: &dyn Seeds) {
+    let (runtime, own, nodes) = (
+        &heartbeats.context.runtime,
+        heartbeats.context.identity.place.node,
+        &heartbeats.context.identity.nodes,
+    );
     let is_lost = || {
-        service
+        heartbeats
             .acknowledged_ns
             .get()
             .is_none_or(|at_ns| runtime.now_ns() > at_ns + LOST_AFTER.as_nanos() as u64)
@@ -93,7 +97,8 @@ pub async fn discover<D: Disk, R: Runtime>(service: &Service<D, R>, seeds: &dyn 
         }
     };
     // Without a quorum every shard does this. A node's rate of handshakes must not grow with its shards.
-    let (mut pause, pause_max) = (RETRY_INTERVAL, RETRY_INTERVAL * 2 * service.node.inboxes.len() as u32);
+    let (mut pause, pause_max) =
+        (RETRY_INTERVAL, RETRY_INTERVAL * 2 * heartbeats.context.node.inboxes.len() as u32);
     let jittered = |pause: Duration| Duration::from_micros(runtime.random() % pause.as_micros() as u64);
     loop {
         while is_lost() {

@@ -3,11 +3,11 @@
 //! Nodes cannot connect to routers, so a call waits in the memory of the receiving catalogue leader until a router polls
 //! for it. That router authorizes and executes it. Outcomes are kept for a while, because gateways may deliver twice.
 
-use crate::gateway::Origin;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::context::ShardContext;
+use crate::gateway::{Gateway, Origin};
+use crate::identity::CATALOGUE_GENERATION;
+use crate::response::{Rejection, Response, reply};
 use crate::transport::refusal_text;
-use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{
@@ -59,6 +59,7 @@ impl CallQueue {
         }
         let expires_ns = now_ns + DELIVERY_TIMEOUT.as_nanos() as u64;
         entries.push_back(Entry { id: call.id, expires_ns, call: Some(call), outcome: None });
+        assert!(entries.len() <= CALLS_MAX, "the queue is bounded");
         self.changed.notify_waiters();
     }
 
@@ -102,75 +103,90 @@ fn check_size(frame: &Frame) -> Result<(), Rejection> {
     Ok(())
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// A shard's part in forwarded calls.
+pub(crate) struct CallRelay<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    gateway: Rc<Gateway<D, R>>,
+    queue: CallQueue,
+}
+
+impl<D: Disk, R: Runtime> CallRelay<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>, gateway: Rc<Gateway<D, R>>) -> Self {
+        Self { queue: CallQueue::default(), context, gateway }
+    }
+
     /// Sends a local router's call to its region.
-    pub(crate) async fn forward_call(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(crate) async fn forward_call(&self, frame: &Frame) -> Response {
         check_size(frame)?;
-        let request = DeliverCall(decode::<ForwardCall>(frame).map_err(malformed)?.into());
+        let request = DeliverCall(decode::<ForwardCall>(frame)?.into());
         let ForwardCall { region, table, .. } = &request.0;
-        let outcome =
-            match self.call_region(region, table, TrafficClass::Control, CALL_TIMEOUT, &request).await {
-                Ok(response) => outcome_in(&response),
-                Err(RegionError::Denied(reason)) => CallOutcome::Denied(reason),
-                Err(error) => CallOutcome::Unknown(error.to_string()),
-            };
+        let outcome = match self
+            .gateway
+            .call_region(region, table, TrafficClass::Control, CALL_TIMEOUT, &request)
+            .await
+        {
+            Ok(response) => outcome_in(&response),
+            Err(RegionError::Denied(reason)) => CallOutcome::Denied(reason),
+            Err(error) => CallOutcome::Unknown(error.to_string()),
+        };
         Ok(reply(&frame.header, &outcome))
     }
 
     /// On a gateway: passes another region's call to the catalogue leader, and waits for its outcome.
-    pub(crate) async fn receive_call(
-        self: &Rc<Self>,
-        origin: &Origin,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
+    pub(crate) async fn receive_call(&self, origin: &Origin, frame: &Frame) -> Response {
         check_size(frame)?;
         let (region, table) = (origin.region.clone(), origin.table.clone());
         if !origin.forwarding {
             let reason = format!("its pairing with {region} lacks --forward-control-plane");
             return Ok(reply(&frame.header, &CallOutcome::Denied(reason)));
         }
-        let call = ForwardCall::from(&decode::<DeliverCall>(frame).map_err(malformed)?.0);
+        let call = ForwardCall::from(&decode::<DeliverCall>(frame)?.0);
         let (request, mut leader) = (DeliverCall(ForwardCall { region, table, ..call }), None);
         let delivery = async {
             loop {
-                match self.ask_leader(&mut leader, &request, Kind::CallOutcome).await.as_ref().map(outcome_in)
+                match self
+                    .context
+                    .ask_leader(&mut leader, &request, Kind::CallOutcome)
+                    .await
+                    .as_ref()
+                    .map(outcome_in)
                 {
-                    None | Some(CallOutcome::Unknown(_)) => self.runtime.sleep(RETRY_PAUSE).await,
+                    None | Some(CallOutcome::Unknown(_)) => self.context.runtime.sleep(RETRY_PAUSE).await,
                     Some(outcome) => return outcome,
                 }
             }
         };
-        let outcome = self.runtime.within(DELIVERY_TIMEOUT, Box::pin(delivery)).await;
+        let outcome = self.context.runtime.within(DELIVERY_TIMEOUT, Box::pin(delivery)).await;
         Ok(reply(&frame.header, &outcome.unwrap_or_else(unanswered)))
     }
 
-    pub(crate) async fn deliver_call(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let call = ForwardCall::from(&decode::<DeliverCall>(frame).map_err(malformed)?.0);
+    pub(crate) async fn deliver_call(&self, frame: &Frame) -> Response {
+        let call = ForwardCall::from(&decode::<DeliverCall>(frame)?.0);
         let (queue, id) = (self.call_queue()?, call.id);
-        queue.offer(call, self.runtime.now_ns());
-        let outcome = self.runtime.within(POLL_TIMEOUT, queue.until(|| queue.outcome(id))).await;
+        queue.offer(call, self.context.runtime.now_ns());
+        let outcome = self.context.runtime.within(POLL_TIMEOUT, queue.until(|| queue.outcome(id))).await;
         Ok(reply(&frame.header, &outcome.unwrap_or_else(unanswered)))
     }
 
-    pub(crate) async fn take_call(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        decode::<TakeCall>(frame).map_err(malformed)?;
+    pub(crate) async fn take_call(&self, frame: &Frame) -> Response {
+        decode::<TakeCall>(frame)?;
         let queue = self.call_queue()?;
-        let call = self.runtime.within(POLL_TIMEOUT, queue.until(|| queue.take(self.runtime.now_ns()))).await;
+        let call = self
+            .context
+            .runtime
+            .within(POLL_TIMEOUT, queue.until(|| queue.take(self.context.runtime.now_ns())))
+            .await;
         Ok(reply(&frame.header, &TakenCall(call)))
     }
 
-    pub(crate) fn finish_call(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let request = decode::<FinishCall>(frame).map_err(malformed)?;
+    pub(crate) fn finish_call(&self, frame: &Frame) -> Response {
+        let request = decode::<FinishCall>(frame)?;
         self.call_queue()?.finish(request.id.into(), (&request.outcome).into());
         Ok(reply(&frame.header, &Done {}))
     }
 
     fn call_queue(&self) -> Result<&CallQueue, Rejection> {
-        let catalogue = self.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
-        match catalogue.serves() {
-            true => Ok(&self.forwarded_calls),
-            false => Err(Rejection::Elsewhere(Box::new(catalogue.redirect()))),
-        }
+        self.context.leader(PartitionId::CATALOGUE, CATALOGUE_GENERATION).map(|_| &self.queue)
     }
 }
 

@@ -3,11 +3,21 @@
 //! Clients address the parent until they refresh their routes. Meanwhile the children serve those requests on every
 //! core that has them.
 
-use crate::mutants::ABSENT_CHILD_SKIPPED;
+use crate::context::ShardContext;
+use crate::item_request::{KeyRequest, leader_timeout};
+use crate::mutants::{ABSENT_CHILD_SKIPPED, KEY_NOT_FORWARDED};
+use crate::response::Rejection;
+use crate::session::Session;
+use evenkeel_control::Nodes;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, PartitionId};
-use evenkeel_partition::{Partition, Shard};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
+use evenkeel_partition::{Partition, Redirect, Shard};
+use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
+use evenkeel_wire::message::{LookupResponse, LookupResult, NodeAddress, PartitionLocation, RouteVersion};
+use std::borrow::Cow;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The local replicas that serve a range of a partition, in key order: its own or, after a split, those of the
 /// overlapping children. `None` if part of the range may be elsewhere.
@@ -36,6 +46,119 @@ pub fn owners<D: Disk, R: Runtime>(
         children.len() == 2 || children.iter().any(is_inside) || runtime.mutant_enabled(ABSENT_CHILD_SKIPPED);
     children.retain(touches);
     (is_all_here && !children.is_empty()).then_some(children)
+}
+
+/// A partition's route, leader first. `None` without a known leader, and for the catalogue, which clients do not look
+/// up.
+fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<PartitionLocation> {
+    let leader = redirect.leader.filter(|_| row.id != PartitionId::CATALOGUE)?;
+    let mut descriptors: Vec<ReplicaDescriptor> = redirect.members.descriptors().collect();
+    descriptors.sort_by_key(|descriptor| descriptor.member != leader);
+    let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+        descriptors
+            .iter()
+            .filter(|descriptor| descriptor.kind == kind)
+            .map(|descriptor| descriptor.place)
+            .collect()
+    };
+    let version = redirect.members.configuration.version;
+    Some(PartitionLocation {
+        table: row.table,
+        lower: row.lower.clone(),
+        upper: row.upper.clone(),
+        word: RouteVersion { partition: row.id, generation: row.generation, version, ballot },
+        copies: that_keep(MemberKind::Storage),
+        logs: that_keep(MemberKind::Log),
+    })
+}
+
+/// The response that carries this route.
+fn told(route: PartitionLocation, known: &Nodes) -> LookupResponse<'static> {
+    let mut nodes: Vec<Cow<'static, NodeAddress>> = Vec::new();
+    for place in route.copies.iter().chain(&route.logs) {
+        if nodes.iter().all(|node| node.id != place.node) {
+            nodes.extend(known.get(place.node).map(Cow::<NodeAddress>::Owned));
+        }
+    }
+    let answer = LookupResult { table: None, route: Some(route) };
+    LookupResponse { tables: Vec::new(), nodes, answers: vec![answer] }
+}
+
+impl<D: Disk, R: Runtime> ShardContext<D, R> {
+    /// The local replica that currently owns the key.
+    pub(crate) fn owner(&self, asked: &KeyRequest<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
+        let owner = self.shard.owner(asked.id, asked.generation, asked.key);
+        let owner = owner
+            .filter(|owner| !self.runtime.mutant_enabled(KEY_NOT_FORWARDED) || owner.row().id == asked.id);
+        owner.ok_or_else(|| self.missing(asked.id, asked.generation))
+    }
+
+    /// Calls a partition. If it has no leader, waits up to `max_wait` and retries if this member becomes leader.
+    /// Returns `None` if a concurrent split prevented the call.
+    pub(crate) async fn ask<T, E: Into<Rejection>>(
+        &self,
+        partition: &Partition<D, R>,
+        max_wait: impl Fn() -> Duration,
+        ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
+    ) -> Result<Option<T>, Rejection> {
+        let ask = async || ask(partition).await.map_err(Into::<Rejection>::into);
+        let first = match ask().await {
+            Err(Rejection::Elsewhere(redirect)) if redirect.leader.is_none() => redirect,
+            Err(error) if partition.is_split() && error.is_elsewhere() => return Ok(None),
+            settled => return settled.map(Some),
+        };
+        // During a split this waits for the children.
+        let redirect = partition.until_led(max_wait()).await;
+        let is_here = || self.shard.serving(partition.row().id, partition.row().generation).is_some();
+        match redirect.leader {
+            _ if partition.is_split() && !is_here() => Ok(None),
+            None => Err(Rejection::Elsewhere(first)),
+            Some(leader) if leader == partition.member() => match ask().await {
+                Err(error) if partition.is_split() && error.is_elsewhere() => Ok(None),
+                settled => settled.map(Some),
+            },
+            Some(_) => Err(Rejection::Elsewhere(Box::new(redirect))),
+        }
+    }
+
+    /// Calls the key's owner or, after a concurrent split, the child that owns the key.
+    pub(crate) async fn ask_owner<T, E: Into<Rejection>>(
+        &self,
+        session: &Session,
+        asked: &KeyRequest<'_>,
+        mut owner: Rc<Partition<D, R>>,
+        ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
+    ) -> Result<T, Rejection> {
+        let max_wait = || if asked.of_leader { leader_timeout(asked.header) } else { Duration::ZERO };
+        loop {
+            let answer = self.ask(&owner, max_wait, &ask).await;
+            if let Some(answer) = answer.map_err(|rejection| self.name_owner(session, &owner, rejection))? {
+                return Ok(answer);
+            }
+            owner = self.owner(asked)?;
+        }
+    }
+
+    /// Adds the owner's route to a redirect, if the client supports that and this member knows it.
+    pub(crate) fn name_owner(
+        &self,
+        session: &Session,
+        owner: &Partition<D, R>,
+        rejection: Rejection,
+    ) -> Rejection {
+        let is_understood = session.version.get() >= OWNERS_SINCE_VERSION;
+        if !matches!(rejection, Rejection::Elsewhere(_)) || !is_understood {
+            return rejection;
+        }
+        // Both are as of now: the ballot is that of the leader.
+        let (redirect, ballot) = (owner.redirect(), owner.report().ballot);
+        match whereabouts(owner.row(), &redirect, ballot) {
+            Some(route) if redirect.leader != Some(owner.member()) => {
+                Rejection::Owner(Box::new(told(route, &self.identity.nodes)))
+            }
+            _ => rejection,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! Most item requests and look-ups need no task (`inline.rs`). Their responses leave in the same turn, and writes that
 //! arrive together share a WAL frame. Every other request runs as a task.
 
-mod admission;
 mod archive;
 mod batch;
 mod changes;
@@ -11,58 +10,70 @@ mod comparison;
 mod control;
 mod data_loss;
 mod encryption;
-mod features;
 mod global_tables;
-mod heat;
 mod inline;
-mod items;
+pub(crate) mod items;
 mod local_indexes;
 mod members;
-mod metadata;
 mod ownership;
-mod policies;
-mod quotas;
 mod ranges;
-mod redirects;
-mod region_feed;
-mod replication_config;
+pub(crate) mod region_feed;
+mod replicas;
 mod secrets;
 mod settings;
 mod trace;
 mod transactions;
 mod versions;
 
-pub(crate) use control::only_from;
-pub use data_loss::{damage_message, quarantine_message};
-pub use encryption::{KeyFuture, KeyManager};
-pub(crate) use inline::WriteRecord;
-
+use crate::access::{authorize, is_allowed, require_role};
+use crate::context::{Dispatcher, ResponseFuture};
+use crate::detours::locate_node;
+use crate::enrollment::member;
+use crate::gateway::call::Origin;
+use crate::lookups;
 use crate::requests::{TIMED, timed_index};
-use crate::response::{Rejection, reply};
+use crate::response::{Rejection, Response, reply};
 use crate::service::Service;
 use crate::session::{Channel, Session, detach};
 use bytes::Bytes;
 use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_wire::message::Welcome;
+use evenkeel_wire::message::{Done, LOOKUPS_UNAWAITED_US, Welcome};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode};
 use inline::Served;
 use std::cell::LazyCell;
 use std::rc::Rc;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
+    /// The only handlers that another region can reach. Each must be idempotent and touch only the origin's table.
+    async fn dispatch_from_region(self: &Rc<Self>, origin: &Origin, frame: &Frame) -> Response {
+        match Kind::from_number(frame.header.kind) {
+            Some(Kind::PingRegion) => Ok(reply(&frame.header, &Done {})),
+            Some(Kind::DeliverCall) => self.forwarded_calls.receive_call(origin, frame).await,
+            Some(Kind::MergeRows) => self.region_router.route_rows(origin, frame).await,
+            Some(Kind::DigestRange) => self.region_router.route_digest(origin, frame).await,
+            Some(Kind::RewriteKey) => self.region_router.route_rewrite(origin, frame).await,
+            Some(Kind::ReplicaCall) => global_tables::replica_call_from(&self.context, origin, frame).await,
+            _ => {
+                let (region, kind) = (&origin.region, frame.header.kind);
+                let message = format!("request kind {kind:#06x} is not accepted from region {region}");
+                Err(Rejection::new(RefusalCode::Unsupported, message))
+            }
+        }
+    }
+
     /// Starts a batch of requests in order, without waiting. Each responds once, during this call or later.
     pub fn serve(self: &Rc<Self>, channel: &Rc<dyn Channel>, batch: &mut dyn Iterator<Item = Frame>) {
-        let (session, began_ns) = (channel.session(), self.runtime.now_ns());
+        let (session, began_ns) = (channel.session(), self.context.runtime.now_ns());
         let mut done = [0u32; TIMED.len()];
         for frame in batch {
             let kind = Kind::from_number(frame.header.kind);
-            self.counts.begin(kind);
+            self.context.counts.begin(kind);
             session.begin();
             match self.serve_inline(channel, kind, &frame, began_ns) {
                 Some(Served::Done) => {}
                 Some(Served::Rejected(rejection)) => {
-                    channel.send(&frame.header, self.response(kind, &frame.header, Err(rejection)));
+                    channel.send(&frame.header, self.context.response(kind, &frame.header, Err(rejection)));
                 }
                 Some(Served::Proposed) => continue,
                 None => {
@@ -70,35 +81,33 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                     continue;
                 }
             }
-            self.end_request(session);
+            self.context.end_request(session);
             timed_index(kind).into_iter().for_each(|index| done[index] += 1);
         }
         // No response leaves before the batch ends, so one clock reading serves all.
-        let latency_ns = LazyCell::new(|| self.runtime.now_ns().saturating_sub(began_ns));
-        for (histogram, count) in self.counts.latencies.iter().zip(done) {
+        let latency_ns = LazyCell::new(|| self.context.runtime.now_ns().saturating_sub(began_ns));
+        for (histogram, count) in self.context.counts.latencies.iter().zip(done) {
             (0..count).for_each(|_| histogram.record(*latency_ns));
         }
     }
 
     fn spawn_request(self: &Rc<Self>, channel: Rc<dyn Channel>, frame: Frame, began_ns: u64) {
         let (service, kind) = (Rc::clone(self), Kind::from_number(frame.header.kind));
-        self.runtime.spawn_unboxed(async move {
-            let _end = DropGuard(|| service.end_request(channel.session()));
-            let access = service.audited_access(channel.session(), &frame);
+        self.context.runtime.spawn_unboxed(async move {
+            let _end = DropGuard(|| service.context.end_request(channel.session()));
+            let access = service.auditor.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.
-            let result = match service.is_management(kind) {
-                true => Box::pin(service.dispatch_management(channel.session(), &frame)).await,
+            let result = match service.auditor.is_management(kind) {
+                true => Box::pin(service.auditor.dispatch_management(channel.session(), &frame)).await,
                 false => Box::pin(service.dispatch(channel.session(), kind, &frame)).await,
             };
-            service.audit_response(channel.session(), &frame, access, &result);
-            channel.send(&frame.header, service.response(kind, &frame.header, result));
-            service.counts.record_latency(kind, service.runtime.now_ns().saturating_sub(began_ns));
+            service.auditor.audit_response(channel.session(), &frame, access, &result);
+            channel.send(&frame.header, service.context.response(kind, &frame.header, result));
+            service
+                .context
+                .counts
+                .record_latency(kind, service.context.runtime.now_ns().saturating_sub(began_ns));
         });
-    }
-
-    fn end_request(&self, session: &Session) {
-        session.end();
-        self.counts.end();
     }
 
     /// Checks and counts a request that the transport handles itself, and returns the response.
@@ -106,43 +115,33 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         &self,
         session: &Session,
         header: &FrameHeader,
-        handle: impl FnOnce() -> Result<Bytes, Rejection>,
+        handle: impl FnOnce() -> Response,
     ) -> Bytes {
         let kind = Kind::from_number(header.kind);
-        self.counts.begin(kind);
-        let result =
-            session.check(kind).and_then(|()| self.require_role(session, kind)).and_then(|()| handle());
-        self.audit_response(session, &Frame { header: *header, body: Bytes::new() }, None, &result);
-        self.counts.end();
-        self.response(kind, header, result)
-    }
-
-    fn response(&self, kind: Option<Kind>, header: &FrameHeader, result: Result<Bytes, Rejection>) -> Bytes {
-        result.unwrap_or_else(|rejection| {
-            self.counts.refused(kind);
-            rejection.reply(header)
-        })
+        self.context.counts.begin(kind);
+        let result = session
+            .check(kind)
+            .and_then(|()| require_role(&self.context, session, kind))
+            .and_then(|()| handle());
+        self.auditor.audit_response(session, &Frame { header: *header, body: Bytes::new() }, None, &result);
+        self.context.counts.end();
+        self.context.response(kind, header, result)
     }
 
     /// Authorizes a request and runs its handler.
-    pub(crate) async fn dispatch(
-        self: &Rc<Self>,
-        session: &Session,
-        kind: Option<Kind>,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        self.authorize(session, kind, frame).await?;
+    async fn dispatch(self: &Rc<Self>, session: &Session, kind: Option<Kind>, frame: &Frame) -> Response {
+        authorize(&self.context, session, kind, frame).await?;
         match kind {
-            Some(Kind::Get) => self.get(session, frame).await,
-            Some(Kind::Put | Kind::Delete | Kind::Update) => self.write(session, frame).await,
-            Some(Kind::LookUps) => self.look_ups(session, frame).await,
-            Some(Kind::Watch) => self.watch(frame).await,
+            Some(Kind::Get) => self.items.get(session, frame).await,
+            Some(Kind::Put | Kind::Delete | Kind::Update) => self.items.write(session, frame).await,
+            Some(Kind::LookUps) => self.maps.look_ups(session, frame).await,
+            Some(Kind::Watch) => replicas::watch(&self.context, frame).await,
             // Boxed, or these futures would enlarge the task of every get and put.
-            Some(Kind::Range) => Box::pin(self.range(session, frame)).await,
-            Some(Kind::TakeChanges) => Box::pin(self.take_changes(session, frame)).await,
-            Some(Kind::ToPartition) => Box::pin(self.routed_request(session, frame)).await,
-            Some(Kind::Detour) => Box::pin(self.detour(session, frame)).await,
-            Some(Kind::Detoured) => Box::pin(self.detoured(session, frame)).await,
+            Some(Kind::Range) => Box::pin(self.items.range(session, frame)).await,
+            Some(Kind::TakeChanges) => Box::pin(changes::take_changes(&self.admission, session, frame)).await,
+            Some(Kind::ToPartition) => Box::pin(self.region_feed.routed_request(session, frame)).await,
+            Some(Kind::Detour) => Box::pin(self.detours.detour(session, frame)).await,
+            Some(Kind::Detoured) => Box::pin(self.detours.detoured(session, frame)).await,
             _ => Box::pin(self.dispatch_rare(session, kind, frame)).await,
         }
     }
@@ -153,126 +152,155 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         session: &Session,
         kind: Option<Kind>,
         frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        match kind {
-            Some(Kind::Hello) => self.hello(session, frame),
-            Some(Kind::AskMembership) => crate::enrollment::member::describe(self, frame).await,
-            Some(Kind::Enroll) => crate::enrollment::member::enroll(self, frame).await,
-            Some(Kind::FormCluster) => {
-                Err(Rejection::new(RefusalCode::Invalid, "the cluster already exists"))
-            }
-            Some(Kind::LocateNode) => self.locate_node(frame),
-            Some(Kind::ComparePerformance) => self.compare_performance(session, frame),
-            Some(Kind::PartitionStatistics) => self.partition_statistics(frame),
-            Some(Kind::PartitionState) => self.partition_state(frame),
-            Some(Kind::ComparePartition) => self.compare_partition(frame),
-            Some(Kind::CreateTable) => self.create_table(frame).await,
-            Some(Kind::UpdateTable) => self.update_table(frame).await,
-            Some(Kind::CreateTableWith) => self.create_table_with(frame).await,
-            Some(Kind::UpdateTableWith) => self.update_table_with(frame).await,
-            Some(Kind::CreateFullTable) => self.create_full_table(frame).await,
-            Some(Kind::CreateTableWithPolicy) => self.create_table_with_policy(frame).await,
-            Some(Kind::WithIndexSettings) => self.with_index_settings(frame).await,
-            Some(Kind::UpdateFullTable) => self.update_full_table(frame).await,
-            Some(Kind::MakeLedger) => self.make_ledger(frame).await,
-            Some(Kind::ChangeReplicas) => self.change_replicas(frame).await,
-            Some(Kind::AskPeerTrust) => self.ask_peer_trust(frame).await,
-            Some(Kind::AskCatchUp) => self.catch_up(frame).await,
-            Some(Kind::ExpelReplica) => self.expel_replica(frame).await,
-            Some(Kind::ReplicaCall) => self.replica_call(frame).await,
-            Some(Kind::ChangeUser) => self.change_user(frame).await,
-            Some(Kind::SetUser) => self.set_user(frame).await,
-            Some(Kind::ChangeSecurity) => self.change_security(frame).await,
-            Some(Kind::DeleteTable) => self.delete_table(frame).await,
-            Some(Kind::CreatePartition) => self.create_partition(frame).await,
-            Some(Kind::DropPartition) => self.drop_partition(frame).await,
-            Some(Kind::RegisterNode) => self.register_node(session, frame).await,
-            Some(Kind::ReplaceMember) => self.replace_member(frame),
-            Some(Kind::GrowGroup) => self.grow_group(frame),
-            Some(Kind::PassLead) => self.pass_lead(frame),
-            Some(Kind::SplitPartition) => self.split_partition(frame).await,
-            Some(Kind::TakeBack) => self.take_back(session, frame),
-            Some(Kind::Rejoin) => self.rejoin(session, frame).await,
-            Some(Kind::AcceptLoss) => self.accept_loss(frame).await,
-            Some(Kind::ShardReport) => self.shard_report(session, frame).await,
-            Some(Kind::HealthReport) => self.health_report(session, frame, &mut None).await,
-            Some(Kind::RequestBatch) => self.request_batch(session, frame).await,
-            Some(Kind::DescribeHealth) => self.describe_health(frame).await,
-            Some(Kind::ShardWishes) => self.shard_split_requests(session, frame),
-            Some(Kind::ChangeNode) => self.change_node(frame).await,
-            Some(Kind::DescribeCluster) => self.describe_cluster(frame).await,
-            Some(Kind::ArchiveUpTo) => self.archive_up_to(frame).await,
-            Some(Kind::BeginWithContent) => self.begin_with_content(frame),
-            Some(Kind::AskArchive) => self.archive_state(frame),
-            Some(Kind::ChangeRecovery) => self.change_recovery(frame).await,
-            Some(Kind::CutTable) => self.cut_table(frame).await,
-            Some(Kind::RestoreTable) => self.restore_table(frame).await,
-            Some(Kind::AskRestore) => self.restoring(frame).await,
-            Some(Kind::CompareReference) => self.compare_reference(frame),
-            Some(Kind::RenewSettings) => self.renew_settings(frame).await,
-            Some(Kind::AskSettings) => self.known_settings(frame),
-            Some(Kind::RenewDuties) => self.renew_features(frame).await,
-            Some(Kind::ConfigureReplication) => self.configure_replication(frame).await,
-            Some(Kind::AskClock) => self.clock(frame),
-            Some(Kind::AskFeed) => self.feed_state(frame),
-            Some(Kind::ListStreamShards) => self.list_stream_shards(frame).await,
-            Some(Kind::SeekStream) => self.seek_stream(frame).await,
-            Some(Kind::AskPartitionReport) => self.partition_report(frame).await,
-            Some(Kind::VerifyReplicas) => self.route_verification(frame).await,
-            Some(Kind::ReadChanges) => self.read_changes(frame).await,
-            Some(Kind::RangeOfIndex) => self.range_of_index(session, frame).await,
-            Some(Kind::WeighCollection) => self.weigh_collection(frame).await,
-            Some(Kind::Prepare) => self.prepare(session, frame).await,
-            Some(Kind::Finish) => self.finish(session, frame).await,
-            Some(Kind::GetTogether) => self.get_together(session, frame).await,
-            Some(Kind::TakeShares) => self.take_shares(frame),
-            Some(Kind::AskVersions) => self.versions(frame),
-            Some(Kind::AdoptFormats) => self.adopt_formats(frame).await,
-            Some(Kind::AskKeyProof) => self.key_proof(frame).await,
-            Some(Kind::AskEncryption) => self.encryption_state(frame).await,
-            Some(Kind::ChangeKeys) => self.change_keys(frame).await,
-            Some(Kind::AskHeat) => self.heat(frame),
-            Some(Kind::Traced) => self.traced(session, frame).await,
-            Some(Kind::KeepTrace) => self.keep_trace(frame),
-            Some(Kind::FindTrace) => self.find_trace(frame),
-            Some(Kind::AskSlowest) => self.slowest(frame),
-            Some(Kind::RecordSample) => self.record_sample(frame),
-            Some(Kind::ReadSamples) => self.read_samples(frame),
-            Some(Kind::OnBehalf) => self.on_behalf(session, frame).await,
-            Some(Kind::ForwardCall) => Box::pin(self.forward_call(frame)).await,
-            Some(Kind::DeliverCall) => self.deliver_call(frame).await,
-            Some(Kind::TakeCall) => self.take_call(frame).await,
-            Some(Kind::FinishCall) => self.finish_call(frame),
-            Some(Kind::AppendAudit) => self.append_audit(session, frame).await,
-            Some(Kind::ReadAudit) => self.read_audit(frame).await,
-            Some(Kind::CallRegion) => self.begin_region_call(frame).await,
-            Some(Kind::PollRegionCall) => self.poll_region_call(frame).await,
-            Some(Kind::PingRegion) => self.ping_region(frame).await,
-            Some(Kind::AskLed) => self.led_groups(frame),
-            Some(Kind::CompareMaps) => self.compare_maps(frame).await,
-            Some(Kind::AskMetadata) => self.metadata_state(frame),
-            Some(Kind::ReadRevocations) => self.read_revocations(session, frame),
-            Some(Kind::ListCredentials) => self.list_credentials(frame),
-            Some(Kind::ResealSecret) => self.reseal_secret(frame).await,
-            _ => {
-                let message = format!("unknown request kind {:#06x}", frame.header.kind);
-                Err(Rejection::new(RefusalCode::Unsupported, message))
-            }
+    ) -> Response {
+        let context = &*self.context;
+        match kind.ok_or_else(|| control::unknown_kind(frame))? {
+            Kind::Hello => self.hello(session, frame),
+            Kind::AskMembership => member::describe(context, frame).await,
+            Kind::Enroll => member::enroll(&self.control, frame).await,
+            Kind::FormCluster => Err(Rejection::new(RefusalCode::Invalid, "the cluster already exists")),
+            Kind::LocateNode => locate_node(context, frame),
+            Kind::ComparePerformance => self.slowness.compare_performance(session, frame),
+            Kind::PartitionStatistics => replicas::partition_statistics(context, frame),
+            Kind::PartitionState => replicas::partition_state(context, frame),
+            Kind::ComparePartition => comparison::compare_partition(context, frame),
+            Kind::AskPeerTrust => self.gateway.ask_peer_trust(frame).await,
+            Kind::CreatePartition => members::create_partition(&self.control, frame).await,
+            Kind::DropPartition => members::drop_partition(context, frame).await,
+            Kind::RegisterNode => members::register_node(&self.control, session, frame).await,
+            Kind::ReplaceMember => members::replace_member(&self.control, frame),
+            Kind::GrowGroup => members::grow_group(&self.control, frame),
+            Kind::PassLead => members::pass_lead(&self.control, frame),
+            Kind::SplitPartition => members::split_partition(context, frame).await,
+            Kind::TakeBack => members::take_back(&self.control, session, frame),
+            Kind::Rejoin => data_loss::rejoin(&self.control, session, frame).await,
+            Kind::AcceptLoss => data_loss::accept_loss(&self.control, frame).await,
+            Kind::HealthReport => batch::health_report(&self.control, session, frame, &mut None).await,
+            Kind::RequestBatch => self.request_batch(session, frame).await,
+            Kind::ArchiveUpTo => archive::archive_up_to(context, frame).await,
+            Kind::BeginWithContent => archive::begin_with_content(context, frame),
+            Kind::AskArchive => archive::archive_state(context, frame),
+            Kind::CutTable => archive::cut_table(&self.control, frame).await,
+            Kind::CompareReference => archive::compare_reference(context, frame),
+            Kind::RenewSettings => settings::renew_settings(context, frame).await,
+            Kind::AskSettings => settings::known_settings(context, frame),
+            Kind::RenewDuties => settings::renew_features(context, frame).await,
+            Kind::ConfigureReplication => settings::configure_replication(context, frame).await,
+            Kind::AskClock => changes::clock(context, frame),
+            Kind::AskFeed => changes::feed_state(context, frame),
+            Kind::ListStreamShards => changes::list_stream_shards(context, frame).await,
+            Kind::SeekStream => changes::seek_stream(context, frame).await,
+            Kind::AskPartitionReport => self.region_feed.partition_report(frame).await,
+            Kind::VerifyReplicas => self.region_router.route_verification(frame).await,
+            Kind::ReadChanges => changes::read_changes(context, frame).await,
+            Kind::RangeOfIndex => self.items.range_of_index(session, frame).await,
+            Kind::WeighCollection => local_indexes::weigh_collection(context, frame).await,
+            Kind::Prepare => self.items.prepare(session, frame).await,
+            Kind::Finish => self.items.finish(session, frame).await,
+            Kind::GetTogether => self.items.get_together(session, frame).await,
+            Kind::TakeShares => self.quotas.take_shares(frame),
+            Kind::AskVersions => versions::versions(context, frame),
+            Kind::AdoptFormats => versions::adopt_formats(context, frame).await,
+            Kind::AskKeyProof => encryption::key_proof(context, frame).await,
+            Kind::AskEncryption => encryption::encryption_state(&self.control, frame).await,
+            Kind::ChangeKeys => encryption::change_keys(context, frame).await,
+            Kind::AskHeat => replicas::heat(&self.admission, frame),
+            Kind::Traced => self.items.traced(session, frame).await,
+            Kind::KeepTrace => trace::keep_trace(context, frame),
+            Kind::FindTrace => trace::find_trace(context, frame),
+            Kind::AskSlowest => trace::slowest(context, frame),
+            Kind::RecordSample => self.samples.record_sample(frame),
+            Kind::ReadSamples => self.samples.read_samples(frame),
+            Kind::OnBehalf => self.auditor.on_behalf(session, frame).await,
+            Kind::ForwardCall => Box::pin(self.forwarded_calls.forward_call(frame)).await,
+            Kind::DeliverCall => self.forwarded_calls.deliver_call(frame).await,
+            Kind::TakeCall => self.forwarded_calls.take_call(frame).await,
+            Kind::FinishCall => self.forwarded_calls.finish_call(frame),
+            Kind::AppendAudit => self.auditor.append_audit(session, frame).await,
+            Kind::ReadAudit => self.auditor.read_audit(frame).await,
+            Kind::CallRegion => self.gateway.begin_region_call(frame).await,
+            Kind::PollRegionCall => self.gateway.poll_region_call(frame).await,
+            Kind::PingRegion => self.gateway.ping_region(frame).await,
+            Kind::AskLed => self.maps.led_groups(frame),
+            Kind::CompareMaps => self.maps.compare_maps(frame).await,
+            Kind::AskMetadata => self.maps.metadata_state(frame),
+            Kind::ReadRevocations => secrets::read_revocations(context, session, frame),
+            Kind::ListCredentials => secrets::list_credentials(context, &self.old_routers, frame),
+            kind => control::serve(self.control.get(), &self.old_routers, session, kind, frame).await,
         }
     }
 
-    fn hello(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let own = self.identity.cluster;
+    fn hello(&self, session: &Session, frame: &Frame) -> Response {
+        let own = self.context.identity.cluster;
         let version = session.negotiate(own, frame)?;
-        self.admit_router(session)?;
+        self.old_routers.admit(session, &self.context.directory)?;
         let welcome = Welcome {
             cluster: own,
             version,
-            place: self.identity.place,
-            incarnation: self.node.incarnation,
-            nodes: self.identity.nodes.all(),
-            catalogue: self.catalogue(),
+            place: self.context.identity.place,
+            incarnation: self.context.node.incarnation,
+            nodes: self.context.identity.nodes.all(),
+            catalogue: self.context.catalogue(),
         };
         Ok(reply(&frame.header, &welcome))
+    }
+
+    /// Serves a request, unless it needs a task.
+    fn serve_inline(
+        &self,
+        channel: &Rc<dyn Channel>,
+        kind: Option<Kind>,
+        frame: &Frame,
+        began_ns: u64,
+    ) -> Option<Served> {
+        if let Err(rejection) = channel.session().check(kind) {
+            return Some(Served::Rejected(rejection));
+        }
+        match kind? {
+            kind @ (Kind::Get | Kind::Put | Kind::Delete | Kind::Update)
+                if !is_allowed(&self.context, channel.session(), kind, frame) =>
+            {
+                None
+            }
+            _ if self.auditor.audited_access(channel.session(), frame).is_some() => None,
+            Kind::Get => self.items.get_inline(&**channel, frame),
+            Kind::Put | Kind::Delete | Kind::Update => self.items.write_inline(channel, frame, began_ns),
+            // The client then prefers other servers. Look-ups that it waits for are still answered.
+            Kind::LookUps
+                if self.slowness.sheds_lookups.get() && frame.header.timeout_us == LOOKUPS_UNAWAITED_US =>
+            {
+                Some(Served::Rejected(Rejection::new(
+                    RefusalCode::Overloaded,
+                    "this metadata server is slow",
+                )))
+            }
+            Kind::LookUps => {
+                let map_updater = self.maps.map_for(channel.session())?;
+                lookups::look_up_inline(&map_updater, &**channel, frame, &self.context.counts.look_ups)
+                    .then_some(Served::Done)
+            }
+            // Requests may follow in the same batch.
+            Kind::Hello => {
+                Some(self.hello(channel.session(), frame).map_or_else(Served::Rejected, |welcome| {
+                    channel.send(&frame.header, welcome);
+                    Served::Done
+                }))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl<D: Disk, R: Runtime> Dispatcher for Service<D, R> {
+    fn start_request(self: Rc<Self>, channel: Rc<dyn Channel>, frame: Frame) {
+        self.serve(&channel, &mut std::iter::once(frame));
+    }
+
+    fn run_request<'a>(self: Rc<Self>, session: &'a Session, frame: &'a Frame) -> ResponseFuture<'a> {
+        Box::pin(async move { self.dispatch(session, Kind::from_number(frame.header.kind), frame).await })
+    }
+
+    fn run_region_request<'a>(self: Rc<Self>, origin: &'a Origin, frame: &'a Frame) -> ResponseFuture<'a> {
+        Box::pin(async move { self.dispatch_from_region(origin, frame).await })
     }
 }

@@ -1,54 +1,69 @@
 //! This shard's heartbeats to the catalogue's leader, once per second. The responses carry the cluster map.
 
-use crate::rpc::leader;
-use crate::service::Service;
+use crate::context::ShardContext;
+use crate::control_host::ControlHost;
+use crate::transport::refusal_code;
 use evenkeel_control::heartbeat::{self, HeartbeatOutcome, Reporter};
+use evenkeel_control::{Monitor, Sample};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
-use evenkeel_wire::message::{HealthReport, HealthReportAck, Redirect, ShardReport, ShardReportAck};
+use evenkeel_wire::message::{
+    HealthReport, HealthReportAck, Redirect, ShardReport, ShardReportAck, named_leader,
+};
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// Reports for as long as it is polled; `is_heard` becomes true with the first answer.
 pub async fn report<D: Disk, R: Runtime>(
-    service: &Service<D, R>,
+    heartbeats: &Heartbeats<D, R>,
     free_bytes: impl Fn() -> u64,
     is_heard: &Cell<bool>,
 ) {
-    let own = service.identity.place;
+    let own = heartbeats.context.identity.place;
     let ask = |place: ShardAddr, report: Rc<ShardReport>| async move {
         let message =
-            HealthReport { report: ShardReport::clone(&report), health: service.health().health.clone() };
+            HealthReport { report: ShardReport::clone(&report), health: heartbeats.health().health.clone() };
         let hear = |answer| {
-            service.acknowledged_ns.set(Some(service.runtime.now_ns()));
-            service.monitor.borrow_mut().hear(answer)
+            heartbeats.acknowledged_ns.set(Some(heartbeats.context.runtime.now_ns()));
+            heartbeats.monitor.borrow_mut().hear(answer)
         };
         if place != own {
-            let mut answer = service.transport.ask(place, &message).await;
+            let mut answer = heartbeats.context.transport.ask(place, &message).await;
             if answer.as_ref().is_ok_and(|frame| refusal_code(frame) == Some(RefusalCode::Unsupported)) {
                 // That node runs an earlier version.
-                answer = service.transport.ask(place, &*report).await;
+                answer = heartbeats.context.transport.ask(place, &*report).await;
             }
             let Ok(frame) = answer else { return HeartbeatOutcome::Silent };
-            let nodes = &service.identity.nodes;
+            let nodes = &heartbeats.context.identity.nodes;
             let is_unknown = |leader: ShardAddr| nodes.address(leader).is_none();
-            let lacks_address = decode::<Redirect>(&frame)
-                .is_ok_and(|redirect| nodes.holders().is_empty() || leader(redirect).is_some_and(is_unknown));
+            let lacks_address = decode::<Redirect>(&frame).is_ok_and(|redirect| {
+                nodes.holders().is_empty() || named_leader(redirect).is_some_and(is_unknown)
+            });
             if lacks_address || refusal_code(&frame) == Some(RefusalCode::WrongPartition) {
                 // Its handshake returns the catalogue's location, which may be newer now.
-                let _ = service.transport.handshake(place).await;
+                let _ = heartbeats.context.transport.handshake(place).await;
             }
             return read(&frame, hear);
         }
-        let control = service.control.borrow().clone();
+        let control = heartbeats.control.current();
         match control {
             Some(control) => control.handle_health_report(&message).await.map(hear).into(),
             None => HeartbeatOutcome::Elsewhere(None),
         }
     };
-    let (nodes, reporter) = (&service.identity.nodes, Reporter::new(own, service.node.incarnation));
-    heartbeat::report(&service.runtime, &service.shard, nodes, reporter, free_bytes, ask, is_heard).await;
+    let (nodes, reporter) =
+        (&heartbeats.context.identity.nodes, Reporter::new(own, heartbeats.context.node.incarnation));
+    heartbeat::report(
+        &heartbeats.context.runtime,
+        &heartbeats.context.shard,
+        nodes,
+        reporter,
+        free_bytes,
+        ask,
+        is_heard,
+    )
+    .await;
 }
 
 fn read(frame: &Frame, hear: impl Fn(HealthReportAck) -> ShardReportAck) -> HeartbeatOutcome {
@@ -63,7 +78,9 @@ fn read(frame: &Frame, hear: impl Fn(HealthReportAck) -> ShardReportAck) -> Hear
             }
             Err(_) => HeartbeatOutcome::Elsewhere(None),
         },
-        Some(Kind::Redirect) => HeartbeatOutcome::Elsewhere(decode::<Redirect>(frame).ok().and_then(leader)),
+        Some(Kind::Redirect) => {
+            HeartbeatOutcome::Elsewhere(decode::<Redirect>(frame).ok().and_then(named_leader))
+        }
         Some(Kind::Refusal) => match decode::<Refusal>(frame) {
             Ok(refusal) => match RefusalCode::from_number(refusal.code.into()) {
                 Some(RefusalCode::Forbidden | RefusalCode::NodeRemoved) => {
@@ -77,6 +94,23 @@ fn read(frame: &Frame, hear: impl Fn(HealthReportAck) -> ShardReportAck) -> Hear
     }
 }
 
-pub(crate) fn refusal_code(frame: &Frame) -> Option<RefusalCode> {
-    decode::<Refusal>(frame).ok().and_then(|refusal| RefusalCode::from_number(refusal.code.into()))
+/// Samples a shard's health and reports it.
+pub struct Heartbeats<D: Disk, R: Runtime> {
+    pub(crate) context: Rc<ShardContext<D, R>>,
+    control: Rc<ControlHost<D, R>>,
+    monitor: RefCell<Monitor>,
+    /// When the catalogue's leader last acknowledged a heartbeat.
+    pub(crate) acknowledged_ns: Cell<Option<u64>>,
+}
+
+impl<D: Disk, R: Runtime> Heartbeats<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>, control: Rc<ControlHost<D, R>>) -> Self {
+        let monitor = Monitor::new(context.identity.place, &context.shard, context.runtime.now_ns());
+        Self { monitor: RefCell::new(monitor), acknowledged_ns: Cell::default(), context, control }
+    }
+
+    /// The current health of this shard.
+    pub fn health(&self) -> Rc<Sample> {
+        self.monitor.borrow_mut().sample(&self.context.shard, self.context.runtime.now_ns())
+    }
 }

@@ -34,3 +34,6 @@ pub const CONTINUED_PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 const _: () =
     assert!(PAGE_OF_ONE_BYTES_MAX + CONTINUED_PAGE_BYTES_MAX < BODY_BYTES_MAX, "a page fits in a frame");
+
+/// Longest wait for requests in flight at shutdown; longer than a call to another shard takes.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,9 +2,8 @@
 //! servers.
 
 use crate::limits::{CATCH_UP_TIMEOUT_MAX, LOOKUPS_MAX, WATCH_TIMEOUT_MAX};
-use crate::response::{Rejection, malformed, reply};
+use crate::response::{Rejection, Response, reply};
 use crate::session::Channel;
-use bytes::Bytes;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::Runtime;
 use evenkeel_metadata::LookupBuffers;
@@ -49,8 +48,8 @@ pub async fn look_up<R: Runtime>(
     map_updater: &MapUpdater<R>,
     frame: &Frame,
     answered: &Cell<u64>,
-) -> Result<Bytes, Rejection> {
-    let questions = decode::<LookUps>(frame).map_err(malformed)?;
+) -> Response {
+    let questions = decode::<LookUps>(frame)?;
     let count = questions.asked.len();
     if count > LOOKUPS_MAX {
         let message = format!("{count} lookups in one message exceed the limit of {LOOKUPS_MAX}");
@@ -80,8 +79,8 @@ pub async fn look_up<R: Runtime>(
 ///
 /// # Errors
 /// The rejection to send.
-pub async fn compare<R: Runtime>(map_updater: &MapUpdater<R>, frame: &Frame) -> Result<Bytes, Rejection> {
-    let question = CompareMaps::from(decode::<CompareMaps>(frame).map_err(malformed)?);
+pub async fn compare<R: Runtime>(map_updater: &MapUpdater<R>, frame: &Frame) -> Response {
+    let question = CompareMaps::from(decode::<CompareMaps>(frame)?);
     check_whole(map_updater)?;
     let given = Duration::from_micros(frame.header.timeout_us);
     Ok(reply(&frame.header, &map_updater.compare(&question, given.min(WATCH_TIMEOUT_MAX)).await))

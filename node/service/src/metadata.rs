@@ -2,13 +2,12 @@
 
 use crate::access::rules::rule;
 use crate::audit::{is_denial, request_event, revoked_event, with_outcome};
+use crate::limits::DRAIN_TIMEOUT;
 use crate::lookups;
-use crate::response::{Rejection, malformed, reply};
+use crate::response::{Rejection, Response, reply};
 use crate::rpc::MapClient;
-use crate::service::DRAIN_TIMEOUT;
 use crate::session::{Channel, Session, detach};
 use crate::transport::Transport;
-use bytes::Bytes;
 use evenkeel_audit::Queue;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_control::{DropGuard, Nodes};
@@ -192,7 +191,7 @@ impl<R: Runtime> MetadataService<R> {
         Some(MetadataState::from(decode::<MetadataState>(&answer).ok()?).servers)
     }
 
-    async fn dispatch(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+    async fn dispatch(&self, frame: &Frame) -> Response {
         match Kind::from_number(frame.header.kind) {
             Some(Kind::LookUps) => {
                 let began_ns = self.runtime.now_ns();
@@ -202,7 +201,7 @@ impl<R: Runtime> MetadataService<R> {
             }
             Some(Kind::CompareMaps) => lookups::compare(&self.map_updater, frame).await,
             Some(Kind::AskMetadata) => {
-                decode::<AskMetadata>(frame).map_err(malformed)?;
+                decode::<AskMetadata>(frame)?;
                 let (servers, look_ups) = (self.servers.borrow().clone(), self.look_ups.get());
                 let state = MetadataState { servers, look_ups, ..lookups::describe(&self.map_updater) };
                 Ok(reply(&frame.header, &state))
@@ -235,6 +234,6 @@ fn check(session: &Session, kind: Option<Kind>) -> Result<(), Rejection> {
     }
 }
 
-fn respond(channel: &dyn Channel, request: &FrameHeader, result: Result<Bytes, Rejection>) {
+fn respond(channel: &dyn Channel, request: &FrameHeader, result: Response) {
     channel.send(request, result.unwrap_or_else(|rejection| rejection.reply(request)));
 }

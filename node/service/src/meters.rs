@@ -6,8 +6,10 @@
 
 mod load_monitor;
 mod meter;
+mod outcome;
 mod table_quotas;
 
+pub use outcome::{RequestTally, Throttled};
 pub use table_quotas::{OTHER_TABLES, Share};
 
 use crate::headroom::NodeHeadroom;
@@ -37,44 +39,6 @@ const NOTED_PARTITIONS_MAX: usize = 32;
 const METERS_PER_YIELD: usize = 64;
 /// Pause between such batches.
 const TURN_PAUSE: Duration = Duration::from_micros(20);
-
-/// Why a request was throttled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Throttled {
-    /// Its partition is at the per-partition limit.
-    KeyRange,
-    /// The provisioned throughput of its table is used up.
-    Table,
-    /// Its table is at its on-demand limit.
-    OnDemand,
-    /// The core has no headroom, and the partition has used its allocated capacity.
-    NoRoom,
-}
-
-impl Throttled {
-    /// All of them.
-    pub const ALL: [Throttled; 4] =
-        [Throttled::KeyRange, Throttled::Table, Throttled::OnDemand, Throttled::NoRoom];
-
-    /// Its name in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Throttled::KeyRange => "key_range",
-            Throttled::Table => "table",
-            Throttled::OnDemand => "on_demand",
-            Throttled::NoRoom => "no_room",
-        }
-    }
-}
-
-/// Item requests that were served or throttled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RequestTally {
-    /// Reads, then writes.
-    pub requests: [u64; 2],
-    /// How many of them were throttled.
-    pub throttled: u64,
-}
 
 /// A partition with its meter.
 type Metered = (PartitionId, Rc<Meter>);
@@ -314,7 +278,7 @@ impl<R: Runtime> Meters<R> {
         let id = partition.row().id;
         meter.wake(&partition.settings(), self.cap.get(), now_us);
         meter.others.set(self.peer_headroom(partition));
-        self.asleep.borrow_mut().remove(&id);
+        assert!(self.asleep.borrow_mut().remove(&id), "a meter is either active or idle");
         self.awake.borrow_mut().push(id);
     }
 

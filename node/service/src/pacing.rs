@@ -3,20 +3,18 @@
 //! Each partition's writes wait in order, and partitions take turns. Heavy writers stop short of the engine's limits.
 //! That leaves room for followers' entries, and for each table's small allowance, which bypasses the queue.
 
-use crate::limits::WAITING_WRITES_BYTES_MAX;
+pub(crate) mod queues;
+
+use crate::admission::Admission;
 use crate::mutants::WRITES_NOT_PACED;
 use crate::response::Rejection;
-use crate::service::Service;
 use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, TableId, Units};
+use evenkeel_model::Units;
 use evenkeel_partition::{Partition, WriteDemand};
 use evenkeel_wire::{FrameHeader, RefusalCode};
-use rustc_hash::FxHashMap;
-use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Mutex;
 
 /// The memory of a waiting write's task.
 const TASK_BYTES: u64 = 4096;
@@ -24,68 +22,14 @@ const TASK_BYTES: u64 = 4096;
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a partition's first write checks for room.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// A table's allowance: 1 MB per second, or 200 small writes, in bursts of 100 ms.
-const ALLOWANCE_NS_PER_BYTE: u64 = 1_000;
-const ALLOWANCE_BURST_NS: u64 = 100_000_000;
 
-/// The waiting writes of one shard.
-#[derive(Default)]
-pub struct Pacing {
-    /// Only partitions with waiting writes. Each of those holds a reference.
-    queues: RefCell<FxHashMap<PartitionId, Rc<Mutex<()>>>>,
-    tables: RefCell<FxHashMap<TableId, TableShare>>,
-    waiting_bytes: Cell<u64>,
-    /// Writes that have waited.
-    pub delayed: Cell<u64>,
-}
-
-#[derive(Default)]
-struct TableShare {
-    waiting_bytes: u64,
-    /// When its allowance is full again.
-    refilled_ns: u64,
-}
-
-impl Pacing {
-    fn take_allowance(&self, table: TableId, bytes: u64, now_ns: u64) -> bool {
-        let mut tables = self.tables.borrow_mut();
-        let share = tables.entry(table).or_default();
-        let refilled_ns = share.refilled_ns.max(now_ns) + bytes * ALLOWANCE_NS_PER_BYTE;
-        let is_covered = refilled_ns <= now_ns + ALLOWANCE_BURST_NS;
-        if is_covered {
-            share.refilled_ns = refilled_ns;
-        }
-        is_covered
-    }
-
-    /// Reserves memory for a waiting write until the result is dropped.
-    fn reserve(&self, table: TableId, bytes: u64) -> Option<impl Drop> {
-        let mut tables = self.tables.borrow_mut();
-        let share = tables.entry(table).or_default();
-        if share.waiting_bytes + self.waiting_bytes.get() >= WAITING_WRITES_BYTES_MAX {
-            return None;
-        }
-        share.waiting_bytes += bytes;
-        self.waiting_bytes.update(|total| total + bytes);
-        Some(DropGuard(move || {
-            self.tables.borrow_mut().entry(table).or_default().waiting_bytes -= bytes;
-            self.waiting_bytes.update(|total| total - bytes);
-        }))
-    }
-
-    /// Forgets idle tables.
-    pub(crate) fn tick(&self, now_ns: u64) {
-        self.tables.borrow_mut().retain(|_, share| share.waiting_bytes > 0 || share.refilled_ns > now_ns);
-    }
-}
-
-impl<D: Disk, R: Runtime> Service<D, R> {
+impl<D: Disk, R: Runtime> Admission<D, R> {
     /// Whether a write must go through [`Self::pace`].
     #[inline]
     pub(crate) fn must_pace(&self, partition: &Partition<D, R>, header: &FrameHeader, units: Units) -> bool {
         let has_queue = self.pacing.queues.borrow().contains_key(&partition.row().id);
         (has_queue || !self.has_room(partition, WriteDemand::Heavy(header.body_bytes.into()), units))
-            && !self.runtime.mutant_enabled(WRITES_NOT_PACED)
+            && !self.context.runtime.mutant_enabled(WRITES_NOT_PACED)
     }
 
     /// True on a follower, which redirects at once.
@@ -103,7 +47,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         units: Units,
         max_wait: Duration,
     ) -> Result<(), Rejection> {
-        let (pacing, row, began_ns) = (&self.pacing, partition.row(), self.runtime.now_ns());
+        let (pacing, row, began_ns) = (&self.pacing, partition.row(), self.context.runtime.now_ns());
         let bytes = u64::from(header.body_bytes);
         let _memory = pacing.reserve(row.table, bytes + TASK_BYTES).ok_or_else(|| {
             Rejection::new(
@@ -113,11 +57,11 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         })?;
         let until_room = async |demand| {
             while !self.has_room(partition, demand, units) {
-                self.runtime.sleep(POLL_INTERVAL).await;
+                self.context.runtime.sleep(POLL_INTERVAL).await;
             }
         };
         if pacing.take_allowance(row.table, bytes + TASK_BYTES, began_ns) {
-            self.runtime.within(max_wait, until_room(WriteDemand::Light(bytes))).await;
+            self.context.runtime.within(max_wait, until_room(WriteDemand::Light(bytes))).await;
         } else {
             pacing.delayed.update(|count| count + 1);
             let queue = pacing.queues.borrow_mut().entry(row.id).or_default().clone();
@@ -130,9 +74,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 let _turn = queue.lock().await;
                 until_room(WriteDemand::Heavy(bytes)).await;
             };
-            self.runtime.within(max_wait, in_turn).await;
+            self.context.runtime.within(max_wait, in_turn).await;
         }
-        let waited_us = self.runtime.now_ns().saturating_sub(began_ns) / 1000;
+        let waited_us = self.context.runtime.now_ns().saturating_sub(began_ns) / 1000;
         match (1..waited_us).contains(&header.timeout_us) {
             true => Err(Rejection::new(RefusalCode::Expired, "the write timed out while it waited for room")),
             false => Ok(()),
@@ -142,7 +86,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::pacing::queues::ALLOWANCE_BURST_NS;
+    use crate::pacing::queues::Pacing;
+    use evenkeel_model::TableId;
 
     #[test]
     fn a_loud_table_leaves_queue_space_and_allowance_to_others() {

@@ -1,32 +1,32 @@
 //! Requests replacement of the replicas that a shard's corrupt WAL may have lost.
 
-use crate::service::Service;
+use crate::control_host::ControlHost;
 use evenkeel_control::registration::replace_lost;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{Rejoin, Rejoining};
 use evenkeel_wire::{Kind, decode};
 
 /// Resolves when all of this shard's replicas are intact, except in partitions with no other replica.
-pub async fn rejoin<D: Disk, R: Runtime>(service: &Service<D, R>) {
-    replace_lost(&service.runtime, &service.shard, || is_seen_to(service)).await;
+pub async fn rejoin<D: Disk, R: Runtime>(host: &ControlHost<D, R>) {
+    replace_lost(&host.context.runtime, &host.context.shard, || is_seen_to(host)).await;
 }
 
 /// Whether the catalogue's leader reports all local replicas as intact.
-async fn is_seen_to<D: Disk, R: Runtime>(service: &Service<D, R>) -> bool {
-    let (own, incarnation) = (service.identity.place, service.node.incarnation);
+async fn is_seen_to<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> bool {
+    let (own, incarnation) = (host.context.identity.place, host.context.node.incarnation);
     let message = Rejoin { place: own, incarnation };
-    for holder in service.catalogue() {
+    for holder in host.context.catalogue() {
         let is_done = if holder == own {
-            let control = service.control.borrow().clone();
+            let control = host.current();
             let Some(control) = control else { continue };
             if let Ok(Some(first_new)) = control.first_new_partition(own, incarnation).await {
-                service.shard.set_first_new(first_new);
+                host.context.shard.set_first_new(first_new);
             }
             control.rejoin(own, incarnation).await.unwrap_or(false)
         } else {
-            let answer = service.transport.ask(holder, &message).await;
+            let answer = host.context.transport.ask(holder, &message).await;
             if let Ok(Ok(rejoining)) = answer.as_ref().map(decode::<Rejoining>) {
-                service.shard.set_first_new((&rejoining.first_new).into());
+                host.context.shard.set_first_new((&rejoining.first_new).into());
             }
             answer.is_ok_and(|frame| frame.header.kind == Kind::Done as u16)
         };

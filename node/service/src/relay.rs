@@ -6,85 +6,30 @@
 //! silences only itself.
 
 mod batch;
+pub(crate) mod inbox;
 #[cfg(test)]
 mod tests;
 
+use crate::identity::Identity;
 use crate::limits::PEER_CALL_TIMEOUT;
-use crate::service::{Identity, NodeState};
-use crate::transport::{Encoder, Path, Transport, accept_welcome, encoder, hello};
-use batch::Batch;
+use crate::node_state::NodeState;
+use crate::transport::{Encoder, Path, Transport, accept_welcome, encoder, hello, seal};
 use evenkeel_control::{CallError, DropGuard, Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::ShardAddr;
 use evenkeel_wire::message::{Hello, NodeAddress};
-use evenkeel_wire::{Frame, HEADER_BYTES, frame};
+use evenkeel_wire::{Frame, frame};
+use inbox::{Batch, Call, CallResult, Inbox};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 /// A proxy that leaves a call in its inbox for this long is bypassed until it runs again.
 const PICKUP_TIMEOUT: Duration = Duration::from_millis(250);
-
-type CallResult = Result<Frame, CallError>;
-
-/// A request on its way to a proxy.
-struct Call {
-    to: ShardAddr,
-    /// The destination's node, as the caller knows it.
-    address: NodeAddress,
-    request: Frame,
-    /// Receives `None` if the proxy declines to send the request.
-    reply: oneshot::Sender<Option<CallResult>>,
-}
-
-/// The calls that wait for one shard. Each has a waiting caller, which bounds their number.
-#[derive(Default)]
-pub(crate) struct Inbox {
-    queue: Mutex<Queue>,
-    arrived: Notify,
-}
-
-#[derive(Default)]
-struct Queue {
-    calls: BTreeMap<u64, Call>,
-    last_id: u64,
-    is_stalled: bool,
-}
-
-impl Inbox {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn push(&self, call: Call) -> u64 {
-        let mut queue = self.lock();
-        queue.last_id += 1;
-        let id = queue.last_id;
-        queue.calls.insert(id, call);
-        drop(queue);
-        self.arrived.notify_one();
-        id
-    }
-
-    /// Takes an overdue call back, unless the proxy has it. The pending notification ends the stall later.
-    fn retract(&self, id: u64) -> bool {
-        let mut queue = self.lock();
-        let is_retracted = queue.calls.remove(&id).is_some();
-        queue.is_stalled |= is_retracted;
-        is_retracted
-    }
-
-    async fn take(&self) -> impl Iterator<Item = Call> {
-        self.arrived.notified().await;
-        let mut queue = self.lock();
-        queue.is_stalled = false;
-        std::mem::take(&mut queue.calls).into_values()
-    }
-}
 
 /// A shard's [`Transport`] over the connections of its whole node.
 pub struct Relay<R: Runtime> {
@@ -193,13 +138,6 @@ impl<R: Runtime> Relay<R> {
             let _ = reply.send(Some(result));
         }
     }
-}
-
-/// Encodes a frame again, with this request id.
-pub(crate) fn seal(Frame { header, body }: &Frame, request_id: u64) -> Vec<u8> {
-    let mut bytes = [&[0; HEADER_BYTES][..], body].concat();
-    frame::seal(&mut bytes, header.kind, request_id, header.timeout_us);
-    bytes
 }
 
 impl<R: Runtime> Transport for Relay<R> {

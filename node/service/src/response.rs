@@ -1,16 +1,17 @@
 //! Responses to requests that were not executed: errors and redirects.
 
-use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_control::ControlError;
 use evenkeel_expression::ProgramError;
 use evenkeel_link::membership::encode_members;
-use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline};
-use evenkeel_partition::{CreateError, Outcome, ReadError, RecoverError, WriteError, WriteOptions};
+use evenkeel_model::PartitionId;
+use evenkeel_partition::{BrokenReplica, CreateError, ReadError, RecoverError, WriteError};
 use evenkeel_storage::{PartitionError, Refused, SharedResource};
-use evenkeel_wire::frame::SIZES_SINCE_VERSION;
-use evenkeel_wire::message::{ConditionFailed, LookupResponse, Redirect, Written};
+use evenkeel_wire::message::{LookupResponse, Redirect};
 use evenkeel_wire::{DecodeError, FrameHeader, Message, Refusal, RefusalCode, encode};
+
+/// An encoded response, or a rejection.
+pub type Response = Result<Bytes, Rejection>;
 
 /// Why a request was not executed.
 pub enum Rejection {
@@ -62,69 +63,15 @@ pub fn redirect_of(redirect: &evenkeel_partition::Redirect) -> Redirect {
     Redirect { leader: redirect.leader.map(|leader| leader.0), members: encode_members(&redirect.members) }
 }
 
-/// Where a write's response carries an item's size, if it is known, because the item was not requested. A missing item
-/// has size 0.
-#[derive(Clone, Copy)]
-pub(crate) struct SizesWanted {
-    old: bool,
-    new: bool,
-    on_failure: bool,
-}
-
-impl SizesWanted {
-    #[inline]
-    pub fn new(session: &Session, options: &WriteOptions<'_>) -> SizesWanted {
-        let is_supported = session.version.get() >= SIZES_SINCE_VERSION;
-        SizesWanted {
-            old: is_supported && options.return_old == ReturnContent::Nothing,
-            new: is_supported && options.return_new == ReturnContent::Nothing,
-            on_failure: is_supported && !options.return_old_on_failure,
-        }
-    }
-
-    /// Passes the response to a durable write to `send`.
-    #[inline]
-    pub fn with_response<T>(
-        self,
-        done: &evenkeel_partition::Written,
-        send: impl FnOnce(&Written<'_>) -> T,
-    ) -> T {
-        let (old, new) = (size_only(self.old, done.sizes.old), size_only(self.new, done.sizes.new));
-        send(&Written {
-            slot: done.slot,
-            old: done.old.as_deref().or(old.as_ref().map(|size| &size[..])),
-            new: done.new.as_deref().or(new.as_ref().map(|size| &size[..])),
-        })
-    }
-
-    /// Encodes a write's response.
-    pub fn reply(self, header: &FrameHeader, outcome: &Outcome) -> Bytes {
-        match outcome {
-            Outcome::Written(done) => self.with_response(done, |written| reply(header, written)),
-            Outcome::ConditionFailed { old, sizes } => {
-                let size = size_only(self.on_failure, sizes.old);
-                reply(
-                    header,
-                    &ConditionFailed { old: old.as_deref().or(size.as_ref().map(|size| &size[..])) },
-                )
-            }
-        }
-    }
-}
-
-#[inline]
-fn size_only(is_wanted: bool, bytes: Option<u64>) -> Option<[u8; HEADER_BYTES]> {
-    bytes.filter(|_| is_wanted).map(|bytes| outline(u32::try_from(bytes).unwrap_or(u32::MAX)))
-}
-
 /// The sender's program is malformed.
 pub fn bad_program(error: ProgramError) -> Rejection {
     Rejection::new(RefusalCode::Invalid, error.to_string())
 }
 
-/// The sender's message is malformed.
-pub fn malformed(error: DecodeError) -> Rejection {
-    Rejection::new(RefusalCode::Invalid, error.to_string())
+impl From<DecodeError> for Rejection {
+    fn from(error: DecodeError) -> Rejection {
+        Rejection::new(RefusalCode::Invalid, error.to_string())
+    }
 }
 
 /// Converts an engine rejection, with its retry delay.
@@ -254,52 +201,24 @@ impl From<ControlError> for Rejection {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use evenkeel_model::Slot;
-    use evenkeel_model::item::stored_item_bytes;
-    use evenkeel_partition::Sizes;
-    use evenkeel_wire::{decode, frame};
-    use std::rc::Rc;
-
-    const HEADER: FrameHeader =
-        FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
-
-    /// The old and new item sizes in a response. Full items in this test have one byte.
-    fn told(outcome: &Outcome, terms: &WriteOptions<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
-        let session = Session::new(Default::default());
-        session.version.set(SIZES_SINCE_VERSION - u16::from(!tells_sizes));
-        let frame = frame::open(SizesWanted::new(&session, terms).reply(&HEADER, outcome)).unwrap();
-        match decode::<Written>(&frame) {
-            Ok(written) => {
-                [&written.old, &written.new].map(|item| item.as_ref().map(|item| stored_item_bytes(item)))
-            }
-            Err(_) => {
-                let failed = decode::<ConditionFailed>(&frame).unwrap();
-                [failed.old.as_ref().map(|item| stored_item_bytes(item)), None]
-            }
-        }
+/// Explains why a replica rejects requests, and how it is handled.
+pub fn damage_message(copy: &BrokenReplica) -> String {
+    let BrokenReplica { id, missing, .. } = copy;
+    let goes_on =
+        format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
+    match copy.is_only {
+        true => format!("the only replica of partition {id} has lost {missing}; {goes_on}"),
+        false => format!(
+            "this replica of partition {id} has lost {missing} and will be rebuilt from the other replicas. \
+             If there are none, {goes_on}"
+        ),
     }
+}
 
-    #[test]
-    fn sizes_stand_where_no_item_was_asked_for_if_the_client_knows_them() {
-        let sizes = Sizes { old: Some(0), new: Some(700) };
-        let written = |old: Option<&[u8]>| {
-            let done =
-                evenkeel_partition::Written { slot: Slot(3), old: old.map(Rc::from), new: None, sizes };
-            Outcome::Written(done)
-        };
-        let plain = WriteOptions::default();
-        assert_eq!(told(&written(None), &plain, true), [Some(0), Some(700)]);
-        assert_eq!(told(&written(None), &plain, false), [None, None], "it would take them for items");
-        let asks = WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() };
-        assert_eq!(told(&written(Some(b"x")), &asks, true), [Some(1), Some(700)]);
-        assert_eq!(told(&written(None), &asks, true), [None, Some(700)], "there was none");
-
-        let failed = Outcome::ConditionFailed { old: None, sizes: Sizes { old: Some(9), new: None } };
-        assert_eq!(told(&failed, &plain, true), [Some(9), None]);
-        let asks = WriteOptions { return_old_on_failure: true, ..WriteOptions::default() };
-        assert_eq!(told(&failed, &asks, true), [None, None]);
-    }
+/// The error message for requests to a quarantined replica.
+pub fn quarantine_message(id: PartitionId) -> String {
+    format!(
+        "the replica of partition {id} is quarantined because it crashed its node repeatedly; delete its table, or fix \
+         the cause and run `evenkeel partition release {id}` on the node"
+    )
 }

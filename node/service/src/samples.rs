@@ -1,13 +1,14 @@
 //! Recent monitoring samples of this node and of routers, so that a console started during an incident can show how
 //! the incident began. Memory is bounded; the oldest samples are dropped first.
 
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use bytes::Bytes;
+use crate::context::ShardContext;
+use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{Done, ReadSamples, RecordSample, Samples, StoredSample};
 use evenkeel_wire::{Frame, RefusalCode, decode};
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 const SUMMARY_RETENTION_MS: u64 = 15 * 60_000;
 const DETAIL_RETENTION_MS: u64 = 10_000;
@@ -64,17 +65,27 @@ impl Ring {
     }
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// The summaries and details of monitoring samples.
+pub struct SampleStore<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    rings: RefCell<[Ring; 2]>,
+}
+
+impl<D: Disk, R: Runtime> SampleStore<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
+        Self { rings: RefCell::default(), context }
+    }
+
     /// Stores a monitoring sample. Consoles read those of a node's first shard.
     pub fn store_sample(&self, summary: &str, detail: &str) {
-        let now_ms = self.runtime.now_ns() / 1_000_000;
-        let [summaries, details] = &mut *self.samples.borrow_mut();
+        let now_ms = self.context.runtime.now_ns() / 1_000_000;
+        let [summaries, details] = &mut *self.rings.borrow_mut();
         summaries.push(summary, now_ms, SUMMARY_RETENTION_MS);
         details.push(detail, now_ms, DETAIL_RETENTION_MS);
     }
 
-    pub(crate) fn record_sample(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let sample = decode::<RecordSample>(frame).map_err(malformed)?;
+    pub(crate) fn record_sample(&self, frame: &Frame) -> Response {
+        let sample = decode::<RecordSample>(frame)?;
         if sample.summary.len().max(sample.detail.len()) > SAMPLE_BYTES_MAX {
             return Err(Rejection::new(RefusalCode::Invalid, "the sample is too large"));
         }
@@ -82,13 +93,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(crate) fn read_samples(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let mut next = ReadSamples::from(decode::<ReadSamples>(frame).map_err(malformed)?);
-        if next.incarnation != self.node.incarnation {
-            next = ReadSamples { incarnation: self.node.incarnation, ..ReadSamples::default() };
+    pub(crate) fn read_samples(&self, frame: &Frame) -> Response {
+        let mut next = ReadSamples::from(decode::<ReadSamples>(frame)?);
+        if next.incarnation != self.context.node.incarnation {
+            next = ReadSamples { incarnation: self.context.node.incarnation, ..ReadSamples::default() };
         }
-        let now_ms = self.runtime.now_ns() / 1_000_000;
-        let [summaries, details] = &*self.samples.borrow();
+        let now_ms = self.context.runtime.now_ns() / 1_000_000;
+        let [summaries, details] = &*self.rings.borrow();
         let samples = Samples {
             summaries: summaries.read(&mut next.summary, now_ms),
             details: details.read(&mut next.detail, now_ms),

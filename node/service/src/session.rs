@@ -1,7 +1,7 @@
 //! Sessions: the authenticated peer of a connection, its protocol version and its limit of requests in flight.
 
 use crate::limits::REQUESTS_IN_FLIGHT_MAX;
-use crate::response::{Rejection, malformed};
+use crate::response::Rejection;
 use bytes::{Bytes, BytesMut};
 use evenkeel_model::{ClusterId, NodeId};
 use evenkeel_wire::frame::{common_version, versions};
@@ -173,7 +173,7 @@ impl Session {
 
     /// Checks the peer's `Hello`, and chooses the protocol version.
     pub(crate) fn negotiate(&self, own: ClusterId, frame: &Frame) -> Result<u16, Rejection> {
-        let hello = decode::<Hello>(frame).map_err(malformed)?;
+        let hello = decode::<Hello>(frame)?;
         let mismatch = |message: String| Rejection::new(RefusalCode::Mismatch, message);
         hello.cluster.iter().try_for_each(|asked| check_cluster(own, asked.0.into()))?;
         let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
@@ -209,6 +209,15 @@ pub(crate) fn detach(frame: Frame) -> Frame {
         Some(Kind::Watch | Kind::CompareMaps) => Frame { body: Bytes::copy_from_slice(&frame.body), ..frame },
         _ => frame,
     }
+}
+
+/// Rejects requests from any peer but this node.
+pub(crate) fn only_from(session: &Session, node: NodeId) -> Result<(), Rejection> {
+    if session.principal.may_be(node) {
+        return Ok(());
+    }
+    let text = format!("the peer's certificate was not issued for node {node}");
+    Err(Rejection::new(RefusalCode::Forbidden, text))
 }
 
 #[cfg(test)]

@@ -6,12 +6,13 @@
 mod measure;
 mod verdict;
 
-use crate::background::{REPORTS_PHASE, until_phase};
+use crate::admission::Admission;
+use crate::context::ShardContext;
+use crate::map_server::MapServer;
 use crate::mutants::SLOWNESS_IGNORED;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use crate::session::Session;
-use bytes::Bytes;
+use crate::response::{Response, reply};
+use crate::rounds::{REPORTS_PHASE, until_phase};
+use crate::session::{Session, only_from};
 use evenkeel_admission::Headroom;
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
@@ -22,6 +23,7 @@ use evenkeel_wire::{Frame, decode};
 use measure::Totals;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use verdict::{LOSS_PERCENT_MIN, READ_US_MIN, Verdict, WRITE_US_MIN, loss_to, outlier};
@@ -33,18 +35,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 const SAMPLED_PEERS: usize = 4;
 /// The pause between probes of the drive, and how long a probe's result counts.
 const PROBE_PAUSE: Duration = Duration::from_secs(3);
-
-/// The state that a shard's detector shares with request handlers.
-#[derive(Default)]
-pub(crate) struct Slowness {
-    latest: RefCell<Performance>,
-    /// A peer loses packets to this shard.
-    is_accused: Cell<bool>,
-    probe: Cell<Probe>,
-    probe_wanted: Notify,
-    /// Whether this shard is slow, and another metadata server is not.
-    pub sheds_lookups: Cell<bool>,
-}
 
 /// A burst of reads that measures a drive without traffic, such as one whose leaders have left.
 #[derive(Clone, Copy, Default)]
@@ -59,27 +49,58 @@ enum Probe {
     },
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// Compares a shard with its peers.
+pub(crate) struct SlownessDetector<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    admission: Rc<Admission<D, R>>,
+    maps: Rc<MapServer<D, R>>,
+    latest: RefCell<Performance>,
+    /// A peer loses packets to this shard.
+    is_accused: Cell<bool>,
+    probe: Cell<Probe>,
+    probe_wanted: Notify,
+    /// Whether this shard is slow, and another metadata server is not.
+    pub sheds_lookups: Cell<bool>,
+}
+
+impl<D: Disk, R: Runtime> SlownessDetector<D, R> {
+    pub(crate) fn new(
+        context: Rc<ShardContext<D, R>>,
+        admission: Rc<Admission<D, R>>,
+        maps: Rc<MapServer<D, R>>,
+    ) -> Self {
+        Self {
+            latest: RefCell::default(),
+            is_accused: Cell::default(),
+            probe: Cell::default(),
+            probe_wanted: Notify::default(),
+            sheds_lookups: Cell::default(),
+            context,
+            admission,
+            maps,
+        }
+    }
+
     /// Runs the detector for as long as it is polled.
     pub(crate) async fn detect_slowness(&self) {
-        let (state, report) = (&self.slowness, self.shard.health().retry(Job::Slow, None));
+        let report = self.context.shard.health().retry(Job::Slow, None);
         let (mut before, mut verdict, mut was_reading) = (Totals::default(), Verdict::default(), false);
-        while !self.runtime.mutant_enabled(SLOWNESS_IGNORED) {
-            until_phase(&self.runtime, ROUND, REPORTS_PHASE).await;
+        while !self.context.runtime.mutant_enabled(SLOWNESS_IGNORED) {
+            until_phase(&self.context.runtime, ROUND, REPORTS_PHASE).await;
             let totals = self.totals();
             let mut own = totals.since(&before);
             let is_stuck =
-                std::mem::replace(&mut was_reading, self.shard.is_reading()) && own.read_us.is_none();
+                std::mem::replace(&mut was_reading, self.context.shard.is_reading()) && own.read_us.is_none();
             own.read_us = own.read_us.max(self.probed_us());
-            state.latest.replace(own.clone());
+            self.latest.replace(own.clone());
             own.read_us.take_if(|_| totals.is_drive_busy(&before));
             before = totals;
 
             let is_drive_suspect = is_stuck || own.read_us >= Some(READ_US_MIN) || verdict.reason().is_some();
             if is_drive_suspect {
-                state.probe_wanted.notify_one();
+                self.probe_wanted.notify_one();
             }
-            let is_suspect = state.is_accused.take()
+            let is_suspect = self.is_accused.take()
                 || is_drive_suspect
                 || own.write_us >= Some(WRITE_US_MIN)
                 || own.loss.iter().any(|(_, percent)| *percent >= LOSS_PERCENT_MIN);
@@ -89,64 +110,81 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 BTreeMap::new()
             };
             // A saturated core sees all its I/O complete late.
-            if self.meters.watch.room() != Headroom::None {
-                verdict.record(outlier(self.identity.place.node, &own, &peers));
+            if self.admission.meters.watch.room() != Headroom::None {
+                verdict.record(outlier(self.context.identity.place.node, &own, &peers));
             }
             report.record(&verdict.reason().map_or(Ok(()), Err));
-            self.shard.set_slow(self.identity.place, verdict.reason().is_some());
-            state.sheds_lookups.set(verdict.reason().is_some() && self.has_other_metadata_server());
+            self.context.shard.set_slow(self.context.identity.place, verdict.reason().is_some());
+            self.sheds_lookups.set(verdict.reason().is_some() && self.maps.has_other_metadata_server());
         }
     }
 
     fn totals(&self) -> Totals {
-        let mut paths = self.transport.paths();
-        paths.retain(|path| path.to.node != self.identity.place.node);
-        Totals { reads: self.shard.page_read_latency(), writes: self.shard.wal_sync_latency(), paths }
+        let mut paths = self.context.transport.paths();
+        paths.retain(|path| path.to.node != self.context.identity.place.node);
+        Totals {
+            reads: self.context.shard.page_read_latency(),
+            writes: self.context.shard.wal_sync_latency(),
+            paths,
+        }
     }
 
     /// Collects the figures of other nodes.
     async fn compare(&self, own: &Performance, is_slow: bool) -> BTreeMap<NodeId, Performance> {
         let is_lossy = |peer: ShardAddr| loss_to(own, peer.node) >= LOSS_PERCENT_MIN;
-        let sampled = self.shard.peers_on_distinct_nodes(SAMPLED_PEERS);
+        let sampled = self.context.shard.peers_on_distinct_nodes(SAMPLED_PEERS);
         let is_asked = |peer: &ShardAddr| is_slow || sampled.contains(peer) || is_lossy(*peer);
         let ask = |peer: ShardAddr| async move {
-            let request =
-                ComparePerformance { from: self.identity.place, is_slow, is_path_lossy: is_lossy(peer) };
-            let response =
-                self.runtime.within(RESPONSE_TIMEOUT, self.transport.ask(peer, &request)).await?.ok()?;
+            let request = ComparePerformance {
+                from: self.context.identity.place,
+                is_slow,
+                is_path_lossy: is_lossy(peer),
+            };
+            let response = self
+                .context
+                .runtime
+                .within(RESPONSE_TIMEOUT, self.context.transport.ask(peer, &request))
+                .await?
+                .ok()?;
             Some((peer.node, decode::<Performance>(&response).ok()?.into()))
         };
-        all(self.shard.peers().into_iter().filter(is_asked).map(ask)).await.into_iter().flatten().collect()
+        all(self.context.shard.peers().into_iter().filter(is_asked).map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
-    pub(crate) fn compare_performance(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let request = decode::<ComparePerformance>(frame).map_err(malformed)?;
-        let (from, state) = (ShardAddr::from(&request.from), &self.slowness);
-        crate::handlers::only_from(session, from.node)?;
-        self.shard.set_slow(from, request.is_slow);
-        state.is_accused.update(|is_accused| is_accused || request.is_path_lossy);
-        state.probe_wanted.notify_one();
-        Ok(reply(&frame.header, &*state.latest.borrow()))
+    pub(crate) fn compare_performance(&self, session: &Session, frame: &Frame) -> Response {
+        let request = decode::<ComparePerformance>(frame)?;
+        let from = ShardAddr::from(&request.from);
+        only_from(session, from.node)?;
+        self.context.shard.set_slow(from, request.is_slow);
+        self.is_accused.update(|is_accused| is_accused || request.is_path_lossy);
+        self.probe_wanted.notify_one();
+        Ok(reply(&frame.header, &*self.latest.borrow()))
     }
 
     /// Probes the drive on demand, for as long as it is polled.
     pub(crate) async fn probe_drive(&self) {
-        let Slowness { probe, probe_wanted, .. } = &self.slowness;
+        let Self { probe, probe_wanted, .. } = self;
         loop {
             probe_wanted.notified().await;
-            let since_ns = self.runtime.now_ns();
+            let since_ns = self.context.runtime.now_ns();
             probe.set(Probe::Running { since_ns });
-            self.shard.probe_drive().await;
-            probe.set(Probe::Done { took_ns: self.runtime.now_ns().saturating_sub(since_ns) });
-            self.runtime.sleep(PROBE_PAUSE).await;
+            self.context.shard.probe_drive().await;
+            probe.set(Probe::Done { took_ns: self.context.runtime.now_ns().saturating_sub(since_ns) });
+            self.context.runtime.sleep(PROBE_PAUSE).await;
             probe.set(Probe::Idle);
         }
     }
 
     fn probed_us(&self) -> Option<u64> {
-        match self.slowness.probe.get() {
+        match self.probe.get() {
             Probe::Idle => None,
-            Probe::Running { since_ns } => Some(self.runtime.now_ns().saturating_sub(since_ns) / 1000),
+            Probe::Running { since_ns } => {
+                Some(self.context.runtime.now_ns().saturating_sub(since_ns) / 1000)
+            }
             Probe::Done { took_ns } => Some(took_ns / 1000),
         }
     }

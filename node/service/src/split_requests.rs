@@ -1,15 +1,14 @@
 //! Split requests from this shard's leaders, triggered by a partition's metered load or its size. The catalogue's
 //! leader decides.
 
-use crate::background::{REPORTS_PHASE, until_phase};
-use crate::service::Service;
+use crate::admission::Admission;
+use crate::rounds::{REPORTS_PHASE, until_phase};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_partition::Partition;
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// About the fastest that a partition grows. Sizes are checked before it can double.
@@ -48,28 +47,28 @@ impl LastRequest {
 }
 
 /// Sends split requests to the catalogue's leader until dropped.
-pub async fn request_splits<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
+pub async fn request_splits<D: Disk, R: Runtime>(admission: &Admission<D, R>) {
     let (mut leader, mut said) = (None, LastRequest::default());
     loop {
-        until_phase(&service.runtime, REPORT_INTERVAL, REPORTS_PHASE).await;
-        let requests = service.meters.split_requests();
+        until_phase(&admission.context.runtime, REPORT_INTERVAL, REPORTS_PHASE).await;
+        let requests = admission.meters.split_requests();
         if said.is_due(&requests) {
-            let message = ShardWishes { place: service.identity.place, requests };
+            let message = ShardWishes { place: admission.context.identity.place, requests };
             // Lost requests are resent.
-            let _ = service.ask_leader(&mut leader, &message, Kind::Done).await;
+            let _ = admission.context.ask_leader(&mut leader, &message, Kind::Done).await;
         }
     }
 }
 
 /// Checks for oversized partitions until dropped.
-pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
+pub async fn check_sizes<D: Disk, R: Runtime>(admission: &Admission<D, R>) {
     loop {
-        let bytes_max = service.node.settings.partition_bytes_max();
+        let bytes_max = admission.context.node.settings.partition_bytes_max();
         let doubles_in = Duration::from_secs(bytes_max / GROWTH_BYTES_PER_SECOND);
-        service.runtime.sleep(doubles_in.clamp(REPORT_INTERVAL, SIZES_EVERY)).await;
+        admission.context.runtime.sleep(doubles_in.clamp(REPORT_INTERVAL, SIZES_EVERY)).await;
         let (mut large, mut turn) = (Vec::new(), None);
         loop {
-            let next = service.shard.led_in_turn(turn, SIZES_AT_ONCE);
+            let next = admission.context.shard.led_in_turn(turn, SIZES_AT_ONCE);
             turn = next.last().filter(|_| next.len() == SIZES_AT_ONCE).map(|last| last.row().id);
             for partition in next {
                 large.extend(split_request_of(&partition, bytes_max).await);
@@ -77,9 +76,9 @@ pub async fn check_sizes<D: Disk, R: Runtime>(service: &Service<D, R>) {
             if turn.is_none() {
                 break;
             }
-            service.runtime.sleep(SIZES_PAUSE).await;
+            admission.context.runtime.sleep(SIZES_PAUSE).await;
         }
-        service.meters.large.replace(large);
+        admission.meters.large.replace(large);
     }
 }
 

@@ -9,8 +9,10 @@ use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_wire::message::{ArchivedWelcome, Hello, Welcome};
 use evenkeel_wire::{
-    Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode, frame,
+    Frame, HEADER_BYTES, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, RefusalCode, decode,
+    encode, frame,
 };
+use std::collections::VecDeque;
 
 /// Encodes a request with the id that the transport has chosen for it.
 pub type Encoder<'a> = &'a dyn Fn(u64) -> Bytes;
@@ -131,4 +133,35 @@ pub fn refusal_text(frame: &Frame) -> String {
 /// `host:port`, as `cluster.metadata` lists a server.
 pub(crate) fn host_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+pub(crate) fn refusal_code(frame: &Frame) -> Option<RefusalCode> {
+    decode::<Refusal>(frame).ok().and_then(|refusal| RefusalCode::from_number(refusal.code.into()))
+}
+
+/// Encodes a frame again, with this request id.
+pub(crate) fn seal(Frame { header, body }: &Frame, request_id: u64) -> Vec<u8> {
+    let mut bytes = [&[0; HEADER_BYTES][..], body].concat();
+    frame::seal(&mut bytes, header.kind, request_id, header.timeout_us);
+    bytes
+}
+
+/// Tries shards in turn and returns the first that succeeds, with its response. A leader hint in an error is tried
+/// next.
+pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<ShardAddr>>>>(
+    places: impl IntoIterator<Item = ShardAddr>,
+    ask: impl Fn(ShardAddr) -> Asking,
+) -> Option<(ShardAddr, T)> {
+    let (mut next, mut asked) = (VecDeque::from_iter(places), Vec::new());
+    while let Some(place) = next.pop_front() {
+        if asked.contains(&place) {
+            continue;
+        }
+        asked.push(place);
+        match ask(place).await {
+            Ok(answer) => return Some((place, answer)),
+            Err(leader) => leader.into_iter().for_each(|leader| next.push_front(leader)),
+        }
+    }
+    None
 }

@@ -1,4 +1,4 @@
-//! Encryption of a shard's files. `docs/internals/encryption-format.md` has the layouts.
+//! Encryption of a shard's files. `docs/internals/storage.md#encryption` has the layouts.
 //!
 //! WAL frames and manifests are encrypted block by block, so that a part can be read or written alone. Other extents are
 //! encrypted whole. Callers checksum the ciphertext.

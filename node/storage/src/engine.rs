@@ -25,61 +25,67 @@ mod open;
 mod quarantine;
 mod read;
 mod read_back;
+mod records;
 mod retention;
 mod scans;
 mod scrub;
 mod spill;
 mod split;
 mod split_key;
+mod state;
 mod take_over;
 mod tree_split;
 mod types;
 mod versions;
 mod wal_tail;
 
-pub use checkpoint::{CheckpointError, FlushCounts};
+pub use crate::entry::{Entry, MetadataBytes, Operations};
+pub use crate::partition::frozen::ConsistencyPoint;
+pub(crate) use crate::partition::frozen::{Frozen, Isolation};
+pub use crate::wal::recovery::TornTail;
+pub use crate::wal::split::Child;
+pub use checkpoint::TreeWriter;
+pub use checkpoint::commit::Committer;
+pub use checkpoint::error::CheckpointError;
+pub use checkpoint::key_rotation::KeyRotation;
+pub use checkpoint::schedule::Schedule;
 pub use consistency_trees::ConsistencyTree;
-pub use damage::Damage;
-pub use freeze::ConsistencyPoint;
-pub(crate) use freeze::Frozen;
+pub use damage::{Damage, DamageTracker};
+pub use frames::WalReader;
 pub use install::{InstalledSnapshot, PreparedSnapshot};
 pub use load::{Content, LoadError, NewPartition};
-pub(crate) use quarantine::{Isolation, Quarantine};
-pub use read::Pinned;
+pub(crate) use quarantine::Quarantine;
+pub use read::{ItemReader, Pinned};
 pub use read_back::ReadBack;
-pub use scrub::{ScrubCounts, ScrubFault};
+pub use scrub::{ScrubCounts, ScrubFault, Scrubber};
 pub use spill::Spilled;
-pub use split::Child;
+pub use state::FlushCounts;
 pub use tree_split::PendingTreeSplit;
 pub use types::{
-    Counts, EngineConfig, EngineStatistics, Entry, KeyAndImage, LatestImage, MetadataBytes, Operation,
-    Operations, Page, PageSettings, Position, RangeQuery, RecoveredPartition, Recovery, TornTail,
+    Counts, EngineConfig, EngineStatistics, KeyAndImage, LatestImage, Operation, Page, PageSettings,
+    Position, RangeQuery, RecoveredPartition, Recovery,
 };
 pub use wal_tail::LogRead;
 
+use crate::limits::SCRUB_SAVE_TIMEOUT;
+use crate::space::bookmarks::ScrubPosition;
 use crate::{
     error::{PartitionError, Refused, WalFailed},
     limits::META_BYTES_MAX,
     partition::Partition,
-    partitions::Partitions,
     space::Pages,
-    tree::Limits,
     wal::{
         Durable,
-        log::{Class, Log},
-        record::{RecordHeader, RecordKind, record_bytes},
+        log::Class,
+        record::{RecordKind, record_bytes},
         recovery::RecordLocation,
     },
 };
-use checkpoint::CheckpointState;
-use consistency_trees::ConsistencyTrees;
-use damage::UnreportedDamage;
 use evenkeel_host::{BLOCK_BYTES, Disk, HistogramSnapshot, Runtime};
-use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Slot, Timestamp};
-use scans::Scans;
-use scrub::ScrubState;
+use evenkeel_model::{Generation, MemberKind, PartitionId, Slot};
+use records::control_record;
+use state::EngineState;
 use std::{
-    cell::RefCell,
     future::{Future, poll_fn},
     rc::Rc,
 };
@@ -87,36 +93,7 @@ use std::{
 /// A handle to a shard's engine; clones share it. When the last one is dropped, pending appends are written and the WAL
 /// task exits.
 pub struct Engine<D: Disk, R: Runtime> {
-    inner: Rc<Inner<D, R>>,
-}
-
-struct Inner<D: Disk, R: Runtime> {
-    runtime: R,
-    log: Rc<RefCell<Log<D>>>,
-    partitions: RefCell<Partitions>,
-    pages: Pages<D, R>,
-    limits: Limits,
-    upkeep: CheckpointState<D, R>,
-    refusals: RefCell<Refusals>,
-    scrubbed: RefCell<ScrubState>,
-    found: RefCell<UnreportedDamage>,
-    marked: RefCell<ConsistencyTrees<D, R>>,
-    scans: RefCell<Scans>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Refusals {
-    memtable_full: u64,
-    log_full: u64,
-    disk_full: u64,
-    busy: u64,
-    above_share: u64,
-}
-
-impl<D: Disk, R: Runtime> Drop for Inner<D, R> {
-    fn drop(&mut self) {
-        self.log.borrow_mut().close();
-    }
+    inner: Rc<Components<D, R>>,
 }
 
 impl<D: Disk, R: Runtime> Clone for Engine<D, R> {
@@ -125,7 +102,90 @@ impl<D: Disk, R: Runtime> Clone for Engine<D, R> {
     }
 }
 
+/// Each component refers only to those above it.
+struct Components<D: Disk, R: Runtime> {
+    state: Rc<EngineState<D, R>>,
+    schedule: Rc<Schedule<D, R>>,
+    damage: Rc<DamageTracker<D, R>>,
+    scrubber: Rc<Scrubber<D, R>>,
+    committer: Rc<Committer<D, R>>,
+    trees: Rc<TreeWriter<D, R>>,
+    key_rotation: Rc<KeyRotation<D, R>>,
+    reader: Rc<ItemReader<D, R>>,
+    wal: Rc<WalReader<D, R>>,
+}
+
 impl<D: Disk, R: Runtime> Engine<D, R> {
+    fn assemble(state: Rc<EngineState<D, R>>, scrub: ScrubPosition) -> Self {
+        let schedule = Schedule::new(state.clone());
+        let damage = DamageTracker::new(state.clone(), schedule.clone());
+        let scrubber = Scrubber::new(state.clone(), schedule.clone(), damage.clone(), scrub);
+        let committer = Committer::new(state.clone(), schedule.clone(), scrubber.clone());
+        let trees = TreeWriter::new(
+            state.clone(),
+            schedule.clone(),
+            damage.clone(),
+            scrubber.clone(),
+            committer.clone(),
+        );
+        let key_rotation = KeyRotation::new(state.clone(), schedule.clone(), damage.clone());
+        let reader = ItemReader::new(state.clone(), schedule.clone(), damage.clone());
+        let wal = WalReader::new(state.clone());
+        let components =
+            Components { state, schedule, damage, scrubber, committer, trees, key_rotation, reader, wal };
+        Engine { inner: Rc::new(components) }
+    }
+
+    /// What is due to be flushed.
+    pub fn schedule(&self) -> &Rc<Schedule<D, R>> {
+        &self.inner.schedule
+    }
+
+    /// Corrupt replicas.
+    pub fn damage(&self) -> &Rc<DamageTracker<D, R>> {
+        &self.inner.damage
+    }
+
+    /// Background verification.
+    pub fn scrubber(&self) -> &Rc<Scrubber<D, R>> {
+        &self.inner.scrubber
+    }
+
+    /// Checkpoint commits.
+    pub fn committer(&self) -> &Rc<Committer<D, R>> {
+        &self.inner.committer
+    }
+
+    /// Flushes, physical splits and loads.
+    pub fn trees(&self) -> &Rc<TreeWriter<D, R>> {
+        &self.inner.trees
+    }
+
+    /// Data key rotation.
+    pub fn key_rotation(&self) -> &Rc<KeyRotation<D, R>> {
+        &self.inner.key_rotation
+    }
+
+    /// Item reads.
+    pub fn reader(&self) -> &Rc<ItemReader<D, R>> {
+        &self.inner.reader
+    }
+
+    /// WAL reads.
+    pub fn wal(&self) -> &Rc<WalReader<D, R>> {
+        &self.inner.wal
+    }
+
+    /// The durable WAL format version.
+    pub fn log_version(&self) -> u16 {
+        self.inner.state.log_version()
+    }
+
+    /// Whether a partition is quarantined.
+    pub fn is_quarantined(&self, id: PartitionId) -> bool {
+        self.inner.state.is_quarantined(id)
+    }
+
     /// Creates a storage replica. It accepts appends immediately and is durable when the future resolves.
     pub fn create_partition(
         &self,
@@ -156,11 +216,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         meta: &[u8],
     ) -> Result<Durable, PartitionError> {
         assert!(meta.len() <= META_BYTES_MAX, "a partition's description is small");
-        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut partitions = self.inner.state.partitions.borrow_mut();
         if let Some(present) = partitions.get(id) {
             return Err(PartitionError::Exists { id, generation: present.standing.generation() });
         }
-        let mut log = self.inner.log.borrow_mut();
+        let mut log = self.inner.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
             return Ok(log.commits.refused(reason));
         }
@@ -172,7 +232,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let segment = log.ring.current();
         let frame = log
             .append(Class::Control, &header, 0, meta.len(), |payload| payload.copy_from_slice(meta))
-            .map_err(|refused| self.refuse(refused))?;
+            .map_err(|refused| self.inner.state.refuse(refused))?;
         log.ring.pin(segment);
         let at = RecordLocation { segment, frame };
         partitions.insert(id, Partition::new(generation, kind, meta.to_vec(), Some(at)));
@@ -191,16 +251,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     fn submit_drop(&self, id: PartitionId, generation: Generation) -> Result<Durable, PartitionError> {
-        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut partitions = self.inner.state.partitions.borrow_mut();
         let Some(partition) =
             partitions.get(id).filter(|present| present.standing.generation() == generation)
         else {
             return Err(PartitionError::Unknown { id, generation });
         };
         if partition.standing.is_sealed() {
-            return Err(self.refuse(Refused::Busy).into());
+            return Err(self.inner.state.refuse(Refused::Busy).into());
         }
-        let mut log = self.inner.log.borrow_mut();
+        let mut log = self.inner.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
             return Ok(log.commits.refused(reason));
         }
@@ -215,34 +275,22 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let segment = log.ring.current();
         let frame = log
             .append(Class::Control, &header, partition.tail.end().checksum, 0, |_| ())
-            .map_err(|refused| self.refuse(refused))?;
+            .map_err(|refused| self.inner.state.refuse(refused))?;
         log.ring.pin(segment);
         let memtable = partitions.get_mut(id).map(|partition| partition.content.retire_memtable());
         let released = partitions.remove(id, RecordLocation { segment, frame });
-        self.free_in_background(memtable.unwrap_or_default());
+        self.inner.state.free_in_background(memtable.unwrap_or_default());
         released.into_iter().for_each(|segment| log.unpin_when_durable(frame, segment));
         let durable = log.commits.wait(frame);
         drop((log, partitions));
-        self.wake_upkeep();
+        self.inner.schedule.wake_upkeep();
         Ok(durable)
-    }
-
-    fn refuse(&self, refused: Refused) -> Refused {
-        let mut refusals = self.inner.refusals.borrow_mut();
-        match refused {
-            Refused::MemtableFull { .. } => refusals.memtable_full += 1,
-            Refused::LogFull { .. } => refusals.log_full += 1,
-            Refused::DiskFull => refusals.disk_full += 1,
-            Refused::Busy => refusals.busy += 1,
-            Refused::AboveShare { .. } => refusals.above_share += 1,
-            Refused::TooLarge { .. } => {}
-        }
-        refused
     }
 
     /// Number and size of the items in a partition; zero if it is not here.
     pub fn counts(&self, id: PartitionId) -> Counts {
         self.inner
+            .state
             .partitions
             .borrow()
             .get(id)
@@ -251,30 +299,30 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// The page file, with its usage, write and cache statistics.
     pub fn pages(&self) -> &Pages<D, R> {
-        &self.inner.pages
+        &self.inner.state.pages
     }
 
     /// The error that stopped the WAL, if any.
     pub fn log_failure(&self) -> Option<WalFailed> {
-        self.inner.log.borrow().stopped()
+        self.inner.state.log.borrow().stopped()
     }
 
     /// Whether the disk is too full for the WAL or the page file.
     pub fn is_disk_full(&self) -> bool {
-        self.inner.log.borrow().ring.is_starved() || self.inner.upkeep.is_out_of_space()
+        self.inner.state.log.borrow().ring.is_starved() || self.inner.schedule.is_out_of_space()
     }
 
     /// Latencies of WAL writes, from submission until they are durable.
     pub fn wal_sync_latency(&self) -> HistogramSnapshot {
-        self.inner.log.borrow().sync_latency.snapshot()
+        self.inner.state.log.borrow().sync_latency.snapshot()
     }
 
     /// Counters.
     pub fn statistics(&self) -> EngineStatistics {
-        let log = self.inner.log.borrow();
-        let partitions = self.inner.partitions.borrow();
-        let refusals = *self.inner.refusals.borrow();
-        let space = self.inner.pages.used();
+        let log = self.inner.state.log.borrow();
+        let partitions = self.inner.state.partitions.borrow();
+        let refusals = *self.inner.state.refusals.borrow();
+        let space = self.inner.state.pages.used();
         EngineStatistics {
             table_bytes: partitions.bytes(),
             table_items: partitions.items(),
@@ -288,7 +336,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             refused_disk_full: refusals.disk_full,
             refused_busy: refusals.busy,
             refused_above_share: refusals.above_share,
-            checkpoint_bytes: self.inner.pages.write_counts().manifest_bytes,
+            checkpoint_bytes: self.inner.state.pages.write_counts().manifest_bytes,
             pinned_bytes: space.pinned_blocks * BLOCK_BYTES as u64,
             returned_bytes: space.returned_blocks * BLOCK_BYTES as u64,
             ..log.statistics()
@@ -298,35 +346,38 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Writes all pending appends and stops the WAL; later appends fail.
     pub async fn close(&self) -> Result<(), WalFailed> {
         self.stop_checkpoints();
-        self.stop_scrub();
+        self.inner.scrubber.stop_scrub();
         self.save_scrub_position().await;
-        self.inner.log.borrow_mut().close();
-        self.inner.pages.close().await;
-        poll_fn(|context| self.inner.log.borrow_mut().poll_finished(context)).await;
-        let failed = self.inner.log.borrow().commits.failed();
+        self.inner.state.log.borrow_mut().close();
+        self.inner.state.pages.close().await;
+        poll_fn(|context| self.inner.state.log.borrow_mut().poll_finished(context)).await;
+        let failed = self.inner.state.log.borrow().commits.failed();
         match failed {
             Some(WalFailed::Disk(error)) => Err(WalFailed::Disk(error)),
             Some(WalFailed::Closed) | None => Ok(()),
         }
     }
-}
 
-fn control_record(
-    partition: PartitionId,
-    generation: Generation,
-    kind: RecordKind,
-    slot: Slot,
-) -> RecordHeader {
-    RecordHeader {
-        partition,
-        generation,
-        kind,
-        lasting: false,
-        has_kind: false,
-        again: false,
-        ballot: Ballot::default(),
-        slot,
-        chosen: Slot(0),
-        timestamp: Timestamp(0),
+    /// Flush and checkpoint counters.
+    pub fn flush_counts(&self) -> FlushCounts {
+        self.inner.state.flush_counts.get()
+    }
+
+    /// Cancels all waits for [checkpoints to be due](crate::Schedule::checkpoints_due) and for [damage](crate::DamageTracker::damaged). Work in
+    /// progress continues.
+    pub fn stop_checkpoints(&self) {
+        self.inner.damage.wake_repairer();
+        self.inner.schedule.close();
+    }
+
+    /// Saves the position before the engine closes. If that fails, the scrub repeats a few seconds of work.
+    pub(super) async fn save_scrub_position(&self) {
+        if self.inner.scrubber.is_scrub_position_unsaved() {
+            self.inner
+                .state
+                .runtime
+                .within(SCRUB_SAVE_TIMEOUT, self.inner.committer.commit_checkpoint())
+                .await;
+        }
     }
 }

@@ -11,6 +11,7 @@
 mod attribution;
 mod encryption;
 pub mod engine;
+mod entry;
 pub mod error;
 mod history;
 mod key_bounds;
@@ -32,11 +33,12 @@ use evenkeel_model::log::bytes;
 pub use attribution::{Attribution, attributed};
 pub use engine::congestion::WriteDemand;
 pub use engine::{
-    CheckpointError, Child, ConsistencyPoint, ConsistencyTree, Counts, Damage, Engine, EngineConfig,
-    EngineStatistics, Entry, FlushCounts, InstalledSnapshot, KeyAndImage, LatestImage, LoadError, LogRead,
-    MetadataBytes, NewPartition, Operation, Operations, Page, PageSettings, PendingTreeSplit, Pinned,
-    Position, PreparedSnapshot, RangeQuery, ReadBack, RecoveredPartition, Recovery, ScrubCounts, ScrubFault,
-    Spilled, TornTail,
+    CheckpointError, Child, Committer, ConsistencyPoint, ConsistencyTree, Counts, Damage, DamageTracker,
+    Engine, EngineConfig, EngineStatistics, Entry, FlushCounts, InstalledSnapshot, ItemReader, KeyAndImage,
+    KeyRotation, LatestImage, LoadError, LogRead, MetadataBytes, NewPartition, Operation, Operations, Page,
+    PageSettings, PendingTreeSplit, Pinned, Position, PreparedSnapshot, RangeQuery, ReadBack,
+    RecoveredPartition, Recovery, Schedule, ScrubCounts, ScrubFault, Scrubber, Spilled, TornTail, TreeWriter,
+    WalReader,
 };
 pub use error::{
     AdoptError, OpenError, PartitionError, ReadError, Refused, SharedResource, TooManyFrozen, WalFailed,

@@ -8,6 +8,7 @@
 //! of frames, files and tasks.
 
 mod content;
+pub(crate) mod frozen;
 mod pending;
 mod recovered;
 mod status;

@@ -31,13 +31,13 @@ pub fn flush_and_commit(
     id: PartitionId,
     state: &[u8],
 ) {
-    runtime.block_on(disk, engine.checkpoint(id, state)).expect("the flush succeeds");
-    runtime.block_on(disk, engine.commit_checkpoint()).expect("the commit succeeds");
+    runtime.block_on(disk, engine.trees().checkpoint(id, state)).expect("the flush succeeds");
+    runtime.block_on(disk, engine.committer().commit_checkpoint()).expect("the commit succeeds");
 }
 
 /// Whether a flush or checkpoint commit is due.
 pub fn is_due(engine: &TestEngine) -> bool {
-    let mut due = pin!(engine.checkpoints_due());
+    let mut due = pin!(engine.schedule().checkpoints_due());
     due.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
 }
 
@@ -52,7 +52,7 @@ pub fn try_items(
     let mut lower = Vec::new();
     loop {
         let query = RangeQuery { lower, upper: None, reverse: false, items_max: 3, bytes_max: usize::MAX };
-        let page = runtime.block_on(disk, engine.range(id, query))?;
+        let page = runtime.block_on(disk, engine.reader().range(id, query))?;
         found.extend(page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())));
         if !page.more {
             return Ok(found);

@@ -49,7 +49,7 @@ fn promises_alone_have_merges_made_before_the_log_is_full() {
     let (owner, is_told) = (engine.clone(), Rc::new(Cell::new(false)));
     let told = Rc::clone(&is_told);
     runtime.spawn(async move {
-        owner.checkpoints_due().await;
+        owner.schedule().checkpoints_due().await;
         told.set(true);
     });
     for round in 1..=22 {
@@ -89,7 +89,7 @@ fn a_merge_of_a_partition_that_went_and_came_back_is_of_no_use() {
     let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
-    let merge = engine.checkpoint(P1, &[]);
+    let merge = engine.trees().checkpoint(P1, &[]);
     comes_back(&runtime, &disk, &engine);
     assert_eq!(runtime.block_on(&disk, merge), Err(CheckpointError::Gone { id: P1 }));
     assert!(items(&runtime, &disk, &engine, P1).is_empty());
@@ -101,10 +101,10 @@ fn a_checkpoint_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
-    runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
+    runtime.block_on(&disk, engine.trees().checkpoint(P1, &[])).unwrap();
     // The flushed tree awaits the checkpoint commit, which comes later.
     comes_back(&runtime, &disk, &engine);
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     // The creation is only in the WAL, which pins that segment.
     for slot in 1..=60 {
         let Ok(durable) = engine.append_next(P2, put(slot, "k", &[2; 3000])) else { break };
@@ -142,15 +142,15 @@ fn a_pinned_state_outlives_changes_checkpoints_and_its_partition() {
     };
     (1..=20).for_each(append);
     engine.apply_to(P1, Slot(20));
-    let early = engine.pin(P1).unwrap();
-    runtime.block_on(&disk, engine.checkpoint(P1, b"")).unwrap();
+    let early = engine.reader().pin(P1).unwrap();
+    runtime.block_on(&disk, engine.trees().checkpoint(P1, b"")).unwrap();
     (21..=30).for_each(append);
     engine.apply_to(P1, Slot(30));
-    let late = engine.pin(P1).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    let late = engine.reader().pin(P1).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     flush_and_commit(&runtime, &disk, &engine, P1, b"");
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(20));
     assert_eq!(engine.statistics().segments_live, 1);
     assert_eq!((pinned_keys(&runtime, &disk, &early, b"").len(), early.slot()), (20, Slot(20)));
@@ -158,6 +158,6 @@ fn a_pinned_state_outlives_changes_checkpoints_and_its_partition() {
     let free = || engine.pages().used().free_blocks;
     let before = free();
     drop((early, late));
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     assert!(free() > before, "their pages are free");
 }

@@ -44,29 +44,34 @@ fn corrupt() -> (TestRuntime, MemoryDisk, TestEngine) {
 fn reads_flushes_and_scrubs_each_find_damage_and_report_it_once() {
     for way in ["read", "range", "merge", "scrub"] {
         let (runtime, disk, engine) = corrupt();
-        assert_eq!(engine.damage(P1), None, "it was not read yet");
+        assert_eq!(engine.damage().damage(P1), None, "it was not read yet");
         for _ in 0..2 {
             match way {
-                "read" => assert!(runtime.block_on(&disk, engine.get(P1, key(3).as_bytes())).is_err()),
+                "read" => {
+                    assert!(runtime.block_on(&disk, engine.reader().get(P1, key(3).as_bytes())).is_err())
+                }
                 "range" => assert!(try_items(&runtime, &disk, &engine, P1).is_err()),
                 "merge" => {
                     append(&runtime, &disk, &engine, engine.end(P1).slot.0 + 1, 2);
                     engine.apply_to(P1, engine.end(P1).slot);
-                    assert!(runtime.block_on(&disk, engine.checkpoint(P1, &[])).is_err());
+                    assert!(runtime.block_on(&disk, engine.trees().checkpoint(P1, &[])).is_err());
                 }
-                _ => runtime.block_on(&disk, engine.scrub_once(1 << 20, |_| ())),
+                _ => runtime.block_on(&disk, engine.scrubber().scrub_once(1 << 20, |_| ())),
             }
         }
-        let damage = engine.damage(P1);
+        let damage = engine.damage().damage(P1);
         assert!(
             matches!(&damage, Some(Damage::Page(fault)) if fault.to_string().contains("corrupt")),
             "{way}"
         );
-        assert_eq!(runtime.block_on(&disk, engine.damaged()), Some(vec![P1]), "{way}");
+        assert_eq!(runtime.block_on(&disk, engine.damage().damaged()), Some(vec![P1]), "{way}");
         let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
-        assert!(Box::pin(engine.damaged()).as_mut().poll(context).is_pending(), "{way}: it is reported once");
+        assert!(
+            Box::pin(engine.damage().damaged()).as_mut().poll(context).is_pending(),
+            "{way}: it is reported once"
+        );
         engine.stop_checkpoints();
-        assert_eq!(runtime.block_on(&disk, engine.damaged()), None);
+        assert_eq!(runtime.block_on(&disk, engine.damage().damaged()), None);
     }
 }
 
@@ -74,9 +79,9 @@ fn reads_flushes_and_scrubs_each_find_damage_and_report_it_once() {
 fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() {
     for written_meanwhile in [0, 1, 20] {
         let (runtime, disk, engine) = corrupt();
-        let pinned = engine.pin(P1).unwrap();
-        runtime.block_on(&disk, engine.scrub_once(1 << 20, |_| ()));
-        assert!(engine.scrub_counts().bad_pages > 0);
+        let pinned = engine.reader().pin(P1).unwrap();
+        runtime.block_on(&disk, engine.scrubber().scrub_once(1 << 20, |_| ()));
+        assert!(engine.scrubber().scrub_counts().bad_pages > 0);
         // The snapshot is at the locally applied slot; the log has more.
         let base = engine.position(P1, Slot(ITEMS)).unwrap();
         let end = ITEMS + written_meanwhile;
@@ -84,15 +89,19 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
         let copy: BTreeMap<String, u8> = (0..ITEMS).map(|number| (key(number), 1)).collect();
         let mut copied = copy.iter().map(|(key, value)| (Rc::from(key.as_bytes()), Rc::from([*value; 300])));
         let prepared = runtime.block_on(&disk, async {
-            let content = engine.load_content(P1, async || copied.next()).await.unwrap();
-            engine.prepare(P1, content, b"state").await.unwrap()
+            let content = engine.trees().load_content(P1, async || copied.next()).await.unwrap();
+            engine.trees().prepare(P1, content, b"state").await.unwrap()
         });
         let installed = prepared.install(base, Timestamp(0)).unwrap();
         runtime.block_on(&disk, installed.until_durable()).unwrap();
         drop(installed);
-        assert_eq!((engine.damage(P1), engine.scrub_counts().bad_pages), (None, 0));
+        assert_eq!((engine.damage().damage(P1), engine.scrubber().scrub_counts().bad_pages), (None, 0));
         assert!(runtime.block_on(&disk, pinned.items_from(&[], 1)).is_err());
-        assert_eq!(engine.damage(P1), None, "what is left of the damaged content says nothing of the new");
+        assert_eq!(
+            engine.damage().damage(P1),
+            None,
+            "what is left of the damaged content says nothing of the new"
+        );
         let expected: Items = (0..ITEMS)
             .map(|number| {
                 let value = if (1..=written_meanwhile).contains(&number) { 2 } else { 1 };
@@ -109,7 +118,7 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
         let (engine, _) = open(&runtime, &disk, config()).unwrap();
         engine.apply_to(P1, Slot(end));
         assert!(items(&runtime, &disk, &engine, P1) == expected);
-        runtime.block_on(&disk, engine.scrub_once(1 << 20, |fault| panic!("{fault}")));
+        runtime.block_on(&disk, engine.scrubber().scrub_once(1 << 20, |fault| panic!("{fault}")));
     }
 }
 

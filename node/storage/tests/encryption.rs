@@ -33,7 +33,7 @@ fn files(disk: &MemoryDisk) -> Vec<Vec<u8>> {
 
 /// Destroys the retired keys, and checks that everything on the disk is still readable.
 fn retire_and_verify(shard: &Shard, keys: &DataKeys) {
-    keys.remove_below(shard.engine.oldest_key_id().unwrap());
+    keys.remove_below(shard.engine.key_rotation().oldest_key_id().unwrap());
     let (runtime, disk) = (TestRuntime::new(9), shard.disk.power_off());
     let inspection = inspect(disk.clone(), runtime.clone(), Some(keys.clone()), true, |_| ());
     assert_eq!(runtime.block_on(&disk, inspection).unwrap().faults, [""; 0]);
@@ -54,7 +54,7 @@ fn no_file_contains_plaintext() {
         let (runtime, disk, engine, found) =
             restarted_with(&shard.runtime, &shard.disk, shard.engine, shard.config);
         let backlog = vec![(put(1, "k", b"the backlog"), 7)];
-        let spilled = runtime.block_on(&disk, engine.spill(&backlog)).unwrap();
+        let spilled = runtime.block_on(&disk, engine.trees().spill(&backlog)).unwrap();
         assert_eq!(runtime.block_on(&disk, spilled.read()), Some(backlog));
         engine.quarantine(&found);
         flush_and_commit(&runtime, &disk, &engine, P1, b"");
@@ -119,10 +119,13 @@ fn a_page_without_its_key_is_not_repaired_as_damage() {
     shard.fill(P1, 4);
     keys.add(data_key(2));
     keys.remove_below(2);
-    let read = shard.run(shard.engine.get(P1, b"00000"));
+    let read = shard.run(shard.engine.reader().get(P1, b"00000"));
     assert!(matches!(read, Err(ReadError::Tree(TreeError::Page(PageError::Key { .. })))));
-    shard.run(shard.engine.scrub_once(u64::MAX, |_| ()));
-    assert_eq!((shard.engine.damage(P1), shard.engine.scrub_counts().bad_pages), (None, 1));
+    shard.run(shard.engine.scrubber().scrub_once(u64::MAX, |_| ()));
+    assert_eq!(
+        (shard.engine.damage().damage(P1), shard.engine.scrubber().scrub_counts().bad_pages),
+        (None, 1)
+    );
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn entries_pages_and_manifests_of_any_size_are_stored() {
     assert!(shard.restarted().items(P1) == expected);
     for id in (10..16).map(PartitionId) {
         shard.run(shard.engine.create_partition(id, G1, &[1; 15_000])).unwrap();
-        shard.run(shard.engine.checkpoint(id, b"")).unwrap();
+        shard.run(shard.engine.trees().checkpoint(id, b"")).unwrap();
     }
     flush_and_commit(&shard.runtime, &shard.disk, &shard.engine, P1, &state);
     let (runtime, disk, engine, found) =
@@ -175,8 +178,8 @@ fn cold_pages_are_rewritten_in_steps_and_only_once() {
     let image: Rc<[u8]> = vec![1; 65_000].into();
     let mut rows = (0..total / 65_536).map(|key| (Rc::from(key.to_be_bytes()), Rc::clone(&image)));
     shard.run(async {
-        let content = shard.engine.load_content(P1, async || rows.next()).await.unwrap();
-        let prepared = shard.engine.prepare(P1, content, b"").await.unwrap();
+        let content = shard.engine.trees().load_content(P1, async || rows.next()).await.unwrap();
+        let prepared = shard.engine.trees().prepare(P1, content, b"").await.unwrap();
         prepared.install(shard.engine.end(P1), Default::default()).unwrap().until_durable().await.unwrap();
     });
     keys.add(data_key(2));
@@ -186,7 +189,7 @@ fn cold_pages_are_rewritten_in_steps_and_only_once() {
         shard.runtime.pass(&shard.disk, std::time::Duration::from_millis(seconds * 1000 + 900));
         let written = shard.engine.pages().write_counts().bytes;
         assert!((expected..expected + total / 50).contains(&written), "{written} bytes");
-        assert_eq!(shard.engine.oldest_key_id(), Some(oldest));
+        assert_eq!(shard.engine.key_rotation().oldest_key_id(), Some(oldest));
     }
     retire_and_verify(&shard, &keys);
 }
@@ -201,19 +204,19 @@ fn snapshots_backlogs_and_the_archiver_each_keep_an_old_key() {
         for _ in 0..10 {
             shard.pass(1);
             if is_archiving {
-                shard.engine.hold_log(shard.engine.next_frame());
+                shard.engine.wal().hold_log(shard.engine.wal().next_frame());
             }
         }
-        shard.engine.oldest_key_id().unwrap()
+        shard.engine.key_rotation().oldest_key_id().unwrap()
     };
     keys.add(data_key(2));
     assert_eq!([oldest_later(false), oldest_later(true)], [1, 2]);
-    let snapshot = shard.engine.pin(P1).unwrap();
+    let snapshot = shard.engine.reader().pin(P1).unwrap();
     keys.add(data_key(3));
     assert_eq!(oldest_later(true), 2);
     drop(snapshot);
     assert_eq!(oldest_later(true), 3);
-    let backlog = shard.run(shard.engine.spill(&[(put(1, "k", b"v"), 0)])).unwrap();
+    let backlog = shard.run(shard.engine.trees().spill(&[(put(1, "k", b"v"), 0)])).unwrap();
     keys.add(data_key(4));
     assert_eq!(oldest_later(true), 3);
     drop(backlog);

@@ -19,9 +19,9 @@ fn what_is_applied_is_read_and_survives_a_restart() {
     runtime.block_on(&disk, engine.append_next(P1, delete(3, "a")).unwrap()).unwrap();
     assert_eq!(items(&runtime, &disk, &engine, P1), [], "nothing is applied yet");
     engine.apply_to(P1, Slot(2));
-    assert_eq!(runtime.block_on(&disk, engine.get(P1, b"a")).unwrap().as_deref(), Some(&b"1"[..]));
+    assert_eq!(runtime.block_on(&disk, engine.reader().get(P1, b"a")).unwrap().as_deref(), Some(&b"1"[..]));
     engine.apply_to(P1, Slot(3));
-    assert_eq!(runtime.block_on(&disk, engine.get(P1, b"a")).unwrap(), None);
+    assert_eq!(runtime.block_on(&disk, engine.reader().get(P1, b"a")).unwrap(), None);
     let expected = vec![(b"b".to_vec(), b"2".to_vec())];
     assert_eq!(items(&runtime, &disk, &engine, P1), expected);
     runtime.block_on(&disk, engine.close()).unwrap();
@@ -62,7 +62,7 @@ fn a_range_is_read_in_both_directions_and_in_pages() {
     let keys = |lower: &str, upper: Option<&str>, reverse, items_max, bytes_max| {
         let upper = upper.map(|upper| upper.as_bytes().to_vec());
         let query = RangeQuery { lower: lower.as_bytes().to_vec(), upper, reverse, items_max, bytes_max };
-        let page = runtime.block_on(&disk, engine.range(P1, query)).unwrap();
+        let page = runtime.block_on(&disk, engine.reader().range(P1, query)).unwrap();
         let keys: Vec<String> =
             page.items.iter().map(|(key, _)| String::from_utf8(key.to_vec()).unwrap()).collect();
         (keys.join(" "), page.more)
@@ -79,7 +79,7 @@ fn a_range_is_read_in_both_directions_and_in_pages() {
     assert_eq!(keys("k8", None, false, 2, 20), ("k8 k9".into(), false), "nothing follows the last item");
     assert_eq!(keys("k6", Some("k3"), false, 100, 1000), (String::new(), false));
     let query = RangeQuery { lower: vec![], upper: None, reverse: false, items_max: 1, bytes_max: 1 };
-    assert_eq!(runtime.block_on(&disk, engine.range(P2, query)), Err(ReadError::Unknown { id: P2 }));
+    assert_eq!(runtime.block_on(&disk, engine.reader().range(P2, query)), Err(ReadError::Unknown { id: P2 }));
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn a_wal_full_of_pending_entries_makes_room_to_resolve_them() {
     let (slot, refused) = fill(&runtime, &disk, &engine, 0);
     assert!(matches!(refused, Refused::LogFull { .. }), "{refused:?}");
     assert!(engine.statistics().pending_bytes > MOVED_BYTES_MAX);
-    assert_eq!(runtime.block_on(&disk, engine.checkpoints_due()), Some(vec![P1]));
+    assert_eq!(runtime.block_on(&disk, engine.schedule().checkpoints_due()), Some(vec![P1]));
     flush_and_commit(&runtime, &disk, &engine, P1, &[]);
     runtime.pass(&disk, Duration::from_millis(30));
     runtime.block_on(&disk, engine.append_next(P1, put(slot + 1, "k", &[1; 3000])).unwrap()).unwrap();
@@ -223,7 +223,10 @@ fn a_full_disk_takes_deletions_and_starts_and_all_else_once_there_is_room() {
     let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
     assert_eq!(recovery.partitions[0].last_slot, Slot(slot));
     engine.apply_to(P1, Slot(slot));
-    assert_eq!(runtime.block_on(&disk, engine.get(P1, b"k")).unwrap().as_deref(), Some(&[1; 3000][..]));
+    assert_eq!(
+        runtime.block_on(&disk, engine.reader().get(P1, b"k")).unwrap().as_deref(),
+        Some(&[1; 3000][..])
+    );
     runtime.pass(&disk, Duration::from_millis(1));
     slot += 1;
     runtime.block_on(&disk, engine.append_next(P1, delete(slot, "k")).unwrap()).unwrap();

@@ -25,7 +25,7 @@ fn merges_write_where_others_have_given_up_pages_even_if_their_owner_does_not_ch
             runtime.block_on(&disk, written.unwrap()).unwrap();
         }
         engine.apply_to(P1, Slot(slot));
-        runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
+        runtime.block_on(&disk, engine.trees().checkpoint(P1, &[])).unwrap();
         if round == 0 {
             once = engine.pages().used().used_blocks;
         }

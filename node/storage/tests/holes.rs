@@ -35,7 +35,8 @@ fn filled(blocks: u64) -> Shard {
 fn space_returns_once_no_snapshot_holds_it_and_also_after_a_crash() {
     for blocks in [150, 1500] {
         let shard = filled(blocks);
-        let (dropped, _other) = (shard.engine.pin(P1).unwrap(), shard.engine.pin(P2).unwrap());
+        let (dropped, _other) =
+            (shard.engine.reader().pin(P1).unwrap(), shard.engine.reader().pin(P2).unwrap());
         remove(&shard, P1);
         shard.pass(2);
         assert_eq!(shard.run(dropped.items_from(b"", usize::MAX)).unwrap().items.len() as u64, blocks / 2);
@@ -58,7 +59,7 @@ fn returned_space_is_reused_and_a_full_disk_only_delays_that() {
     let shard = shard.restarted();
     (0..150).for_each(|key| shard.put(P1, key, 7000));
     shard.disk.set_full(true);
-    assert!(shard.run(shard.engine.checkpoint(P1, b"")).is_err() && shard.engine.is_disk_full());
+    assert!(shard.run(shard.engine.trees().checkpoint(P1, b"")).is_err() && shard.engine.is_disk_full());
     shard.pass(1);
     (0..30).for_each(|_| shard.commit());
     shard.disk.set_full(false);

@@ -39,6 +39,7 @@ fn content(random: &mut Random) -> Items {
 async fn load(engine: TestEngine, items: Items) -> Result<(), LoadError> {
     let mut items = items.into_iter();
     engine
+        .trees()
         .load(partition(), async || -> Option<KeyAndImage> {
             let (key, image) = items.next()?;
             Some((Rc::from(key), Rc::from(image)))

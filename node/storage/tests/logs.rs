@@ -96,7 +96,7 @@ fn the_log_goes_round_although_entries_wait() {
         runtime.pass(&disk, Duration::from_millis(1));
         if slot % 5 == 0 {
             engine.apply_to(P2, Slot(slot));
-            runtime.block_on(&disk, engine.checkpoint(P2, b"")).unwrap();
+            runtime.block_on(&disk, engine.trees().checkpoint(P2, b"")).unwrap();
             write_down(&runtime, &disk, &engine);
         }
     }
@@ -116,7 +116,7 @@ fn a_log_that_others_need_is_kept_although_the_tree_has_it() {
     engine.hold_behind(P1, Some(Slot(5)));
     write_down(&runtime, &disk, &engine);
     assert!(engine.statistics().segments_live > 3, "{:?}", engine.statistics());
-    let read = runtime.block_on(&disk, engine.read_back(P1, Slot(5), u64::MAX)).unwrap();
+    let read = runtime.block_on(&disk, engine.wal().read_back(P1, Slot(5), u64::MAX)).unwrap();
     assert_eq!(read.entries[0].0.slot, Slot(6));
 
     engine.hold_behind(P1, None);

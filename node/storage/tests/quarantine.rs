@@ -54,8 +54,8 @@ impl Shard {
     }
 
     fn flush(&self, ids: &[PartitionId]) {
-        ids.iter().for_each(|&id| self.run(self.engine.checkpoint(id, b"state")).unwrap());
-        self.run(self.engine.commit_checkpoint()).unwrap();
+        ids.iter().for_each(|&id| self.run(self.engine.trees().checkpoint(id, b"state")).unwrap());
+        self.run(self.engine.committer().commit_checkpoint()).unwrap();
     }
 
     /// Cuts the power, and starts as a node does.
@@ -93,7 +93,7 @@ impl Shard {
             self.append(P2, put(slot.0, "k", &[2; 15_000]));
             self.engine.apply_to(P2, slot);
             if is_due(&self.engine) {
-                self.flush(&self.run(self.engine.checkpoints_due()).unwrap());
+                self.flush(&self.run(self.engine.schedule().checkpoints_due()).unwrap());
             }
         }
     }
@@ -145,8 +145,8 @@ fn a_power_cut_at_any_step_of_a_spill_or_a_release_loses_nothing() {
             shard.disk.hold_everything();
             let engine = shard.engine.clone();
             shard.runtime.spawn(async move {
-                engine.checkpoint(P1, b"state").await.unwrap();
-                engine.commit_checkpoint().await.unwrap();
+                engine.trees().checkpoint(P1, b"state").await.unwrap();
+                engine.committer().commit_checkpoint().await.unwrap();
             });
             for _ in 0..steps {
                 shard.runtime.run_ready();
@@ -189,8 +189,8 @@ fn the_child_of_a_split_is_quarantined_without_its_sibling() {
     let shard = shard.restart(&[]);
     let [left, right] = ids.map(|id| shard.state(id));
     let shard = shard.restart(&ids[1..]);
-    assert_eq!(shard.engine.uncut().len(), 1);
-    shard.run(shard.engine.cut(P1, &[Rc::default(), Rc::default()])).unwrap();
+    assert_eq!(shard.engine.trees().uncut().len(), 1);
+    shard.run(shard.engine.trees().cut(P1, &[Rc::default(), Rc::default()])).unwrap();
     shard.cycle_wal();
     let shard = shard.restart(&[]);
     assert_eq!(shard.due, ids[1..]);

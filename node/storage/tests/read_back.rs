@@ -87,9 +87,9 @@ impl KnownLog {
     fn commit_checkpoint(&self) {
         for id in [P1, P2] {
             self.engine.apply_to(P2, self.engine.end(P2).slot);
-            self.runtime.block_on(&self.disk, self.engine.checkpoint(id, b"state")).unwrap();
+            self.runtime.block_on(&self.disk, self.engine.trees().checkpoint(id, b"state")).unwrap();
         }
-        self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
+        self.runtime.block_on(&self.disk, self.engine.committer().commit_checkpoint()).unwrap();
     }
 
     fn restart(&mut self) {
@@ -101,7 +101,7 @@ impl KnownLog {
 
     /// Reads the entries following `after`; returns their number.
     fn read(&self, after: u64) -> Option<usize> {
-        let read = self.runtime.block_on(&self.disk, self.engine.read_back(P1, Slot(after), 0))?;
+        let read = self.runtime.block_on(&self.disk, self.engine.wal().read_back(P1, Slot(after), 0))?;
         let before = after.checked_sub(1).map_or(0, |at| self.entries[at as usize].1);
         assert_eq!((read.after.slot.0, read.after.checksum), (after, before), "not the chosen entry");
         assert!(!read.entries.is_empty() && after + read.entries.len() as u64 <= self.applied);
@@ -180,8 +180,8 @@ fn flushed_entries_are_read_back_after_a_restart() {
             (0..=known.random.below(2)).for_each(|_| known.append(slot, 1000));
             known.apply(slot);
         }
-        known.runtime.block_on(&known.disk, known.engine.checkpoint(P1, b"state")).unwrap();
-        known.runtime.block_on(&known.disk, known.engine.commit_checkpoint()).unwrap();
+        known.runtime.block_on(&known.disk, known.engine.trees().checkpoint(P1, b"state")).unwrap();
+        known.runtime.block_on(&known.disk, known.engine.committer().commit_checkpoint()).unwrap();
         known.restart();
         assert_eq!([known.read(ITEMS + 20), known.read(ITEMS + 1)], [Some(10), Some(29)]);
     }
@@ -205,10 +205,10 @@ fn a_log_longer_than_the_content_is_read_only_if_it_is_short() {
         runtime.block_on(&disk, engine.append_next(P1, put(slot, "k", b"v")).unwrap()).unwrap();
         engine.apply_to(P1, Slot(slot));
     }
-    let read = |always_bytes| runtime.block_on(&disk, engine.read_back(P1, Slot(10), always_bytes));
+    let read = |always_bytes| runtime.block_on(&disk, engine.wal().read_back(P1, Slot(10), always_bytes));
     assert_eq!(read(512), None);
     assert_eq!(read(1 << 20).map(|read| read.entries.len()), Some(10));
-    let may_read = [512, 1 << 20].map(|always_bytes| engine.may_read_back(P1, Slot(10), always_bytes));
+    let may_read = [512, 1 << 20].map(|always_bytes| engine.wal().may_read_back(P1, Slot(10), always_bytes));
     assert_eq!(may_read, [false, true], "that is known before anything is read");
 }
 

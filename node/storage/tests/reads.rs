@@ -58,7 +58,7 @@ fn a_get_is_one_device_read_with_eighty_times_more_data_than_cache() {
     let items = 80 * config.pages.cache_bytes / IMAGE_BYTES as u64;
     let (runtime, disk, engine) = opened(&config, (0..items).map(|_| vec![7; IMAGE_BYTES]));
     for number in (0..1000).map(|number| 1 + number * 1733 % items) {
-        assert!(runtime.block_on(&disk, engine.get(P1, key(number).as_bytes())).unwrap().is_some());
+        assert!(runtime.block_on(&disk, engine.reader().get(P1, key(number).as_bytes())).unwrap().is_some());
     }
     let counts = engine.pages().cache_counts();
     assert!(counts.device_reads <= 1050 && counts.inner_misses == counts.inner_pages, "{counts:?}");
@@ -72,7 +72,7 @@ fn a_point_read_is_one_device_read_once_inner_pages_are_in_memory_and_shared_if_
     let (runtime, disk, engine) = opened(&config, (0..ITEMS).map(|number| vec![number as u8; 1200]));
     let reads = || engine.pages().cache_counts().device_reads;
     let get = |number| {
-        let found = runtime.block_on(&disk, engine.get(P1, key(number).as_bytes())).unwrap();
+        let found = runtime.block_on(&disk, engine.reader().get(P1, key(number).as_bytes())).unwrap();
         assert!(found.is_some());
     };
     (1..=ITEMS).for_each(get);
@@ -91,7 +91,7 @@ fn a_point_read_is_one_device_read_once_inner_pages_are_in_memory_and_shared_if_
     for _ in 0..20 {
         let (engine, found) = (engine.clone(), Rc::clone(&found));
         runtime.spawn(async move {
-            assert!(engine.get(P1, key(7).as_bytes()).await.unwrap().is_some());
+            assert!(engine.reader().get(P1, key(7).as_bytes()).await.unwrap().is_some());
             found.set(found.get() + 1);
         });
     }
@@ -113,7 +113,7 @@ fn a_range_reads_the_leaves_ahead_that_it_needs_and_no_others() {
     };
     // From here on the inner pages are in memory.
     for number in (1..=ITEMS).step_by(30) {
-        runtime.block_on(&disk, engine.get(P1, key(number).as_bytes())).unwrap();
+        runtime.block_on(&disk, engine.reader().get(P1, key(number).as_bytes())).unwrap();
     }
     let all = |from: u64, reverse| match reverse {
         false => (key(from), None),
@@ -131,7 +131,7 @@ fn a_range_reads_the_leaves_ahead_that_it_needs_and_no_others() {
         let (lower, upper) = (lower.into_bytes(), upper.map(String::into_bytes));
         let query = RangeQuery { lower, upper, reverse, items_max, bytes_max: usize::MAX };
         let before = counts();
-        let found = runtime.block_on(&disk, engine.range(P1, query)).unwrap().items.len();
+        let found = runtime.block_on(&disk, engine.reader().range(P1, query)).unwrap().items.len();
         assert_eq!(found, if expected == (1..=1) { 1 } else { items_max });
         let (leaves, reads) = (counts().0 - before.0, counts().1 - before.1);
         assert!(expected.contains(&leaves), "{leaves} leaves for {items_max} items, reverse: {reverse}");
@@ -150,13 +150,13 @@ fn the_leaves_of_a_range_are_read_at_the_same_time_even_if_they_have_different_p
     config.pages.cache_bytes = 1 << 20;
     let (runtime, disk, engine) = opened(&config, (0..ITEMS).map(|_| vec![0; 1200]));
     for number in (1..=ITEMS).step_by(30) {
-        runtime.block_on(&disk, engine.get(P1, key(number).as_bytes())).unwrap();
+        runtime.block_on(&disk, engine.reader().get(P1, key(number).as_bytes())).unwrap();
     }
     assert!(engine.pages().cache_counts().inner_pages > 2, "leaves have different parents");
     let looked_for = || engine.pages().cache_counts().leaf_hits + engine.pages().cache_counts().leaf_misses;
     for from in (1..=ITEMS - 70).step_by(10) {
         let before = looked_for();
-        let mut range = Box::pin(engine.range(P1, sixty_from(key(from).as_bytes())));
+        let mut range = Box::pin(engine.reader().range(P1, sixty_from(key(from).as_bytes())));
         assert!(range.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         let leaves = looked_for() - before;
         assert!((18..=24).contains(&leaves), "{leaves} leaves from item {from} on");
@@ -172,7 +172,7 @@ fn a_scan_that_goes_on_finds_its_next_leaves_and_its_first_page_reads_none_of_th
     let mut found = Vec::new();
     for _ in 0..3 {
         let before = engine.pages().cache_counts();
-        let page = runtime.block_on(&disk, engine.range(P1, sixty_from(&lower))).unwrap();
+        let page = runtime.block_on(&disk, engine.reader().range(P1, sixty_from(&lower))).unwrap();
         let after = engine.pages().cache_counts();
         assert_eq!((page.items.len(), page.more), (60, true));
         lower = [&page.items[59].0[..], &[0]].concat();
@@ -195,7 +195,7 @@ fn items_of_the_largest_size_go_through_log_table_and_tree() {
         opened(&config, sizes.iter().enumerate().map(|(at, bytes)| vec![at as u8; *bytes]));
     for (at, bytes) in sizes.iter().enumerate() {
         let key = key(at as u64 + 1);
-        let found = runtime.block_on(&disk, engine.get(P1, key.as_bytes())).unwrap();
+        let found = runtime.block_on(&disk, engine.reader().get(P1, key.as_bytes())).unwrap();
         assert_eq!(found.as_deref(), Some(&vec![at as u8; *bytes][..]));
     }
     let found = items(&runtime, &disk, &engine, P1);

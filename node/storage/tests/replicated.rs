@@ -38,7 +38,7 @@ fn an_entry_that_takes_a_slot_anew_drops_what_stood_there_and_behind() {
     }
     accept(&engine, accepted(2, 1, put(3, "k3", b"new")));
     assert_eq!(engine.end(P1).slot, Slot(3));
-    let newest = |key: &[u8]| runtime.block_on(&disk, engine.newest(P1, key)).unwrap();
+    let newest = |key: &[u8]| runtime.block_on(&disk, engine.reader().newest(P1, key)).unwrap();
     assert_eq!(newest(b"k3").image.as_deref(), Some(&b"new"[..]));
     assert_eq!(newest(b"k4").image, None, "what was dropped is not pending any more");
     let bytes = engine.statistics().table_bytes;
@@ -63,7 +63,7 @@ fn a_promise_in_the_frame_in_which_a_merge_began_outlives_two_starts() {
     runtime.pass(&disk, Duration::from_secs(1));
     // A frame is open when the flush starts, and the flushed state does not include the promise.
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
-    engine.mark(P1, b"at 1").unwrap();
+    engine.trees().mark(P1, b"at 1").unwrap();
     drop(engine.promise(P1, ballot(5)).unwrap());
     flush_and_commit(&runtime, &disk, &engine, P1, b"at 1");
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
@@ -122,8 +122,8 @@ fn prepared(
 ) -> PreparedSnapshot<MemoryDisk, TestRuntime> {
     let mut items = keys.iter().map(|key| (Rc::from(key.as_bytes()), Rc::from(*b"s")));
     runtime.block_on(disk, async {
-        let content = engine.load_content(P1, async || items.next()).await.unwrap();
-        engine.prepare(P1, content, b"state").await.unwrap()
+        let content = engine.trees().load_content(P1, async || items.next()).await.unwrap();
+        engine.trees().prepare(P1, content, b"state").await.unwrap()
     })
 }
 
@@ -192,10 +192,10 @@ fn an_install_waits_for_a_merge_and_lets_none_begin_before_its_owner_knows() {
     let (runtime, disk, engine) = started_with(config());
     accept(&engine, accepted(1, 0, put(1, "k1", b"old")));
     engine.apply_to(P1, Slot(1));
-    let merge = engine.checkpoint(P1, b"old");
+    let merge = engine.trees().checkpoint(P1, b"old");
     let mut items = [(Rc::from(*b"a"), Rc::from(*b"s"))].into_iter();
-    let content = runtime.block_on(&disk, engine.load_content(P1, async || items.next())).unwrap();
-    let mut preparing = Box::pin(engine.prepare(P1, content, b"state"));
+    let content = runtime.block_on(&disk, engine.trees().load_content(P1, async || items.next())).unwrap();
+    let mut preparing = Box::pin(engine.trees().prepare(P1, content, b"state"));
     let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
     assert!(preparing.as_mut().poll(context).is_pending());
     runtime.block_on(&disk, merge).unwrap();
@@ -204,10 +204,10 @@ fn an_install_waits_for_a_merge_and_lets_none_begin_before_its_owner_knows() {
     let installed = ready.install(base, Timestamp(7)).unwrap();
     // A commit that started earlier records the old data.
     runtime.block_on(&disk, installed.until_durable()).unwrap();
-    let refused = runtime.block_on(&disk, engine.checkpoint(P1, b"old"));
+    let refused = runtime.block_on(&disk, engine.trees().checkpoint(P1, b"old"));
     assert_eq!(refused, Err(CheckpointError::InProgress { id: P1 }));
     drop(installed);
-    runtime.block_on(&disk, engine.checkpoint(P1, b"new")).unwrap();
+    runtime.block_on(&disk, engine.trees().checkpoint(P1, b"new")).unwrap();
     let (.., found) = restarted(&runtime, &disk, engine);
     assert_eq!((found.applied, found.begun.as_deref()), (base, Some(&b"state"[..])));
 }
@@ -217,9 +217,9 @@ fn a_checkpoint_that_began_before_an_install_does_not_make_it_durable() {
     let (runtime, disk, engine) = started_with(config());
     accept(&engine, accepted(1, 0, put(1, "k1", b"old")));
     engine.apply_to(P1, Slot(1));
-    runtime.block_on(&disk, engine.checkpoint(P1, b"old")).unwrap();
+    runtime.block_on(&disk, engine.trees().checkpoint(P1, b"old")).unwrap();
     let ready = prepared(&runtime, &disk, &engine, &["a"]);
-    let checkpoint = engine.commit_checkpoint();
+    let checkpoint = engine.committer().commit_checkpoint();
     let mut checkpoint = Box::pin(checkpoint);
     let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
     assert!(checkpoint.as_mut().poll(context).is_pending());
@@ -354,9 +354,9 @@ fn a_checkpoint_knows_the_ballot_that_was_promised_by_accepting_an_entry() {
     }
     engine.apply_to(P2, Slot(20));
     for id in [P1, P2] {
-        runtime.block_on(&disk, engine.checkpoint(id, b"state")).unwrap();
+        runtime.block_on(&disk, engine.trees().checkpoint(id, b"state")).unwrap();
     }
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(50));
     assert!(engine.statistics().segments_live < 3, "{:?}", engine.statistics());
     let (_, _, _, found) = restarted(&runtime, &disk, engine);
@@ -412,7 +412,7 @@ fn what_was_written_behind_installed_content_goes_with_its_partition() {
     drop(installed);
     accept(&engine, accepted(2, 9, put(10, "d", b"t")));
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     let (.., found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.id, P2, "its end explains the hole in its log");
 }
@@ -424,28 +424,28 @@ fn a_merge_ends_at_the_mark_with_what_its_owner_knew_there() {
         accept(&engine, accepted(1, slot - 1, put(slot, &format!("k{slot}"), b"v")));
     }
     engine.apply_to(P1, Slot(1));
-    let before = engine.checkpoint(P1, b"at 1");
+    let before = engine.trees().checkpoint(P1, b"at 1");
     engine.apply_to(P1, Slot(3));
-    engine.mark(P1, b"at 3").unwrap();
+    engine.trees().mark(P1, b"at 3").unwrap();
     assert!(
-        matches!(engine.mark(P1, b"again"), Err(CheckpointError::InProgress { .. })),
+        matches!(engine.trees().mark(P1, b"again"), Err(CheckpointError::InProgress { .. })),
         "it is not merged yet"
     );
     engine.apply_to(P1, Slot(4));
     runtime.block_on(&disk, before).unwrap();
-    assert_eq!(engine.last_mark(P1), None);
-    assert_eq!(runtime.block_on(&disk, engine.checkpoints_due()), Some(vec![P1]));
-    runtime.block_on(&disk, engine.checkpoint(P1, b"at 4")).unwrap();
-    let at_mark = engine.last_mark(P1).unwrap();
+    assert_eq!(engine.trees().last_mark(P1), None);
+    assert_eq!(runtime.block_on(&disk, engine.schedule().checkpoints_due()), Some(vec![P1]));
+    runtime.block_on(&disk, engine.trees().checkpoint(P1, b"at 4")).unwrap();
+    let at_mark = engine.trees().last_mark(P1).unwrap();
     assert_eq!(at_mark.slot, Slot(3));
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     let counts = engine.flush_counts();
     assert_eq!((counts.merges, counts.marks, counts.marks_passed), (2, 1, 1));
 
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!(found.begun.as_deref(), Some(&b"at 3"[..]));
     assert_eq!((found.applied.slot, found.last_slot), (Slot(4), Slot(5)));
-    assert_eq!(engine.last_mark(P1), None, "which slots were marked is not written down");
+    assert_eq!(engine.trees().last_mark(P1), None, "which slots were marked is not written down");
     engine.apply_to(P1, Slot(5));
     assert_eq!(keys(&runtime, &disk, &engine), ["k1=v", "k2=v", "k3=v", "k4=v", "k5=v"]);
 
@@ -455,11 +455,11 @@ fn a_merge_ends_at_the_mark_with_what_its_owner_knew_there() {
         accept(&engine, accepted(1, slot - 1, put(slot, &format!("k{slot}"), b"v")));
         engine.apply_to(P1, Slot(slot));
         if slot == 3 {
-            engine.mark(P1, b"at 3").unwrap();
+            engine.trees().mark(P1, b"at 3").unwrap();
         }
-        runtime.block_on(&disk, engine.checkpoint(P1, b"")).unwrap();
+        runtime.block_on(&disk, engine.trees().checkpoint(P1, b"")).unwrap();
     }
-    assert_eq!(engine.last_mark(P1), Some(at_mark));
+    assert_eq!(engine.trees().last_mark(P1), Some(at_mark));
 }
 
 #[test]
@@ -469,12 +469,12 @@ fn content_that_takes_the_place_of_a_partitions_own_leaves_no_mark_behind() {
         accept(&engine, accepted(1, slot - 1, put(slot, "k", b"v")));
     }
     engine.apply_to(P1, Slot(2));
-    engine.mark(P1, b"at 2").unwrap();
-    let content = runtime.block_on(&disk, engine.load_content(P1, async || None)).unwrap();
-    let prepared = runtime.block_on(&disk, engine.prepare(P1, content, b"at 9")).unwrap();
+    engine.trees().mark(P1, b"at 2").unwrap();
+    let content = runtime.block_on(&disk, engine.trees().load_content(P1, async || None)).unwrap();
+    let prepared = runtime.block_on(&disk, engine.trees().prepare(P1, content, b"at 9")).unwrap();
     let installed = prepared.install(Position { slot: Slot(9), checksum: 7 }, Timestamp(9)).unwrap();
     runtime.block_on(&disk, installed.until_durable()).unwrap();
     drop(installed);
-    runtime.block_on(&disk, engine.checkpoint(P1, b"later")).unwrap();
-    assert_eq!((engine.last_mark(P1), engine.flush_counts().marks), (None, 0));
+    runtime.block_on(&disk, engine.trees().checkpoint(P1, b"later")).unwrap();
+    assert_eq!((engine.trees().last_mark(P1), engine.flush_counts().marks), (None, 0));
 }

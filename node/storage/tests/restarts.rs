@@ -22,7 +22,7 @@ fn long_segments(count: u64) -> EngineConfig {
 /// A disk whose WAL is pinned by P1.
 fn pinned(config: EngineConfig) -> MemoryDisk {
     let (runtime, disk, engine) = started_with(config);
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     runtime.pass(&disk, Duration::from_millis(30));
     runtime.stop();
     disk.cut_power(|_, _, _| false)
@@ -46,10 +46,10 @@ fn a_full_disk_survives_many_power_cuts_and_the_wal_is_recycled_afterwards() {
             runtime.block_on(&disk, append()).unwrap();
             if start == 20 {
                 engine.apply_to(P1, acknowledged);
-                runtime.block_on(&disk, engine.checkpoint(P1, &[])).unwrap();
+                runtime.block_on(&disk, engine.trees().checkpoint(P1, &[])).unwrap();
             }
-            runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
-            runtime.block_on(&disk, engine.scrub_once(u64::MAX, |fault| panic!("{fault}")));
+            runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
+            runtime.block_on(&disk, engine.scrubber().scrub_once(u64::MAX, |fault| panic!("{fault}")));
             runtime.pass(&disk, Duration::from_millis(30));
             assert!(start != 20 || engine.statistics().segments_live == 1);
             reported.extend(engine.log_end());
@@ -68,7 +68,7 @@ fn no_segment_is_resumed_while_the_disk_has_space_so_that_a_rollback_works() {
     for start in 2..=8 {
         let runtime = TestRuntime::new(start);
         let (engine, _) = open(&runtime, &disk, long_segments(3)).unwrap();
-        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+        runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
         runtime.stop();
         disk = disk.cut_power(|_, _, _| false);
     }

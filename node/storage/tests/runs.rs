@@ -67,7 +67,7 @@ impl Table {
     }
 
     fn runs(&self) -> usize {
-        self.shard.run(self.shard.engine.run_count(P1)).unwrap()
+        self.shard.run(self.shard.engine.reader().run_count(P1)).unwrap()
     }
 
     fn stored_bytes(&self) -> u64 {
@@ -102,9 +102,10 @@ fn sparse_overwrites_write_little_and_a_read_takes_one_leaf() {
         flushes += 1;
         for _ in 0..10 {
             let key = hashed_key(table.random.below(ITEMS));
-            leaves[0] += table.leaves_read(engine.get(P1, &key));
-            leaves[1] +=
-                table.leaves_read(engine.range(P1, first_item(key.clone(), Some([key, vec![255]].concat()))));
+            leaves[0] += table.leaves_read(engine.reader().get(P1, &key));
+            leaves[1] += table.leaves_read(
+                engine.reader().range(P1, first_item(key.clone(), Some([key, vec![255]].concat()))),
+            );
         }
     }
     let written = (engine.pages().write_counts().bytes - before) / (flushes * 100);
@@ -132,7 +133,7 @@ fn reads_that_skip_the_tombstones_of_runs_have_them_folded() {
     let mut table = Table::loaded(20_000, (200, 200), sorted_key);
     (0..5).for_each(|first| table.write((first..2000).step_by(5), true));
     let engine = table.shard.engine.clone();
-    let head = || table.leaves_read(engine.range(P1, first_item(Vec::new(), None)));
+    let head = || table.leaves_read(engine.reader().range(P1, first_item(Vec::new(), None)));
     assert!(head() > 50);
     table.shard.start_flushing();
     for _ in 0..20 {
@@ -174,10 +175,10 @@ fn a_slow_scrub_reaches_every_page_of_every_run() {
     (0..5).for_each(|_| table.overwrite(60, 2000));
     let Shard { engine, runtime, .. } = &table.shard;
     let scrub = |bytes_per_second| {
-        let before = engine.scrub_counts().pages;
-        let round = engine.scrub_once(bytes_per_second, |fault| panic!("{fault}"));
+        let before = engine.scrubber().scrub_counts().pages;
+        let round = engine.scrubber().scrub_once(bytes_per_second, |fault| panic!("{fault}"));
         table.shard.run(runtime.within(std::time::Duration::from_secs(3600), round)).unwrap();
-        engine.scrub_counts().pages - before
+        engine.scrubber().scrub_counts().pages - before
     };
     // Each flush has replaced the previous one's stack.
     let pages = engine.pages().write_counts().pages - 4;
@@ -192,10 +193,10 @@ fn a_repeated_get_searches_no_run_and_sees_the_next_flush() {
     let mut before = None;
     for _ in 0..3 {
         table.write([7], false);
-        let image = table.shard.run(engine.get(P1, &key)).unwrap();
+        let image = table.shard.run(engine.reader().get(P1, &key)).unwrap();
         let inner_hits = engine.pages().cache_counts().inner_hits;
-        assert_eq!(table.shard.run(engine.get(P1, &key)).unwrap(), image);
-        assert_eq!(engine.try_newest(P1, &key).unwrap().image, image);
+        assert_eq!(table.shard.run(engine.reader().get(P1, &key)).unwrap(), image);
+        assert_eq!(engine.reader().try_newest(P1, &key).unwrap().image, image);
         assert_eq!(engine.pages().cache_counts().inner_hits, inner_hits);
         assert_ne!(std::mem::replace(&mut before, image), before);
     }
@@ -208,7 +209,7 @@ fn a_stopped_shard_is_read_with_its_runs() {
     table.write(0..60, true);
     assert_eq!(table.runs(), 4);
     let all = RangeQuery { items_max: usize::MAX, ..first_item(Vec::new(), None) };
-    let expected = table.shard.run(table.shard.engine.range(P1, all)).unwrap().items;
+    let expected = table.shard.run(table.shard.engine.reader().range(P1, all)).unwrap().items;
     let (runtime, disk) = (evenkeel_host::memory::TestRuntime::new(2), table.shard.disk.power_off());
     runtime.block_on(&disk, async {
         let (shard, _) =

@@ -97,8 +97,8 @@ impl World {
     fn commit_checkpoint(&mut self, id: PartitionId) {
         let frame = self.newest();
         self.engine.apply_to(id, self.engine.end(id).slot);
-        self.run(self.engine.checkpoint(id, b"state")).unwrap();
-        self.run(self.engine.commit_checkpoint()).unwrap();
+        self.run(self.engine.trees().checkpoint(id, b"state")).unwrap();
+        self.run(self.engine.committer().commit_checkpoint()).unwrap();
         self.written.get_mut(&id).unwrap().flipped = frame;
     }
 
@@ -176,7 +176,7 @@ fn check(world: &World, disk: &MemoryDisk, lost: &FrameHeader) {
         );
         for partition in &recovery.partitions {
             engine.apply_to(partition.id, partition.last_slot);
-            assert_eq!(engine.damage(partition.id), partition.missing.map(Damage::Log));
+            assert_eq!(engine.damage().damage(partition.id), partition.missing.map(Damage::Log));
             let is_right =
                 items(&runtime, &disk, &engine, partition.id) == world.items_without(partition.id, frame);
             assert!(is_right, "partition {} without frame {frame}", partition.id);
@@ -236,9 +236,9 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_r
     let (engine, _) = salvage(&runtime, &disk);
     for id in [BUSY, FLIPPED, IDLE, LATE] {
         engine.apply_to(id, engine.end(id).slot);
-        runtime.block_on(&disk, engine.checkpoint(id, b"state")).unwrap();
+        runtime.block_on(&disk, engine.trees().checkpoint(id, b"state")).unwrap();
     }
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     runtime.block_on(&disk, engine.close()).unwrap();
     for start in 0..3 {
         disk = disk.cut_power(|_, _, _| false);

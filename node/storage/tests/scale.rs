@@ -21,7 +21,7 @@ fn a_checkpoint_writes_what_has_changed() {
         let shard = Shard::new(retaining(16));
         for id in (1..=partitions).map(PartitionId) {
             shard.put(id, 0, 10);
-            shard.run(shard.engine.checkpoint(id, b"")).unwrap();
+            shard.run(shard.engine.trees().checkpoint(id, b"")).unwrap();
         }
         shard.engine.write_down(&[7; 1000]);
         shard.commit();
@@ -45,7 +45,7 @@ fn the_choice_of_flushes_yields_among_many_partitions() {
     let shard = Shard::new(retaining(4));
     (1..=600).for_each(|id| shard.put(PartitionId(id), 0, 10));
     assert!(!is_due(&shard.engine), "one poll is not enough");
-    assert!(shard.run(shard.engine.checkpoints_due()).unwrap().len() > 400);
+    assert!(shard.run(shard.engine.schedule().checkpoints_due()).unwrap().len() > 400);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn a_start_reads_little_of_a_retained_wal_despite_overwrites_and_a_quiet_partiti
             }
         }
         let (restarted, mut records) = (shard.restarted().restarted(), 0);
-        let read = restarted.run(restarted.engine.read_log(0, u64::MAX, |_, _| records += 1));
+        let read = restarted.run(restarted.engine.wal().read_log(0, u64::MAX, |_, _| records += 1));
         assert!(matches!(read, LogRead::Upto(_)) && records >= puts.min(110), "{records}");
     }
 }
@@ -157,8 +157,8 @@ fn a_corrupt_segment_is_not_retained() {
     shard.fill(P1, 2);
     shard.disk.rot(FileId::Segment(0), 50_000, 0);
     for expected in [1, 0] {
-        shard.run(shard.engine.scrub_once(1 << 30, |_| ()));
-        assert_eq!(shard.engine.scrub_counts().bad_frames, expected);
+        shard.run(shard.engine.scrubber().scrub_once(1 << 30, |_| ()));
+        assert_eq!(shard.engine.scrubber().scrub_counts().bad_frames, expected);
         shard.put(P1, 0, 10);
     }
 }
@@ -168,7 +168,7 @@ fn a_snapshot_holds_only_the_pages_of_its_partition() {
     for rewrites in [3, 30] {
         let shard = Shard::new(retaining(16));
         shard.fill(P1, 20);
-        let pinned = shard.engine.pin(P1).unwrap();
+        let pinned = shard.engine.reader().pin(P1).unwrap();
         let before = shard.run(pinned.items_from(b"", usize::MAX)).unwrap();
         shard.fill(P1, 20);
         (0..rewrites).for_each(|_| shard.fill(P2, 20));
@@ -184,11 +184,11 @@ fn a_snapshot_holds_its_pages_after_children_have_inherited_them() {
         let shard = Shard::new(retaining(16));
         shard.runtime.set_mutants(mutants);
         shard.fill(P1, 200);
-        let pinned = shard.engine.pin(P1).unwrap();
+        let pinned = shard.engine.reader().pin(P1).unwrap();
         let children = [P2, PartitionId(9)].map(|id| Child { id, generation: G1, meta: b"" });
         shard.run(shard.engine.split(P1, b"00090", children).unwrap()).unwrap();
-        let parent = shard.engine.uncut()[0].parent;
-        shard.run(shard.engine.cut(parent, &[[].into(), [].into()])).unwrap();
+        let parent = shard.engine.trees().uncut()[0].parent;
+        shard.run(shard.engine.trees().cut(parent, &[[].into(), [].into()])).unwrap();
         (0..3).for_each(|_| shard.fill(P2, 180));
         assert_eq!(shard.run(pinned.items_from(b"", usize::MAX)).is_ok(), mutants.is_empty());
     }
@@ -196,9 +196,9 @@ fn a_snapshot_holds_its_pages_after_children_have_inherited_them() {
 
 /// Scrubs ten blocks per second, and returns the rounds completed.
 fn scrub(shard: &Shard, seconds: u64) -> u64 {
-    let scrub = shard.engine.scrub(|| 40_960, |fault| panic!("{fault}"));
+    let scrub = shard.engine.scrubber().scrub(|| 40_960, |fault| panic!("{fault}"));
     shard.run(shard.runtime.within(Duration::from_secs(seconds), scrub));
-    shard.engine.scrub_counts().rounds
+    shard.engine.scrubber().scrub_counts().rounds
 }
 
 #[test]

@@ -40,8 +40,8 @@ impl World {
             world.run(world.engine.append_next(P1, put(number, &key(number), &image)).unwrap()).unwrap();
         }
         world.engine.apply_to(P1, Slot(ITEMS));
-        world.run(world.engine.checkpoint(P1, &[])).unwrap();
-        world.run(world.engine.commit_checkpoint()).unwrap();
+        world.run(world.engine.trees().checkpoint(P1, &[])).unwrap();
+        world.run(world.engine.committer().commit_checkpoint()).unwrap();
         world.run(world.engine.create_partition(P2, G1, b"two")).unwrap();
         for number in 1..=40 {
             let entry = put(number, &key(number), &[7; 2000]);
@@ -67,7 +67,7 @@ impl World {
     /// Checks everything once; returns the reported faults.
     fn scrub(&self) -> Vec<ScrubFault> {
         let mut told = Vec::new();
-        self.run(self.engine.scrub_once(PACE, |fault| told.push(fault.clone())));
+        self.run(self.engine.scrubber().scrub_once(PACE, |fault| told.push(fault.clone())));
         told
     }
 
@@ -104,7 +104,7 @@ impl World {
     }
 
     fn get(&self, id: PartitionId, key: &str) -> Result<bool, ReadError> {
-        Ok(self.run(self.engine.get(id, key.as_bytes()))?.is_some())
+        Ok(self.run(self.engine.reader().get(id, key.as_bytes()))?.is_some())
     }
 
     fn rot(&self, file: FileId, block: u64) {
@@ -117,11 +117,13 @@ fn a_scrub_without_a_pace_rests_until_it_has_one() {
     let world = World::new();
     let pace = Rc::new(Cell::new(0));
     let (engine, asked) = (world.engine.clone(), pace.clone());
-    world.runtime.spawn(async move { engine.scrub(|| asked.get(), |fault| panic!("{fault}")).await });
+    world
+        .runtime
+        .spawn(async move { engine.scrubber().scrub(|| asked.get(), |fault| panic!("{fault}")).await });
     let after = |bytes_per_second| {
         pace.set(bytes_per_second);
         world.runtime.pass(&world.disk, Duration::from_secs(10));
-        let counts = world.engine.scrub_counts();
+        let counts = world.engine.scrubber().scrub_counts();
         (counts.rounds, counts.pages > 0)
     };
     assert_eq!((after(0), after(PACE)), ((0, false), (1, true)));
@@ -133,7 +135,7 @@ fn intact_data_is_scrubbed_without_a_report() {
     let world = World::new();
     let before_ns = world.runtime.now_ns();
     assert_eq!(world.scrub(), []);
-    let counts = world.engine.scrub_counts();
+    let counts = world.engine.scrubber().scrub_counts();
     assert_eq!((counts.rounds, counts.bad_pages, counts.bad_frames), (1, 0, 0));
     let leaves = world.leaves().len() as u64;
     assert!(leaves > 5 && counts.pages > leaves && counts.frames > 40, "{leaves} leaves, {counts:?}");
@@ -183,7 +185,10 @@ fn a_corrupt_page_is_reported_once_and_only_its_keys_are_refused() {
         };
         assert_ne!(expected, found);
         assert_eq!(world.scrub(), [], "it is reported once");
-        assert_eq!((world.engine.scrub_counts().bad_pages, world.engine.scrub_faults()), (1, told));
+        assert_eq!(
+            (world.engine.scrubber().scrub_counts().bad_pages, world.engine.scrubber().scrub_faults()),
+            (1, told)
+        );
         for number in 1..=ITEMS {
             let read = world.get(P1, &key(number));
             if keys.contains(&key(number)) {
@@ -196,7 +201,7 @@ fn a_corrupt_page_is_reported_once_and_only_its_keys_are_refused() {
         assert_eq!(world.get(P2, &key(3)), Ok(true));
         world.rot(FileId::Pages, block);
         assert_eq!(world.scrub(), []);
-        assert_eq!(world.engine.scrub_counts().bad_pages, 0, "it is whole again");
+        assert_eq!(world.engine.scrubber().scrub_counts().bad_pages, 0, "it is whole again");
     }
 }
 
@@ -218,7 +223,7 @@ fn a_corrupt_frame_is_reported_with_its_place() {
             ScrubFault::Page { .. } => panic!("{fault}"),
         };
         assert_eq!(told.iter().map(place).collect::<Vec<_>>(), [(file, block)], "{told:?}");
-        assert_eq!(world.engine.scrub_counts().bad_frames, 1);
+        assert_eq!(world.engine.scrubber().scrub_counts().bad_frames, 1);
         world.rot(file, block);
         looked += 1;
     }
@@ -238,14 +243,14 @@ fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
         world.run(world.engine.append_next(P1, put(slot, key, b"new")).unwrap()).unwrap();
     }
     world.engine.apply_to(P1, Slot(ITEMS + 2));
-    let merged = world.run(world.engine.checkpoint(P1, &[]));
+    let merged = world.run(world.engine.trees().checkpoint(P1, &[]));
     let met = |at: &u64| *at == block;
     assert!(
         matches!(&merged, Err(CheckpointError::Tree(TreeError::Page(PageError::Corrupt { block, .. }))) if met(block)),
         "{merged:?}"
     );
-    assert_eq!(world.run(world.engine.checkpoint(P2, &[])), Ok(()), "others are merged");
-    assert_eq!(world.run(world.engine.commit_checkpoint()), Ok(()));
+    assert_eq!(world.run(world.engine.trees().checkpoint(P2, &[])), Ok(()), "others are merged");
+    assert_eq!(world.run(world.engine.committer().commit_checkpoint()), Ok(()));
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));
     assert!(world.get(P1, &touched).is_err());
     // Data that could not be flushed is still in the WAL.
@@ -254,8 +259,8 @@ fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));
     world.rot(FileId::Pages, block);
     world.run(world.runtime.sleep(Duration::from_secs(60)));
-    assert_eq!(world.run(world.engine.checkpoint(P1, &[])), Ok(()));
-    assert_eq!(world.run(world.engine.commit_checkpoint()), Ok(()));
+    assert_eq!(world.run(world.engine.trees().checkpoint(P1, &[])), Ok(()));
+    assert_eq!(world.run(world.engine.committer().commit_checkpoint()), Ok(()));
     let world = world.reopened();
     assert_eq!((world.get(P1, &changed), world.get(P1, &other)), (Ok(true), Ok(true)));
     assert_eq!(world.scrub(), []);
@@ -275,8 +280,8 @@ fn a_partition_with_corrupt_pages_is_dropped_and_blocks_no_flush() {
     inner.iter().for_each(|&block| world.rot(FileId::Pages, block));
     let world = world.reopened();
     world.run(world.engine.drop_partition(P1, G1)).unwrap();
-    world.run(world.engine.checkpoint(P2, &[])).unwrap();
-    world.run(world.engine.commit_checkpoint()).unwrap();
+    world.run(world.engine.trees().checkpoint(P2, &[])).unwrap();
+    world.run(world.engine.committer().commit_checkpoint()).unwrap();
     assert!(world.engine.flush_counts().unreleased > 0);
     let world = world.reopened();
     assert_eq!(world.get(P1, &key(3)), Err(ReadError::Unknown { id: P1 }));

@@ -47,8 +47,8 @@ impl World {
     }
 
     fn checkpoint(&mut self, id: PartitionId) {
-        self.runtime.block_on(&self.disk, self.engine.checkpoint(id, &[])).unwrap();
-        self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
+        self.runtime.block_on(&self.disk, self.engine.trees().checkpoint(id, &[])).unwrap();
+        self.runtime.block_on(&self.disk, self.engine.committer().commit_checkpoint()).unwrap();
         self.partitions.get_mut(&id).unwrap().1 = 0;
     }
 }

@@ -164,19 +164,19 @@ impl World {
 
     fn commit_checkpoint(&mut self) -> Option<()> {
         let engine = self.engine.clone();
-        self.finish(async move { engine.commit_checkpoint().await })
+        self.finish(async move { engine.committer().commit_checkpoint().await })
     }
 
     fn checkpoint(&mut self, id: PartitionId) -> Option<()> {
-        self.finish(self.engine.checkpoint(id, &knows(id)))?;
+        self.finish(self.engine.trees().checkpoint(id, &knows(id)))?;
         self.commit_checkpoint()
     }
 
     /// Runs all pending physical splits, as the partition layer does.
     fn cut_all(&mut self) -> Option<()> {
-        while let Some(PendingTreeSplit { parent, parts }) = self.engine.uncut().into_iter().next() {
+        while let Some(PendingTreeSplit { parent, parts }) = self.engine.trees().uncut().into_iter().next() {
             let states: Vec<_> = parts.into_iter().map(knows).collect();
-            self.finish(self.engine.cut(parent, &states))?;
+            self.finish(self.engine.trees().cut(parent, &states))?;
         }
         self.commit_checkpoint()
     }
@@ -260,7 +260,7 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
         let is_over = play(&mut world).is_some();
         let recovery = world.cut_power();
         let ids = recovery.partitions.iter().map(|found| found.id).collect();
-        *seen.entry((ids, world.engine.uncut().len())).or_default() += 1;
+        *seen.entry((ids, world.engine.trees().uncut().len())).or_default() += 1;
         // Resume: finish the remaining logical and physical splits.
         world.steps_left = u64::MAX;
         for (id, at, children) in [(P1, 70, [LEFT, RIGHT]), (RIGHT, 100, [NEAR, FAR])] {
@@ -271,7 +271,7 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
         world.cut_all().unwrap();
         world.check();
         world.cut_power();
-        assert_eq!((world.engine.uncut(), world.listed()), (vec![], vec![LEFT, NEAR, FAR]));
+        assert_eq!((world.engine.trees().uncut(), world.listed()), (vec![], vec![LEFT, NEAR, FAR]));
         if is_over {
             break;
         }
@@ -303,22 +303,22 @@ fn children_that_share_everything_show_only_what_is_theirs() {
             items_max: usize::MAX,
             bytes_max: usize::MAX,
         };
-        let page = world.run(world.engine.range(id, query)).unwrap();
+        let page = world.run(world.engine.reader().range(id, query)).unwrap();
         let found = page.items.iter().rev().map(|(key, _)| key.to_vec());
         assert!(found.eq(model.keys().cloned()), "backwards");
-        let pinned = world.engine.pin(id).unwrap();
+        let pinned = world.engine.reader().pin(id).unwrap();
         let copied = world.run(pinned.items_from(&[], usize::MAX)).unwrap();
         let copied = copied.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec()));
         assert!(copied.eq(model), "a copy for another replica");
         assert!(world.engine.counts(id).items.abs_diff(whole / 2) < 20);
         // They have no checkpoints of their own yet.
-        let refused = world.run(world.engine.checkpoint(id, b""));
+        let refused = world.run(world.engine.trees().checkpoint(id, b""));
         assert_eq!(refused, Err(CheckpointError::InProgress { id }));
-        assert_eq!(world.engine.mark(id, b""), Err(CheckpointError::InProgress { id }));
+        assert_eq!(world.engine.trees().mark(id, b""), Err(CheckpointError::InProgress { id }));
     }
-    let pages = world.engine.scrub_counts().pages;
-    world.run(world.engine.scrub_once(1 << 30, |fault| panic!("{fault}")));
-    assert!(world.engine.scrub_counts().pages > pages);
+    let pages = world.engine.scrubber().scrub_counts().pages;
+    world.run(world.engine.scrubber().scrub_once(1 << 30, |fault| panic!("{fault}")));
+    assert!(world.engine.scrubber().scrub_counts().pages > pages);
     world.cut_power();
     world.check();
     assert_eq!(world.listed(), [P1]);
@@ -362,14 +362,14 @@ fn who_does_not_need_the_parent_any_more_does_not_keep_it() {
             let base = engine.end(id);
             assert_eq!(base.slot, Slot(slot));
             world.run(async {
-                let content = engine.load_content(id, async || copy.next()).await.unwrap();
-                let prepared = engine.prepare(id, content, &knows(id)).await.unwrap();
-                assert!(engine.uncut().is_empty(), "a cut waits for the copy");
+                let content = engine.trees().load_content(id, async || copy.next()).await.unwrap();
+                let prepared = engine.trees().prepare(id, content, &knows(id)).await.unwrap();
+                assert!(engine.trees().uncut().is_empty(), "a cut waits for the copy");
                 prepared.install(base, Timestamp(1)).unwrap().until_durable().await.unwrap();
             });
         }
         let rest: BTreeSet<_> = world.state().keys().copied().collect();
-        let parts: Vec<_> = world.engine.uncut().into_iter().flat_map(|uncut| uncut.parts).collect();
+        let parts: Vec<_> = world.engine.trees().uncut().into_iter().flat_map(|uncut| uncut.parts).collect();
         let sharing: Vec<_> = rest.iter().copied().filter(|id| installed != Some(*id)).collect();
         assert_eq!(parts, sharing);
         world.cut_power();
@@ -389,12 +389,12 @@ fn a_merge_that_began_before_the_split_serves_both_children() {
         world.checkpoint(P1).unwrap();
         world.write(P1, 50..150, 2);
         let merged = Rc::new(Cell::new(None));
-        let (told, merging) = (Rc::clone(&merged), world.engine.checkpoint(P1, &knows(P1)));
+        let (told, merging) = (Rc::clone(&merged), world.engine.trees().checkpoint(P1, &knows(P1)));
         world.runtime.spawn(async move { told.set(Some(merging.await)) });
         world.pass(steps).unwrap();
         world.write(P1, 90..110, 3);
         world.split(P1, 100, [LEFT, RIGHT]);
-        assert!(world.engine.uncut().is_empty(), "the merge comes first");
+        assert!(world.engine.trees().uncut().is_empty(), "the merge comes first");
         world.write(LEFT, 60..70, 4);
         let before = world.engine.statistics().table_bytes;
         let result = loop {
@@ -409,7 +409,7 @@ fn a_merge_that_began_before_the_split_serves_both_children() {
         world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
-        assert_eq!(world.engine.uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
+        assert_eq!(world.engine.trees().uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
         world.cut_all().unwrap();
         world.cut_power();
         assert_eq!(world.listed(), [RIGHT, LEFT]);
@@ -421,16 +421,19 @@ fn a_cut_is_for_the_parts_that_the_owner_knows() {
     let mut world = World::new(4, u64::MAX);
     world.write(P1, 0..100, 1);
     world.split(P1, 50, [LEFT, RIGHT]);
-    assert_eq!(world.run(world.engine.cut(P2, &[])), Err(CheckpointError::Gone { id: P2 }));
+    assert_eq!(world.run(world.engine.trees().cut(P2, &[])), Err(CheckpointError::Gone { id: P2 }));
     let states = [knows(LEFT), knows(RIGHT)];
-    let unasked = world.run(world.engine.cut(P1, &states));
+    let unasked = world.run(world.engine.trees().cut(P1, &states));
     assert_eq!(unasked, Err(CheckpointError::InProgress { id: P1 }));
-    assert_eq!(world.engine.uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
+    assert_eq!(world.engine.trees().uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
     world.split(LEFT, 20, [NEAR, FAR]);
-    let outdated = world.run(world.engine.cut(P1, &states));
+    let outdated = world.run(world.engine.trees().cut(P1, &states));
     assert_eq!(outdated, Err(CheckpointError::InProgress { id: P1 }));
-    assert_eq!(world.engine.uncut(), [PendingTreeSplit { parent: P1, parts: vec![NEAR, FAR, RIGHT] }]);
-    assert_eq!(world.run(world.engine.cut(P1, &[NEAR, FAR, RIGHT].map(knows))), Ok(()));
+    assert_eq!(
+        world.engine.trees().uncut(),
+        [PendingTreeSplit { parent: P1, parts: vec![NEAR, FAR, RIGHT] }]
+    );
+    assert_eq!(world.run(world.engine.trees().cut(P1, &[NEAR, FAR, RIGHT].map(knows))), Ok(()));
     world.check();
 }
 
@@ -443,8 +446,8 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
         world.checkpoint(P1).unwrap();
         world.write(P1, 0..100, 2);
         world.split(P1, 50, [LEFT, RIGHT]);
-        assert_eq!(world.engine.uncut().len(), 1);
-        let cutting = world.engine.cut(P1, &[LEFT, RIGHT].map(knows));
+        assert_eq!(world.engine.trees().uncut().len(), 1);
+        let cutting = world.engine.trees().cut(P1, &[LEFT, RIGHT].map(knows));
         world.write(RIGHT, 90..110, 3);
         world.split(RIGHT, 100, [NEAR, FAR]);
         world.write(FAR, 100..120, 4);
@@ -460,15 +463,15 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
             world.acknowledged.set(world.states.len() - 1);
             expected.parent = P1;
         }
-        assert!(world.engine.uncut().is_empty());
+        assert!(world.engine.trees().uncut().is_empty());
         let result = if is_dropped { Err(CheckpointError::Gone { id: P1 }) } else { Ok(()) };
         assert_eq!(world.run(cutting), result);
         world.check();
-        assert_eq!(world.engine.uncut(), [expected.clone()]);
+        assert_eq!(world.engine.trees().uncut(), [expected.clone()]);
         world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
-        assert_eq!(world.engine.uncut(), [expected]);
+        assert_eq!(world.engine.trees().uncut(), [expected]);
         world.cut_all().unwrap();
         world.check();
         world.cut_power();
@@ -485,21 +488,21 @@ fn an_owner_hears_of_what_is_to_be_cut() {
     let (engine, heard) = (world.engine.clone(), Rc::new(Cell::new(0)));
     let told = Rc::clone(&heard);
     world.runtime.spawn(async move {
-        while let Some(due) = engine.checkpoints_due().await {
+        while let Some(due) = engine.schedule().checkpoints_due().await {
             assert!(due.is_empty(), "the tables are far from full");
             told.set(told.get() + 1);
-            for PendingTreeSplit { parent, parts } in engine.uncut() {
+            for PendingTreeSplit { parent, parts } in engine.trees().uncut() {
                 let states: Vec<_> = parts.into_iter().map(knows).collect();
-                engine.cut(parent, &states).await.unwrap();
+                engine.trees().cut(parent, &states).await.unwrap();
             }
-            engine.commit_checkpoint().await.unwrap();
+            engine.committer().commit_checkpoint().await.unwrap();
         }
     });
     world.pass(20).unwrap();
     let before = heard.get();
     world.split(P1, 50, [LEFT, RIGHT]);
     world.pass(200).unwrap();
-    assert!(heard.get() > before && world.engine.uncut().is_empty());
+    assert!(heard.get() > before && world.engine.trees().uncut().is_empty());
     world.engine.stop_checkpoints();
     world.cut_power();
     assert_eq!(world.listed(), [RIGHT, LEFT]);
@@ -538,9 +541,9 @@ fn both_children_know_what_the_parent_has_noted_until_they_are_cut() {
     }
     engine.apply_to(RIGHT, Slot(5));
     runtime.block_on(&disk, async {
-        assert_eq!(engine.uncut().len(), 1);
-        engine.cut(P1, &[LEFT, RIGHT].map(knows)).await.unwrap();
-        engine.commit_checkpoint().await.unwrap();
+        assert_eq!(engine.trees().uncut().len(), 1);
+        engine.trees().cut(P1, &[LEFT, RIGHT].map(knows)).await.unwrap();
+        engine.committer().commit_checkpoint().await.unwrap();
     });
     let (disk, runtime) = (disk.power_off(), TestRuntime::new(8));
     let (_, recovery) = open(&runtime, &disk, roomy()).unwrap();
@@ -564,17 +567,17 @@ fn a_damaged_page_damages_all_who_share_it() {
     }
     let runtime = TestRuntime::new(9);
     let (engine, _) = open(&runtime, &world.disk, roomy()).unwrap();
-    assert_eq!(engine.uncut().len(), 1);
-    let cut = runtime.block_on(&world.disk, engine.cut(P1, &[LEFT, RIGHT].map(knows)));
+    assert_eq!(engine.trees().uncut().len(), 1);
+    let cut = runtime.block_on(&world.disk, engine.trees().cut(P1, &[LEFT, RIGHT].map(knows)));
     assert!(matches!(cut, Err(CheckpointError::Tree(_))), "{cut:?}");
-    assert!([LEFT, RIGHT].iter().all(|id| matches!(engine.damage(*id), Some(Damage::Page(_)))));
-    assert_eq!(runtime.block_on(&world.disk, engine.damaged()), Some(vec![LEFT, RIGHT]));
-    assert!(engine.uncut().is_empty(), "it is tried again after a while");
+    assert!([LEFT, RIGHT].iter().all(|id| matches!(engine.damage().damage(*id), Some(Damage::Page(_)))));
+    assert_eq!(runtime.block_on(&world.disk, engine.damage().damaged()), Some(vec![LEFT, RIGHT]));
+    assert!(engine.trees().uncut().is_empty(), "it is tried again after a while");
 }
 
 /// Checks that a partition's midpoint balances both sides to within one item.
 fn check_middle(world: &World, id: PartitionId) {
-    let middle = world.run(world.engine.middle(id)).unwrap().unwrap();
+    let middle = world.run(world.engine.reader().middle(id)).unwrap().unwrap();
     let bytes = |(_, image): (&Vec<u8>, &Vec<u8>)| stored_item_bytes(image);
     let model = &world.state()[&id].1;
     let (all, largest): (u64, _) = (model.iter().map(bytes).sum(), model.iter().map(bytes).max().unwrap());
@@ -585,9 +588,9 @@ fn check_middle(world: &World, id: PartitionId) {
 #[test]
 fn the_middle_bisects_the_bytes_wherever_they_are() {
     let mut world = World::new(9, u64::MAX);
-    assert_eq!(world.run(world.engine.middle(P1)), Ok(None));
+    assert_eq!(world.run(world.engine.reader().middle(P1)), Ok(None));
     world.write(P1, 1..2, 0);
-    assert_eq!(world.run(world.engine.middle(P1)), Ok(None), "one item is not halved");
+    assert_eq!(world.run(world.engine.reader().middle(P1)), Ok(None), "one item is not halved");
     world.write(P1, 0..1200, 1);
     check_middle(&world, P1);
     world.checkpoint(P1).unwrap();
@@ -596,7 +599,7 @@ fn the_middle_bisects_the_bytes_wherever_they_are() {
     let between = world.state()[&P1].1.range(lower.clone()..upper.clone());
     let bytes: u64 = between.map(|(_, image)| stored_item_bytes(image)).sum();
     assert!(bytes > 0);
-    assert_eq!(world.run(world.engine.weigh(P1, &lower, &upper)), Ok(bytes));
+    assert_eq!(world.run(world.engine.reader().weigh(P1, &lower, &upper)), Ok(bytes));
     world.split(P1, 300, [LEFT, RIGHT]);
     [LEFT, RIGHT].into_iter().for_each(|id| check_middle(&world, id));
     world.cut_all().unwrap();

@@ -69,12 +69,14 @@ impl Shard {
 
     /// Physically splits the only parent.
     fn cut(&self) -> impl Future<Output = Result<(), CheckpointError>> + use<> {
-        let [PendingTreeSplit { parent, parts }] = &self.engine.uncut()[..] else { panic!("there is one") };
+        let [PendingTreeSplit { parent, parts }] = &self.engine.trees().uncut()[..] else {
+            panic!("there is one")
+        };
         let states = vec![Rc::default(); parts.len()];
-        let (cut, engine) = (self.engine.cut(*parent, &states), self.engine.clone());
+        let (cut, engine) = (self.engine.trees().cut(*parent, &states), self.engine.clone());
         async move {
             cut.await?;
-            engine.commit_checkpoint().await
+            engine.committer().commit_checkpoint().await
         }
     }
 
@@ -111,27 +113,27 @@ fn who_comes_back_does_not_hide_what_it_was_split_into() {
     shard.split(P1, "c", [LEFT, RIGHT]);
     // One child reuses the first parent's id.
     shard.split(RIGHT, "e", [NEAR, P1]);
-    let load = shard.engine.load(NewPartition { id: RIGHT, ..loaded() }, async || None);
+    let load = shard.engine.trees().load(NewPartition { id: RIGHT, ..loaded() }, async || None);
     assert_eq!(shard.run(load), Err(LoadError::Exists { id: RIGHT }));
     for generation in [G2, Generation(3)] {
         let shard = shard.restarted();
         shard.create(RIGHT, generation, "xyz");
         let all = expected([(LEFT, "ab"), (NEAR, "cd"), (P1, "ef"), (RIGHT, "xyz")]);
         let busy = CheckpointError::InProgress { id: RIGHT };
-        assert_eq!(shard.run(shard.engine.checkpoint(RIGHT, b"")), Err(busy.clone()));
+        assert_eq!(shard.run(shard.engine.trees().checkpoint(RIGHT, b"")), Err(busy.clone()));
         let copied = shard.run(async {
-            let content = shard.engine.load_content(RIGHT, async || None).await.unwrap();
-            shard.engine.prepare(RIGHT, content, b"").await.err()
+            let content = shard.engine.trees().load_content(RIGHT, async || None).await.unwrap();
+            shard.engine.trees().prepare(RIGHT, content, b"").await.err()
         });
         assert_eq!(copied, Some(busy));
-        shard.run(shard.engine.commit_checkpoint()).unwrap();
+        shard.run(shard.engine.committer().commit_checkpoint()).unwrap();
         let shard = shard.restarted();
         assert_eq!(shard.keys(), all);
         shard.run(shard.cut()).unwrap();
         let shard = shard.restarted();
-        assert_eq!((shard.keys(), shard.engine.uncut()), (all.clone(), vec![]));
-        shard.run(shard.engine.checkpoint(RIGHT, b"")).unwrap();
-        shard.run(shard.engine.commit_checkpoint()).unwrap();
+        assert_eq!((shard.keys(), shard.engine.trees().uncut()), (all.clone(), vec![]));
+        shard.run(shard.engine.trees().checkpoint(RIGHT, b"")).unwrap();
+        shard.run(shard.engine.committer().commit_checkpoint()).unwrap();
         assert_eq!(shard.restarted().keys(), all);
     }
 }
@@ -162,7 +164,7 @@ fn a_half_is_left_out_only_once_its_end_is_durable() {
         );
         if is_written {
             shard.run(dropped).unwrap();
-            shard.run(shard.engine.commit_checkpoint()).unwrap();
+            shard.run(shard.engine.committer().commit_checkpoint()).unwrap();
             assert!(is_cut.get());
             assert_eq!(shard.restarted().keys(), expected([(RIGHT, "cdefg")]));
         } else {
@@ -175,7 +177,7 @@ fn a_half_is_left_out_only_once_its_end_is_durable() {
 fn a_half_that_is_lost_is_missed() {
     let shard = Shard::new(MemoryDisk::automatic());
     let mut items = "abcdef".bytes().map(|key| (Rc::from([key]), Rc::from([7; 9])));
-    shard.run(shard.engine.load(loaded(), async || items.next())).unwrap();
+    shard.run(shard.engine.trees().load(loaded(), async || items.next())).unwrap();
     // It pins the WAL from here on.
     shard.create(P2, G1, "x");
     shard.split(P1, "c", [LEFT, RIGHT]);
@@ -184,7 +186,7 @@ fn a_half_that_is_lost_is_missed() {
     assert_eq!(shard.keys(), expected([(LEFT, "ab"), (RIGHT, "cdef"), (P2, "x")]));
     // This page file lacks the left child, and only the other WAL has its drop record.
     other.run(other.engine.drop_partition(LEFT, G2)).unwrap();
-    other.run(other.engine.commit_checkpoint()).unwrap();
+    other.run(other.engine.committer().commit_checkpoint()).unwrap();
     assert_eq!(other.restarted().keys(), expected([(RIGHT, "cdef"), (P2, "x")]));
     "yz".chars().for_each(|key| shard.write(P2, &key.to_string()));
     let disk = shard.disk.cut_power(|_, _, _| false);

@@ -56,11 +56,11 @@ fn what_is_applied_stays_and_what_was_promised_is_void() {
 #[test]
 fn a_merge_that_began_for_the_former_replica_does_not_bring_it_back() {
     let (runtime, disk, engine) = left();
-    let merging = engine.checkpoint(P1, b"state");
+    let merging = engine.trees().checkpoint(P1, b"state");
     let taken = engine.take_over(P1, G1, b"present").unwrap();
     runtime.block_on(&disk, merging).unwrap();
     runtime.block_on(&disk, taken).unwrap();
-    runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+    runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((&found.meta[..], found.promised), (&b"present"[..], Ballot::default()));
     assert_eq!(found.last_slot, Slot(3));

@@ -24,16 +24,16 @@ impl Queue {
         let (runtime, disk, engine) = started_with(config);
         let owner = engine.clone();
         runtime.spawn(async move {
-            while let Some(due) = owner.checkpoints_due().await {
+            while let Some(due) = owner.schedule().checkpoints_due().await {
                 for id in due {
-                    owner.checkpoint(id, &[]).await.unwrap();
+                    owner.trees().checkpoint(id, &[]).await.unwrap();
                 }
-                owner.commit_checkpoint().await.unwrap();
+                owner.committer().commit_checkpoint().await.unwrap();
             }
         });
         let queue = Queue { runtime, disk, engine };
         queue.write(items.map(|number| Operation::Put { key: key(number), image: Rc::from([0; 8]) }));
-        queue.run(queue.engine.checkpoint(P1, &[])).0.unwrap();
+        queue.run(queue.engine.trees().checkpoint(P1, &[])).0.unwrap();
         queue
     }
 
@@ -61,7 +61,7 @@ impl Queue {
 
     fn read(&self, reverse: bool, items_max: usize) -> (Vec<u32>, u32) {
         let query = RangeQuery { lower: Vec::new(), upper: None, reverse, items_max, bytes_max: usize::MAX };
-        let (page, polls) = self.run(self.engine.range(P1, query));
+        let (page, polls) = self.run(self.engine.reader().range(P1, query));
         (numbers(&page.unwrap()), polls)
     }
 
@@ -101,7 +101,7 @@ fn reads_yield_between_tombstones_and_return_each_item_once() {
     for step in [1, 1000] {
         let queue = Queue::flushed((0..6000).step_by(step));
         queue.delete((0..6000).filter(|number| number % 1000 != 0));
-        let pinned = queue.engine.pin(P1).unwrap();
+        let pinned = queue.engine.reader().pin(P1).unwrap();
         let (snapshot, polls) = queue.run(pinned.items_from(&[], usize::MAX));
         let mut backward = queue.read(true, 10);
         backward.0.reverse();

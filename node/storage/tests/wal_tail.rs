@@ -143,17 +143,17 @@ impl KnownLog {
     fn commit_checkpoint(&mut self) {
         for id in [P1, P2].into_iter().filter(|&id| self.engine.generation(id).is_some()) {
             self.engine.apply_to(id, self.engine.end(id).slot);
-            self.runtime.block_on(&self.disk, self.engine.checkpoint(id, b"state")).unwrap();
+            self.runtime.block_on(&self.disk, self.engine.trees().checkpoint(id, b"state")).unwrap();
         }
-        self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
+        self.runtime.block_on(&self.disk, self.engine.committer().commit_checkpoint()).unwrap();
     }
 
     /// The reader sees everything that is durable.
     fn read(&mut self) {
-        while self.next.0 != self.engine.next_frame() {
+        while self.next.0 != self.engine.wal().next_frame() {
             let mut shown = Vec::new();
             let bytes_max = self.random.below(100_000);
-            let reading = self.engine.read_log(self.next.0, bytes_max, |_, record| {
+            let reading = self.engine.wal().read_log(self.next.0, bytes_max, |_, record| {
                 // The engine may rewrite records at any time.
                 if !record.header.again {
                     shown.push(RecordSummary::by(record));
@@ -174,7 +174,7 @@ impl KnownLog {
     }
 
     fn hold(&mut self) {
-        self.engine.hold_log(self.next.0);
+        self.engine.wal().hold_log(self.next.0);
         self.held = (self.next.0, self.next.1.unwrap_or(self.held.1));
     }
 
@@ -208,10 +208,10 @@ impl KnownLog {
             (10..=15, _) => self.runtime.pass(&self.disk, Duration::from_millis(self.random.below(30))),
             (16..=21, _) => self.read(),
             (22..=24, _) => self.hold(),
-            (25..=26, _) => self.engine.keep_fresh(self.random.below(40_000) as usize),
+            (25..=26, _) => self.engine.wal().keep_fresh(self.random.below(40_000) as usize),
             (_, Some(generation)) => self.append(id, generation),
         }
-        if self.engine.log_bytes_from(self.held.0) > 3 * SEGMENT_BYTES {
+        if self.engine.wal().log_bytes_from(self.held.0) > 3 * SEGMENT_BYTES {
             self.read();
             self.hold();
         }
@@ -244,21 +244,21 @@ fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u64
 #[test]
 fn a_reader_that_keeps_up_needs_no_disk() {
     let (runtime, disk, engine) = started_with(followed(32));
-    engine.keep_fresh(16_000);
-    let (mut next, mut slot) = (engine.next_frame(), 0);
+    engine.wal().keep_fresh(16_000);
+    let (mut next, mut slot) = (engine.wal().next_frame(), 0);
     // The first ones are too many, and come from the disk.
     for (puts, is_wiped) in [(6, false), (2, true), (4, true)] {
         let wanted: Vec<u64> = (slot + 1..=slot + puts).collect();
         slot = fill(&runtime, &disk, &engine, slot, puts);
-        runtime.block_on(&disk, engine.until_fresh());
+        runtime.block_on(&disk, engine.wal().until_fresh());
         for file in disk.file_ids().into_iter().filter(|_| is_wiped) {
             disk.set_content(file, vec![0; disk.content(file).len()]);
         }
         let mut shown = Vec::new();
-        let reading = engine.read_log(next, u64::MAX, |_, record| shown.push(record.header.slot.0));
-        assert_eq!(runtime.block_on(&disk, reading), LogRead::Upto(engine.next_frame()));
+        let reading = engine.wal().read_log(next, u64::MAX, |_, record| shown.push(record.header.slot.0));
+        assert_eq!(runtime.block_on(&disk, reading), LogRead::Upto(engine.wal().next_frame()));
         assert_eq!(shown, wanted);
-        next = engine.next_frame();
+        next = engine.wal().next_frame();
     }
     runtime.stop();
 }
@@ -279,7 +279,7 @@ fn a_reader_that_stands_still_holds_a_quarter_and_no_more() {
         write_down(&runtime, &disk, &engine);
         assert_eq!(engine.statistics().segments_live, segments, "slot {slot}");
     }
-    engine.hold_log(engine.next_frame());
+    engine.wal().hold_log(engine.wal().next_frame());
     runtime.pass(&disk, Duration::from_millis(30));
     assert!(engine.statistics().segments_live < 3, "an idle log lets go of it too");
 
@@ -325,8 +325,8 @@ fn behind_a_damaged_frame_the_log_is_read_on() {
     // In the second segment, after its first few frames.
     disk.rot(FileId::Segment(1), 3 * 4096 + 200, 1);
     let (mut shown, mut breaks, mut from) = (Vec::new(), 0, 0);
-    while from != engine.next_frame() {
-        let reading = engine.read_log(from, u64::MAX, |_, record| shown.push(record.header.slot.0));
+    while from != engine.wal().next_frame() {
+        let reading = engine.wal().read_log(from, u64::MAX, |_, record| shown.push(record.header.slot.0));
         from = match runtime.block_on(&disk, reading) {
             LogRead::Upto(next) => next,
             LogRead::Broken(next) => {
@@ -349,7 +349,7 @@ fn a_long_log_is_read_in_large_pieces_with_nothing_left_out() {
     let (runtime, disk, engine) = started_with(config);
     assert_eq!(fill(&runtime, &disk, &engine, 0, 1_500), 1_500);
     let mut shown = Vec::new();
-    let reading = engine.read_log(0, u64::MAX, |_, record| {
+    let reading = engine.wal().read_log(0, u64::MAX, |_, record| {
         shown.extend((record.header.kind == RecordKind::Entry).then_some(record.header.slot.0));
     });
     assert!(matches!(runtime.block_on(&disk, reading), LogRead::Upto(_)));

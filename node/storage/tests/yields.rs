@@ -50,7 +50,7 @@ fn filled() -> (TestRuntime, MemoryDisk, TestEngine, Rc<[u8]>) {
 #[test]
 fn a_flush_writes_few_pages_between_yields() {
     let (runtime, disk, engine, _) = filled();
-    let (pages, flush) = (engine.pages().clone(), engine.checkpoint(P1, b""));
+    let (pages, flush) = (engine.pages().clone(), engine.trees().checkpoint(P1, b""));
     let step =
         largest_step((&runtime, &disk), move || pages.write_counts().pages, async { flush.await.unwrap() });
     // A test slice has four steps of two leaves. The last also writes the pages that the builder has held back.
@@ -61,7 +61,7 @@ fn a_flush_writes_few_pages_between_yields() {
 fn a_memtable_is_freed_in_steps_whoever_owns_it_last() {
     for is_pinned in [false, true] {
         let (runtime, disk, engine, image) = filled();
-        let (snapshot, items) = (is_pinned.then(|| engine.pin(P1).unwrap()), Rc::downgrade(&image));
+        let (snapshot, items) = (is_pinned.then(|| engine.reader().pin(P1).unwrap()), Rc::downgrade(&image));
         let step = largest_step((&runtime, &disk), move || items.strong_count() as u64, async move {
             engine.drop_partition(P1, G1).await.unwrap();
             drop(snapshot);
@@ -115,7 +115,7 @@ fn a_partition_may_be_dropped_at_any_yield_of_a_commit() {
         let (runtime, disk, engine) = empty_engine(config());
         for id in (1..=12).map(PartitionId) {
             runtime.block_on(&disk, engine.create_partition(id, G1, b"")).unwrap();
-            runtime.block_on(&disk, engine.checkpoint(id, b"state")).unwrap();
+            runtime.block_on(&disk, engine.trees().checkpoint(id, b"state")).unwrap();
         }
         let dropper = engine.clone();
         runtime.spawn(async move {
@@ -124,10 +124,10 @@ fn a_partition_may_be_dropped_at_any_yield_of_a_commit() {
             }
             dropper.drop_partition(PartitionId(1), G1).await.unwrap();
         });
-        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+        runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
         let (runtime, disk) = (TestRuntime::new(2), disk.cut_power(|_, _, _| false));
         let (engine, recovery) = open(&runtime, &disk, config()).unwrap();
-        runtime.block_on(&disk, engine.commit_checkpoint()).unwrap();
+        runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
         let state_blocks = engine.pages().used().used_blocks - engine.pages().manifest_blocks();
         assert_eq!((recovery.partitions.len(), state_blocks), (11, 11), "after {yields} yields");
     }
@@ -143,7 +143,7 @@ fn a_scrub_sleeps_at_most_16_times_per_second() {
         sleeps.update(|sleeps| sleeps + u32::from(last_ns.replace(runtime.now_ns()) != runtime.now_ns()));
         256 * 1024
     };
-    let scrub = engine.scrub(rate, |fault| panic!("{fault}"));
+    let scrub = engine.scrubber().scrub(rate, |fault| panic!("{fault}"));
     runtime.block_on(&disk, runtime.within(std::time::Duration::from_secs(1), scrub));
-    assert!((8..=16).contains(&sleeps.get()) && engine.scrub_counts().pages >= 60, "{sleeps:?}");
+    assert!((8..=16).contains(&sleeps.get()) && engine.scrubber().scrub_counts().pages >= 60, "{sleeps:?}");
 }

@@ -125,7 +125,7 @@ mod tests {
         let keys: Vec<AccessKey> = (0..100).map(|_| AccessKey::generate()).collect();
         for key in &keys {
             assert!(key.id.starts_with("AKEV") && key.id.len() == 20 && key.secret.len() == 40, "{key:?}");
-            assert!(key.id.bytes().all(|byte| BASE32.contains(&byte)), "{key:?}");
+            assert!(key.id.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'2'..=b'7')), "{key:?}");
             assert!(!format!("{key:?}").contains(key.secret.as_str()), "a secret is never shown");
         }
         let ids: std::collections::HashSet<&str> = keys.iter().map(|key| key.id.as_str()).collect();

@@ -1,7 +1,6 @@
 //! Rebuilds the canonical form of a request, which the client signed, and hashes it.
 
 use crate::head::RequestHead;
-use crate::request::{BodyHash, SIGNATURE_PARAMETER};
 use data_encoding::HEXLOWER;
 use http::uri::Authority;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
@@ -142,6 +141,18 @@ pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, &str)> {
 /// Decodes percent escapes. A `%` without two hex digits is kept literally.
 pub fn percent_decode(text: &str) -> Vec<u8> {
     percent_decode_str(text).collect()
+}
+
+pub(crate) const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
+
+/// The hash of a request's body: the only part of verifying whose cost grows with the body.
+pub struct BodyHash(pub(crate) Digest);
+
+impl BodyHash {
+    /// Hashes a body.
+    pub fn of(body: &[u8]) -> BodyHash {
+        BodyHash(digest(&SHA256, body))
+    }
 }
 
 #[cfg(test)]

@@ -26,11 +26,11 @@ mod sign;
 mod timestamp;
 
 pub use access_key::{AccessKey, Session};
-pub use canonical::percent_decode;
+pub use canonical::{BodyHash, percent_decode};
 pub use error::AuthenticationError;
 pub use head::RequestHead;
 pub use key::{DayKey, DayKeys};
 pub use password::{hash_of_pass, new_pass};
-pub use request::{BodyHash, SignedRequest, claimed_region};
+pub use request::{SignedRequest, claimed_region};
 pub use seal::{KeyFileError, SealError, SealingKey};
 pub use sign::{sign, sign_with};

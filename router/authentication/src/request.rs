@@ -6,31 +6,21 @@
 use crate::canonical::{
     self, Text, host_without_port, parameters, percent_decode, push_hash, push_lines, unhex,
 };
+use crate::canonical::{BodyHash, SIGNATURE_PARAMETER};
 use crate::error::AuthenticationError;
 use crate::head::{RequestHead, ascii};
 use crate::key::{DayKey, SERVICE, TERMINATOR};
 use crate::timestamp::Timestamp;
-use ring::digest::{Digest, SHA256, digest};
+use ring::digest::Digest;
 use std::borrow::Cow;
 
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-pub(crate) const SIGNATURE_PARAMETER: &str = "X-Amz-Signature";
 /// Maximum client clock skew.
 const SKEW_S: i64 = 15 * 60;
 /// Maximum validity of a presigned request.
 const EXPIRES_S_MAX: i64 = 7 * 24 * 3600;
 const MISMATCH: &str = "The request signature we calculated does not match the signature you provided. \
      Check your AWS Secret Access Key and signing method. Consult the service documentation for details.";
-
-/// The hash of a request's body: the only part of verifying whose cost grows with the body.
-pub struct BodyHash(pub(crate) Digest);
-
-impl BodyHash {
-    /// Hashes a body.
-    pub fn of(body: &[u8]) -> BodyHash {
-        BodyHash(digest(&SHA256, body))
-    }
-}
 
 /// A request with the parts of its signature.
 pub struct SignedRequest<'r, H> {

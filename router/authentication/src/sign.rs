@@ -2,9 +2,10 @@
 //! SDK.
 
 use crate::access_key::AccessKey;
+use crate::canonical::BodyHash;
 use crate::canonical::{self, Text, hex};
 use crate::key::{DayKeys, SERVICE, TERMINATOR};
-use crate::request::{ALGORITHM, BodyHash, push_string_to_sign};
+use crate::request::{ALGORITHM, push_string_to_sign};
 use crate::timestamp::Timestamp;
 use http::header::{AUTHORIZATION, HeaderName, HeaderValue, InvalidHeaderValue};
 use http::request::Parts;

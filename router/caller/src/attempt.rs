@@ -1,58 +1,13 @@
 //! One attempt at one replica, and what its reply implies for the next one.
 
+use crate::transport::{Failure, Hint};
 use crate::{Caller, Deadline, LaneChoice, Outcome, Replicas, RequestWriter, Route, Target, Transport, lock};
 use bytes::BytesMut;
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_wire::message::{
-    ArchivedLookupResponse, ArchivedRedirect, Detour, LookupResponse, NodeAddress, Redirect,
+    ArchivedLookupResponse, Detour, LookupResponse, NodeAddress, Redirect, named_leader,
 };
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
-use std::sync::Arc;
-
-/// What a failed attempt implies for the next one.
-#[derive(Default)]
-pub struct Hint {
-    /// The replica to try, usually the reported leader.
-    pub next: Option<Target>,
-    /// The replica that failed or redirected.
-    pub avoid: Option<Target>,
-    /// All replicas, if the redirect lists them.
-    pub members: Vec<Target>,
-    /// The partition that owns the key, if the redirect names it.
-    pub owner: Option<Arc<Route>>,
-    /// The leader, if the redirect names one that this client cannot reach.
-    pub unreachable: Option<ShardAddr>,
-}
-
-/// Why a replica or metadata server returned no usable response.
-#[derive(Clone, Debug)]
-pub struct Failure {
-    /// What happened.
-    pub outcome: Outcome,
-    /// The error message.
-    pub message: String,
-}
-
-impl Failure {
-    /// A connection that could not be made, or broke.
-    pub fn lost(reason: impl ToString, sent: bool) -> Failure {
-        Failure { outcome: Outcome::ConnectionLost { sent }, message: reason.to_string() }
-    }
-
-    /// A shard that did not reply by the deadline.
-    pub fn timeout(target: &Target, sent: bool) -> Failure {
-        let message = format!("{} at {} has not answered", target.place, target.address);
-        Failure { outcome: Outcome::Timeout { sent }, message }
-    }
-
-    /// The rejection code, if there is a known one.
-    pub fn code(&self) -> Option<RefusalCode> {
-        match self.outcome {
-            Outcome::Refusal(code) => Some(code),
-            _ => None,
-        }
-    }
-}
 
 /// The code and message, if the frame is a rejection.
 pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
@@ -63,14 +18,6 @@ pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
         Ok(refusal) => (RefusalCode::from_number(refusal.code.into()), refusal.message.as_str().to_owned()),
         Err(error) => (None, error.to_string()),
     })
-}
-
-/// The leader named in a redirect.
-pub fn leader(redirect: &ArchivedRedirect) -> Option<ShardAddr> {
-    let leader = redirect.leader.as_ref().map(|&leader| u32::from(leader))?;
-    let descriptor =
-        redirect.members.descriptors.iter().find(|descriptor| u32::from(descriptor.member.0) == leader)?;
-    Some((&descriptor.place).into())
 }
 
 impl<T: Transport> Caller<'_, T> {
@@ -141,7 +88,7 @@ impl<T: Transport> Caller<'_, T> {
                 let (next, members) = self.redirect_targets(&frame, asked);
                 let unreachable = decode::<Redirect>(&frame)
                     .ok()
-                    .and_then(leader)
+                    .and_then(named_leader)
                     .filter(|leader| next.is_none() && members.iter().any(|member| member.place == *leader));
                 *hint = Hint { next, members, unreachable, ..avoid() };
                 let known = hint.next.is_some();
@@ -192,7 +139,7 @@ impl<T: Transport> Caller<'_, T> {
         let descriptors = redirect.members.descriptors.iter();
         let members: Vec<Target> =
             descriptors.filter_map(|descriptor| self.0.address(ShardAddr::from(&descriptor.place))).collect();
-        let leader = leader(redirect).filter(|place| *place != asked.place);
+        let leader = named_leader(redirect).filter(|place| *place != asked.place);
         let next = leader.and_then(|leader| members.iter().find(|member| member.place == leader).cloned());
         (next.filter(|target| self.0.is_usable(target)), members)
     }

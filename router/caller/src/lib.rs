@@ -30,7 +30,7 @@ mod tokens;
 mod transaction;
 mod transport;
 
-pub use attempt::{Failure, Hint, leader, refusal};
+pub use attempt::refusal;
 pub use budget::{BudgetPolicy, RetryBudget};
 pub use cache::{LookupOutcome, RouteCache};
 pub use call::{Call, Decision, Effect, GiveUpReason, Outcome, RetryPolicy};
@@ -52,7 +52,7 @@ pub use route::Route;
 pub use statistics::{ClientStatistics, Counters};
 pub use tokens::Tokens;
 pub use transaction::{Step, StepOutcome, Transaction, Verdict};
-pub use transport::{Deadline, LookupMode, Transport};
+pub use transport::{Deadline, Failure, Hint, LookupMode, Transport};
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,13 +1,12 @@
 //! What the request logic needs from its environment: connections, metadata servers, time and randomness.
 
 use crate::{
-    CallerState, Effect, Error, Failure, Hint, LaneChoice, LookupOutcome, RequestWriter, Route, RouteCache,
-    Target,
+    CallerState, Effect, Error, LaneChoice, LookupOutcome, Outcome, RequestWriter, Route, RouteCache, Target,
 };
 use evenkeel_host::Mutant;
 use evenkeel_model::ShardAddr;
-use evenkeel_wire::Frame;
 use evenkeel_wire::message::Lookup;
+use evenkeel_wire::{Frame, RefusalCode};
 use std::ops::{Add, Sub};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -151,5 +150,50 @@ pub trait Transport {
     #[inline]
     fn mutant_enabled(&self, _mutant: Mutant) -> bool {
         false
+    }
+}
+
+/// What a failed attempt implies for the next one.
+#[derive(Default)]
+pub struct Hint {
+    /// The replica to try, usually the reported leader.
+    pub next: Option<Target>,
+    /// The replica that failed or redirected.
+    pub avoid: Option<Target>,
+    /// All replicas, if the redirect lists them.
+    pub members: Vec<Target>,
+    /// The partition that owns the key, if the redirect names it.
+    pub owner: Option<Arc<Route>>,
+    /// The leader, if the redirect names one that this client cannot reach.
+    pub unreachable: Option<ShardAddr>,
+}
+
+/// Why a replica or metadata server returned no usable response.
+#[derive(Clone, Debug)]
+pub struct Failure {
+    /// What happened.
+    pub outcome: Outcome,
+    /// The error message.
+    pub message: String,
+}
+
+impl Failure {
+    /// A connection that could not be made, or broke.
+    pub fn lost(reason: impl ToString, sent: bool) -> Failure {
+        Failure { outcome: Outcome::ConnectionLost { sent }, message: reason.to_string() }
+    }
+
+    /// A shard that did not reply by the deadline.
+    pub fn timeout(target: &Target, sent: bool) -> Failure {
+        let message = format!("{} at {} has not answered", target.place, target.address);
+        Failure { outcome: Outcome::Timeout { sent }, message }
+    }
+
+    /// The rejection code, if there is a known one.
+    pub fn code(&self) -> Option<RefusalCode> {
+        match self.outcome {
+            Outcome::Refusal(code) => Some(code),
+            _ => None,
+        }
     }
 }

@@ -10,6 +10,7 @@ mod tables;
 use evenkeel_client::health::{ReadSamples, SampleReader};
 use evenkeel_client::{Client, ClientConfig, Error, NodeAddress, NodeId};
 use history::History;
+pub use history::MINUTES_MAX;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,9 +19,6 @@ use tables::Catalogue;
 use tokio::sync::OnceCell;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::timeout;
-
-/// The longest time range, which is what nodes keep.
-pub const MINUTES_MAX: u32 = 15;
 /// How long a response waits for the tasks that it started.
 const REFRESH_WAIT: Duration = Duration::from_millis(400);
 

@@ -1,6 +1,6 @@
 //! Attribute values in DynamoDB's JSON, decoded straight into the model.
 
-use crate::decode::{BATCH_MARK, Flag, VALIDATION_MARK};
+use crate::decode::{BATCH_MARK, Flag, TOO_DEEP, VALIDATION_MARK};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use evenkeel_model::limits::{ATTRIBUTE_NAME_BYTES_MAX, NESTING_LEVELS_MAX, NESTING_LEVELS_READ_MAX};
@@ -13,7 +13,6 @@ use std::fmt;
 const EMPTY: &str = "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes";
 const SEVERAL: &str = "Supplied AttributeValue has more than one datatypes set, must contain exactly one of the supported datatypes";
 const INVALID_VALUES: &str = "One or more parameter values were invalid: ";
-pub(crate) const TOO_DEEP: &str = "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit";
 
 fn invalid<E: Error>(text: impl fmt::Display) -> E {
     E::custom(format_args!("{VALIDATION_MARK}{text}"))

@@ -3,7 +3,6 @@
 //! A validation failure inside a value travels as a custom decoder error prefixed with [`VALIDATION_MARK`]. Every other
 //! decoder error is a SerializationException.
 
-use crate::attribute::TOO_DEEP;
 use crate::error::{ApiError, ErrorKind};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, Error, Unexpected, Visitor};
@@ -160,3 +159,5 @@ fn conversion(text: &str) -> String {
     };
     format!("{token} cannot be converted to {wanted}")
 }
+
+pub(crate) const TOO_DEEP: &str = "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit";

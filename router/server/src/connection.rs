@@ -5,7 +5,7 @@
 //!
 //! An HTTP/1 request runs to completion even if the client closes its side, because it may still read the response.
 
-use crate::counts::Counts;
+use crate::counts::{CloseReason, Counts};
 use crate::fast_path::{self, FastPathExit};
 use crate::head::Head;
 use crate::https::Https;
@@ -48,34 +48,6 @@ const PING_EVERY: Duration = Duration::from_secs(30);
 /// The response to a connection over the limit.
 const TURNED_AWAY: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nconnection: close\r\n\r\n";
-
-/// Why a connection was ended by the router.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CloseReason {
-    TooMany,
-    /// No request came, or not all of its head.
-    NoRequest,
-    /// The response was not read.
-    Unread,
-    /// Its peer spoke no TLS, or did not accept the certificate.
-    NoTls,
-}
-
-impl CloseReason {
-    /// All reasons, in the order of their numbers.
-    pub const ALL: [CloseReason; 4] =
-        [CloseReason::TooMany, CloseReason::NoRequest, CloseReason::Unread, CloseReason::NoTls];
-
-    /// The reason in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            CloseReason::TooMany => "too_many",
-            CloseReason::NoRequest => "no_request",
-            CloseReason::Unread => "unread",
-            CloseReason::NoTls => "no_tls",
-        }
-    }
-}
 
 /// The connection limit and timeouts, shared by all workers.
 #[derive(Clone)]

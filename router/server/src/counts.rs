@@ -1,7 +1,6 @@
 //! One worker's counters: plain cells on the request path, copied to metrics once per second.
 
 use crate::access::{Access, Verdict};
-use crate::connection::CloseReason;
 use crate::latency::{Latencies, Latency, LatencyReporter};
 use crate::metric_table as table;
 use evenkeel_availability::{BUCKETS, BUCKETS_US};
@@ -169,6 +168,34 @@ impl MetricsReporter {
         }
         for (handle, (_, count)) in self.client.iter().zip(client.by_name()) {
             handle.absolute(count);
+        }
+    }
+}
+
+/// Why a connection was ended by the router.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseReason {
+    TooMany,
+    /// No request came, or not all of its head.
+    NoRequest,
+    /// The response was not read.
+    Unread,
+    /// Its peer spoke no TLS, or did not accept the certificate.
+    NoTls,
+}
+
+impl CloseReason {
+    /// All reasons, in the order of their numbers.
+    pub const ALL: [CloseReason; 4] =
+        [CloseReason::TooMany, CloseReason::NoRequest, CloseReason::Unread, CloseReason::NoTls];
+
+    /// The reason in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            CloseReason::TooMany => "too_many",
+            CloseReason::NoRequest => "no_request",
+            CloseReason::Unread => "unread",
+            CloseReason::NoTls => "no_tls",
         }
     }
 }

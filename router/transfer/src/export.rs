@@ -14,13 +14,13 @@ mod lines;
 mod manifest;
 
 use evenkeel_dynamodb::request::ExportFormat;
-use evenkeel_model::{ItemView, JobId};
+use evenkeel_model::ItemView;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::io::Write;
 
 pub use lines::ItemChange;
-pub use manifest::ExportInfo;
+pub use manifest::{ExportInfo, ExportLocation};
 
 /// A data file is closed once it reaches this compressed size.
 pub const FILE_BYTES: usize = 64 * 1024 * 1024;
@@ -28,17 +28,6 @@ pub const FILE_BYTES: usize = 64 * 1024 * 1024;
 const NAME_CHARACTERS: usize = 26;
 /// Their alphabet: five bits per character.
 const NAME_LETTERS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
-
-/// Where the files of an export are.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExportLocation {
-    /// The object key prefix.
-    pub prefix: Option<String>,
-    /// The export ID.
-    pub id: JobId,
-    /// Whether it holds changes only.
-    pub is_incremental: bool,
-}
 
 /// A file to be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,32 +51,6 @@ pub struct Export<R> {
     items: u64,
     bytes: u64,
     line: Vec<u8>,
-}
-
-impl ExportLocation {
-    /// The folder that holds all files of the export, without a final slash.
-    pub fn exports(&self) -> String {
-        // Object stores do not allow empty path segments.
-        let prefix = self.prefix.as_deref().unwrap_or_default().trim_matches('/');
-        if prefix.is_empty() { "AWSDynamoDB".to_owned() } else { format!("{prefix}/AWSDynamoDB") }
-    }
-
-    /// The name of a metadata file.
-    fn about(&self, name: &str) -> String {
-        format!("{}/{}/{name}", self.exports(), self.id)
-    }
-
-    fn data(&self, name: &str) -> String {
-        match self.is_incremental {
-            true => format!("{}/data/{name}", self.exports()),
-            false => self.about(&format!("data/{name}")),
-        }
-    }
-
-    /// The name of the file that is written last.
-    pub fn summary(&self) -> String {
-        self.about(manifest::SUMMARY)
-    }
 }
 
 impl<R: FnMut() -> u64> Export<R> {

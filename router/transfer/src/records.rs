@@ -3,16 +3,17 @@
 mod csv;
 mod ion;
 mod json;
+mod record;
 mod scanner;
 
 use crate::convert::cells::{self, CellType, Column};
-use crate::convert::{self, Change, Format, LineError};
+use crate::convert::{self, Format, LineError};
 use crate::input::{Reopen, Text};
 use csv::{Header, Rows};
-use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
 use evenkeel_model::{KeyAttribute, KeySchema};
 use ion::{BinaryStream, TextStream, begins_ion};
-use json::{VALUE_BYTES_MAX, Values};
+use json::Values;
+pub use record::{Record, Unreadable};
 use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
@@ -42,57 +43,6 @@ pub struct CsvDialect {
     pub header: Option<Arc<[String]>>,
 }
 
-/// Why a record cannot be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
-    /// Longer than any item.
-    #[error("the record is longer than {VALUE_BYTES_MAX} bytes; the item size limit is 409600")]
-    TooLong,
-    /// Not UTF-8.
-    #[error(
-        "this is not UTF-8 at byte {0}; save the file as UTF-8, or name its encoding, as in --encoding windows-1252"
-    )]
-    NotUtf8(usize),
-    /// The end of the file came first.
-    #[error("the file is truncated: it ends inside a list")]
-    Unclosed,
-    /// A quoted cell is not closed.
-    #[error("a quote is opened here and not closed; close it, or double it if it belongs to the text")]
-    Unquoted,
-    /// The row repeats the header.
-    #[error("this line repeats the header, as in concatenated files; it is not an item")]
-    HeaderAgain,
-    /// A quoted cell goes on after its closing quote.
-    #[error(
-        r#"text follows a closing quote; quote the whole cell, and write each quote in it as "" (not \")"#
-    )]
-    TextAfterQuote,
-    /// A row over several lines with the wrong number of cells.
-    #[error(
-        "a quote opened here ends on a later line, and the row does not match the header; check the quotes"
-    )]
-    QuotedRows,
-    /// A quote in an unquoted cell, after a row with an unclosed quote.
-    #[error("a quote on this line may close that of an earlier bad line; check the quotes of both")]
-    StrayQuote,
-    /// No item has so many values.
-    #[error("the record is too large: it has more values than fit an item of {ITEM_BYTES_MAX} bytes")]
-    TooManyValues,
-    /// No item nests so deep.
-    #[error("lists and maps nest at most {NESTING_LEVELS_MAX} levels deep")]
-    TooDeep,
-    /// A request of `batch-write-item` under another table's name.
-    #[error("this request is listed under another table; import the file into that table too")]
-    OtherTable,
-    /// Not a record of Ion.
-    #[error("malformed Ion: {0}")]
-    Ion(&'static str),
-}
-
-impl Unreadable {
-    const ION_UNCLOSED: Unreadable = Unreadable::Ion("a bracket, quote or comment is not closed");
-}
-
 /// Why a source cannot be split into records.
 #[derive(Debug, thiserror::Error)]
 enum NotationError {
@@ -116,14 +66,6 @@ enum NotationError {
     ColumnTwice(String),
     #[error("--column {0}: the header has no such column")]
     NoColumn(String),
-}
-
-/// One record.
-pub struct Record {
-    /// The line that it begins on or, if it is malformed, the one with the fault; from 1.
-    pub line: u64,
-    /// Its change, or why it is invalid.
-    pub change: Result<Change, String>,
 }
 
 /// The records of a source.

@@ -24,7 +24,7 @@ from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/load-balancers.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/operations.md"
 TIMEOUT_SECONDS = 120
 WRITERS = 6
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the nginx and haproxy configurations of docs/load-balancers.md in front of three routers.
+# Runs the nginx and haproxy configurations of docs/operations.md in front of three routers.
 #
 #   tests/cluster/proxies/run.sh [EVENKEEL]
 #

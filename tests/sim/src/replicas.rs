@@ -252,7 +252,7 @@ impl Core for Replicas {
                 // A real replication link begins with an exchange of addresses.
                 if self.linked.borrow_mut().insert(from.node) {
                     let (nodes, mut peer) =
-                        (&node.service.identity.nodes, address(&node.start.shape, from.node));
+                        (&node.service.context.identity.nodes, address(&node.start.shape, from.node));
                     peer.shards = nodes.get(from.node).map_or(peer.shards, |known| known.shards);
                     nodes.learn(peer);
                 }
@@ -361,7 +361,7 @@ impl Core for Replicas {
 
     fn knows_all_shards(&self) -> bool {
         self.node.get().is_some_and(|node| {
-            let map = node.service.identity.nodes.map();
+            let map = node.service.context.identity.nodes.map();
             let shards: usize = map.nodes.iter().map(|listed| usize::from(listed.address.shards)).sum();
             shards == node.start.shape.places().count()
         })
@@ -405,8 +405,8 @@ impl Replicas {
         self.scrubs.set((Some(number), found));
         let scrubs = self.scrubs.clone();
         self.runtime.spawn(async move {
-            engine.scrub_once(SCRUB_BYTES_PER_SECOND, |_| ()).await;
-            let is_whole = engine.scrub_counts().bad_pages == 0;
+            engine.scrubber().scrub_once(SCRUB_BYTES_PER_SECOND, |_| ()).await;
+            let is_whole = engine.scrubber().scrub_counts().bad_pages == 0;
             scrubs.set((None, if is_whole { Some(number) } else { scrubs.get().1 }));
         });
     }

@@ -4,7 +4,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
 
-const PAGE: &str = include_str!("../../../docs/doctor.md");
+const PAGE: &str = include_str!("../../../docs/sizing.md");
 
 const NODE: &str = r#"
     [node]
@@ -78,7 +78,7 @@ fn everything_that_is_looked_at_is_documented() {
     assert!(find(&found, "wake-ups").is_some(), "a core was tried: {found:?}");
     for finding in &found {
         let subject = finding["subject"].as_str().unwrap();
-        assert!(PAGE.contains(&format!("\n| {subject} |")), "{subject} is not in docs/doctor.md");
+        assert!(PAGE.contains(&format!("\n| {subject} |")), "{subject} is not in docs/sizing.md");
     }
 }
 

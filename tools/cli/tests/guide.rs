@@ -4,18 +4,16 @@
 use std::path::Path;
 use std::process::Command;
 
-const PAGES: [&str; 11] = [
+const PAGES: [&str; 9] = [
     "operations.md",
     "archive.md",
-    "certificates.md",
-    "doctor.md",
+    "security.md",
+    "sizing.md",
     "observing.md",
-    "availability.md",
     "gamedays.md",
     "console.md",
-    "damage.md",
+    "drives.md",
     "load.md",
-    "latency.md",
 ];
 const PROGRAM: &str = "evenkeel ";
 

@@ -39,7 +39,7 @@ pub enum AvailabilityError {
     #[error(transparent)]
     Cluster(ClusterError),
     /// The availability table does not exist.
-    #[error("availability is not being recorded: run `evenkeel canary` (docs/availability.md)")]
+    #[error("availability is not being recorded: run `evenkeel canary` (docs/observing.md)")]
     NotKept,
     /// The result cannot be printed.
     #[error(transparent)]

@@ -8,6 +8,7 @@
 //! transactions, and [`plan`] combines them. [`scan`] reads the items, and [`load`] writes them.
 
 mod archived;
+mod error;
 mod load;
 mod plan;
 mod progress;
@@ -17,26 +18,25 @@ mod scan;
 mod survivors;
 mod transactions;
 
-use crate::archive::{Archive, ArchiveError, optional_section_of};
+use crate::archive::{Archive, optional_section_of};
 use crate::cluster::{ClusterArguments, client_file};
 use crate::encryption::RootKeyOptions;
 use crate::inspect::InspectError;
-use crate::output::{Output, PrintError, print, print_json, tell};
+use crate::output::{Output, print, print_json, tell};
 use crate::restore::{
     RestoreError, TargetArguments, UserArguments, restore_cluster_settings, restore_table_policies,
     restore_user,
 };
 use clap::Args;
-use evenkeel_archive::RebuildError;
-use evenkeel_client::{Client, ClientConfig, ClientFileError};
-use evenkeel_model::catalogue::RowError;
-use evenkeel_model::{ClusterId, ItemError};
+use evenkeel_client::{Client, ClientConfig};
+use evenkeel_model::ClusterId;
 use load::Loader;
 use progress::ProgressFile;
 use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use error::RecoverError;
 pub use plan::Plan;
 pub use survivors::Survivors;
 
@@ -71,59 +71,6 @@ pub struct RecoverArguments {
     output: Output,
     #[command(flatten)]
     root_key: RootKeyOptions,
-}
-
-/// Why a recovery or an offline export failed.
-#[derive(Debug, thiserror::Error)]
-pub enum RecoverError {
-    #[error(transparent)]
-    Directory(#[from] InspectError),
-    #[error("{} was written by a later version of Evenkeel; use that version", .0.display())]
-    LaterVersion(PathBuf),
-    #[error("no shard is readable; `evenkeel inspect --verify` shows the faults")]
-    NoShard,
-    #[error("{} belongs to cluster {found}, but the other directories to {expected}", path.display())]
-    MixedClusters { path: PathBuf, expected: ClusterId, found: ClusterId },
-    #[error(
-        "no replica of the catalogue was found; add survivors with --data or the archive with --config, or export the \
-         tables by id"
-    )]
-    NoCatalogue,
-    #[error("the directory has no table {name}; it has: {known}")]
-    NoTable { name: String, known: String },
-    #[error("{0}; add survivors with --data, or give --accept-loss to continue without that data")]
-    Loss(String),
-    #[error(transparent)]
-    Archive(#[from] ArchiveError),
-    #[error("cannot read the old archive: {0}; omit --config to recover without it")]
-    Rebuild(#[from] RebuildError),
-    #[error("a stored item is malformed: {0}")]
-    Item(#[from] ItemError),
-    #[error(transparent)]
-    Row(#[from] RowError),
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    #[error("{} must have the id of a new cluster; create one with `evenkeel init --dir NEW`", .0.display())]
-    NotNew(PathBuf),
-    #[error("not confirmed, so nothing was changed; answer yes, or give --yes")]
-    Unconfirmed,
-    #[error("new cluster: {0}")]
-    Cluster(#[from] evenkeel_client::Error),
-    #[error(transparent)]
-    Restore(#[from] RestoreError),
-    #[error(
-        "the new cluster has a table of this name that is not known to come from these sources; it is unchanged, \
-         and is replaced only if you delete it"
-    )]
-    TableExists,
-    #[error("cannot use the progress file {}: {source}", path.display())]
-    Progress { path: PathBuf, source: io::Error },
-    #[error("{0} tables and the users are not recovered yet; fix the causes above, and repeat the command")]
-    Unfinished(usize),
-    #[error(transparent)]
-    Process(#[from] io::Error),
-    #[error(transparent)]
-    Print(#[from] PrintError),
 }
 
 /// Runs work that reads data directories, which needs local tasks.

@@ -29,7 +29,7 @@ enum RegionCommand {
     ///
     /// In each region, export its file: `evenkeel region pair --name us-east-1 --export us-east-1.toml`. Then import the
     /// other's: `evenkeel region pair eu-west-1.toml --tables 'orders,app-*'`. Repeat either step to change it; no restart
-    /// is needed. The reference is docs/pairing.md.
+    /// is needed. The reference is docs/regions.md#pair-regions.
     Pair(pair::PairArguments),
     /// Show the paired regions, and each global table's lag, backlog, conflicts and last verification.
     Status(status::StatusArguments),
@@ -48,7 +48,7 @@ enum RegionCommand {
     Detach(detach::DetachArguments),
     /// Declare that this cluster's three zones are regions, for MultiRegionConsistency=STRONG.
     ///
-    /// Routers and clients then keep lookups in their own region. No restart is needed; see docs/stretched.md.
+    /// Routers and clients then keep lookups in their own region. No restart is needed; see docs/regions.md#stretched-clusters.
     Stretch(stretch::StretchArguments),
 }
 

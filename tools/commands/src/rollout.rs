@@ -2,6 +2,7 @@
 
 mod commands;
 mod driver;
+mod error;
 mod events;
 mod executor;
 mod finish;
@@ -11,14 +12,13 @@ mod shell;
 mod steps;
 
 use crate::machines::MachinesArguments;
-use crate::output::{PrintError, announce, print, tell};
+use crate::output::{announce, print, tell};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use driver::Driver;
+pub use error::RolloutError;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
-use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
-use evenkeel_machines::FleetError;
-use evenkeel_process::ConfigError;
+use evenkeel_client::{Client, ClientConfig, ClientFile};
 use executor::Executor;
 use shell::Shell;
 use std::io;
@@ -84,54 +84,6 @@ pub struct RolloutArguments {
     /// Confirm --finish: nodes cannot be downgraded afterwards. Required only in a terminal.
     #[arg(long, requires = "finish")]
     yes: bool,
-}
-
-/// Why a rollout failed.
-#[derive(Debug, thiserror::Error)]
-pub enum RolloutError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The cluster rejected the request or did not respond.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// The list of machines cannot be used.
-    #[error(transparent)]
-    Fleet(#[from] FleetError),
-    /// The canary did not start.
-    #[error(transparent)]
-    Canary(#[from] ConfigError),
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] io::Error),
-    /// The commands cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-    /// A precondition failed.
-    #[error("no machine was changed: {0}")]
-    Refused(String),
-    /// The operator interrupted it.
-    #[error("stopped; to resume, run the same command with --from {0}")]
-    Stopped(String),
-    /// It was rolled back.
-    #[error("{reason}\nall upgraded machines were rolled back to {former}")]
-    Beaten {
-        /// The cause.
-        reason: String,
-        /// The version that the machines run again.
-        former: String,
-    },
-    /// The rollback failed.
-    #[error("{reason}\nthe rollback is incomplete. Run these commands to finish it:\n{commands}")]
-    Stuck {
-        /// The cause.
-        reason: String,
-        /// What an operator must do.
-        commands: String,
-    },
-    /// Some work is left, and the command can be run again.
-    #[error("{0}")]
-    Unfinished(String),
 }
 
 /// The two versions, as packages.

@@ -47,7 +47,7 @@ enum Command {
     /// Post a table's changes to a URL, as Lambda's DynamoDB events.
     ///
     /// Delivery is at least once and in order per item. Checkpoints are stored in the cluster, so the same command
-    /// resumes on any machine. A second forwarder with the same name is a standby. The reference is docs/triggers.md.
+    /// resumes on any machine. A second forwarder with the same name is a standby. The reference is docs/streams.md.
     Forward(Box<forward::Arguments>),
 }
 

@@ -1,4 +1,4 @@
-# Evenkeel as a stand-in for DynamoDB; see docs/containers.md.
+# Evenkeel as a stand-in for DynamoDB; see docs/dev.md#containers-and-ci.
 services:
   evenkeel:
     image: evenkeel

@@ -1,4 +1,4 @@
-//! Counts that keep builds short. See docs/internals/building.md.
+//! Counts that keep builds short. See docs/internals/testing.md#profiles.
 
 use std::path::Path;
 

@@ -36,6 +36,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         ("deny", Box::new(|| deny::run(workspace))),
         ("tidy", Box::new(|| tidy::run(workspace))),
         ("scripts", Box::new(|| scripts::run(workspace))),
+        ("manual", Box::new(|| Call::new("mdbook build").run(&workspace.root))),
         ("clippy", measured("cargo clippy --workspace --all-targets -- -D warnings")),
         ("build", measured("cargo test --workspace --no-run")),
         ("rebuild", Box::new(|| build_checks::nothing_is_rebuilt(workspace))),

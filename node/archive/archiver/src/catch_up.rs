@@ -3,12 +3,11 @@
 //!
 //! One WAL scan serves all partitions.
 
-use crate::archiver::Archiver;
 use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::limits::{PARTITIONS_AT_ONCE, READ_BYTES_MAX};
 use crate::log_run::{LogRun, Suffix};
 use crate::request::RebuildError;
-use crate::upload::UploadDecision;
+use crate::upload::{UploadDecision, Uploader};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, TableId};
@@ -19,15 +18,15 @@ use std::rc::Rc;
 /// For each requested partition, its table and its last entry known to be chosen.
 type Ends = BTreeMap<(PartitionId, Generation), (Option<TableId>, Option<Position>)>;
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
+impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Uploads each run's entries after the given position.
     pub(crate) async fn catch_up(self: &Rc<Self>, wanted: Vec<(LogRun, Position)>) {
         for (stretch, archived) in &wanted {
-            self.log.borrow_mut().record_archived(stretch.partition, *archived);
+            self.context.log.borrow_mut().record_archived(stretch.partition, *archived);
         }
         let read = self.read_again(&wanted).await;
         for (stretch, archived) in wanted {
-            let known = self.log.borrow().known(stretch.partition).unwrap_or(archived);
+            let known = self.context.log.borrow().known(stretch.partition).unwrap_or(archived);
             let settled = match &read {
                 _ if stretch.behind(known) == Suffix::Nothing => Ok(UploadDecision::Stored),
                 Ok(()) => Ok(UploadDecision::InLog(known)),
@@ -38,7 +37,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     }
 
     async fn read_again(&self, wanted: &[(LogRun, Position)]) -> Result<(), RebuildError> {
-        let mut log = Collector::new(self.runtime.clone(), self.settings.every);
+        let mut log = Collector::new(self.context.runtime.clone(), self.context.settings.every);
         let mut ends = Ends::new();
         for (stretch, archived) in wanted {
             log.record_archived(stretch.partition, *archived);
@@ -48,10 +47,10 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             Some((table, _)) => PartitionInfo { keeps: Buffering::Records, table: *table },
             None => PartitionInfo { keeps: Buffering::Nothing, table: None },
         };
-        let upto = self.reader.upto();
+        let upto = self.upto();
         let mut next = wanted.iter().filter_map(|(stretch, _)| stretch.frame()).min().unwrap_or(upto);
         while next < upto {
-            let reading = self.engine.read_log(next, READ_BYTES_MAX, |frame, record| {
+            let reading = self.context.engine.wal().read_log(next, READ_BYTES_MAX, |frame, record| {
                 log.take(frame, record, about);
                 let of = (record.header.partition, record.header.generation);
                 let at = Position { slot: record.header.slot, checksum: record.checksum };
@@ -80,10 +79,10 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         for is_over in [true, false] {
             let read = log.take_due(is_over, LogRun::has_entries);
             let sending = read.into_iter().map(|stretch| async move {
-                let archived = self.log.borrow().known(stretch.partition);
+                let archived = self.context.log.borrow().known(stretch.partition);
                 let sent = match stretch.table.zip(archived) {
                     Some((table, archived)) => {
-                        let folder = self.folder(table, stretch.partition);
+                        let folder = self.context.folder(table, stretch.partition);
                         self.go_on(&stretch, folder, archived).await.map(drop)
                     }
                     None => Ok(()),

@@ -233,7 +233,7 @@ impl<R: Runtime> Collector<R> {
     pub fn begin(&mut self, of: (PartitionId, Generation), table: TableId, place: Position) {
         let mut stretch = LogRun::new(of, Some(table), Some(place), place.slot.next(), 0);
         stretch.due_ns = self.runtime.now_ns();
-        self.open.insert(of.0, stretch);
+        assert!(self.open.insert(of.0, stretch).is_none(), "no unarchived run is replaced");
     }
 
     /// Whether the partition has a run.
@@ -271,9 +271,10 @@ impl<R: Runtime> Collector<R> {
     /// Puts back a run that was taken out.
     pub fn give_back(&mut self, stretch: LogRun) {
         if stretch.is_over {
+            assert!(!stretch.is_waiting(), "a closed run has only chosen entries");
             self.over.push(stretch);
         } else {
-            self.open.insert(stretch.partition, stretch);
+            assert!(self.open.insert(stretch.partition, stretch).is_none(), "a partition has one open run");
         }
     }
 

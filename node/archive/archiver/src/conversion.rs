@@ -1,22 +1,30 @@
 //! Gives each partition an encrypted snapshot once its archive encrypts, so that new backups depend on no plaintext.
 
-use crate::archiver::Archiver;
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
+use crate::snapshots::Snapshots;
 use evenkeel_host::{Disk, Runtime};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
+impl<D: Disk, R: Runtime> Snapshots<D, R> {
     /// Converts the partitions that are led here, one at a time. Never returns, because leadership moves.
     pub(crate) async fn convert(self: Rc<Self>) {
         let mut converted = BTreeSet::new();
         loop {
-            let partitions: BTreeSet<_> =
-                self.shard.partitions().iter().map(|held| (held.row().id, held.row().generation)).collect();
+            let partitions: BTreeSet<_> = self
+                .context
+                .shard
+                .partitions()
+                .iter()
+                .map(|held| (held.row().id, held.row().generation))
+                .collect();
             converted.retain(|partition| partitions.contains(partition));
             for (id, generation) in &partitions - &converted {
-                let led = self.led(id, generation).filter(|_| self.store_proxy.is_converting());
-                let Some(wanted) = led.map(|led| self.wanted(led.row(), RebuildLimit::End)) else { continue };
+                let led =
+                    self.context.led(id, generation).filter(|_| self.context.store_proxy.is_converting());
+                let Some(wanted) = led.map(|led| self.context.wanted(led.row(), RebuildLimit::End)) else {
+                    continue;
+                };
                 match self.replace_plaintext(wanted).await {
                     Ok(()) => drop(converted.insert((id, generation))),
                     // It has no objects of its own yet, or is about to be reseeded.
@@ -26,16 +34,16 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                     }
                 }
             }
-            self.runtime.sleep(self.settings.every).await;
+            self.context.runtime.sleep(self.context.settings.every).await;
         }
     }
 
     /// Takes a snapshot if a restore would read plaintext.
     async fn replace_plaintext(&self, wanted: RebuildRequest) -> Result<(), RebuildError> {
-        if self.store_proxy.plan(wanted.clone()).await?.reads_plaintext() {
+        if self.context.store_proxy.plan(wanted.clone()).await?.reads_plaintext() {
             let id = wanted.folder.partition;
-            self.store_proxy.extend(wanted).await?;
-            self.bases.forget(id);
+            self.context.store_proxy.extend(wanted).await?;
+            self.logs.forget(id);
         }
         Ok(())
     }

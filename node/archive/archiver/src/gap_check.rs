@@ -1,6 +1,7 @@
 //! Rejects restore points that fall in a gap.
 
-use crate::archiver::{Archiver, ArchiverError};
+use crate::archiver::Archiver;
+use crate::context::ArchiverError;
 use crate::gaps::{Gap, lacking};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::time::time_text;
@@ -17,8 +18,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         time: Timestamp,
         is_now: bool,
     ) -> Result<(), ArchiverError> {
-        let list = async |folder: String, after: String| self.store_proxy.list(folder, after).await;
-        let gaps = lacking((self.cluster, table), list).await;
+        let list = async |folder: String, after: String| self.context.store_proxy.list(folder, after).await;
+        let gaps = lacking((self.context.cluster, table), list).await;
         let gaps = gaps.map_err(|error| ArchiverError::InProgress(error.to_string()))?;
         let at_ms = time.0 / NS_PER_MS;
         let Some(gap) = Gap::at(&gaps, at_ms) else { return Ok(()) };

@@ -13,6 +13,7 @@ mod archiver;
 mod buffer_pool;
 mod catch_up;
 mod collector;
+mod context;
 mod conversion;
 mod counts;
 mod gap_check;
@@ -30,11 +31,12 @@ mod verifier;
 mod waiters;
 mod watermark;
 
-pub use archiver::{Archiver, ArchiverError, Settings};
+pub use archiver::Archiver;
+pub use context::{ArchiverError, Settings};
 pub use counts::Counts;
 pub use evenkeel_archive_format::*;
-pub use store_proxy::{RebuildStream, StoreProxy, store_proxy};
-pub use store_worker::StoreWorker;
+pub use store_proxy::{RebuildStream, StoreProxy};
+pub use store_worker::{StoreWorker, store_proxy};
 pub use verifier::ArchiveVerifier;
 pub use watermark::{Watermark, Watermarks};
 

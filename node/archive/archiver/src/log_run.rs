@@ -215,6 +215,7 @@ impl LogRun {
     /// Appends an entry.
     pub fn push(&mut self, frame: u64, record: &RecordView<'_>, keeps: bool) {
         let at = Position { slot: record.header.slot, checksum: record.checksum };
+        assert_eq!(at.slot.0, self.upto().0 + self.tail.len() as u64 + 1, "a run has no holes");
         let before = self.records.len();
         if keeps {
             add_record(&mut self.records, record);
@@ -228,6 +229,7 @@ impl LogRun {
 
     fn drop_last(&mut self) {
         if let Some(last) = self.tail.pop_back() {
+            assert!(last.at.slot > self.upto(), "a chosen entry is never dropped");
             self.records.truncate(self.records.len() - last.bytes);
             self.kept_behind = self.kept_behind.min(Slot(last.at.slot.0 - 1));
         }
@@ -251,6 +253,7 @@ impl LogRun {
             self.chosen = Some(next.at);
             self.chosen_bytes += next.bytes;
         }
+        assert!(self.chosen_bytes <= self.records.len(), "chosen records are a prefix of the buffer");
     }
 
     /// Drops the buffered records. They can be reread from the WAL.
@@ -287,6 +290,7 @@ impl LogRun {
     /// Trims the run to start after `archived`, which reaches the expected position but not the run's end.
     pub fn pass_mark(&mut self, archived: Position) {
         if let Some(mark) = self.mark.take() {
+            assert!(mark.slot <= archived.slot, "only archived entries release the WAL");
             (self.before, self.first) = (Some(archived), archived.slot.next());
             (self.frame, self.since_ns) = (mark.frame, mark.since_ns);
             self.apart_since_ns = None;

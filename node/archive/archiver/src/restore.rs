@@ -3,7 +3,7 @@
 //! The command is repeated until the member exists or the restore has failed. A core that stops receiving it gives up,
 //! since the table may have been deleted.
 
-use crate::archiver::{Archiver, ArchiverError};
+use crate::context::{ArchiveContext, ArchiverError};
 use crate::format::{Item, SnapshotManifest};
 use crate::limits::{BROKEN_TIMEOUT, LACKING_TIMEOUT, LOAD_AGAIN_AFTER, ORDERED_WITHIN, REFUSED_TIMEOUT};
 use crate::plan::Plan;
@@ -26,8 +26,10 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Loads in progress, and finished ones whose result has not been polled.
-#[derive(Default)]
-pub(crate) struct Loads(RefCell<BTreeMap<PartitionId, Rc<Load>>>);
+pub struct Loads<D: Disk, R: Runtime> {
+    context: Rc<ArchiveContext<D, R>>,
+    loads: RefCell<BTreeMap<PartitionId, Rc<Load>>>,
+}
 
 /// The load of one partition.
 #[derive(Default)]
@@ -128,15 +130,19 @@ fn read_row(stored: &[u8]) -> Result<PartitionRow, RestoreError> {
     Ok(PartitionRow::from_attributes(&ItemView::check(stored)?.to_attributes())?)
 }
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
+impl<D: Disk, R: Runtime> Loads<D, R> {
+    pub(crate) fn new(context: Rc<ArchiveContext<D, R>>) -> Rc<Self> {
+        Rc::new(Self { loads: RefCell::default(), context })
+    }
+
     /// Starts creating an initial member of a new group from archived content. A repeated call succeeds once the member
     /// exists.
     pub fn begin_with_content(self: &Rc<Self>, row: &[u8], source: &Source) -> Result<(), ArchiverError> {
         let failed = |error: RestoreError| ArchiverError::Failed(error.to_string());
         let partition = read_row(row).map_err(failed)?;
         let id = partition.id;
-        let mut loads = self.loads.0.borrow_mut();
-        if self.shard.serving(id, partition.generation).is_some() {
+        let mut loads = self.loads.borrow_mut();
+        if self.context.shard.serving(id, partition.generation).is_some() {
             loads.remove(&id);
             return Ok(());
         }
@@ -145,15 +151,15 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             loads.remove(&id);
             return ended.map_err(failed);
         }
-        let (now_ns, is_new) = (self.runtime.now_ns(), !loads.contains_key(&id));
+        let (now_ns, is_new) = (self.context.runtime.now_ns(), !loads.contains_key(&id));
         let load = loads.entry(id).or_default();
         load.ordered_ns.set(now_ns);
         if is_new {
             let (this, load, row, source) = (Rc::clone(self), Rc::clone(load), row.to_vec(), *source);
-            self.spawn(async move {
+            self.context.spawn(async move {
                 match this.load(&row, &partition, &source, &load).await {
                     // A later command starts over.
-                    Err(RestoreError::Unwanted) => drop(this.loads.0.borrow_mut().remove(&id)),
+                    Err(RestoreError::Unwanted) => drop(this.loads.borrow_mut().remove(&id)),
                     ended => drop(load.ended.replace(Some(ended))),
                 }
             });
@@ -172,14 +178,14 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     ) -> Result<(), RestoreError> {
         let mut wanted = RebuildRequest::of(source, &partition.lower, partition.upper.as_deref());
         let (mut failing_since_ns, mut corrupt) = (None, None);
-        let retry = self.shard.health().retry(Job::Archive, None);
+        let retry = self.context.shard.health().retry(Job::Archive, None);
         loop {
             let Err(error) = self.load_once(row, &wanted, load).await else { return Ok(()) };
-            let now_ns = self.runtime.now_ns();
+            let now_ns = self.context.runtime.now_ns();
             if now_ns - load.ordered_ns.get() > ORDERED_WITHIN.as_nanos() as u64 {
                 return Err(RestoreError::Unwanted);
             }
-            let timeout = error.retried_for(source, self.runtime.wall_ns());
+            let timeout = error.retried_for(source, self.context.runtime.wall_ns());
             // Hours of progress or of an outage do not count.
             let has_progressed = load.bytes_done.take() > 0 && !matches!(error, RestoreError::Archive(_));
             if has_progressed || timeout == Duration::MAX {
@@ -201,12 +207,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 wanted.without.insert(name.clone());
                 corrupt = Some(error.clone());
             }
-            self.runtime.sleep(LOAD_AGAIN_AFTER).await;
+            self.context.runtime.sleep(LOAD_AGAIN_AFTER).await;
         }
     }
 
     async fn load_once(&self, row: &[u8], wanted: &RebuildRequest, load: &Load) -> Result<(), RestoreError> {
-        let plan = match self.store_proxy.plan(wanted.clone()).await {
+        let plan = match self.context.store_proxy.plan(wanted.clone()).await {
             // Excluding a corrupt object can make the archive seem to start later.
             Err(RebuildError::Lacking(lacking @ MissingData::Earlier { from: Some(_), .. }))
                 if wanted.without.is_empty() =>
@@ -225,7 +231,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             wanted.until = RebuildLimit::Slot(plan.end.slot);
         }
         let (row, local_indexes) = split_row(row)?;
-        let mut items = Some(self.store_proxy.rebuild(wanted).items());
+        let mut items = Some(self.context.store_proxy.rebuild(wanted).items());
         let (fault, is_faulty) = (RefCell::new(None), Notify::new());
         let next = async || {
             while let Some(reading) = items.as_mut() {
@@ -246,7 +252,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
             None
         };
-        let founding = self.shard.begin_with_content(&row, plan.end, plan.time, next);
+        let founding = self.context.shard.begin_with_content(&row, plan.end, plan.time, next);
         match unless(is_faulty.notified(), founding).await {
             Some(founded) => Ok(founded?),
             None => Err(fault.take().expect("the error was stored before").into()),
@@ -255,7 +261,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
     async fn base_bytes(&self, plan: &Plan) -> Result<u64, RebuildError> {
         let Some((folder, name)) = plan.base else { return Ok(0) };
-        let manifest = self.store_proxy.get(name.in_folder(folder)).await?;
+        let manifest = self.context.store_proxy.get(name.in_folder(folder)).await?;
         // The rebuild reports a bad manifest.
         Ok(SnapshotManifest::open(&name, folder, &manifest).map_or(0, |base| base.bytes))
     }

@@ -1,19 +1,18 @@
 //! Takes snapshots: from the archive when restores would replay too much log or depend on an old parent partition, and
 //! from the local replica when the archive cannot be continued.
 
-use crate::archiver::Archiver;
+use crate::context::ArchiveContext;
 use crate::counts::add;
 use crate::limits::{
     BASE_AFTER_BYTES, BASE_AFTER_OBJECTS, BASES_AT_ONCE, CONTENT_PAGE_BYTES, HALF_BASE_AFTER,
 };
 use crate::names::{Folder, GapName};
 use crate::plan::Plan;
-use crate::request::{RebuildError, RebuildLimit};
+use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshot_writer::{Destination, SnapshotWriter};
-use crate::upload::ArchivedExtent;
 use bytes::Bytes;
 use evenkeel_host::{Disk, ObjectError, Runtime};
-use evenkeel_model::{Generation, PartitionId, Timestamp};
+use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{Job, Partition};
 use evenkeel_storage::{KeyAndImage, Pinned, Position, ReadError, TooManyFrozen, attributed};
 use std::cell::RefCell;
@@ -22,11 +21,57 @@ use std::rc::Rc;
 use tokio::sync::Semaphore;
 
 /// A core's snapshot state.
-pub(crate) struct Snapshots {
+pub(crate) struct Snapshots<D: Disk, R: Runtime> {
+    pub(crate) context: Rc<ArchiveContext<D, R>>,
     turns: Semaphore,
     in_flight: RefCell<BTreeSet<PartitionId>>,
     /// Each partition's logs since its last snapshot.
-    logs: RefCell<HashMap<PartitionId, RestoreLogs>>,
+    pub logs: LogsToReplay,
+}
+
+#[derive(Default)]
+pub(crate) struct LogsToReplay(RefCell<HashMap<PartitionId, RestoreLogs>>);
+
+impl LogsToReplay {
+    /// Records the plan that restores the entire partition.
+    pub(crate) fn note(&self, id: PartitionId, plan: &Plan) {
+        let is_own = |folder: &Folder| folder.partition == id;
+        let of_whole = plan.legs.iter().filter(|(folder, _)| !is_own(folder));
+        let legs = RestoreLogs {
+            bytes: plan.leg_bytes,
+            objects: plan.legs.len(),
+            has_own: plan.legs.last().is_some_and(|(folder, _)| is_own(folder)),
+            whole_until: of_whole.map(|(_, log)| log.time).max(),
+        };
+        self.0.borrow_mut().insert(id, legs);
+    }
+
+    /// Records an uploaded log.
+    pub(crate) fn add_log(&self, id: PartitionId, log_bytes: u64) {
+        if let Some(legs) = self.0.borrow_mut().get_mut(&id) {
+            (legs.bytes, legs.objects, legs.has_own) = (legs.bytes + log_bytes, legs.objects + 1, true);
+        }
+    }
+
+    /// Whether the log size since the last snapshot is known.
+    pub(crate) fn are_known(&self, id: PartitionId) -> bool {
+        self.0.borrow().contains_key(&id)
+    }
+
+    /// Forgets that size.
+    pub(crate) fn forget(&self, id: PartitionId) {
+        self.0.borrow_mut().remove(&id);
+    }
+
+    /// Whether restores read more log than content, or depend on an old parent.
+    fn are_old(&self, id: PartitionId, content_bytes: u64, wall_ns: u64) -> bool {
+        let legs = self.0.borrow().get(&id).copied().unwrap_or_default();
+        let is_late = |until: Timestamp| until.0 + HALF_BASE_AFTER.as_nanos() as u64 <= wall_ns;
+        let is_old = legs.bytes >= content_bytes.max(BASE_AFTER_BYTES)
+            || legs.objects >= BASE_AFTER_OBJECTS
+            || legs.whole_until.is_some_and(is_late);
+        legs.has_own && is_old
+    }
 }
 
 /// Logs that restores of a partition read.
@@ -38,55 +83,6 @@ struct RestoreLogs {
     has_own: bool,
     /// The greatest timestamp in the parent's logs, if restores read them too.
     whole_until: Option<Timestamp>,
-}
-
-impl Default for Snapshots {
-    fn default() -> Snapshots {
-        let (in_flight, logs) = Default::default();
-        Snapshots { turns: Semaphore::new(BASES_AT_ONCE), in_flight, logs }
-    }
-}
-
-impl Snapshots {
-    /// Records the plan that restores the entire partition.
-    pub fn note(&self, id: PartitionId, plan: &Plan) {
-        let is_own = |folder: &Folder| folder.partition == id;
-        let of_whole = plan.legs.iter().filter(|(folder, _)| !is_own(folder));
-        let legs = RestoreLogs {
-            bytes: plan.leg_bytes,
-            objects: plan.legs.len(),
-            has_own: plan.legs.last().is_some_and(|(folder, _)| is_own(folder)),
-            whole_until: of_whole.map(|(_, log)| log.time).max(),
-        };
-        self.logs.borrow_mut().insert(id, legs);
-    }
-
-    /// Records an uploaded log.
-    pub fn add_log(&self, id: PartitionId, log_bytes: u64) {
-        if let Some(legs) = self.logs.borrow_mut().get_mut(&id) {
-            (legs.bytes, legs.objects, legs.has_own) = (legs.bytes + log_bytes, legs.objects + 1, true);
-        }
-    }
-
-    /// Whether the log size since the last snapshot is known.
-    pub fn are_known(&self, id: PartitionId) -> bool {
-        self.logs.borrow().contains_key(&id)
-    }
-
-    /// Forgets that size.
-    pub fn forget(&self, id: PartitionId) {
-        self.logs.borrow_mut().remove(&id);
-    }
-
-    /// Whether restores read more log than content, or depend on an old parent.
-    fn are_old(&self, id: PartitionId, content_bytes: u64, wall_ns: u64) -> bool {
-        let legs = self.logs.borrow().get(&id).copied().unwrap_or_default();
-        let is_late = |until: Timestamp| until.0 + HALF_BASE_AFTER.as_nanos() as u64 <= wall_ns;
-        let is_old = legs.bytes >= content_bytes.max(BASE_AFTER_BYTES)
-            || legs.objects >= BASE_AFTER_OBJECTS
-            || legs.whole_until.is_some_and(is_late);
-        legs.has_own && is_old
-    }
 }
 
 /// The gap before a snapshot of the local replica.
@@ -148,14 +144,14 @@ impl<D: Disk, R: Runtime> Content<D, R> {
     }
 
     /// The next item, in the order of keys.
-    pub async fn next(&mut self, archiver: &Archiver<D, R>) -> Result<Option<KeyAndImage>, ReadError> {
+    pub async fn next(&mut self, context: &ArchiveContext<D, R>) -> Result<Option<KeyAndImage>, ReadError> {
         loop {
-            archiver.runtime.yield_if_due().await;
+            context.runtime.yield_if_due().await;
             if let Some(item) = self.page.next() {
                 return Ok(Some(item));
             }
             let Some(lower) = self.next.take() else { return Ok(None) };
-            archiver.pacer.before(CONTENT_PAGE_BYTES).await;
+            context.pacer.before(CONTENT_PAGE_BYTES).await;
             let page = self.pinned.items_from(&lower, CONTENT_PAGE_BYTES).await?;
             let last = page.items.last().filter(|_| page.more);
             self.next = last.map(|(key, _)| [&key[..], &[0]].concat());
@@ -164,34 +160,44 @@ impl<D: Disk, R: Runtime> Content<D, R> {
     }
 }
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
+impl<D: Disk, R: Runtime> Snapshots<D, R> {
+    pub(crate) fn new(context: Rc<ArchiveContext<D, R>>) -> Rc<Self> {
+        Rc::new(Self {
+            turns: Semaphore::new(BASES_AT_ONCE),
+            in_flight: RefCell::default(),
+            logs: LogsToReplay::default(),
+            context,
+        })
+    }
+
     /// Starts a snapshot of a partition, unless one is in progress.
     fn begin_base(self: &Rc<Self>, id: PartitionId, generation: Generation, source: Source) {
-        if !self.bases.in_flight.borrow_mut().insert(id) {
+        if !self.in_flight.borrow_mut().insert(id) {
             return;
         }
-        let this = Rc::clone(self);
-        self.spawn(attributed(id, async move {
-            let turn = this.bases.turns.acquire().await.expect("it is never closed");
+        let snapshots = Rc::clone(self);
+        self.context.spawn(attributed(id, async move {
+            let turn = snapshots.turns.acquire().await.expect("it is never closed");
             let made = match source {
-                Source::Archive => this.extend(id, generation).await,
-                Source::Here(lost) => this.make_anew(id, generation, lost).await,
+                Source::Archive => snapshots.extend(id, generation).await,
+                Source::Here(lost) => snapshots.make_anew(id, generation, lost).await,
             };
-            this.shard.health().record(Job::ArchiveSnapshot, id, &made);
+            snapshots.context.shard.health().record(Job::ArchiveSnapshot, id, &made);
             if let Err(error) = made {
-                add(&this.counts.failures, 1);
+                add(&snapshots.context.counts.failures, 1);
                 tracing::warn!(partition = id.0, "cannot upload a snapshot: {error}");
             }
             drop(turn);
-            this.bases.in_flight.borrow_mut().remove(&id);
-            this.log.borrow_mut().hurry(id);
+            snapshots.in_flight.borrow_mut().remove(&id);
+            snapshots.context.log.borrow_mut().hurry(id);
         }));
     }
 
     /// Starts a snapshot from the archive if the last one is stale.
     pub(crate) fn renew_base(self: &Rc<Self>, id: PartitionId, generation: Generation) {
-        let is_old = self.bases.are_old(id, self.engine.counts(id).bytes, self.runtime.wall_ns());
-        if is_old && self.led(id, generation).is_some() {
+        let is_old =
+            self.logs.are_old(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns());
+        if is_old && self.context.led(id, generation).is_some() {
             self.begin_base(id, generation, Source::Archive);
         }
     }
@@ -203,11 +209,11 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
     /// Builds a snapshot from the archive, or from the local replica if the archive has lost objects.
     async fn extend(&self, id: PartitionId, generation: Generation) -> Result<(), SnapshotError> {
-        let Some(partition) = self.led(id, generation) else { return Ok(()) };
-        let wanted = self.wanted(partition.row(), RebuildLimit::End);
-        match self.store_proxy.extend(wanted).await {
+        let Some(partition) = self.context.led(id, generation) else { return Ok(()) };
+        let wanted = self.context.wanted(partition.row(), RebuildLimit::End);
+        match self.context.store_proxy.extend(wanted).await {
             Ok(_) => {
-                self.bases.forget(id);
+                self.logs.forget(id);
                 Ok(())
             }
             Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => {
@@ -223,12 +229,12 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         generation: Generation,
         lost: LostInterval,
     ) -> Result<(), SnapshotError> {
-        let Some(partition) = self.led(id, generation) else { return Ok(()) };
+        let Some(partition) = self.context.led(id, generation) else { return Ok(()) };
         let lost_from = match lost {
             LostInterval::Nothing => None,
             LostInterval::Since(time) => Some(time),
             LostInterval::All | LostInterval::Missing => {
-                let folder = self.folder(partition.row().table, id);
+                let folder = self.context.folder(partition.row().table, id);
                 match self.reach(folder).await? {
                     ArchivedExtent::Upto(..) | ArchivedExtent::Unknown if lost == LostInterval::All => {
                         return Ok(());
@@ -239,8 +245,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
         };
         let at = self.store_content(&partition, Destination::Bases, lost_from).await?;
-        self.log.borrow_mut().record_archived(id, at);
-        self.bases.logs.borrow_mut().insert(id, RestoreLogs::default());
+        self.context.log.borrow_mut().record_archived(id, at);
+        self.logs.0.borrow_mut().insert(id, RestoreLogs::default());
         Ok(())
     }
 
@@ -252,15 +258,17 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         end: Position,
         end_time: Timestamp,
     ) -> Result<Timestamp, RebuildError> {
-        let watermarks = self.stored_watermarks(folder.partition).await?;
+        let watermarks = self.context.stored_watermarks(folder.partition).await?;
         let closed = watermarks
             .iter()
             .filter(|watermark| watermark.slot <= end.slot)
             .map(|watermark| watermark.time)
             .max();
-        let wanted = crate::RebuildRequest::all(folder, RebuildLimit::Slot(end.slot));
-        match self.store_proxy.oldest_unresolved(wanted, closed.unwrap_or_default()).await {
-            Ok(_) if self.runtime.mutant_enabled(crate::mutants::GAP_IGNORES_PREPARED) => Ok(end_time),
+        let wanted = RebuildRequest::all(folder, RebuildLimit::Slot(end.slot));
+        match self.context.store_proxy.oldest_unresolved(wanted, closed.unwrap_or_default()).await {
+            Ok(_) if self.context.runtime.mutant_enabled(crate::mutants::GAP_IGNORES_PREPARED) => {
+                Ok(end_time)
+            }
             Ok(oldest) => Ok(oldest.map_or(end_time, |prepared| Timestamp(prepared.0.saturating_sub(1)))),
             // Damaged objects must not prevent the snapshot that replaces them.
             Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => Ok(end_time),
@@ -276,23 +284,23 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         lost_from: Option<Timestamp>,
     ) -> Result<Position, SnapshotError> {
         let row = partition.row();
-        let folder = self.folder(row.table, row.id);
+        let folder = self.context.folder(row.table, row.id);
         let (pinned, at, time) = partition.content()?;
-        let put = async |name: String, object: Bytes| self.put(name, object).await;
-        let writer = self.runtime.random();
+        let put = async |name: String, object: Bytes| self.context.put(name, object).await;
+        let writer = self.context.runtime.random();
         let mut base = SnapshotWriter::new(folder, row.generation, at.slot, writer, shelf, put, || {
-            self.runtime.yield_if_due()
+            self.context.runtime.yield_if_due()
         });
         let mut content = Content::new(pinned);
-        while let Some((key, image)) = content.next(self).await? {
+        while let Some((key, image)) = content.next(&self.context).await? {
             base.add(&key, &image).await?;
         }
         // Store the gap before the snapshot, so that a crash in between leaves no unrecorded gap.
         if let Some(from) = lost_from.filter(|from| *from < time) {
             let gap = GapName { from, to: time, partition: row.id };
-            self.put(gap.in_folder(folder), Bytes::new()).await?;
+            self.context.put(gap.in_folder(folder), Bytes::new()).await?;
             if from > Timestamp(0) {
-                add(&self.counts.gaps, 1);
+                add(&self.context.counts.gaps, 1);
                 let (from_ms, to_ms) = (from.0 / 1_000_000, time.0 / 1_000_000);
                 tracing::error!(
                     partition = row.id.0,
@@ -305,6 +313,43 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         base.finish(at, time, false).await?;
         Ok(at)
     }
+
+    /// How far the archive of a partition goes.
+    pub(crate) async fn reach(&self, folder: Folder) -> Result<ArchivedExtent, RebuildError> {
+        let mut until = RebuildLimit::End;
+        loop {
+            let lacking = match self.context.store_proxy.plan(RebuildRequest::all(folder, until)).await {
+                Ok(plan) => {
+                    self.context.succeeded();
+                    self.logs.note(folder.partition, &plan);
+                    return Ok(ArchivedExtent::Upto(plan.end, plan.time));
+                }
+                Err(RebuildError::Lacking(lacking)) => lacking,
+                Err(error) => return Err(error),
+            };
+            until = match lacking {
+                // Later entries exist. A replica with the missing ones may close the gap.
+                MissingData::Entries { from, .. } if until == RebuildLimit::End => {
+                    RebuildLimit::Slot(Slot(from.0 - 1))
+                }
+                MissingData::NotYet { upto, .. } if until == RebuildLimit::End => RebuildLimit::Slot(upto),
+                MissingData::Earlier { partition, .. } if partition == folder.partition => {
+                    return Ok(ArchivedExtent::Nothing);
+                }
+                _ => return Ok(ArchivedExtent::Unknown),
+            };
+        }
+    }
+}
+
+/// How far the archive of a partition goes without a gap.
+pub(crate) enum ArchivedExtent {
+    /// Up to this entry, and the greatest timestamp by then.
+    Upto(Position, Timestamp),
+    /// Nowhere.
+    Nothing,
+    /// Nothing of its parent is archived.
+    Unknown,
 }
 
 #[cfg(test)]
@@ -323,7 +368,7 @@ mod tests {
         };
         let (of_whole, own) = (leg(PartitionId(1), 1, 5), leg(HALF, 2, 9));
         let day_ns = HALF_BASE_AFTER.as_nanos() as u64;
-        let bases = Snapshots::default();
+        let bases = LogsToReplay::default();
         let are_old = |legs: &[(Folder, LogName)], wall_ns| {
             let (end, time) = (Position::default(), Timestamp(9));
             let plan = Plan { base: None, legs: legs.to_vec(), leg_bytes: 2, end, time, is_sure: true };

@@ -13,13 +13,12 @@ use crate::limits::PAGES_WAITING_MAX;
 use crate::names::{Folder, SnapshotName};
 use crate::plan::Plan;
 use crate::request::{RebuildError, RebuildRequest, RebuildSummary};
-use crate::retry::{Health, StoreLimits};
+use crate::retry::Health;
 use crate::shutdown::Shutdown;
-use crate::store_worker::StoreWorker;
 use bytes::Bytes;
 use evenkeel_host::join::unless;
 use evenkeel_host::{ObjectError, ObjectListing};
-use evenkeel_model::{ClusterId, Timestamp};
+use evenkeel_model::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
@@ -87,8 +86,8 @@ pub(crate) struct Shared {
 /// A core's handle to the object store thread. Clones share the store.
 #[derive(Clone, Debug)]
 pub struct StoreProxy {
-    requests: mpsc::UnboundedSender<Request>,
-    shared: Arc<Shared>,
+    pub(crate) requests: mpsc::UnboundedSender<Request>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 /// A rebuild in progress.
@@ -97,13 +96,6 @@ pub struct RebuildStream {
     pages: mpsc::Receiver<Vec<Item>>,
     answered: oneshot::Receiver<Result<RebuildSummary, RebuildError>>,
     shared: Arc<Shared>,
-}
-
-/// Creates both ends of the proxy for a cluster's archive.
-pub fn store_proxy(cluster: ClusterId, limits: StoreLimits) -> (StoreProxy, StoreWorker) {
-    let (requests, asked) = mpsc::unbounded_channel();
-    let shared = Arc::<Shared>::default();
-    (StoreProxy { requests, shared: Arc::clone(&shared) }, StoreWorker::new(cluster, limits, asked, shared))
 }
 
 impl Shared {

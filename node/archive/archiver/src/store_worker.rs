@@ -8,7 +8,7 @@ use crate::plan::{Archive, Plan};
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
 use crate::retry::{RetryStore, StoreLimits};
 use crate::snapshot_writer::{Destination, SnapshotWriter};
-use crate::store_proxy::{Request, Responder, Shared};
+use crate::store_proxy::{Request, Responder, Shared, StoreProxy};
 use bytes::Bytes;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Mutant, ObjectError, ObjectListing, Objects, Runtime};
@@ -271,10 +271,16 @@ impl<S: Objects> Objects for PrefixedStore<S> {
     }
 }
 
+/// Creates both ends of the proxy for a cluster's archive.
+pub fn store_proxy(cluster: ClusterId, limits: StoreLimits) -> (StoreProxy, StoreWorker) {
+    let (requests, asked) = mpsc::unbounded_channel();
+    let shared = Arc::<Shared>::default();
+    (StoreProxy { requests, shared: Arc::clone(&shared) }, StoreWorker::new(cluster, limits, asked, shared))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store_proxy::store_proxy;
     use evenkeel_host::memory::{MemoryDisk, MemoryObjects, StoreFaults, TestRuntime};
     use std::time::Duration;
 

@@ -3,24 +3,25 @@
 //! For each run of entries it determines where the archive ends and uploads the rest. It queries the store for that,
 //! unless this archiver has just seen or uploaded the end.
 
-use crate::archiver::Archiver;
-use crate::counts::add;
+use crate::buffer_pool::BufferPool;
+use crate::context::ArchiveContext;
 use crate::format::{encode_log_in, log_object_bytes};
-use crate::limits::{LOG_BYTES_MAX, PARTITIONS_AT_ONCE, READ_BYTES_MAX};
+use crate::limits::{LOG_BYTES_MAX, OBJECT_POOL_BYTES_MAX, PARTITIONS_AT_ONCE, READ_BYTES_MAX};
 use crate::log_run::{LogRun, Suffix};
 use crate::mutants;
 use crate::names::{Folder, LogName};
-use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
-use crate::snapshots::LostInterval;
+use crate::request::RebuildError;
+use crate::snapshots::{ArchivedExtent, LostInterval, Snapshots};
+use crate::waiters::Waiters;
 use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, ObjectError, Runtime};
-use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
+use evenkeel_model::{Generation, PartitionId, Slot};
 use evenkeel_partition::Job;
 use evenkeel_storage::limits::ROTATION_INTERVAL;
 use evenkeel_storage::wal::record::read_record;
 use evenkeel_storage::{LogRead, Position};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -32,17 +33,17 @@ const LATE_COPY_PART: u64 = 5;
 /// Store failures that last for this many milliseconds count as an outage.
 const OUTAGE_MS_MIN: u64 = 2000;
 
-/// WAL read position and object store health.
-pub(crate) struct Reader {
+/// Reads the WAL and uploads logs.
+pub(crate) struct Uploader<D: Disk, R: Runtime> {
+    pub(crate) context: Rc<ArchiveContext<D, R>>,
+    waiters: Rc<Waiters<D, R>>,
+    snapshots: Rc<Snapshots<D, R>>,
     log_bytes_max: u64,
     /// Everything before this frame was read.
     upto: Cell<u64>,
     /// The WAL is retained from this frame on.
     held_from: Cell<u64>,
-    /// When the store last failed.
-    failed_ns: Cell<Option<u64>>,
-    /// Whether no request has succeeded since.
-    is_away: Cell<bool>,
+    object_buffers: RefCell<BufferPool>,
     /// When the oldest possibly unarchived entry was read.
     waits_since_ns: Cell<Option<u64>>,
 }
@@ -71,50 +72,54 @@ pub(crate) enum UploadDecision {
     Unheard,
 }
 
-/// How far the archive of a partition goes without a gap.
-pub(crate) enum ArchivedExtent {
-    /// Up to this entry, and the greatest timestamp by then.
-    Upto(Position, Timestamp),
-    /// Nowhere.
-    Nothing,
-    /// Nothing of its parent is archived.
-    Unknown,
-}
-
-impl Reader {
-    /// A reader for a WAL of this maximum size.
-    pub fn new(log_bytes_max: u64) -> Reader {
-        let (upto, held_from, failed_ns, is_away, waits_since_ns) = Default::default();
-        Reader { log_bytes_max, upto, held_from, failed_ns, is_away, waits_since_ns }
+impl<D: Disk, R: Runtime> Uploader<D, R> {
+    pub(crate) fn new(
+        context: Rc<ArchiveContext<D, R>>,
+        waiters: Rc<Waiters<D, R>>,
+        snapshots: Rc<Snapshots<D, R>>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            log_bytes_max: context.engine.statistics().wal_bytes_max,
+            upto: Cell::default(),
+            held_from: Cell::default(),
+            object_buffers: RefCell::new(BufferPool::new(OBJECT_POOL_BYTES_MAX)),
+            waits_since_ns: Cell::default(),
+            context,
+            waiters,
+            snapshots,
+        })
     }
 
     /// The next frame to read.
-    pub fn upto(&self) -> u64 {
+    pub(crate) fn upto(&self) -> u64 {
         self.upto.get()
     }
-}
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Whether there are new WAL records or due uploads. Free on an idle core.
     pub(crate) fn has_something_to_do(&self) -> bool {
-        let now_ns = self.runtime.now_ns();
+        let now_ns = self.context.runtime.now_ns();
         let is_due = |stretch: &LogRun| {
             stretch.due_ns <= now_ns || self.has_advanced(stretch) || self.delays_rotation(stretch)
         };
-        self.engine.next_frame() != self.reader.upto()
+        self.context.engine.wal().next_frame() != self.upto()
             || self.waiters.has_any()
-            || self.log.borrow().stretches().any(is_due)
+            || self.context.log.borrow().stretches().any(is_due)
     }
 
     /// Whether a key rotation would wait more than one of its steps for the run's regular upload.
     fn delays_rotation(&self, run: &LogRun) -> bool {
-        let end = self.engine.rotation_frame().filter(|_| self.settings.every > ROTATION_INTERVAL);
+        let end = self
+            .context
+            .engine
+            .key_rotation()
+            .rotation_frame()
+            .filter(|_| self.context.settings.every > ROTATION_INTERVAL);
         end.is_some_and(|end| run.frame().is_some_and(|frame| frame < end))
     }
 
     /// The last applied entry of a partition, if it is here.
     fn applied(&self, id: PartitionId, generation: Generation) -> Option<Position> {
-        (self.engine.generation(id) == Some(generation)).then(|| self.engine.applied(id))
+        (self.context.engine.generation(id) == Some(generation)).then(|| self.context.engine.applied(id))
     }
 
     /// Whether entries were chosen after they were read. Without later writes, no record shows that.
@@ -129,106 +134,106 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let mut has_more = true;
         while has_more {
             has_more = self.is_full() || self.read().await;
-            self.log.borrow_mut().ask(|id, generation| self.applied(id, generation));
-            self.begin_requested();
+            self.context.log.borrow_mut().ask(|id, generation| self.applied(id, generation));
+            self.waiters.begin_requested(self.upto());
             self.note_waiting();
             self.settle().await;
             self.note_waiting();
             self.hold();
             if self.is_full() {
-                if self.reader.is_away.get() {
+                if self.context.is_away.get() {
                     // The rest stays queued in the WAL, which has more space.
                     return;
                 }
                 // The remaining runs are waiting for other replicas.
-                self.log.borrow_mut().shed(self.settings.kept_bytes / 2);
+                self.context.log.borrow_mut().shed(self.context.settings.kept_bytes / 2);
             }
         }
     }
 
     /// Whether the upload buffer is full.
     pub(crate) fn is_full(&self) -> bool {
-        self.log.borrow().record_bytes() > self.settings.kept_bytes
+        self.context.log.borrow().record_bytes() > self.context.settings.kept_bytes
     }
 
     /// Reads part of the WAL; returns whether there is more.
     pub(crate) async fn read(&self) -> bool {
-        let from = self.reader.upto();
-        if from >= self.engine.next_frame() {
+        let from = self.upto();
+        if from >= self.context.engine.wal().next_frame() {
             return false;
         }
-        let about = |id, generation| self.about(id, generation);
-        let bytes_max = READ_BYTES_MAX.min(self.settings.kept_bytes as u64);
-        let reading = self.engine.read_log(from, bytes_max, |frame, record| {
-            self.log.borrow_mut().take(frame, record, about);
+        let about = |id, generation| self.context.about(id, generation);
+        let bytes_max = READ_BYTES_MAX.min(self.context.settings.kept_bytes as u64);
+        let reading = self.context.engine.wal().read_log(from, bytes_max, |frame, record| {
+            self.context.log.borrow_mut().take(frame, record, about);
         });
         let upto = match reading.await {
             LogRead::Upto(next) => next,
             LogRead::Broken(next) => {
-                self.log.borrow_mut().tear();
+                self.context.log.borrow_mut().tear();
                 next
             }
         };
-        self.reader.upto.set(upto);
-        from < upto && upto < self.engine.next_frame()
+        self.upto.set(upto);
+        from < upto && upto < self.context.engine.wal().next_frame()
     }
 
     /// Retains the WAL from the first possibly unarchived entry.
     fn hold(&self) {
-        let read_upto = self.reader.upto();
-        let first = self.log.borrow().stretches().filter_map(LogRun::frame).min();
+        let read_upto = self.upto();
+        let first = self.context.log.borrow().stretches().filter_map(LogRun::frame).min();
         let held_from = first.map_or(read_upto, |first| first.min(read_upto));
-        self.reader.held_from.set(held_from);
-        let mutant_enabled = self.runtime.mutant_enabled(mutants::WAL_RELEASED_EARLY);
-        self.engine.hold_log(if mutant_enabled { read_upto } else { held_from });
+        self.held_from.set(held_from);
+        let mutant_enabled = self.context.runtime.mutant_enabled(mutants::WAL_RELEASED_EARLY);
+        self.context.engine.wal().hold_log(if mutant_enabled { read_upto } else { held_from });
     }
 
     /// Records since when entries have been waiting. The collector does not show those being uploaded.
     fn note_waiting(&self) {
-        let log = self.log.borrow();
+        let log = self.context.log.borrow();
         let waits = log.stretches().filter(|stretch| stretch.has_entries());
-        self.reader.waits_since_ns.set(waits.map(|stretch| stretch.since_ns).min());
+        self.waits_since_ns.set(waits.map(|stretch| stretch.since_ns).min());
     }
 
     /// Estimated WAL bytes not yet archived.
     pub(crate) fn unsent_bytes(&self) -> u64 {
-        self.engine.log_bytes_from(self.reader.held_from.get())
+        self.context.engine.wal().log_bytes_from(self.held_from.get())
     }
 
     /// The Unix time in milliseconds before which all writes are archived or can be at once; 0 if not known yet.
     pub(crate) fn sent_ms(&self) -> u64 {
-        if self.reader.upto() == 0 {
+        if self.upto() == 0 {
             return 0;
         }
-        let (now_ns, now_ms) = (self.runtime.now_ns(), self.runtime.wall_ns() / 1_000_000);
+        let (now_ns, now_ms) = (self.context.runtime.now_ns(), self.context.runtime.wall_ns() / 1_000_000);
         // A request is retried for a long time before the archiver sees it fail.
-        let failing_since_ms = self.store_proxy.failing().map(|(since_ms, _)| since_ms);
+        let failing_since_ms = self.context.store_proxy.failing().map(|(since_ms, _)| since_ms);
         let outage_since_ms = failing_since_ms.filter(|since_ms| since_ms + OUTAGE_MS_MIN <= now_ms);
-        if !self.reader.is_away.get() && outage_since_ms.is_none() {
+        if !self.context.is_away.get() && outage_since_ms.is_none() {
             // Entries that are merely not due yet are uploaded on demand.
             return now_ms;
         }
-        let since_ns = self.reader.waits_since_ns.get().unwrap_or(now_ns);
+        let since_ns = self.waits_since_ns.get().unwrap_or(now_ns);
         let unsent_since_ms = now_ms.saturating_sub(now_ns.saturating_sub(since_ns) / 1_000_000);
         unsent_since_ms.min(failing_since_ms.unwrap_or(now_ms))
     }
 
     /// What must be uploaded early.
     fn urgent(&self) -> Urgency {
-        let log = self.log.borrow();
+        let log = self.context.log.borrow();
         let longest =
-            if self.is_full() { log.longest(self.settings.kept_bytes / 2) } else { BTreeSet::new() };
-        Urgency { longest, is_log_long: self.unsent_bytes() > self.reader.log_bytes_max / LATE_PART }
+            if self.is_full() { log.longest(self.context.settings.kept_bytes / 2) } else { BTreeSet::new() };
+        Urgency { longest, is_log_long: self.unsent_bytes() > self.log_bytes_max / LATE_PART }
     }
 
     fn is_due(&self, stretch: &LogRun, urgent: &Urgency) -> bool {
-        let now_ns = self.runtime.now_ns();
+        let now_ns = self.context.runtime.now_ns();
         if now_ns < stretch.rests_until_ns || stretch.due_ns == u64::MAX {
             return false;
         }
         let is_at_hand = stretch.is_at_hand();
-        let held_max = self.reader.log_bytes_max / if is_at_hand { LATE_PART } else { LATE_COPY_PART };
-        let is_old = |frame| self.engine.log_bytes_from(frame) > held_max;
+        let held_max = self.log_bytes_max / if is_at_hand { LATE_PART } else { LATE_COPY_PART };
+        let is_old = |frame| self.context.engine.wal().log_bytes_from(frame) > held_max;
         if self.waiters.has(stretch.partition)
             || self.delays_rotation(stretch)
             || urgent.longest.contains(&stretch.partition)
@@ -237,19 +242,20 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             return true;
         }
         // After an outage all replicas have the same backlog. The leader goes first.
-        let failed_ns = self.reader.failed_ns.get().filter(|_| !is_at_hand);
+        let failed_ns = self.context.failed_ns.get().filter(|_| !is_at_hand);
         now_ns >= stretch.due_ns
-            && failed_ns.is_none_or(|failed_ns| now_ns >= failed_ns + 2 * self.every_ns())
+            && failed_ns.is_none_or(|failed_ns| now_ns >= failed_ns + 2 * self.context.every_ns())
     }
 
     /// Processes all due runs.
     async fn settle(self: &Rc<Self>) {
         let mut in_log = Vec::new();
-        self.log.borrow_mut().note_parents();
+        self.context.log.borrow_mut().note_parents();
         // Children need the end of their parent first.
         for is_over in [true, false] {
             let urgent = self.urgent();
-            let due = self.log.borrow_mut().take_due(is_over, |stretch| self.is_due(stretch, &urgent));
+            let due =
+                self.context.log.borrow_mut().take_due(is_over, |stretch| self.is_due(stretch, &urgent));
             let settling = due.into_iter().map(|mut stretch| async move {
                 let settled = self.settle_one(&mut stretch).await;
                 (stretch, settled)
@@ -274,71 +280,58 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         settled: Result<UploadDecision, RebuildError>,
     ) {
         let (id, generation) = (stretch.partition, stretch.generation);
-        self.shard.health().record(Job::Archive, id, &settled);
+        self.context.shard.health().record(Job::Archive, id, &settled);
         match settled {
             Ok(UploadDecision::Stored) if stretch.is_over => {
-                self.bases.forget(id);
-                self.log.borrow_mut().pass(stretch);
+                self.snapshots.logs.forget(id);
+                self.context.log.borrow_mut().pass(stretch);
             }
             Ok(UploadDecision::Stored) => {
-                self.log.borrow_mut().pass(stretch);
-                self.renew_base(id, generation);
+                self.context.log.borrow_mut().pass(stretch);
+                self.snapshots.renew_base(id, generation);
             }
             Ok(UploadDecision::Enough(archived)) => {
-                self.log.borrow_mut().record_archived(id, archived);
+                self.context.log.borrow_mut().record_archived(id, archived);
                 stretch.pass_mark(archived);
-                self.see_again(stretch, self.every_ns());
+                self.see_again(stretch, self.context.every_ns());
             }
             // Cores poll at different times.
-            Ok(UploadDecision::Others) => self.see_again(stretch, self.every_ns() + 2 * self.pause_ns()),
+            Ok(UploadDecision::Others) => {
+                self.see_again(stretch, self.context.every_ns() + 2 * self.context.pause_ns())
+            }
             // Every archive starts this way, so do not wait for other replicas.
             Ok(UploadDecision::Unheard) => self.handle_gap(stretch, true),
             // Entries that had to be reread are no longer in the WAL.
             Ok(UploadDecision::Apart | UploadDecision::InLog(_)) => self.handle_gap(stretch, false),
             Err(error) => {
-                self.failed(&error);
+                self.context.failed(&error);
                 // Other replicas could not upload the missing entries either.
                 stretch.apart_since_ns = None;
-                self.see_again(stretch, self.pause_ns());
+                self.see_again(stretch, self.context.pause_ns());
             }
         }
     }
 
-    /// Records a successful store request.
-    pub(crate) fn succeeded(&self) {
-        self.reader.is_away.set(false);
-    }
-
-    /// Records a store error.
-    pub(crate) fn failed(&self, error: &RebuildError) {
-        add(&self.counts.failures, 1);
-        if let RebuildError::Store(_) = error {
-            self.reader.failed_ns.set(Some(self.runtime.now_ns()));
-            self.reader.is_away.set(true);
-        } else {
-            tracing::warn!("the archive cannot be used: {error}");
-        }
-    }
-
     fn see_again(&self, mut stretch: LogRun, after_ns: u64) {
-        let now_ns = self.runtime.now_ns();
+        let now_ns = self.context.runtime.now_ns();
         stretch.due_ns = now_ns + after_ns;
-        stretch.rests_until_ns = now_ns + self.pause_ns();
-        self.log.borrow_mut().give_back(stretch);
+        stretch.rests_until_ns = now_ns + self.context.pause_ns();
+        self.context.log.borrow_mut().give_back(stretch);
     }
 
     /// Handles a gap before a run. Other members may still upload the missing entries. If none does, the leader
     /// restarts the archive from its own content.
     fn handle_gap(self: &Rc<Self>, mut stretch: LogRun, is_first: bool) {
-        let (now_ns, every_ns) = (self.runtime.now_ns(), self.every_ns());
+        let (now_ns, every_ns) = (self.context.runtime.now_ns(), self.context.every_ns());
         let since_ns = *stretch.apart_since_ns.get_or_insert(now_ns);
         // Longer than followers wait for their leader before uploading. Entries that this core has yet to upload are
         // not lost, however long that takes.
-        let is_late = !stretch.awaits_parent && now_ns >= since_ns + 3 * every_ns + 8 * self.pause_ns();
+        let is_late =
+            !stretch.awaits_parent && now_ns >= since_ns + 3 * every_ns + 8 * self.context.pause_ns();
         let (id, generation) = (stretch.partition, stretch.generation);
-        if self.led(id, generation).is_some() {
+        if self.context.led(id, generation).is_some() {
             if is_late || is_first {
-                self.begin_anew(
+                self.snapshots.begin_anew(
                     id,
                     generation,
                     if is_late { LostInterval::Missing } else { LostInterval::All },
@@ -346,32 +339,32 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
         } else if is_late {
             // The leader handles it.
-            self.log.borrow_mut().forget(id);
-            return self.log.borrow_mut().pass(stretch);
+            self.context.log.borrow_mut().forget(id);
+            return self.context.log.borrow_mut().pass(stretch);
         }
         self.see_again(stretch, every_ns);
     }
 
     async fn settle_one(&self, stretch: &mut LogRun) -> Result<UploadDecision, RebuildError> {
         let id = stretch.partition;
-        stretch.table = stretch.table.or_else(|| self.about(id, stretch.generation).table);
+        stretch.table = stretch.table.or_else(|| self.context.about(id, stretch.generation).table);
         // A dropped replica whose table is unknown here: the other replicas have its entries.
         let Some(table) = stretch.table else { return Ok(UploadDecision::Stored) };
-        let folder = self.folder(table, id);
+        let folder = self.context.folder(table, id);
         if let Some(parent) = stretch.parent {
-            self.put(folder.parent(parent), Bytes::new()).await?;
+            self.context.put(folder.parent(parent), Bytes::new()).await?;
             stretch.parent = None;
         }
-        if stretch.is_over || stretch.is_at_hand() || self.led(id, stretch.generation).is_some() {
+        if stretch.is_over || stretch.is_at_hand() || self.context.led(id, stretch.generation).is_some() {
             stretch.unmark();
         } else if !stretch.is_marked() {
             // The leader uploads it. Check later that it has got this far.
-            stretch.mark(self.reader.upto(), self.runtime.now_ns());
+            stretch.mark(self.upto(), self.context.runtime.now_ns());
             return Ok(UploadDecision::Others);
         }
         // The uploader must know the log size since the last snapshot.
-        let is_enough = !stretch.is_at_hand() || self.bases.are_known(id);
-        let known = self.log.borrow().known(id).filter(|_| is_enough);
+        let is_enough = !stretch.is_at_hand() || self.snapshots.logs.are_known(id);
+        let known = self.context.log.borrow().known(id).filter(|_| is_enough);
         if let Some(known) = known {
             let mut settled = self.go_on(stretch, folder, known).await?;
             if let UploadDecision::InLog(_) = settled {
@@ -382,7 +375,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 return Ok(settled);
             }
         }
-        let (archived, apart) = match self.reach(folder).await? {
+        let (archived, apart) = match self.snapshots.reach(folder).await? {
             ArchivedExtent::Upto(at, _) => (at, UploadDecision::Apart),
             ArchivedExtent::Nothing => (Position::default(), UploadDecision::Unheard),
             ArchivedExtent::Unknown => return Ok(UploadDecision::Apart),
@@ -401,7 +394,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         archived: Position,
     ) -> Result<UploadDecision, ObjectError> {
         match stretch.behind(archived) {
-            Suffix::Nothing => self.log.borrow_mut().record_archived(folder.partition, archived),
+            Suffix::Nothing => self.context.log.borrow_mut().record_archived(folder.partition, archived),
             Suffix::Apart => return Ok(UploadDecision::Apart),
             _ if stretch.is_enough(archived) => return Ok(UploadDecision::Enough(archived)),
             Suffix::Records(records) => self.send(folder, stretch.generation, archived, records).await?,
@@ -412,8 +405,9 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
 
     /// How far other replicas have uploaded past a position.
     async fn sent_behind(&self, folder: Folder, behind: Position) -> Result<Position, ObjectError> {
-        let listed = self.store_proxy.list(folder.logs(), LogName::behind(folder, behind.slot)).await?;
-        self.succeeded();
+        let listed =
+            self.context.store_proxy.list(folder.logs(), LogName::behind(folder, behind.slot)).await?;
+        self.context.succeeded();
         let mut at = behind;
         // They are in the order of their last slots.
         for name in listed.objects.iter().filter_map(|object| LogName::parse(&object.name)) {
@@ -422,33 +416,6 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             }
         }
         Ok(at)
-    }
-
-    /// How far the archive of a partition goes.
-    pub(crate) async fn reach(&self, folder: Folder) -> Result<ArchivedExtent, RebuildError> {
-        let mut until = RebuildLimit::End;
-        loop {
-            let lacking = match self.store_proxy.plan(RebuildRequest::all(folder, until)).await {
-                Ok(plan) => {
-                    self.succeeded();
-                    self.bases.note(folder.partition, &plan);
-                    return Ok(ArchivedExtent::Upto(plan.end, plan.time));
-                }
-                Err(RebuildError::Lacking(lacking)) => lacking,
-                Err(error) => return Err(error),
-            };
-            until = match lacking {
-                // Later entries exist. A replica with the missing ones may close the gap.
-                MissingData::Entries { from, .. } if until == RebuildLimit::End => {
-                    RebuildLimit::Slot(Slot(from.0 - 1))
-                }
-                MissingData::NotYet { upto, .. } if until == RebuildLimit::End => RebuildLimit::Slot(upto),
-                MissingData::Earlier { partition, .. } if partition == folder.partition => {
-                    return Ok(ArchivedExtent::Nothing);
-                }
-                _ => return Ok(ArchivedExtent::Unknown),
-            };
-        }
     }
 
     /// Uploads the entries after a position, in as many objects as needed.
@@ -460,24 +427,26 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         records: &[u8],
     ) -> Result<(), ObjectError> {
         let (mut at, mut rest) = (behind, records);
-        if at.slot > Slot(0) && self.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
+        if at.slot > Slot(0) && self.context.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
             (at, rest) = behind_first(rest);
-            self.log.borrow_mut().record_archived(folder.partition, at);
+            self.context.log.borrow_mut().record_archived(folder.partition, at);
         }
         while !rest.is_empty() {
-            let bytes = first_records(rest, &self.runtime).await;
-            self.pacer.before(bytes).await;
-            let room = self.object_rooms.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
-            let (name, object) =
-                encode_log_in(room, folder, generation, at, &rest[..bytes], || self.runtime.yield_if_due())
-                    .await;
-            self.bases.add_log(folder.partition, object.len() as u64);
-            self.put(name.in_folder(folder), object.clone()).await?;
+            let bytes = first_records(rest, &self.context.runtime).await;
+            self.context.pacer.before(bytes).await;
+            let room = self.object_buffers.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
+            let (name, object) = encode_log_in(room, folder, generation, at, &rest[..bytes], || {
+                self.context.runtime.yield_if_due()
+            })
+            .await;
+            assert_eq!(name.first, at.slot.next(), "a log object leaves no unrecorded gap");
+            self.snapshots.logs.add_log(folder.partition, object.len() as u64);
+            self.context.put(name.in_folder(folder), object.clone()).await?;
             if let Ok(room) = object.try_into_mut() {
-                self.object_rooms.borrow_mut().keep(room.into());
+                self.object_buffers.borrow_mut().keep(room.into());
             }
             at = Position { slot: name.last, checksum: name.after };
-            self.log.borrow_mut().record_archived(folder.partition, at);
+            self.context.log.borrow_mut().record_archived(folder.partition, at);
             rest = &rest[bytes..];
         }
         Ok(())

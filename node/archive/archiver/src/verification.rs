@@ -9,12 +9,13 @@
 //! If a verified archive differs from all replicas, neither side can be proved right, so nothing is repaired. The
 //! archived content is saved separately and the archive restarts.
 
-use crate::archiver::Archiver;
+use crate::context::ArchiveContext;
 use crate::counts::add;
 use crate::limits::{MARKS_WAITING_MAX, RANGES_MAX, SENT_TIMEOUT};
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshot_writer::{Destination, SnapshotWriter};
-use crate::snapshots::{Content, LostInterval, SnapshotError};
+use crate::snapshots::{Content, LostInterval, SnapshotError, Snapshots};
+use crate::waiters::Waiters;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot};
@@ -33,7 +34,10 @@ use tokio::sync::{Notify, Semaphore};
 const TOLD_EVERY: u64 = 10_000;
 
 /// A core's comparison state.
-pub(crate) struct Verifications {
+pub struct Verifications<D: Disk, R: Runtime> {
+    context: Rc<ArchiveContext<D, R>>,
+    waiters: Rc<Waiters<D, R>>,
+    snapshots: Rc<Snapshots<D, R>>,
     /// Allows one comparison at a time.
     turn: Semaphore,
     /// Each partition's newest consistency point at which all replicas agreed.
@@ -43,30 +47,6 @@ pub(crate) struct Verifications {
     last: Cell<PartitionId>,
     /// The latest on-demand comparisons.
     compared: RefCell<BTreeMap<PartitionId, ReferenceCompared>>,
-}
-
-impl Default for Verifications {
-    fn default() -> Verifications {
-        let (marks, new, last, compared) = Default::default();
-        Verifications { turn: Semaphore::new(1), marks, new, last, compared }
-    }
-}
-
-impl Verifications {
-    /// The next consistency point to check, round-robin over partitions.
-    fn next_mark(&self) -> Option<Agreement> {
-        let mut marks = self.marks.borrow_mut();
-        let next = marks.range((Excluded(self.last.get()), Unbounded)).next().or_else(|| marks.iter().next());
-        let id = *next?.0;
-        self.last.set(id);
-        marks.remove(&id)
-    }
-
-    fn note(&self, id: PartitionId, change: impl FnOnce(&mut ReferenceCompared)) {
-        if let Some(compared) = self.compared.borrow_mut().get_mut(&id) {
-            change(compared);
-        }
-    }
 }
 
 /// Key ranges that contain differences.
@@ -95,14 +75,46 @@ impl DifferingRanges {
     }
 }
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
+impl<D: Disk, R: Runtime> Verifications<D, R> {
+    pub(crate) fn new(
+        context: Rc<ArchiveContext<D, R>>,
+        waiters: Rc<Waiters<D, R>>,
+        snapshots: Rc<Snapshots<D, R>>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            turn: Semaphore::new(1),
+            marks: RefCell::default(),
+            new: Notify::default(),
+            last: Cell::default(),
+            compared: RefCell::default(),
+            context,
+            waiters,
+            snapshots,
+        })
+    }
+
+    /// The next consistency point to check, round-robin over partitions.
+    fn next_mark(&self) -> Option<Agreement> {
+        let mut marks = self.marks.borrow_mut();
+        let next = marks.range((Excluded(self.last.get()), Unbounded)).next().or_else(|| marks.iter().next());
+        let id = *next?.0;
+        self.last.set(id);
+        marks.remove(&id)
+    }
+
+    fn note(&self, id: PartitionId, change: impl FnOnce(&mut ReferenceCompared)) {
+        if let Some(compared) = self.compared.borrow_mut().get_mut(&id) {
+            change(compared);
+        }
+    }
+
     /// Collects the consistency points at which replicas agreed.
     pub(crate) fn take_agreed(&self) {
-        let mut marks = self.references.marks.borrow_mut();
-        for agreed in self.shard.take_agreed() {
+        let mut marks = self.marks.borrow_mut();
+        for agreed in self.context.shard.take_agreed() {
             if marks.len() < MARKS_WAITING_MAX || marks.contains_key(&agreed.partition) {
                 marks.insert(agreed.partition, agreed);
-                self.references.new.notify_one();
+                self.new.notify_one();
             }
         }
     }
@@ -110,68 +122,75 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Checks the archive against each agreed consistency point in turn.
     pub(crate) async fn check_marks(self: &Rc<Self>) {
         loop {
-            let Some(agreed) = self.references.next_mark() else {
-                self.references.new.notified().await;
+            let Some(agreed) = self.next_mark() else {
+                self.new.notified().await;
                 continue;
             };
-            let turn = self.references.turn.acquire().await.expect("it is never closed");
+            let turn = self.turn.acquire().await.expect("it is never closed");
             let checked = self.check(agreed).await;
             // On-demand comparisons do not wait for the pause.
             drop(turn);
             match checked {
                 Ok(bytes) => self.rest_after(bytes).await,
-                Err(error) => self.failed(&error),
+                Err(error) => self.context.failed(&error),
             }
         }
     }
 
     /// Sleeps to enforce the read rate limit.
     async fn rest_after(&self, bytes: u64) {
-        let bytes_per_second = (self.settings.reference_bytes_per_second)().max(1);
-        self.runtime.sleep(Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_second)).await;
+        let bytes_per_second = (self.context.settings.reference_bytes_per_second)().max(1);
+        self.context
+            .runtime
+            .sleep(Duration::from_millis(bytes.saturating_mul(1000) / bytes_per_second))
+            .await;
     }
 
     /// Rebuilds the content at a consistency point and returns its size.
     async fn check(self: &Rc<Self>, agreed: Agreement) -> Result<u64, RebuildError> {
         let Agreement { partition: id, generation, mark, copies } = agreed;
-        let Some(partition) = self.led(id, generation) else { return Ok(0) };
-        let is_sent = self.runtime.within(SENT_TIMEOUT, self.until_archived(&partition, mark.slot)).await;
-        let wanted = self.wanted(partition.row(), RebuildLimit::Slot(mark.slot));
+        let Some(partition) = self.context.led(id, generation) else { return Ok(0) };
+        let is_sent = self
+            .context
+            .runtime
+            .within(SENT_TIMEOUT, self.waiters.until_archived(&partition, mark.slot))
+            .await;
+        let wanted = self.context.wanted(partition.row(), RebuildLimit::Slot(mark.slot));
         drop(partition);
         if is_sent.is_none() {
             return Ok(0);
         }
-        let rebuilt = match self.store_proxy.hash(wanted.clone()).await {
+        let rebuilt = match self.context.store_proxy.hash(wanted.clone()).await {
             // The archive starts after the consistency point.
             Err(RebuildError::Lacking(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
             Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => {
-                self.begin_anew(id, generation, LostInterval::Missing);
+                self.snapshots.begin_anew(id, generation, LostInterval::Missing);
                 return Ok(0);
             }
             rebuilt => rebuilt?,
         };
-        add(&self.counts.references, 1);
+        add(&self.context.counts.references, 1);
         let base = rebuilt.base.filter(|_| !rebuilt.is_sure);
         if rebuilt.hash == mark.content_hash {
             // A single replica verifies nothing, and a child covers only part of its parent's snapshot.
             if let Some(base) = base.filter(|(folder, _)| copies > 1 && folder.partition == id) {
-                self.store_proxy.confirm(base).await?;
+                self.context.store_proxy.confirm(base).await?;
             }
         } else if let Some((_, base)) = base {
             tracing::warn!(
                 partition = id.0,
                 "the archived snapshot came from a divergent replica; taking a new one"
             );
-            self.begin_anew(id, generation, LostInterval::Since(base.time));
+            self.snapshots.begin_anew(id, generation, LostInterval::Since(base.time));
         } else {
-            add(&self.counts.differences, 1);
+            add(&self.context.counts.differences, 1);
             tracing::error!(
                 partition = id.0,
                 slot = mark.slot.0,
                 "the archive differs from all replicas; run `evenkeel partition scrub --reference` for details"
             );
             self.keep_archived(wanted, generation, mark.slot).await?;
-            self.begin_anew(id, generation, LostInterval::Nothing);
+            self.snapshots.begin_anew(id, generation, LostInterval::Nothing);
         }
         Ok(rebuilt.bytes)
     }
@@ -183,13 +202,13 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         generation: Generation,
         slot: Slot,
     ) -> Result<(), RebuildError> {
-        let put = async |name: String, object: Bytes| self.put(name, object).await;
-        let writer = self.runtime.random();
+        let put = async |name: String, object: Bytes| self.context.put(name, object).await;
+        let writer = self.context.runtime.random();
         let mut base =
             SnapshotWriter::new(wanted.folder, generation, slot, writer, Destination::Kept, put, || {
-                self.runtime.yield_if_due()
+                self.context.runtime.yield_if_due()
             });
-        let mut items = self.store_proxy.rebuild(wanted).items();
+        let mut items = self.context.store_proxy.rebuild(wanted).items();
         while let Some(item) = items.next().await {
             base.add(&item.key, &item.image).await?;
         }
@@ -206,7 +225,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         begin: bool,
     ) -> ReferenceCompared {
         let id = partition.row().id;
-        let mut compared = self.references.compared.borrow_mut();
+        let mut compared = self.compared.borrow_mut();
         let last = compared.get(&id).cloned().unwrap_or_default();
         let is_in_flight = last.number > 0 && !last.is_over;
         if !begin || is_in_flight {
@@ -218,22 +237,23 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         let begun = ReferenceCompared { number: last.number + 1, ..ReferenceCompared::default() };
         compared.insert(id, begun.clone());
         drop(compared);
-        let (this, partition) = (Rc::clone(self), Rc::clone(partition));
-        self.spawn(attributed(id, async move {
-            let failure = this.compare(&partition).await.err().map(|error| error.to_string());
-            this.references.note(id, |compared| (compared.is_over, compared.failure) = (true, failure));
+        let (verifications, partition) = (Rc::clone(self), Rc::clone(partition));
+        self.context.spawn(attributed(id, async move {
+            let failure = verifications.compare(&partition).await.err().map(|error| error.to_string());
+            verifications.note(id, |compared| (compared.is_over, compared.failure) = (true, failure));
         }));
         begun
     }
 
     async fn compare(&self, partition: &Partition<D, R>) -> Result<(), SnapshotError> {
-        let _turn = self.references.turn.acquire().await.expect("it is never closed");
+        let _turn = self.turn.acquire().await.expect("it is never closed");
         let (pinned, at, _) = partition.content()?;
         let id = partition.row().id;
-        self.references.note(id, |compared| compared.slot = at.slot);
-        let sent = self.runtime.within(SENT_TIMEOUT, self.until_archived(partition, at.slot)).await;
+        self.note(id, |compared| compared.slot = at.slot);
+        let sent =
+            self.context.runtime.within(SENT_TIMEOUT, self.waiters.until_archived(partition, at.slot)).await;
         sent.ok_or(SnapshotError::Unsent)?;
-        let mut wanted = self.wanted(partition.row(), RebuildLimit::Slot(at.slot));
+        let mut wanted = self.context.wanted(partition.row(), RebuildLimit::Slot(at.slot));
         loop {
             let compared = self.differences(id, Content::new(pinned.clone()), &wanted).await;
             match &compared {
@@ -251,8 +271,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
         mut content: Content<D, R>,
         wanted: &RebuildRequest,
     ) -> Result<(), SnapshotError> {
-        let mut archived = self.store_proxy.rebuild(wanted.clone()).items();
-        let (mut here, mut there) = (content.next(self).await?, archived.next().await);
+        let mut archived = self.context.store_proxy.rebuild(wanted.clone()).items();
+        let (mut here, mut there) = (content.next(&self.context).await?, archived.next().await);
         let mut found = DifferingRanges::default();
         loop {
             let order = match (&here, &there) {
@@ -270,18 +290,18 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 _ => {}
             }
             if order.is_le() {
-                here = content.next(self).await?;
+                here = content.next(&self.context).await?;
             }
             if order.is_ge() {
                 there = archived.next().await;
             }
             if found.items.is_multiple_of(TOLD_EVERY) {
-                self.references.note(id, |compared| compared.items = found.items);
+                self.note(id, |compared| compared.items = found.items);
             }
         }
         archived.end().await?;
         let DifferingRanges { ranges, items, .. } = found;
-        self.references.note(id, |compared| (compared.ranges, compared.items) = (ranges, items));
+        self.note(id, |compared| (compared.ranges, compared.items) = (ranges, items));
         Ok(())
     }
 }

@@ -40,26 +40,29 @@ impl<D: Disk, R: Runtime> Verifier for ArchiveVerifier<D, R> {
     fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>> {
         Box::pin(async move {
             let archiver = self.archiver()?;
-            let partition = archiver.shard.serving(row.id, row.generation)?;
+            let partition = archiver.context.shard.serving(row.id, row.generation)?;
             let known = async {
-                let sent = archiver.until_archived(&partition, mark);
-                archiver.runtime.within(SENT_TIMEOUT, sent).await?;
-                let rebuilt =
-                    self.store_proxy.hash(archiver.wanted(row, RebuildLimit::Slot(mark))).await.ok()?;
+                let sent = archiver.waiters.until_archived(&partition, mark);
+                archiver.context.runtime.within(SENT_TIMEOUT, sent).await?;
+                let rebuilt = self
+                    .store_proxy
+                    .hash(archiver.context.wanted(row, RebuildLimit::Slot(mark)))
+                    .await
+                    .ok()?;
                 let is_judge =
-                    rebuilt.is_sure || archiver.runtime.mutant_enabled(mutants::UNCONFIRMED_TRUSTED);
+                    rebuilt.is_sure || archiver.context.runtime.mutant_enabled(mutants::UNCONFIRMED_TRUSTED);
                 is_judge.then_some(rebuilt.hash)
             };
-            unless(archiver.closing.closed(), known).await.flatten()
+            unless(archiver.context.closing.closed(), known).await.flatten()
         })
     }
 
     fn put_away<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()> {
         Box::pin(async move {
             let Some(archiver) = self.archiver() else { return };
-            let Some(partition) = archiver.shard.serving(row.id, row.generation) else { return };
-            let storing = archiver.store_content(&partition, Destination::Kept, None);
-            if let Some(Err(error)) = unless(archiver.closing.closed(), storing).await {
+            let Some(partition) = archiver.context.shard.serving(row.id, row.generation) else { return };
+            let storing = archiver.snapshots.store_content(&partition, Destination::Kept, None);
+            if let Some(Err(error)) = unless(archiver.context.closing.closed(), storing).await {
                 tracing::warn!(partition = row.id.0, "cannot archive a replica before replacing it: {error}");
             }
         })

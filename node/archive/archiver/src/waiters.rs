@@ -1,6 +1,6 @@
 //! Requests to archive a partition up to a slot immediately.
 
-use crate::archiver::{Archiver, ArchiverError};
+use crate::context::{ArchiveContext, ArchiverError};
 use crate::limits::ORDER_TIMEOUT;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
@@ -10,6 +10,7 @@ use evenkeel_storage::Position;
 use evenkeel_wire::message::ArchiveUpTo;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -21,8 +22,8 @@ const REQUESTED_NS: u64 = 2_000_000_000;
 const ENDED_NS: u64 = 600_000_000_000;
 
 /// Pending upload requests.
-#[derive(Default)]
-pub(crate) struct Waiters {
+pub struct Waiters<D: Disk, R: Runtime> {
+    context: Rc<ArchiveContext<D, R>>,
     wanted: RefCell<BTreeMap<PartitionId, Waiter>>,
     /// For each closed time, the slot after which all entries are later.
     ended: RefCell<BTreeMap<PartitionId, End>>,
@@ -49,29 +50,39 @@ struct End {
     until_ns: u64,
 }
 
-impl Waiters {
+impl<D: Disk, R: Runtime> Waiters<D, R> {
+    pub(crate) fn new(context: Rc<ArchiveContext<D, R>>) -> Rc<Self> {
+        Rc::new(Self {
+            wanted: RefCell::default(),
+            ended: RefCell::default(),
+            new: Notify::default(),
+            looked: Notify::default(),
+            context,
+        })
+    }
+
     /// Resolves on a new request.
-    pub async fn heard(&self) {
+    pub(crate) async fn heard(&self) {
         self.new.notified().await;
     }
 
     /// Whether a partition has a pending request.
-    pub fn has(&self, id: PartitionId) -> bool {
+    pub(crate) fn has(&self, id: PartitionId) -> bool {
         self.wanted.borrow().contains_key(&id)
     }
 
     /// Whether any request is pending.
-    pub fn has_any(&self) -> bool {
+    pub(crate) fn has_any(&self) -> bool {
         !self.wanted.borrow().is_empty()
     }
 
     /// Ends the urgency of a partition. Callers that still wait renew their request.
-    pub fn cancel(&self, id: PartitionId) {
+    pub(crate) fn cancel(&self, id: PartitionId) {
         self.wanted.borrow_mut().remove(&id);
     }
 
     /// Wakes the waiters.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.looked.notify_waiters();
     }
 
@@ -80,16 +91,14 @@ impl Waiters {
         let ended = self.ended.borrow();
         ended.get(&order.partition).filter(|end| order.time <= end.time).map(|end| end.slot)
     }
-}
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Closes a time in a partition, so that all future entries are later, and archives everything up to it.
     pub async fn archive_up_to(&self, order: &ArchiveUpTo) -> Result<(), ArchiverError> {
         let partition =
-            self.shard.serving(order.partition, order.generation).ok_or(ArchiverError::NotHere)?;
+            self.context.shard.serving(order.partition, order.generation).ok_or(ArchiverError::NotHere)?;
         let done = async {
             // Reuse the slot, so that retries do not chase new writes.
-            let known = self.waiters.end_of(order).filter(|_| partition.term().is_some());
+            let known = self.end_of(order).filter(|_| partition.term().is_some());
             let slot = match known {
                 Some(slot) => slot,
                 None => self.end(&partition, order.time).await?,
@@ -97,8 +106,8 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             self.until_archived(&partition, slot).await;
             Ok::<(), WriteError>(())
         };
-        let timed = self.runtime.within(ORDER_TIMEOUT, done);
-        match unless(self.closing.closed(), timed).await.flatten() {
+        let timed = self.context.runtime.within(ORDER_TIMEOUT, done);
+        match unless(self.context.closing.closed(), timed).await.flatten() {
             Some(Ok(())) => Ok(()),
             Some(Err(WriteError::NotLeader(redirect))) => Err(ArchiverError::NotLeader(redirect)),
             Some(Err(WriteError::NotOwned(_))) => Err(ArchiverError::NotHere),
@@ -106,11 +115,11 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 Err(ArchiverError::InProgress(error.to_string()))
             }
             Some(Err(error)) => Err(ArchiverError::Failed(error.to_string())),
-            None => Err(ArchiverError::InProgress(match self.store_proxy.failing() {
+            None => Err(ArchiverError::InProgress(match self.context.store_proxy.failing() {
                 Some((_, words)) => {
                     format!("partition {} is waiting for its archive: {words}", order.partition)
                 }
-                None if self.waiters.end_of(order).is_none()
+                None if self.end_of(order).is_none()
                     && !partition.transactions().open_transactions().is_empty() =>
                 {
                     format!("partition {} is waiting for an open transaction", order.partition)
@@ -123,54 +132,56 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Closes a time in a partition's log and returns the last slot.
     async fn end(&self, partition: &Partition<D, R>, time: Timestamp) -> Result<Slot, WriteError> {
         let slot = partition.close_time(time).await?.slot;
-        let end = End { time, slot, until_ns: self.runtime.now_ns() + ENDED_NS };
-        self.waiters.ended.borrow_mut().insert(partition.row().id, end);
+        let end = End { time, slot, until_ns: self.context.runtime.now_ns() + ENDED_NS };
+        self.ended.borrow_mut().insert(partition.row().id, end);
         Ok(slot)
     }
 
     /// Requests an immediate upload and waits until the partition is archived up to a slot.
     pub(crate) async fn until_archived(&self, partition: &Partition<D, R>, slot: Slot) {
         let row = partition.row();
-        let applied = self.engine.applied(row.id);
+        let applied = self.context.engine.applied(row.id);
         // A WAL failure stops the shard, including this task.
-        let _ = self.engine.until_written().await;
-        let frame = self.engine.next_frame();
+        let _ = self.context.engine.until_written().await;
+        let frame = self.context.engine.wal().next_frame();
         let mut is_due = true;
-        while self.log.borrow().known(row.id).is_none_or(|known| known.slot < slot) {
-            let until_ns = self.runtime.now_ns() + REQUESTED_NS;
+        while self.context.log.borrow().known(row.id).is_none_or(|known| known.slot < slot) {
+            let until_ns = self.context.runtime.now_ns() + REQUESTED_NS;
             let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.waiters.wanted.borrow_mut().insert(row.id, wish);
+            self.wanted.borrow_mut().insert(row.id, wish);
             if is_due {
-                self.waiters.new.notify_one();
+                self.new.notify_one();
             }
             // An unsuccessful poll must not trigger the next one at once, or they would spin.
-            is_due = self.runtime.within(REPOLL_INTERVAL, self.waiters.looked.notified()).await.is_none();
+            is_due = self.context.runtime.within(REPOLL_INTERVAL, self.looked.notified()).await.is_none();
         }
     }
 
     /// Requests an immediate upload of those of these partitions that are led here, without waiting for it.
     pub(crate) async fn request_uploads(&self, partitions: impl Iterator<Item = (PartitionId, Generation)>) {
-        let led = partitions.filter_map(|(id, generation)| self.led(id, generation));
-        let led: Vec<_> = led.map(|partition| (self.engine.applied(partition.row().id), partition)).collect();
+        let led = partitions.filter_map(|(id, generation)| self.context.led(id, generation));
+        let led: Vec<_> =
+            led.map(|partition| (self.context.engine.applied(partition.row().id), partition)).collect();
         // A WAL failure stops the shard, including this task.
-        let _ = self.engine.until_written().await;
-        let (frame, until_ns) = (self.engine.next_frame(), self.runtime.now_ns() + REQUESTED_NS);
+        let _ = self.context.engine.until_written().await;
+        let (frame, until_ns) =
+            (self.context.engine.wal().next_frame(), self.context.runtime.now_ns() + REQUESTED_NS);
         for (applied, partition) in led {
             let row = partition.row();
             let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.waiters.wanted.borrow_mut().insert(row.id, wish);
+            self.wanted.borrow_mut().insert(row.id, wish);
         }
-        self.waiters.new.notify_one();
+        self.new.notify_one();
     }
 
     /// Starts runs for requested partitions that have no WAL records: they were last written long ago, or before
     /// archiving began.
-    pub(crate) fn begin_requested(&self) {
-        let (now_ns, read_upto) = (self.runtime.now_ns(), self.reader.upto());
-        self.waiters.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);
-        let mut wanted = self.waiters.wanted.borrow_mut();
+    pub(crate) fn begin_requested(&self, read_upto: u64) {
+        let now_ns = self.context.runtime.now_ns();
+        self.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);
+        let mut wanted = self.wanted.borrow_mut();
         wanted.retain(|_, wish| now_ns < wish.until_ns);
-        let mut log = self.log.borrow_mut();
+        let mut log = self.context.log.borrow_mut();
         for (&id, wish) in wanted.iter().filter(|(_, wish)| wish.frame <= read_upto) {
             let is_known = log.known(id).is_some_and(|known| wish.applied.slot <= known.slot);
             if !is_known && !log.has(id) {

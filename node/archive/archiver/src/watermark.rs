@@ -1,7 +1,7 @@
 //! Closed-time watermarks: up to which time the archive holds each partition completely.
 //!
 //! A log proves that only up to its last entry. For idle partitions, each shard overwrites one object periodically. Its
-//! layout is in `docs/internals/archive-format.md`.
+//! layout is in `docs/internals/archive.md#format`.
 
 mod clock_gap;
 mod publisher;

@@ -4,7 +4,7 @@
 //! in the same store, wrapped by the root key ([`Keyring`]). A wrong or missing key is always
 //! [`ObjectError::Key`](evenkeel_host::ObjectError::Key), never a missing or corrupt object.
 //!
-//! Everything but [`ArchiveKeys`] needs a tokio runtime. `docs/internals/archive-format.md` has the formats.
+//! Everything but [`ArchiveKeys`] needs a tokio runtime. `docs/internals/archive.md#format` has the formats.
 
 mod admin;
 mod data_key;

@@ -24,7 +24,7 @@ use evenkeel_host::objects::NAMES_MAX;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::{SequenceRow, TableRow, sequence_key, tables_prefix};
 use evenkeel_model::{Backup, ClusterId, ItemView, PartitionId, TableId, Timestamp};
-use lineage::Lineage;
+use lineage::{Lineage, Times};
 use retained::RetainedObjects;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -85,15 +85,6 @@ struct Outcome {
     collected: GcCounts,
     /// The first deletion that the store refused. A locked object must not block the rest of the archive.
     refusal: Option<ObjectError>,
-}
-
-/// The times to which content must stay restorable.
-#[derive(Clone, Debug, Default)]
-struct Times {
-    /// Every time from here on.
-    from: Timestamp,
-    /// These too.
-    moments: BTreeSet<Timestamp>,
 }
 
 /// The cluster's tables as of the last archived catalogue.

@@ -8,19 +8,19 @@
 
 mod replay;
 
-use crate::format::{FormatError, Item, SnapshotManifest, take_item};
+use crate::format::{Item, SnapshotManifest, take_item};
 use crate::limits::PAGE_BYTES;
 use crate::names::{Folder, LogName};
 use crate::plan::{Archive, Junction, Plan};
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
-use crate::runs::{LatestImages, MergeError, SnapshotParts};
+use crate::runs::{LatestImages, SnapshotParts};
 use bytes::Bytes;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::log::item_hash;
 use evenkeel_model::system_rows::is_item;
-use replay::Replay;
+use replay::{AttemptError, Replay};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -41,41 +41,6 @@ pub async fn rebuild(
     take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
 ) -> Result<RebuildSummary, RebuildError> {
     Archive::of(store).rebuild(scratch, wanted, memory_bytes, take).await
-}
-
-/// Why one attempt has failed.
-#[derive(Debug)]
-enum AttemptError {
-    /// An object is lost or damaged: its name, and why.
-    Corrupt(String, String),
-    /// A log diverges at the point where it should continue.
-    Apart(Junction),
-    Other(RebuildError),
-}
-
-impl AttemptError {
-    fn of(name: String, fault: FormatError) -> AttemptError {
-        match fault {
-            FormatError::Later { .. } => AttemptError::Other(RebuildError::Later(fault)),
-            FormatError::Corrupt(reason) => AttemptError::Corrupt(name, reason.to_owned()),
-        }
-    }
-}
-
-impl From<RebuildError> for AttemptError {
-    fn from(error: RebuildError) -> AttemptError {
-        AttemptError::Other(error)
-    }
-}
-
-impl From<MergeError> for AttemptError {
-    fn from(fault: MergeError) -> AttemptError {
-        match fault {
-            MergeError::Base(name, reason) => AttemptError::Corrupt(name, reason),
-            MergeError::Store(error) => AttemptError::Other(error.into()),
-            MergeError::Later(fault) => AttemptError::Other(RebuildError::Later(fault)),
-        }
-    }
 }
 
 /// Entries that are missing after a corrupt object was excluded are blamed on that object.

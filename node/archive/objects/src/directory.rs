@@ -5,7 +5,7 @@ mod listing;
 use crate::failure::Failure;
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, ObjectListing};
-use listing::Lister;
+use listing::{Lister, found};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as StorePath;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
@@ -21,14 +21,6 @@ pub struct Directory {
     root: PathBuf,
     is_durable: bool,
     lister: Lister,
-}
-
-/// `None` for a file that does not exist.
-fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 impl Directory {

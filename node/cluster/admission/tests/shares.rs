@@ -126,7 +126,8 @@ fn a_table_gets_its_limit_through_any_router() {
 #[test]
 fn lost_and_late_answers_change_little() {
     for seed in 1..=5 {
-        let mut world = World { lost_permille: 100, late_us_max: 400_000, random: seed, ..World::new(3) };
+        let mut world =
+            World { lost_permille: 100, late_us_max: 400_000, random: Random(seed), ..World::new(3) };
         let load = [2000, 1000, 500];
         world.run(10, &load);
         let used = world.run(20, &load);

@@ -19,7 +19,7 @@ use evenkeel_model::catalogue::{
     user_security_name,
 };
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{Attributes, ItemView, NodeId, PartitionId, TableId, encode_item, key};
+use evenkeel_model::{Attributes, Generation, ItemView, NodeId, PartitionId, TableId, encode_item, key};
 use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
 use evenkeel_wire::message::{DELETED_USER_PREFIX, SESSION_MINUTES_MAX};
 use std::cell::Cell;
@@ -179,6 +179,7 @@ impl Catalogue {
         whole: PartitionId,
         halves: &[PartitionRow; 2],
     ) -> Result<(), ControlError> {
+        assert!(halves.iter().all(|half| half.parent == Some(whole)), "only its children replace a row");
         let put = |half: &PartitionRow| (partition_key(half.id), Some(encode_item(&half.to_attributes())));
         let changes = [put(&halves[0]), put(&halves[1]), (partition_key(whole), None)];
         self.write_all(term, &changes).await
@@ -233,9 +234,13 @@ impl Catalogue {
         origin: OriginRow,
         lost: Option<(&TableRow, PartitionRow)>,
     ) -> Result<(), ControlError> {
+        assert_eq!(row.generation, Generation::WITH_CONTENT, "a restored partition is never created empty");
+        assert_eq!(origin.partition, row.id, "a partition is loaded from its own origin");
         let put = |row: &PartitionRow| (partition_key(row.id), Some(encode_item(&row.to_attributes())));
         let mut changes = vec![put(row), (origin_key(row.id), Some(encode_item(&origin.to_attributes())))];
         if let Some((table, lost)) = lost {
+            assert_eq!((&row.lower, &row.upper), (&lost.lower, &lost.upper), "every key keeps a partition");
+            assert_ne!(row.table, lost.table, "a key has one partition at a time");
             changes.extend([put(&lost), (origin_key(lost.id), None)]);
             changes.push((table_key(&table.name), Some(encode_item(&table.to_attributes()))));
         }

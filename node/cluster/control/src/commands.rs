@@ -7,7 +7,7 @@ use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::changes::StreamShard;
 use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot, encode_item};
 use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
-use evenkeel_paxos::{Member, ProposeError};
+use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
     AskFeed, ConfigureReplication, FeedState, IndexCursorState, RenewDuties, RenewSettings,
     ReplicationConfigured, ShardState, SplitPartition, SplitResponse,
@@ -172,16 +172,4 @@ pub fn partition_row(id: PartitionId, stored: &[u8]) -> Result<PartitionRow, Cre
         return Err(fault("a group must start with one or three members".to_owned()));
     }
     Ok(row)
-}
-
-/// Why a member swap was rejected.
-pub fn swap_fault(refused: &ProposeError) -> &'static str {
-    match refused {
-        ProposeError::NotLeader(_) => "this replica is not the leader",
-        ProposeError::SwapPending => "a membership change is in progress",
-        ProposeError::Full => "too many operations are in progress",
-        ProposeError::BadSwap => {
-            "the replica to remove is the leader or not a member, or the new replica id is taken"
-        }
-    }
 }

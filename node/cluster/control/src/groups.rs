@@ -172,6 +172,7 @@ impl<'a> GroupController<'a> {
         id: PartitionId,
         members: &[MemberId],
     ) -> Result<(), ControlError> {
+        assert!(self.changes.is_busy(id), "the group is locked");
         let _turn = self.catalogue.turn().await?;
         if let Some(mut row) = self.catalogue.partition_row(id).await? {
             row.unmade.retain(|member| !members.contains(member));
@@ -187,6 +188,7 @@ impl<'a> GroupController<'a> {
         row: &PartitionRow,
         descriptor: &ReplicaDescriptor,
     ) -> Result<(), StepError> {
+        assert!(row.founders.contains(descriptor), "only the group's leader creates later members");
         let row_now = PartitionRow { unmade: Vec::new(), ..row.clone() };
         let stored = encode_item(&row_now.to_attributes());
         // Only the catalogue leader can perform this read. A later term may have dropped the replica, and recreating it

@@ -183,3 +183,6 @@ const _: () =
 const _: () = assert!(COPY_RETURNS_WITHIN.as_nanos() < COPY_SPARED_AGAIN_AFTER.as_nanos());
 const _: () = assert!(MEMBER_ANSWERS_WITHIN.as_nanos() < ORPHANS_ASK_EVERY.as_nanos());
 const _: () = assert!(MEMBER_CHECK_INTERVAL.as_nanos() < MEMBER_LOST_AFTER.as_nanos());
+
+/// Replicas per partition, one per zone, given enough zones.
+pub(crate) const COPIES: usize = 3;

@@ -6,7 +6,7 @@
 //! | a partition's members and leader | its leader | each node is polled (`route_updates.rs`) for the groups its cores lead (`led_groups.rs`) |
 //! | missed route updates | other maps | hash comparison (`route_updates.rs`) |
 //!
-//! All of this runs at a constant rate, whether or not anything changes. See `docs/internals/metadata.md`.
+//! All of this runs at a constant rate, whether or not anything changes. See `docs/internals/control-plane.md#metadata`.
 
 mod led_groups;
 mod local_catalogue;

@@ -45,9 +45,6 @@ use evenkeel_model::PartitionId;
 use needs::Reason;
 use std::collections::{BTreeMap, HashMap};
 
-/// Replicas per partition, one per zone, given enough zones.
-const COPIES: usize = 3;
-
 /// Each group's step in progress.
 type ActiveSteps<'a> = HashMap<PartitionId, &'a Step>;
 

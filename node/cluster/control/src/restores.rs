@@ -260,6 +260,7 @@ impl RestoreController<'_> {
         let table = TableRow { id: TableId(first), ..table };
         let ranges = content.parts.iter().map(|part| (part.lower.clone(), part.upper.clone()));
         let partitions = place_content(&content.hosts, table.id, first + 1, ranges);
+        assert_eq!(partitions.len(), content.parts.len(), "each key range gets a partition");
         let written = partitions.iter().zip(&content.parts).map(|(row, part)| {
             let origin = OriginRow { partition: row.id, source: part.source };
             self.catalogue.put_with_origin(term, row, origin, None)
@@ -313,6 +314,7 @@ impl RestoreController<'_> {
         for stage in stages {
             stage?.add_to(&mut state);
         }
+        assert!([state.whole, state.loaded, state.partitions].is_sorted(), "loading precedes replication");
         Ok(state)
     }
 

@@ -14,6 +14,7 @@ use crate::placement::{Copysets, place};
 use crate::registry::reports::lists;
 use crate::{Control, ControlError, Nodes};
 use cluster::Cluster;
+pub use cluster::Shape;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{
     self, PartitionRow, SettingsAckRow, TableRow, node_key, partition_key, table_key, told_key,
@@ -36,23 +37,6 @@ const SETTLED_AFTER_S: u64 = HEAL_EVERY_AT_REST.as_secs() + 5;
 const STALLED_AFTER_S: u64 = 600;
 /// An added node must receive this share of the average in its zone, in percent.
 const FILLED_PERCENT: u64 = 75;
-
-/// The simulated cluster.
-#[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    /// Nodes, assigned to the zones in turn.
-    pub nodes: u32,
-    /// Zones; at least three.
-    pub zones: u32,
-    /// Shards per node.
-    pub shards: u16,
-    /// Partitions, besides the catalogue.
-    pub partitions: u64,
-    /// How long a shard takes to receive one replica. It receives one at a time.
-    pub transfer: Duration,
-    /// How long a node may be down before its replicas are rebuilt.
-    pub replace_after: Duration,
-}
 
 /// The cost of one scenario.
 #[derive(Clone, Copy, Debug, Default)]

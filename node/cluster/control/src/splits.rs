@@ -105,6 +105,7 @@ impl SplitController<'_> {
         hold: Option<GroupGuard>,
     ) {
         let (control, table, halves) = (Rc::clone(self.control), table.to_owned(), [split.left, split.right]);
+        assert!(split.left != split.right && !halves.contains(&id), "children have ids of their own");
         self.splits.begin(halves);
         self.runtime.spawn(async move {
             let _end = (control.begin_work(), DropGuard(|| control.splits.end(halves)));
@@ -156,6 +157,7 @@ impl SplitController<'_> {
         if self.still_to_be_split(table, id).await?.is_none() {
             return Ok(());
         }
+        assert!(self.control.changes.is_busy(id), "a split excludes healing, moves and deletion");
         self.catalogue.part(term, id, &halves).await?;
         drop(turn);
         tracing::info!("partition {id} is split into {} and {}", split.left, split.right);

@@ -1,6 +1,7 @@
 //! The names of nodes. A row is never changed or deleted, so it also reserves its id.
 
-use super::{Reader, RowError, integer, row_key, text};
+use super::reader::RowError;
+use super::{Reader, integer, row_key, text};
 use crate::ids::NodeId;
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::Attributes;

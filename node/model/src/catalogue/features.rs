@@ -5,13 +5,14 @@
 
 pub mod ledger;
 
-use super::{Reader, RowError, integer, map, text};
+use super::reader::RowError;
+use super::{Reader, integer, map, text};
 use crate::ids::TableId;
 use crate::index::{IndexKey, Projection, projected};
 use crate::item::{ItemView, encode_item};
 use crate::key::{KeyAttribute, KeySchema, KeyType};
 use crate::value::{AttributeValue, Attributes};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The ledger of transactions.
@@ -105,7 +106,7 @@ pub struct Stream {
 }
 
 /// What the records of a stream hold.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamView {
     /// The key of the item.
     KeysOnly,
@@ -166,17 +167,6 @@ impl StreamView {
     /// Parses that name.
     pub fn from_name(name: &str) -> Option<StreamView> {
         StreamView::ALL.into_iter().find(|view| view.name() == name)
-    }
-}
-
-impl From<&ArchivedStreamView> for StreamView {
-    fn from(archived: &ArchivedStreamView) -> StreamView {
-        match archived {
-            ArchivedStreamView::KeysOnly => StreamView::KeysOnly,
-            ArchivedStreamView::NewImage => StreamView::NewImage,
-            ArchivedStreamView::OldImage => StreamView::OldImage,
-            ArchivedStreamView::NewAndOldImages => StreamView::NewAndOldImages,
-        }
     }
 }
 
@@ -475,3 +465,5 @@ pub(super) mod tests {
         assert_eq!(first("global"), global);
     }
 }
+
+crate::from_archived!(ArchivedStreamView as StreamView);

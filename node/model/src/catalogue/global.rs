@@ -8,7 +8,8 @@ mod descriptor;
 
 pub use descriptor::*;
 
-use super::{RowError, row_key, text};
+use super::reader::RowError;
+use super::{row_key, text};
 use crate::Timestamp;
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::Attributes;

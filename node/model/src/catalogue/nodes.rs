@@ -1,6 +1,7 @@
 //! Node rows: each node's address, state and disk identity.
 
-use super::{Reader, RowError, integer, text};
+use super::reader::RowError;
+use super::{Reader, integer, text};
 use crate::ids::NodeId;
 use crate::key::{KeyValue, collection_prefix};
 use crate::place::NodeStatus;

@@ -2,7 +2,8 @@
 //!
 //! They are stored as security settings, so nodes and routers see a change at once. Each value is an encoded item.
 
-use super::{Reader, RowError, SecurityRows, integer, is_hidden, map, text};
+use super::reader::RowError;
+use super::{Reader, SecurityRows, integer, is_hidden, map, text};
 use crate::{AttributeValue, Attributes, ClusterId, ItemView, NodeId, ShardAddr, ShardId, encode_item};
 use std::collections::BTreeMap;
 

@@ -2,11 +2,12 @@
 //!
 //! All replicas must behave alike, so each group receives the settings through its own log. The higher version wins.
 
-use super::{Rates, Reader, RowError, TableFeatures, TableRow, Throughput, integer, row_key, text};
+use super::reader::RowError;
+use super::{Rates, Reader, TableFeatures, TableRow, Throughput, integer, row_key, text};
 use crate::ids::TableId;
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::Attributes;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 const TOLD: &str = "told";
 
@@ -14,7 +15,7 @@ const TOLD: &str = "told";
 pub const FIRST_VERSION: u64 = 1;
 
 /// The table settings that affect partitions.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionSettings {
     /// The table row's version; 0 if the partition has received no settings.
     pub version: u64,
@@ -38,16 +39,6 @@ impl PartitionSettings {
     pub fn renew(&mut self, other: PartitionSettings) {
         if other.version > self.version {
             *self = other;
-        }
-    }
-}
-
-impl From<&ArchivedPartitionSettings> for PartitionSettings {
-    fn from(archived: &ArchivedPartitionSettings) -> PartitionSettings {
-        PartitionSettings {
-            version: archived.version.into(),
-            throughput: archived.throughput.as_ref().map(Throughput::from),
-            on_demand_max: (&archived.on_demand_max).into(),
         }
     }
 }
@@ -110,6 +101,8 @@ impl SettingsAckRow {
         Ok(SettingsAckRow { table: TableId(row.integer("table")?), version: row.integer("version")? })
     }
 }
+
+crate::from_archived!(ArchivedPartitionSettings as PartitionSettings);
 
 #[cfg(test)]
 mod tests {

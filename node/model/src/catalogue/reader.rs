@@ -1,6 +1,5 @@
 //! Helpers to encode and decode row attributes.
 
-use super::RowError;
 use crate::ids::MemberId;
 use crate::key::{KeyAttribute, KeyType};
 use crate::number::Number;
@@ -126,4 +125,12 @@ pub fn map(pairs: impl IntoIterator<Item = (&'static str, AttributeValue)>) -> A
 fn entries(value: &AttributeValue) -> Option<Attributes> {
     let AttributeValue::M(entries) = value else { return None };
     Some(Attributes::new(entries.clone()))
+}
+
+/// A malformed catalogue row.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("catalogue row: attribute {attribute} is absent or malformed")]
+pub struct RowError {
+    /// The attribute at fault.
+    pub attribute: &'static str,
 }

@@ -3,7 +3,8 @@
 //! These are separate rows because versions that predate archives drop unknown attributes when they rewrite a table or
 //! partition row.
 
-use super::{Reader, RowError, integer, row_key, text};
+use super::reader::RowError;
+use super::{Reader, integer, row_key, text};
 use crate::archive::Source;
 use crate::ids::{PartitionId, TableId};
 use crate::key::{KeyValue, collection_prefix};

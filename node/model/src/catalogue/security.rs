@@ -6,7 +6,8 @@
 //! | `table/ID/…` | a table; deleted with it |
 //! | any other | the cluster |
 
-use super::{Reader, RowError, integer, row_key, text};
+use super::reader::RowError;
+use super::{Reader, integer, row_key, text};
 use crate::ids::TableId;
 use crate::item::ItemView;
 use crate::key::{KeyValue, collection_prefix, sort_prefix};

@@ -1,9 +1,10 @@
 //! Table settings that clients set and read back. The table class is only stored and reported.
 
-use super::{Reader, RowError, TableRow, Throughput, integer, text};
+use super::reader::RowError;
+use super::{Reader, TableRow, Throughput, integer, text};
 use crate::ids::TableId;
 use crate::value::AttributeValue;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// DynamoDB's initial warm throughput for any table that was ever on-demand.
 pub const WARM_ON_DEMAND: Throughput = Throughput { read_units: 12_000, write_units: 4_000 };
@@ -43,7 +44,7 @@ impl TableClass {
 }
 
 /// Optional read and write units per second.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
     /// Of reads.
     pub read_units: Option<u64>,
@@ -76,7 +77,7 @@ pub struct Restored {
 }
 
 /// A settings update. Unset fields are unchanged.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SettingsChange {
     /// Its class.
     pub class: Option<TableClass>,
@@ -178,34 +179,13 @@ impl TableRow {
     }
 }
 
-impl From<&ArchivedRates> for Rates {
-    fn from(archived: &ArchivedRates) -> Rates {
-        let native = |units: &rkyv::option::ArchivedOption<rkyv::rend::unaligned::u64_ule>| {
-            units.as_ref().map(|units| units.to_native())
-        };
-        Rates { read_units: native(&archived.read_units), write_units: native(&archived.write_units) }
-    }
-}
-
 impl From<&ArchivedRestored> for Restored {
     fn from(archived: &ArchivedRestored) -> Restored {
         Restored { source: (&archived.source).into(), at_ms: archived.at_ms.into() }
     }
 }
 
-impl From<&ArchivedSettingsChange> for SettingsChange {
-    fn from(archived: &ArchivedSettingsChange) -> SettingsChange {
-        let class = archived.class.as_ref().map(|class| match class {
-            ArchivedTableClass::Standard => TableClass::Standard,
-            ArchivedTableClass::StandardInfrequentAccess => TableClass::StandardInfrequentAccess,
-        });
-        SettingsChange {
-            class,
-            on_demand_max: (&archived.on_demand_max).into(),
-            warm: (&archived.warm).into(),
-        }
-    }
-}
+crate::from_archived!(ArchivedRates as Rates, ArchivedSettingsChange as SettingsChange);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! Partition splits as recorded in the catalogue.
 
-use super::{PartitionRow, Reader, RowError, integer, integer_in};
+use super::reader::RowError;
+use super::{PartitionRow, Reader, integer, integer_in};
 use crate::ids::{Generation, MemberId, PartitionId};
 use crate::place::ReplicaDescriptor;
 use crate::value::AttributeValue;

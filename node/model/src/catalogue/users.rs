@@ -1,6 +1,7 @@
 //! API users and their access keys. Secrets arrive here already encrypted.
 
-use super::{Grant, Permissions, Reader, RowError, USER, integer, row_key, text};
+use super::reader::RowError;
+use super::{Grant, Permissions, Reader, USER, integer, row_key, text};
 use crate::key::{KeyValue, collection_prefix};
 use crate::value::{Attribute, AttributeValue, Attributes, sorted_by_name};
 use std::collections::BTreeSet;

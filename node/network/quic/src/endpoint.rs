@@ -1,5 +1,6 @@
 //! A core's QUIC endpoint, both client and server: one socket and all its connections.
 
+use crate::transport::BindError;
 use crate::{
     connection::{Connection, ConnectionId, ConnectionState, Lane, Phase},
     event_loop::EventLoop,
@@ -17,7 +18,6 @@ use std::{
     cell::{Cell, RefCell},
     fmt,
     future::{Future, poll_fn},
-    io,
     net::SocketAddr,
     rc::Rc,
     sync::Arc,
@@ -76,22 +76,6 @@ pub struct EndpointConfig {
     pub spin: Duration,
     /// Limits.
     pub limits: EndpointLimits,
-}
-
-/// Why an endpoint could not be bound.
-#[derive(Debug, thiserror::Error)]
-pub enum BindError {
-    /// The address cannot be used.
-    #[error("cannot listen on UDP {address}: {source}")]
-    Address {
-        /// The address.
-        address: SocketAddr,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The TLS configuration lacks the cipher suite with which every QUIC connection begins.
-    #[error("the TLS configuration offers no TLS_AES_128_GCM_SHA256, which QUIC requires")]
-    CipherSuite,
 }
 
 /// Why a connection could not be established.

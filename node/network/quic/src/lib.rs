@@ -26,7 +26,7 @@ mod user_name;
 
 pub use connection::{Closed, Connection, ConnectionId, Lane, LaneId};
 pub use echo::EchoHandler;
-pub use endpoint::{BindError, ConnectError, Endpoint, EndpointConfig, Handler};
+pub use endpoint::{ConnectError, Endpoint, EndpointConfig, Handler};
 pub use evenkeel_congestion::ConnectionClass;
 pub use evenkeel_congestion::DnsCache;
 pub use evenkeel_wire::frame::{Frame, FrameHeader};
@@ -37,5 +37,5 @@ pub use tls::{
     ALPN, ANY_NODE, NodeVerifier, Role, Roles, SERVER_NAME, TlsError, certificate_identity, client_tls,
     node_name, server_tls,
 };
-pub use transport::CloseCode;
+pub use transport::{BindError, CloseCode};
 pub use user_name::user_name;

@@ -1,20 +1,19 @@
 //! The configuration of quinn-proto, and the codes with which connections are closed.
 
-use crate::{
-    endpoint::BindError,
-    limits::{
-        CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX,
-        DATAGRAMS_WAITING_BYTES_MAX, EndpointLimits, IDLE_TIMEOUT_MS, KEEP_ALIVE_MS, LANE_WINDOW_BYTES,
-        LANES_MAX, WIDE_AREA_IDLE_TIMEOUT_MS, WIDE_AREA_KEEP_ALIVE_MS, WIDE_AREA_LANES,
-    },
-    reset_key::ResetKey,
+use crate::limits::{
+    CONNECTION_UNACKNOWLEDGED_BYTES_MAX, CONNECTION_WINDOW_BYTES, DATAGRAM_BYTES_MAX,
+    DATAGRAMS_WAITING_BYTES_MAX, EndpointLimits, IDLE_TIMEOUT_MS, KEEP_ALIVE_MS, LANE_WINDOW_BYTES,
+    LANES_MAX, WIDE_AREA_IDLE_TIMEOUT_MS, WIDE_AREA_KEEP_ALIVE_MS, WIDE_AREA_LANES,
 };
+use crate::reset_key::ResetKey;
 use evenkeel_congestion::WIDE_AREA_WINDOW_BYTES_MAX;
 use quinn_proto::{
     ClientConfig, ConnectionError, EndpointConfig, HashedConnectionIdGenerator, IdleTimeout,
     MtuDiscoveryConfig, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
+use std::io;
+use std::net::SocketAddr;
 use std::{sync::Arc, time::Duration};
 
 /// Why a side closed a connection, as given in the closing frame.
@@ -138,4 +137,20 @@ pub fn endpoint(reset_key: Option<&[u8; 32]>) -> Arc<EndpointConfig> {
     }
     config.max_udp_payload_size(DATAGRAM_BYTES_MAX).expect("at least 1200 bytes, as every path carries");
     Arc::new(config)
+}
+
+/// Why an endpoint could not be bound.
+#[derive(Debug, thiserror::Error)]
+pub enum BindError {
+    /// The address cannot be used.
+    #[error("cannot listen on UDP {address}: {source}")]
+    Address {
+        /// The address.
+        address: SocketAddr,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// The TLS configuration lacks the cipher suite with which every QUIC connection begins.
+    #[error("the TLS configuration offers no TLS_AES_128_GCM_SHA256, which QUIC requires")]
+    CipherSuite,
 }

@@ -25,7 +25,7 @@
 //! rules.
 
 use bytes::{Buf, Bytes};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -73,7 +73,7 @@ const _: () = assert!(REQUESTS.reads(SIZES_SINCE_VERSION) && REQUESTS.reads(OWNE
 const _: () = assert!(BODY_BYTES_MAX > 2 * evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX + 64 * 1024);
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionSupport {
     /// The lowest version that it reads.
     pub lowest: u16,
@@ -91,13 +91,6 @@ impl VersionSupport {
 
     const fn reads(self, version: u16) -> bool {
         self.lowest <= version && version <= self.highest
-    }
-}
-
-impl From<&ArchivedVersionSupport> for VersionSupport {
-    fn from(archived: &ArchivedVersionSupport) -> VersionSupport {
-        let ArchivedVersionSupport { lowest, highest, written } = archived;
-        VersionSupport { lowest: lowest.into(), highest: highest.into(), written: written.into() }
     }
 }
 
@@ -278,6 +271,8 @@ pub fn open_whole(bytes: Bytes) -> Result<Frame, FrameError> {
     }
     open(bytes)
 }
+
+evenkeel_model::from_archived!(ArchivedVersionSupport as VersionSupport);
 
 #[cfg(test)]
 mod tests {

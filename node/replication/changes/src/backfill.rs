@@ -3,10 +3,10 @@
 //! Backfilled items reach the index like any other change. The next page waits until the index has them, so a backfill
 //! never fills the feed or blocks writers.
 
-use crate::Transport;
 use crate::progress::{Progress, until};
 use crate::rate_limit::Backoff;
-use crate::supervisor::Shared;
+use crate::shared::Shared;
+use crate::transport::Transport;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Backfill;
 use evenkeel_model::{Slot, TableId};

@@ -6,7 +6,7 @@
 use crate::mutants;
 use crate::progress::{Progress, until};
 use crate::rate_limit::Backoff;
-use crate::supervisor::Shared;
+use crate::shared::Shared;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_model::changes::{Change, FeedPosition};

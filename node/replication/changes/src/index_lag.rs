@@ -1,6 +1,6 @@
 //! Global index lag, for a core's metrics.
 
-use crate::Counts;
+use crate::shared::Counts;
 use evenkeel_model::{PartitionId, TableId};
 use std::cell::Cell;
 

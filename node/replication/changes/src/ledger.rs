@@ -8,8 +8,10 @@
 //! | cancelled | participants discard them | notify them; keep the row until it expires, for late decisions |
 //! | absent | cancelled, or all have finished | discard anything still prepared |
 
+use crate::mutants;
 use crate::routes::Routes;
-use crate::{Counts, TableRef, Transport, WorkerReply, WorkerRequest, mutants};
+use crate::shared::Counts;
+use crate::transport::{TableRef, Transport, WorkerReply, WorkerRequest};
 use evenkeel_expression::{Condition, Update as Program};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};

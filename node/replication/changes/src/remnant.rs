@@ -2,7 +2,7 @@
 
 use crate::progress::until;
 use crate::rate_limit::Backoff;
-use crate::supervisor::Shared;
+use crate::shared::Shared;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::{Job, Partition};
 

@@ -1,6 +1,6 @@
 //! Routes requests to the leader of the partition that owns a key. Routes are cached until a response invalidates them.
 
-use crate::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
+use crate::transport::{Owner, TableRef, Transport, WorkerReply, WorkerRequest};
 use evenkeel_model::ShardAddr;
 use evenkeel_wire::RefusalCode;
 use evenkeel_wire::message::PartitionLocation;

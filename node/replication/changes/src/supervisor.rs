@@ -2,17 +2,16 @@
 
 use crate::backfill::fill;
 use crate::feed_trim::Trimmer;
-use crate::index_lag::SlowestIndex;
 use crate::index_propagation::IndexPropagator;
 use crate::ledger::recover;
 use crate::progress::Progress;
-use crate::rate_limit::{Backoff, PagePermits, RateLimiter};
+use crate::rate_limit::Backoff;
 use crate::remnant::purge;
-use crate::routes::Routes;
+use crate::shared::Shared;
 use crate::stream_shards::maintain_shards;
+use crate::transport::Transport;
 use crate::ttl::TtlSweeper;
 use crate::ttl_backfill::backfill_ttl;
-use crate::{Counts, RateLimits, Transport};
 use evenkeel_host::join::{all, unless};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableRow;
@@ -21,31 +20,6 @@ use evenkeel_model::changes::Head;
 use evenkeel_partition::{Job, Partition};
 use std::future::pending;
 use std::pin::Pin;
-use std::rc::Rc;
-
-/// State shared by all workers on a core.
-pub(crate) struct Shared<R, W> {
-    pub routes: Routes<W>,
-    pub runtime: R,
-    pub pace: Rc<RateLimits>,
-    pub counts: Rc<Counts>,
-    /// The index with the greatest lag.
-    pub last: SlowestIndex,
-    /// In-flight pages of changes.
-    pub pages: PagePermits,
-    /// Rate limiter for index backfills.
-    pub fills: RateLimiter,
-    /// Rate limiter for TTL deletes.
-    pub expiries: RateLimiter,
-}
-
-impl<R, W> Shared<R, W> {
-    /// Creates the idle state.
-    pub fn new(routes: Routes<W>, runtime: R, pace: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
-        let (last, pages, fills, expiries) = Default::default();
-        Shared { routes, runtime, pace, counts, last, pages, fills, expiries }
-    }
-}
 
 /// A worker that runs while its partition is supervised.
 type Worker<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;

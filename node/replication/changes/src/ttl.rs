@@ -3,12 +3,12 @@
 //! Items are not scanned. Each partition knows its earliest expiry, so it has one timer and rechecks after a write that
 //! may expire sooner.
 
-use crate::Transport;
 use crate::ledger::settle;
 use crate::mutants;
 use crate::progress::until;
 use crate::rate_limit::{Backoff, PAUSE_MAX};
-use crate::supervisor::Shared;
+use crate::shared::Shared;
+use crate::transport::Transport;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::ledger;

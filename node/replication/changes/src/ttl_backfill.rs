@@ -1,7 +1,7 @@
 //! Runs the scan for stored items whose TTL has a fraction, within the core's rate limit for index backfills.
 
 use crate::rate_limit::Backoff;
-use crate::supervisor::Shared;
+use crate::shared::Shared;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Head;
 use evenkeel_partition::{Job, Partition, WriteError};

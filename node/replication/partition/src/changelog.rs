@@ -24,11 +24,12 @@ use derived_rows::put_aside;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
-use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::changes::{FeedPosition, Head};
 use evenkeel_model::item::packed::{unpacked_bytes, unpacked_shared};
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_storage::{Entry, FEATURES_FROM, Operation, RangeQuery, Refused};
+pub use features::FeedReport;
 use features::{ActiveFeatures, Task};
 use head::{EntryStamp, parted, renewed};
 use std::rc::Rc;
@@ -40,19 +41,6 @@ pub struct ChangePage {
     pub rows: Vec<(FeedPosition, Image)>,
     /// The page is complete up to this slot: its last change or, at the end of the feed, the applied slot.
     pub applied: Slot,
-}
-
-/// A leader's report on its feed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FeedReport {
-    /// The feed.
-    pub feed: u64,
-    /// The slot of its last change.
-    pub end: Slot,
-    /// Each global index's cursor, and whether its backfill is complete.
-    pub sent: Vec<(TableId, Slot, bool)>,
-    /// The shards of the stream.
-    pub shards: Vec<StreamShard>,
 }
 
 /// The head of the feed, while a split is proposed.
@@ -249,7 +237,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             let items_max = rows_max.saturating_add(1);
             let upper = Some(upper.clone());
             let query = RangeQuery { lower, upper, reverse: false, items_max, bytes_max: usize::MAX };
-            let read = self.engine().stored_range(self.id(), query).await;
+            let read = self.engine().reader().stored_range(self.id(), query).await;
             let read = read.map_err(|error| self.partition.repair().cannot_read(error))?;
             let end = read.items.last().map(|(key, _)| key.clone());
             for (key, image) in read.items {

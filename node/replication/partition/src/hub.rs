@@ -22,89 +22,24 @@ use crate::message::{CoreMessage, Outbox};
 use crate::replication::LogReads;
 use crate::replication::parking::ParkedBytes;
 use crate::scrub::ScrubResults;
-use crate::scrub::verifier::Verifier;
-use crate::sessions::OUTCOMES_BYTES_MAX;
 use crate::snapshot::limits::{TransferPacer, Transfers};
 use crate::split::lineage::Lineage;
 use crate::transactions::absent_keys::AbsentKeys;
 use evenkeel_host::{Histogram, Runtime};
 use evenkeel_model::{PartitionId, ShardAddr};
-use evenkeel_paxos::{Settings, SupportSettings, Time};
+use evenkeel_paxos::Time;
+pub use peers::CoreConfig;
 use peers::Peers;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use timers::Timers;
 
-/// A core's replication settings.
-#[derive(Clone)]
-pub struct CoreConfig {
-    /// Its address.
-    pub place: ShardAddr,
-    /// Increases each time the shard is created empty on an existing node, as after the loss of its drive.
-    pub epoch: u8,
-    /// The settings of all its groups.
-    pub settings: Settings,
-    /// Lease support timing.
-    pub support: SupportSettings,
-    /// Bytes of applied entries that each replicated group keeps in memory for catch-up. Members further behind are
-    /// served from the WAL, or by a snapshot if that is smaller.
-    pub tail_bytes_max: u64,
-    /// Up to this many bytes are served from the WAL even if a snapshot is smaller, because installing one takes
-    /// several writes.
-    pub read_back_bytes: u64,
-    /// Initial limit on the log entries kept for the receiver of a snapshot. Writes are throttled from half of it on. The
-    /// limit grows as the transfer advances; most of the entries are kept on disk.
-    pub copy_tail_bytes_max: u64,
-    /// Memory for the outcomes of one partition's writes; at most [`OUTCOMES_BYTES_MAX`].
-    pub outcomes_bytes_max: usize,
-    /// Interval between consistency points of a partition that receives writes
-    /// ([`Engine::mark`](evenkeel_storage::Engine::mark)).
-    pub mark_interval_ns: u64,
-    /// Approximate bytes of keys and images in one piece of a snapshot.
-    pub piece_bytes: usize,
-    /// Concurrent incoming snapshots, from 1 to the default. Their window shrinks in proportion.
-    pub transfers_max: usize,
-    /// The current limit on snapshot bytes sent and received per second; 0 for none.
-    pub snapshot_bytes_per_second: Rc<dyn Fn() -> u64>,
-    /// The transport to other cores.
-    pub outbox: Rc<dyn Outbox>,
-    /// An optional independent verifier of replica contents.
-    pub verifier: Option<Rc<dyn Verifier>>,
-}
-
 /// The outbox of a core without peers, whose groups have one member each.
 struct NullOutbox;
 
 impl Outbox for NullOutbox {
     fn send(&self, _to: ShardAddr, _message: CoreMessage) {}
-}
-
-impl CoreConfig {
-    /// The settings that production uses.
-    pub fn new(place: ShardAddr, outbox: Rc<dyn Outbox>) -> CoreConfig {
-        CoreConfig {
-            place,
-            epoch: 0,
-            settings: Settings::default(),
-            support: SupportSettings::default(),
-            tail_bytes_max: 4 * 1024 * 1024,
-            read_back_bytes: 1024 * 1024,
-            copy_tail_bytes_max: 64 * 1024 * 1024,
-            outcomes_bytes_max: OUTCOMES_BYTES_MAX,
-            mark_interval_ns: 3_600_000_000_000,
-            piece_bytes: 128 * 1024,
-            transfers_max: crate::snapshot::limits::COPIES_MAX,
-            snapshot_bytes_per_second: Rc::new(|| 0),
-            outbox,
-            verifier: None,
-        }
-    }
-
-    /// The settings for a core with only single-member groups.
-    pub fn alone(place: ShardAddr) -> CoreConfig {
-        CoreConfig::new(place, Rc::new(NullOutbox))
-    }
 }
 
 /// State shared by the groups of a core.

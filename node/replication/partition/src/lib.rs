@@ -42,8 +42,8 @@ mod ttl;
 
 pub use changelog::backfill::BackfillProgress;
 pub use changelog::cursors::{Batch, IndexWriter};
-pub use changelog::features::Task;
-pub use changelog::{ChangeLog, ChangePage, FeedReport};
+pub use changelog::features::{FeedReport, Task};
+pub use changelog::{ChangeLog, ChangePage};
 pub use cluster_clock::{ClusterClock, FUTURE_AFTER_NS};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
 pub use evenkeel_storage::WriteDemand;

@@ -19,9 +19,10 @@ pub(crate) mod scan;
 pub(crate) mod write;
 
 pub(crate) use components::component;
+pub use encoding::Change;
 pub use read::{Counts, Page, RangeRequest};
 pub(crate) use write::Proposal;
-pub use write::{Change, Outcome, Sizes, WriteOptions, Written};
+pub use write::{Outcome, Sizes, WriteOptions, Written};
 
 use crate::changelog::cursors::Cursors;
 use crate::changelog::features::{ActiveFeatures, Task};
@@ -352,7 +353,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             applied: self.applied(),
             end: group.replica.end().slot,
             timestamp: self.last_timestamp(),
-            mark: self.engine.last_mark(self.row.id),
+            mark: self.engine.trees().last_mark(self.row.id),
         }
     }
 

@@ -22,8 +22,7 @@ pub(crate) mod takeover;
 pub(crate) use addresses::{MemberAddresses, ReplicaEnvironment};
 pub(crate) use catch_up::Backlogs;
 pub(crate) use commit_notices::CommitNotices;
-pub(crate) use log_reader::LogReads;
-pub(crate) use messages::payload_bytes;
+pub(crate) use log_reader::{LogReads, payload_bytes};
 pub(crate) use retention::RetainedLog;
 
 use crate::format::entry_metadata::EntryMetadata;

@@ -179,9 +179,10 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// This member's digest at its last consistency point, with the tree if retained.
     fn last_marked(self) -> ConsistencyDigest {
         let id = self.id();
-        let mark = self.engine().last_mark(id).unwrap_or_default();
-        let kept = self.engine().marked_tree(id).filter(|tree| tree.mark == mark);
-        let passed = if self.engine().may_reach_mark(id) { mark.slot } else { self.partition.applied() };
+        let mark = self.engine().trees().last_mark(id).unwrap_or_default();
+        let kept = self.engine().trees().marked_tree(id).filter(|tree| tree.mark == mark);
+        let passed =
+            if self.engine().trees().may_reach_mark(id) { mark.slot } else { self.partition.applied() };
         ConsistencyDigest { mark, root: kept.and_then(|tree| tree.root), passed }
     }
 
@@ -218,7 +219,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     /// Retains the trees of consistency points for a limited time.
     fn keep_marks(self) {
-        self.engine().keep_marks(self.id());
+        self.engine().trees().keep_marks(self.id());
         let mut comparing = self.comparing.borrow_mut();
         comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(KEPT_NS);
         if !std::mem::replace(&mut comparing.is_timed, true) {
@@ -229,12 +230,12 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     fn unpin_marks(self) {
         self.comparing.borrow_mut().kept_until_ns = 0;
-        self.engine().unpin_marks(self.id());
+        self.engine().trees().unpin_marks(self.id());
     }
 
     /// Sends a page of a tree that is kept.
     pub(crate) fn send_page(self, to: MemberId, page: PageReference, kind: PageKind) {
-        let Some(tree) = self.engine().marked_tree(self.id()) else { return };
+        let Some(tree) = self.engine().trees().marked_tree(self.id()) else { return };
         self.keep_marks();
         let this = self.partition.this();
         self.partition.spawn(async move {
@@ -249,7 +250,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     pub(crate) fn handle_divergence(self, from: MemberId) {
         let is_member = self.partition.group.borrow().replica.configuration().contains(from);
         if is_member {
-            self.engine().found_different(self.id());
+            self.engine().damage().found_different(self.id());
         }
     }
 }
@@ -404,7 +405,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     async fn narrow(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Result<(), ScrubError> {
         let this = self.led()?;
         let (own, partition) = (this.member(), this.row.id);
-        let tree = this.engine.marked_tree(partition).filter(|tree| tree.mark.slot == mark);
+        let tree = this.engine.trees().marked_tree(partition).filter(|tree| tree.mark.slot == mark);
         let tree = tree.ok_or("the snapshot at the consistency point is no longer available")?;
         drop(this);
         for (member, marked) in sums.iter().filter(|(_, marked)| marked.mark != tree.mark) {
@@ -433,7 +434,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             this.replication().send_body(&this.group.borrow(), member, Body::Differs);
         }
         if wrong.contains(&own) {
-            this.engine.found_different(partition);
+            this.engine.damage().found_different(partition);
         }
         Ok(())
     }

@@ -170,7 +170,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// The oldest data key that this core's files need; `None` without encryption.
     pub fn oldest_key_id(&self) -> Option<u32> {
-        self.core.engine.oldest_key_id()
+        self.core.engine.key_rotation().oldest_key_id()
     }
 
     /// Permanently upgrades the WAL to the latest format version.
@@ -193,7 +193,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
-        self.core.engine.scrub_counts()
+        self.core.engine.scrubber().scrub_counts()
     }
 
     /// How often the clock of the leases was found to have missed time.
@@ -516,8 +516,11 @@ async fn keep_room<D: Disk, R: Runtime>(
     runtime.set_task_name("flush");
     let Some(health) = core.upgrade().map(|core| Rc::clone(&core.hub.health)) else { return };
     loop {
-        let due =
-            if first.is_empty() { engine.checkpoints_due().await } else { Some(std::mem::take(&mut first)) };
+        let due = if first.is_empty() {
+            engine.schedule().checkpoints_due().await
+        } else {
+            Some(std::mem::take(&mut first))
+        };
         let Some(due) = due else { return };
         let mut failed = cut(&core, &engine).await;
         for id in due {
@@ -527,7 +530,7 @@ async fn keep_room<D: Disk, R: Runtime>(
                 failed = true;
                 continue;
             };
-            let checkpoint = engine.checkpoint(id, &state);
+            let checkpoint = engine.trees().checkpoint(id, &state);
             drop(core);
             let flushed = checkpoint.await;
             failed |= flushed.is_err();
@@ -535,7 +538,7 @@ async fn keep_room<D: Disk, R: Runtime>(
                 health.record(Job::Flush, id, &flushed);
             }
         }
-        let committed = engine.commit_checkpoint().await;
+        let committed = engine.committer().commit_checkpoint().await;
         health.record(Job::Checkpoint, None, &committed);
         failed |= committed.is_err();
         if failed {

@@ -174,6 +174,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let absent_since = self.hub().absent_keys.borrow_mut().version(self.id(), ballot, key, last_delete);
         let image = self
             .engine()
+            .reader()
             .get(self.id(), key)
             .await
             .map_err(|error| self.partition.repair().cannot_read(error))?;

@@ -68,6 +68,7 @@ impl Permit<'_> {
     }
 
     fn set(&mut self, bytes: usize) {
+        assert!(bytes == 0 || self.fits(bytes), "only a sole reservation exceeds the budget");
         self.budget.used.set(self.budget.used() - self.bytes + bytes);
         self.bytes = bytes;
         if let Some(next) = self.budget.queue.borrow().values().next() {

@@ -1,29 +1,16 @@
 //! Sends a partition's local writes to another replica, in log order.
 
 use crate::add;
-use crate::follower::Follower;
+use crate::follower::{FeedCursor, Follower};
 use crate::pipeline::{Batch, Source};
 use crate::remote::CallError;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};
-use evenkeel_model::{Slot, Timestamp};
 use std::cell::Cell;
 use std::time::Duration;
 
 /// Once the feed is exhausted, the next batch collects writes for this long.
 const LINGER_NS: u64 = 5_000_000;
-
-/// The end of a batch in the feed.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct FeedCursor {
-    pub slot: Slot,
-    /// The leader's count of outgoing bytes at that slot, to within one batch.
-    pub bytes: u64,
-    /// The number of writes in the batch.
-    pub rows: u64,
-    /// The time of the first.
-    pub oldest: Option<Timestamp>,
-}
 
 /// The feed as a pipeline's source.
 pub(crate) struct Feed<'a, D: Disk, R: Runtime> {
@@ -55,7 +42,9 @@ impl<D: Disk, R: Runtime> Source for Feed<'_, D, R> {
         if let Some(oldest) = position.oldest {
             core.counts.lag.record(partition.wall_ns().saturating_sub(oldest.0));
         }
-        sent.set(position);
+        let is_in_order = sent.replace(position).slot <= position.slot
+            || core.runtime.mutant_enabled(crate::mutants::BACKLOG_DROPPED_WITHOUT_ROUND);
+        assert!(is_in_order, "batches are acknowledged in order");
         changed.notify();
     }
 
@@ -79,6 +68,7 @@ impl<D: Disk, R: Runtime> Source for Feed<'_, D, R> {
             next = FeedCursor { slot: page.upto, bytes, rows: page.rows.len() as u64, oldest: page.oldest };
             rows = page.rows;
         }
+        assert!(from.slot <= next.slot, "a feed is read in log order");
         if global.outgoing_end() <= next.slot {
             next.bytes = global.outgoing_bytes();
         }

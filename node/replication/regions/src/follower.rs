@@ -3,25 +3,17 @@
 //! Progress is logged lazily. After a failover the next leader sends the last few seconds again.
 
 use crate::add;
-use crate::feed::{Feed, FeedCursor};
-use crate::leader::Core;
 use crate::notes::Notes;
-use crate::pipeline::Pipeline;
 use crate::remote::{CallError, RegionLimits};
-use crate::resync::Resync;
+use crate::shared::Core;
 use crate::signal::Signal;
-use crate::verifier::Run;
 use bytes::Bytes;
-use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::global::Peer;
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_partition::{GlobalState, Job, Link, OutgoingPage, Partition, VersionedRow, WriteError};
-use evenkeel_wire::message::{MergeRows, ReplicaLink, ReplicatedRow, RowsMerged};
+use evenkeel_wire::message::{MergeRows, PeerVerification, ReplicaLink, ReplicatedRow, RowsMerged};
 use evenkeel_wire::{Frame, decode, encode};
-use futures_util::future::LocalBoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -62,7 +54,7 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub changed: Signal,
     /// The recent size of a change in the log.
     change_bytes: Cell<usize>,
-    is_stopped: Cell<bool>,
+    pub is_stopped: Cell<bool>,
 }
 
 impl<D: Disk, R: Runtime> Follower<D, R> {
@@ -104,23 +96,6 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             change_bytes: Cell::new(CHANGE_BYTES_INITIAL),
             is_stopped: Cell::new(false),
         }
-    }
-
-    /// Runs the workers until [`Follower::stop`].
-    pub async fn run(self: Rc<Self>) {
-        let (runtime, backoff_max) = (&self.core.runtime, self.core.settings().intervals(1));
-        let (RegionLimits { feed, resync, probes, .. }, [error, other]) = (&*self.limits, &self.errors);
-        let feed = Pipeline { source: Feed::new(&self), runtime, budget: feed, probes, backoff_max, error };
-        let resync =
-            Pipeline { source: Resync(&self), runtime, budget: resync, probes, backoff_max, error: other };
-        let workers: [LocalBoxFuture<'_, ()>; 4] = [
-            feed.run().boxed_local(),
-            resync.run().boxed_local(),
-            self.verify().boxed_local(),
-            self.save_progress().boxed_local(),
-        ];
-        let mut workers = FuturesUnordered::from_iter(workers);
-        unless(self.changed.until(|| self.is_stopped.get()), workers.next()).await;
     }
 
     pub fn stop(&self) {
@@ -172,7 +147,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
     }
 
     /// Logs progress whenever it has changed. The entries themselves are no change, so an idle log stays idle.
-    async fn save_progress(&self) {
+    pub async fn save_progress(&self) {
         let Follower { core, partition, .. } = self;
         let retry = partition.health().retry(Job::Trim, partition.row().id);
         let current = || (self.sent.get().slot, self.resync.borrow().clone(), self.notes.borrow().clone());
@@ -206,4 +181,33 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             }
         }
     }
+}
+
+/// The end of a batch in the feed.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FeedCursor {
+    pub slot: Slot,
+    /// The leader's count of outgoing bytes at that slot, to within one batch.
+    pub bytes: u64,
+    /// The number of writes in the batch.
+    pub rows: u64,
+    /// The time of the first.
+    pub oldest: Option<Timestamp>,
+}
+
+/// The replica whose state of a differing key is correct.
+#[derive(Clone)]
+pub(crate) enum Repair {
+    Local,
+    Remote(String, ReplicaLink),
+}
+
+/// A requested comparison.
+pub(crate) struct Run {
+    pub(crate) id: u64,
+    pub(crate) repair: Option<Repair>,
+    /// Writes up to this time are awaited instead of being left out.
+    pub(crate) started: Timestamp,
+    pub(crate) polled_ns: Cell<u64>,
+    pub(crate) state: RefCell<PeerVerification>,
 }

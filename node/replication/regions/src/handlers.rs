@@ -2,54 +2,21 @@
 
 use crate::add;
 use crate::digest::{digest_rows, summarize};
-use crate::follower::Follower;
+use crate::error::RequestError;
+use crate::follower::{Follower, Repair};
 use crate::leader::Leader;
 use crate::merges::batch_id;
-use crate::verifier::{PAGE_BATCHES, PAGE_BYTES, Repair, rewrite_unless_newer};
+use crate::verifier::{PAGE_BATCHES, PAGE_BYTES, rewrite_unless_newer};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::global::{ReplicaId, Version};
 use evenkeel_partition::mutants::EPOCH_IGNORED;
-use evenkeel_partition::{GlobalState, MergeError, RemoteBatch, RemoteRow, WriteError};
+use evenkeel_partition::{GlobalState, MergeError, RemoteBatch, RemoteRow};
 use evenkeel_wire::message::{
     ArchivedMergeRows, DigestRange, RangeDigest, ReplicaLink, RewriteKey, RowsMerged, VerifyProgress,
     VerifyReplicas,
 };
 use futures_util::TryFutureExt;
 use std::rc::Rc;
-
-/// Why a partition did not serve a replication request.
-#[derive(Debug, thiserror::Error)]
-pub enum RequestError {
-    /// The partition has no peers.
-    #[error("the table is not a global table in this region")]
-    NotGlobal,
-    /// The workers have not caught up with an election or a membership change.
-    #[error("replication is starting on this partition; retry shortly")]
-    Starting,
-    /// The same batch or an overdue one is being merged.
-    #[error("the partition is still merging earlier rows; retry shortly")]
-    Merging,
-    /// The sender is in another epoch.
-    #[error("the sender is in membership epoch {sender}, the receiver in epoch {own}")]
-    Epoch {
-        /// The sender's epoch.
-        sender: u64,
-        /// The partition's.
-        own: u64,
-    },
-    /// A region is not the replica that the request names.
-    #[error("region {0} is not part of the global table")]
-    NotMember(String),
-    /// The replica may still lack old rows.
-    #[error("the replica has not finished its first resync")]
-    NoHorizon,
-    /// Too many comparisons are requested.
-    #[error("too many verifications of this table are running; wait for one to finish")]
-    TooManyRuns,
-    /// The partition failed.
-    #[error(transparent)]
-    Partition(#[from] WriteError),
-}
 
 impl<D: Disk, R: Runtime> Leader<D, R> {
     /// Merges rows of the authenticated `region`. They are durable on success.

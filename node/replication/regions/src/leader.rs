@@ -1,44 +1,24 @@
 //! Supervises the workers of each global table's partition that is led on this core.
 
+use crate::feed::Feed;
 use crate::follower::Follower;
 use crate::merges::Merges;
+use crate::pipeline::Pipeline;
 use crate::remote::{Environment, RegionLimits};
+use crate::resync::Resync;
+use crate::shared::Core;
 use crate::signal::Signal;
-use crate::{Counts, RequestError, Settings};
+use crate::{Counts, RequestError};
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_partition::{Partition, WriteError, attributed};
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
-
-/// What all partitions of a core share.
-pub(crate) struct Core<R> {
-    pub runtime: R,
-    pub environment: Box<dyn Environment>,
-    pub counts: Counts,
-    regions: RefCell<BTreeMap<String, Weak<RegionLimits>>>,
-}
-
-impl<R> Core<R> {
-    pub fn settings(&self) -> Settings {
-        self.environment.settings()
-    }
-
-    /// The limits toward a region, which exist while a follower uses them.
-    pub fn limits(&self, region: &str) -> Rc<RegionLimits> {
-        let mut regions = self.regions.borrow_mut();
-        regions.retain(|_, limits| limits.strong_count() > 0);
-        regions.get(region).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let limits = Rc::new(RegionLimits::new(self.environment.sender_bytes()));
-            regions.insert(region.to_owned(), Rc::downgrade(&limits));
-            limits
-        })
-    }
-}
 
 /// One core's replication to other regions. It has no task or timer without global tables.
 pub struct Replicator<D: Disk, R: Runtime> {
@@ -115,7 +95,7 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
         let mut workers = FuturesUnordered::from_iter([self.purge().boxed_local()]);
         while !self.partition.is_deleted() {
             let applied = self.partition.applied();
-            workers.extend(self.update_followers().into_iter().map(|new| new.run().boxed_local()));
+            workers.extend(self.update_followers().into_iter().map(|new| run_workers(new).boxed_local()));
             self.applied.notify();
             self.followers.borrow().iter().for_each(|follower| follower.applied.notify());
             unless(self.partition.until_changed(applied), workers.by_ref().count()).await;
@@ -148,7 +128,25 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
                 }
             }
         }
+        assert!(state.links().eq(followers.iter().map(|one| one.link)), "each link has one follower");
         old.iter().for_each(|follower| follower.stop());
         new
     }
+}
+
+/// Runs the workers until [`Follower::stop`].
+async fn run_workers<D: Disk, R: Runtime>(follower: Rc<Follower<D, R>>) {
+    let (runtime, backoff_max) = (&follower.core.runtime, follower.core.settings().intervals(1));
+    let (RegionLimits { feed, resync, probes, .. }, [error, other]) = (&*follower.limits, &follower.errors);
+    let feed = Pipeline { source: Feed::new(&follower), runtime, budget: feed, probes, backoff_max, error };
+    let resync =
+        Pipeline { source: Resync(&follower), runtime, budget: resync, probes, backoff_max, error: other };
+    let workers: [LocalBoxFuture<'_, ()>; 4] = [
+        feed.run().boxed_local(),
+        resync.run().boxed_local(),
+        follower.verify().boxed_local(),
+        follower.save_progress().boxed_local(),
+    ];
+    let mut workers = FuturesUnordered::from_iter(workers);
+    unless(follower.changed.until(|| follower.is_stopped.get()), workers.next()).await;
 }

@@ -13,6 +13,7 @@
 
 mod budget;
 mod digest;
+mod error;
 mod feed;
 mod follower;
 mod handlers;
@@ -25,10 +26,11 @@ mod purge;
 mod remote;
 mod report;
 mod resync;
+mod shared;
 mod signal;
 mod verifier;
 
-pub use handlers::RequestError;
+pub use error::RequestError;
 pub use leader::{Leader, Replicator};
 pub use remote::{CallError, Environment, Reply, SENDER_BYTES_MAX};
 

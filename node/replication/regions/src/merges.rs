@@ -64,6 +64,7 @@ impl Merges {
         if is_complete() {
             return Ok(Merged::default());
         }
+        assert!(self.running.borrow().iter().all(|(other, _)| *other != id), "a retry waits for its batch");
         self.running.borrow_mut().push((id, runtime.now_ns()));
         let _running = Running(self, id);
         let result = merge.await?;

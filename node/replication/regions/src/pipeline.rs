@@ -103,6 +103,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
             };
             position = batch.1.clone();
             in_flight.push_back(self.deliver(batch, permit, window));
+            assert!(in_flight.len() <= WINDOW_MAX, "batches in flight are bounded");
         };
         // Cancelled batches would still occupy the link and the receiver, and delay their own retries.
         while in_flight.next().await.is_some() {}

@@ -1,7 +1,6 @@
 //! The report from which the control plane derives watermarks, lag and resync rounds.
 
-use crate::feed::FeedCursor;
-use crate::follower::Follower;
+use crate::follower::{FeedCursor, Follower};
 use crate::leader::Leader;
 use crate::{RequestError, mutants};
 use evenkeel_host::{Disk, Runtime};

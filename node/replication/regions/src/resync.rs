@@ -32,7 +32,8 @@ impl<D: Disk, R: Runtime> Source for Resync<'_, D, R> {
 
     fn acknowledge(&self, position: ResyncCursor) {
         add(&self.0.core.counts.resynced, position.rows);
-        self.0.resync.replace(position.next);
+        let former = self.0.resync.replace(position.next);
+        assert!(former.is_some(), "a complete resync is not resumed");
         self.0.changed.notify();
     }
 

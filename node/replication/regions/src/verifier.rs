@@ -4,16 +4,14 @@
 //! merged automatically, because a lost put looks like a lost delete. An operator names the region to repair from.
 
 use crate::digest::{Comparison, compare, digest_rows};
-use crate::follower::Follower;
+use crate::follower::{Follower, Repair, Run};
 use crate::pipeline::BATCH_BYTES;
 use crate::{RequestError, add, mutants};
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_partition::{Job, Partition, WriteError};
-use evenkeel_wire::message::{
-    DigestRange, Done, PeerVerification, RangeDigest, ReplicaLink, RewriteKey, Verification,
-};
+use evenkeel_wire::message::{DigestRange, Done, PeerVerification, RangeDigest, RewriteKey, Verification};
 use evenkeel_wire::{decode, encode};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -38,23 +36,6 @@ const SLEEP_INTERVALS_MAX: u64 = 30;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// The replica whose state of a differing key is correct.
-#[derive(Clone)]
-pub(crate) enum Repair {
-    Local,
-    Remote(String, ReplicaLink),
-}
-
-/// A requested comparison.
-pub(crate) struct Run {
-    id: u64,
-    repair: Option<Repair>,
-    /// Writes up to this time are awaited instead of being left out.
-    started: Timestamp,
-    polled_ns: Cell<u64>,
-    state: RefCell<PeerVerification>,
-}
-
 /// A compared page.
 struct Page {
     comparison: Comparison,
@@ -66,6 +47,7 @@ struct Page {
 impl Page {
     /// A comparison is dated by the time up to which all its pages cover every write.
     fn add_to(&self, total: &mut Verification, covered: Timestamp) {
+        assert!(self.horizon.0 > 0, "replicas are compared only at a horizon");
         let covered_ms = (covered.0 / 1_000_000).max(1);
         total.finished_ms =
             if total.finished_ms == 0 { covered_ms } else { total.finished_ms.min(covered_ms) };

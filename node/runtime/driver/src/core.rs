@@ -4,23 +4,20 @@
 //! exits and the other tasks are dropped. Buffers of in-flight operations are freed only after those complete. If a
 //! system setting prevents startup, the error names it.
 
-use crate::{
-    backend::{IoBackend, io_uring_unavailable},
-    diagnostics::{self, Restrictions},
-    disk::{CoreDisk, DiskConfig, OpenError},
-    executor,
-    limits::{EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN},
-    machine,
-    mailbox::Mailbox,
-    reactor::Reactor,
-    runtime::{CoreRuntime, TaskQueue},
-    stall::Stall,
-    system::{self, Limits},
-    tasks::{self, Priority, TrackedFuture},
-    timer,
-    udp::UdpSocket,
-    wake::Alarm,
-};
+use crate::backend::{IoBackend, io_uring_unavailable};
+use crate::diagnostics::Restrictions;
+use crate::disk::{CoreDisk, DiskConfig};
+use crate::files::OpenError;
+use crate::limits::{EXECUTOR_MEMORY_BYTES, EXECUTOR_RING_ENTRIES, MEMLOCK_BYTES_MIN};
+use crate::mailbox::Mailbox;
+use crate::reactor::Reactor;
+use crate::runtime::{CoreRuntime, TaskQueue};
+use crate::stall::Stall;
+use crate::system::Limits;
+use crate::tasks::{Priority, TrackedFuture};
+use crate::udp::UdpSocket;
+use crate::wake::Alarm;
+use crate::{diagnostics, executor, machine, system, tasks, timer};
 use evenkeel_host::{Runtime, runtime::yield_now};
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder};
 use std::{

@@ -4,12 +4,13 @@
 //! its future resolves. Every error, including a short write, is final. Nothing is retried, because the kernel may drop
 //! unwritten data after a failed fsync.
 
+use crate::files::OpenError;
 use crate::{
     backend::IoBackend,
     blocking_thread::BlockingThread,
     buffer::{BufferPool, IoBuffer},
     caching::Caching,
-    diagnostics, files,
+    files,
     limits::{ZERO_SLICE_BYTES, ZERO_SLICES_IN_FLIGHT},
     reactor::{OpenFile, Reactor, WriteMode},
     runtime::CoreRuntime,
@@ -46,44 +47,7 @@ pub struct DiskConfig {
     pub strategy: Option<SyncStrategy>,
 }
 
-/// Why a data directory could not be opened.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// The directory could not be created, read or written.
-    #[error("{}", diagnostics::unusable_directory(directory, source))]
-    Directory {
-        /// The directory.
-        directory: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// Another process, or another core of this one, has it open.
-    #[error("data directory {} is in use{}", directory.display(), holder(*process))]
-    Locked {
-        /// The directory.
-        directory: PathBuf,
-        /// The process that holds the lock, according to the lock file.
-        process: Option<u32>,
-    },
-    /// The file system cannot do direct I/O.
-    #[error("{}", diagnostics::no_direct_io(directory, source))]
-    DirectIo {
-        /// The directory.
-        directory: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The self-test's writes failed.
-    #[error("data directory {} cannot be written durably: {source}", directory.display())]
-    SelfTest {
-        /// The directory.
-        directory: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-}
-
-fn holder(process: Option<u32>) -> String {
+pub(crate) fn holder(process: Option<u32>) -> String {
     process.map_or_else(String::new, |process| format!(" by process {process}"))
 }
 

@@ -26,7 +26,7 @@ struct Task {
 thread_local! {
     /// A task's slot holds `None` while it is polled. Not dropped with the thread: `exit` in a panic hook would
     /// then run the destructors of all tasks.
-    static TASKS: RefCell<ManuallyDrop<Slab<Option<Task>>>> = RefCell::new(ManuallyDrop::new(Slab::new()));
+    static TASKS: RefCell<ManuallyDrop<Slab<Option<Task>>>> = const { RefCell::new(ManuallyDrop::new(Slab::new())) };
     static QUEUE: RefCell<VecDeque<u32>> = RefCell::default();
 }
 

@@ -13,13 +13,10 @@
 //!
 //! All functions block; none is on the request path.
 
-use crate::{
-    caching::Caching,
-    diagnostics,
-    disk::OpenError,
-    durable::{make_directory, sync_directory},
-    system,
-};
+use crate::caching::Caching;
+use crate::disk::holder;
+use crate::durable::{make_directory, sync_directory};
+use crate::{diagnostics, system};
 use evenkeel_host::FileId;
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -215,6 +212,43 @@ fn parse(name: &str) -> Option<FileId> {
     let number = name.strip_prefix("segment-")?.strip_suffix(".log")?;
     let all_digits = number.len() >= 8 && number.bytes().all(|byte| byte.is_ascii_digit());
     if all_digits { number.parse().ok().map(FileId::Segment) } else { None }
+}
+
+/// Why a data directory could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The directory could not be created, read or written.
+    #[error("{}", diagnostics::unusable_directory(directory, source))]
+    Directory {
+        /// The directory.
+        directory: PathBuf,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// Another process, or another core of this one, has it open.
+    #[error("data directory {} is in use{}", directory.display(), holder(*process))]
+    Locked {
+        /// The directory.
+        directory: PathBuf,
+        /// The process that holds the lock, according to the lock file.
+        process: Option<u32>,
+    },
+    /// The file system cannot do direct I/O.
+    #[error("{}", diagnostics::no_direct_io(directory, source))]
+    DirectIo {
+        /// The directory.
+        directory: PathBuf,
+        /// The OS error.
+        source: io::Error,
+    },
+    /// The self-test's writes failed.
+    #[error("data directory {} cannot be written durably: {source}", directory.display())]
+    SelfTest {
+        /// The directory.
+        directory: PathBuf,
+        /// The OS error.
+        source: io::Error,
+    },
 }
 
 #[cfg(test)]

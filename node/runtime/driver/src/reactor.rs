@@ -33,22 +33,11 @@ use std::{
     time::Duration,
 };
 use thread_pool::ThreadPool;
-use uring::Uring;
+use uring::{Progress, Uring};
 
 enum Backend {
     Uring(Uring),
     Portable(Epoll, ThreadPool),
-}
-
-/// The completions of an operation. A linked write has two parts.
-#[derive(Debug)]
-struct Progress {
-    outstanding: u8,
-    results: [i32; 2],
-}
-
-impl Progress {
-    const SINGLE: Progress = Progress { outstanding: 1, results: [0; 2] };
 }
 
 #[derive(Debug)]

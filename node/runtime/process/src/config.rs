@@ -1,12 +1,15 @@
 //! Configuration files (TOML), and the sections that those of nodes and routers share.
 
-use crate::aliases::{self, both_names, standard_path};
+mod error;
+
+use crate::aliases::{self, standard_path};
 use crate::config_writer::at;
 use crate::guard::{Guard, accept_token};
 use crate::https::{self, HTTP1, HttpTlsSection, Https, HttpsError};
 use crate::keys::{Section, hint};
 use crate::overrides::Overrides;
 use crate::renewal::Renewal;
+pub use error::{ConfigError, fault};
 use evenkeel_model::ClusterId;
 use evenkeel_model::redact::toml_error;
 use serde::de::{DeserializeOwned, Error};
@@ -146,40 +149,6 @@ impl TlsSection {
             key: read("tls.key", &self.key)?,
         })
     }
-}
-
-/// What is wrong with a configuration, and where.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("configuration {}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: std::io::Error,
-    },
-    /// The file is not the TOML expected.
-    #[error("configuration {}: {reason}", path.display())]
-    Parse {
-        /// The file.
-        path: PathBuf,
-        /// The parser's error, with line and column.
-        reason: String,
-    },
-    /// A value contradicts a limit or another value.
-    #[error("configuration: {}: {reason}", both_names(key))]
-    Value {
-        /// The key, as a dotted path.
-        key: String,
-        /// What is wrong with it, and what to do.
-        reason: String,
-    },
-}
-
-/// A value that cannot be used.
-pub fn fault(key: impl Into<String>, reason: impl Into<String>) -> ConfigError {
-    ConfigError::Value { key: key.into(), reason: reason.into() }
 }
 
 /// Reads a file and applies the overrides. Returns the configuration and the raw table, which shows which keys were

@@ -3,50 +3,13 @@
 //! A line ends with `,"trail":T,"sequenceNumber":N,"previousHash":P,"hash":H}`. `H` is the SHA-256 of the line up to
 //! `,"hash"`. The first event has the number 1 and an empty `P`.
 
-use crate::{Category, Outcome};
-use evenkeel_model::ClusterId;
+use crate::event::Trail;
 use evenkeel_model::hex::Hex;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const HASH_FIELD: &str = ",\"hash\":";
-
-/// A chain with its own queues and storage, so that a flood in one displaces nothing from the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trail {
-    /// Successful management actions.
-    Management,
-    /// Denials and failed management actions.
-    Rejected,
-    /// Permitted item requests.
-    Data,
-}
-
-impl Trail {
-    /// All trails, by number.
-    pub const ALL: [Trail; 3] = [Trail::Management, Trail::Rejected, Trail::Data];
-
-    /// The trail of such events.
-    pub fn of(category: Category, outcome: Outcome) -> Trail {
-        match (category, outcome) {
-            (Category::Management, Outcome::Success) => Trail::Management,
-            (Category::Management, _) | (_, Outcome::Denied) => Trail::Rejected,
-            (Category::Data, _) => Trail::Data,
-        }
-    }
-
-    /// Its folder in the archive.
-    pub fn folder(self, cluster: ClusterId) -> String {
-        format!("{:032x}/audit/{self}/", cluster.0)
-    }
-}
-
-impl fmt::Display for Trail {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(["management", "rejected", "data"][*self as usize])
-    }
-}
 
 /// The state of a trail in the catalogue. Events are given by number, 0 being none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,11 @@
 //! An event, and its encoding as one line of JSON with CloudTrail's field names.
 
-use crate::Trail;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::time::time_text;
-use evenkeel_model::{AttributeValue, Attributes};
+use evenkeel_model::{AttributeValue, Attributes, ClusterId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::fmt;
 use std::net::SocketAddr;
 
 /// Longer messages and names are truncated.
@@ -120,7 +120,7 @@ pub struct Resource {
 /// One request, or several alike.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[expect(missing_docs, reason = "docs/audit.md describes the fields")]
+#[expect(missing_docs, reason = "docs/security.md#audit-log describes the fields")]
 pub struct Event {
     pub event_time: String,
     pub event_source: Source,
@@ -320,6 +320,42 @@ pub fn escape(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// A chain with its own queues and storage, so that a flood in one displaces nothing from the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trail {
+    /// Successful management actions.
+    Management,
+    /// Denials and failed management actions.
+    Rejected,
+    /// Permitted item requests.
+    Data,
+}
+
+impl Trail {
+    /// All trails, by number.
+    pub const ALL: [Trail; 3] = [Trail::Management, Trail::Rejected, Trail::Data];
+
+    /// The trail of such events.
+    pub fn of(category: Category, outcome: Outcome) -> Trail {
+        match (category, outcome) {
+            (Category::Management, Outcome::Success) => Trail::Management,
+            (Category::Management, _) | (_, Outcome::Denied) => Trail::Rejected,
+            (Category::Data, _) => Trail::Data,
+        }
+    }
+
+    /// Its folder in the archive.
+    pub fn folder(self, cluster: ClusterId) -> String {
+        format!("{:032x}/audit/{self}/", cluster.0)
+    }
+}
+
+impl fmt::Display for Trail {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(["management", "rejected", "data"][*self as usize])
+    }
 }
 
 #[cfg(test)]

@@ -25,10 +25,11 @@ pub use condition::{Context, Origin};
 pub use file::document_in_file;
 pub use home::{HOME_SETTING, Home, is_account};
 pub use policies::Policies;
-pub use policy::{DOCUMENT_BYTES_MAX, Decision, Policy, PolicyError, Scope};
+pub use policy::{DOCUMENT_BYTES_MAX, Policy, PolicyError};
 pub use principal::Principal;
 pub use resource::{Resource, stream_label, stream_time};
 pub use role::{
     ASSUME_ROLE, CompiledRole, ROLE_PREFIX, Role, TAG_SESSION, TrustPolicy, WebIdentity, provider,
 };
+pub use statement::{Decision, Scope};
 pub use stored::{Holder, INHERITED_POLICY, RETIRED_POLICY, StoredPolicy, is_policy_name};

@@ -2,10 +2,11 @@
 
 use crate::condition::Context;
 use crate::home::Home;
-use crate::policy::{Decision, Policy};
+use crate::policy::Policy;
 use crate::principal::Principal;
 use crate::resource::Resource;
 use crate::role::{CompiledRole, ROLE_PREFIX, Role};
+use crate::statement::Decision;
 use crate::stored::{Holder, StoredPolicy};
 use evenkeel_model::catalogue::{SecurityRow, SecurityRows};
 use std::collections::HashMap;

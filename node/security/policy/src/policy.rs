@@ -5,38 +5,10 @@ use crate::home::{Foreign, Home};
 use crate::json::{Object, list};
 use crate::principal::Principal;
 use crate::resource::Resource;
-use crate::statement::Statement;
+use crate::statement::{Decision, Scope, Statement};
 
 /// Maximum size of a document, including whitespace.
 pub const DOCUMENT_BYTES_MAX: usize = 20 * 1024;
-
-/// What policies say about an action. Decisions combine by their maximum.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Decision {
-    /// No statement applies.
-    #[default]
-    Unspecified,
-    /// An Allow applies, and no Deny.
-    Allow,
-    /// A Deny applies.
-    Deny,
-}
-
-impl Decision {
-    /// The final result. A user's permissions count as one more Allow statement.
-    pub fn permits(self, by_permissions: bool) -> bool {
-        self == Decision::Allow || (self == Decision::Unspecified && by_permissions)
-    }
-}
-
-/// What a document is written for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope<'a> {
-    /// A user.
-    User,
-    /// This table or stream.
-    Resource(Resource<'a>),
-}
 
 /// Why a document is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,7 +5,6 @@ use crate::condition::{Condition, Context, Key, principal_path};
 use crate::home::{ArnFilter, Foreign, Home, is_account};
 use crate::json::{Object, texts};
 use crate::pattern::Pattern;
-use crate::policy::{Decision, Scope};
 use crate::principal::Principal;
 use crate::resource::{Resource, parse_arn};
 use evenkeel_model::catalogue::is_user_name;
@@ -244,4 +243,32 @@ impl Statement {
         }
         warnings
     }
+}
+
+/// What policies say about an action. Decisions combine by their maximum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Decision {
+    /// No statement applies.
+    #[default]
+    Unspecified,
+    /// An Allow applies, and no Deny.
+    Allow,
+    /// A Deny applies.
+    Deny,
+}
+
+impl Decision {
+    /// The final result. A user's permissions count as one more Allow statement.
+    pub fn permits(self, by_permissions: bool) -> bool {
+        self == Decision::Allow || (self == Decision::Unspecified && by_permissions)
+    }
+}
+
+/// What a document is written for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope<'a> {
+    /// A user.
+    User,
+    /// This table or stream.
+    Resource(Resource<'a>),
 }

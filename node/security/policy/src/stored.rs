@@ -11,8 +11,9 @@
 //! The value is a [`StoredPolicy`] in JSON.
 
 use crate::home::Home;
-use crate::policy::{Policy, PolicyError, Scope};
+use crate::policy::{Policy, PolicyError};
 use crate::resource::Resource;
+use crate::statement::Scope;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::streams::split_stream_security_name;
 use evenkeel_model::catalogue::{SecurityRow, table_security_name, user_security_name};

@@ -3,8 +3,8 @@
 //! Each remote gateway gets one connection per traffic class, so control messages share no queue or window with items.
 //! Requests take turns on several lanes, so that a lost packet delays few of them.
 
+use crate::core_types::CoreService;
 use crate::dns::DnsCache;
-use crate::shard::CoreService;
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::pairing::PeerRegion;
@@ -224,7 +224,7 @@ impl Handler for GatewayHandler {
                 self.connections.complete(connection.id(), frame);
             } else {
                 let lane = lane.clone();
-                service.serve_region(&region, frame, move |response| _ = lane.send(response));
+                service.gateway.serve_region(&region, frame, move |response| _ = lane.send(response));
             }
         }
     }

@@ -2,7 +2,6 @@
 
 use super::chunks::{Incoming, Outgoing};
 use super::limits::{BULK_BYTES_MAX, BULK_PRIORITY, LANE_BYTES_MAX};
-use super::{LinkCounts, add};
 use bytes::Bytes;
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
@@ -13,6 +12,7 @@ use evenkeel_partition::{Body, CoreMessage, GroupMessage};
 use evenkeel_paxos::{Message, Support};
 use evenkeel_quic::{Closed, Connection, Lane};
 use evenkeel_wire::{Frame, Kind, decode, encode};
+use std::cell::Cell;
 use std::error::Error;
 use std::rc::Rc;
 use std::time::Duration;
@@ -189,4 +189,23 @@ fn is_bulk(body: &Body) -> bool {
         Body::Page(_) | Body::Consensus { message: Message::Entries { .. }, .. } => true,
         _ => false,
     }
+}
+
+/// Link counters since the core started.
+#[derive(Default)]
+pub struct LinkCounts {
+    /// Frames handed to a connection. The chunks of a message count once.
+    pub sent: Cell<u64>,
+    /// Records added to shared frames.
+    pub records: Cell<u64>,
+    /// Frames received, counted in the same way.
+    pub received: Cell<u64>,
+    /// Messages that were dropped because a link was down or full.
+    pub dropped: Cell<u64>,
+    /// Links established, by either side.
+    pub made: Cell<u64>,
+}
+
+pub(crate) fn add(count: &Cell<u64>) {
+    count.set(count.get() + 1);
 }

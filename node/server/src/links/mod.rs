@@ -21,7 +21,8 @@ mod tests;
 mod versions;
 
 use crate::peers::Peers;
-use active::ActiveLink;
+pub use active::LinkCounts;
+use active::{ActiveLink, add};
 use evenkeel_control::{CallError, Nodes};
 use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
@@ -63,21 +64,6 @@ pub struct Links {
     busy: RefCell<FxHashMap<ShardAddr, u64>>,
 }
 
-/// Link counters since the core started.
-#[derive(Default)]
-pub struct LinkCounts {
-    /// Frames handed to a connection. The chunks of a message count once.
-    pub sent: Cell<u64>,
-    /// Records added to shared frames.
-    pub records: Cell<u64>,
-    /// Frames received, counted in the same way.
-    pub received: Cell<u64>,
-    /// Messages that were dropped because a link was down or full.
-    pub dropped: Cell<u64>,
-    /// Links established, by either side.
-    pub made: Cell<u64>,
-}
-
 /// The link to one other core.
 struct Link {
     to: ShardAddr,
@@ -94,10 +80,6 @@ struct Link {
     /// The highest format version that both WALs are known to use. It survives disconnects, because WALs never
     /// downgrade.
     log_version: Cell<u16>,
-}
-
-fn add(count: &Cell<u64>) {
-    count.set(count.get() + 1);
 }
 
 impl Links {

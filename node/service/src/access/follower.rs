@@ -3,14 +3,14 @@
 //! Without a leader any replica serves, and without any replica the last snapshot stays in force. A node that has none
 //! yet copies the map of another node.
 
-use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::context::ShardContext;
+use crate::identity::CATALOGUE_GENERATION;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot};
 use evenkeel_wire::message::{MapPart, MapsCompared, Page, Range};
 use evenkeel_wire::{Kind, decode};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const ATTEMPTS_MAX: usize = 10;
 const PEERS_MAX: usize = 2;
 
 struct Follower<'a, D: Disk, R: Runtime> {
-    service: &'a Rc<Service<D, R>>,
+    context: &'a ShardContext<D, R>,
     map: Map,
     /// The catalogue slot that the map reflects.
     slot: Slot,
@@ -38,11 +38,11 @@ struct Follower<'a, D: Disk, R: Runtime> {
 }
 
 /// Updates the directory for as long as it is polled.
-pub(crate) async fn follow_directory<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
-    let (runtime, directory) = (&service.runtime, &service.node.directory);
+pub(crate) async fn follow_directory<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
+    let (runtime, directory) = (&context.runtime, &context.node.directory);
     let confirmed_ns = runtime.now_ns();
     let mut follower =
-        Follower { service, map: Map::new(), slot: Slot(1), is_changed: false, leader: None, confirmed_ns };
+        Follower { context, map: Map::new(), slot: Slot(1), is_changed: false, leader: None, confirmed_ns };
     loop {
         let number = directory.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let source = follower.refresh().await;
@@ -73,18 +73,18 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
         if let Some((latest, leader)) = latest.zip(self.leader) {
             for _ in 0..ATTEMPTS_MAX {
                 if self.compare(leader, latest, false).await.is_some() {
-                    self.confirmed_ns = self.service.runtime.now_ns();
-                    self.service.node.directory.is_confirmed.store(true, Ordering::Relaxed);
+                    self.confirmed_ns = self.context.runtime.now_ns();
+                    self.context.node.directory.is_confirmed.store(true, Ordering::Relaxed);
                     return Some(leader);
                 }
-                if self.service.transport.failure(leader).is_some() {
+                if self.context.transport.failure(leader).is_some() {
                     break;
                 }
-                self.service.runtime.sleep(PAUSE).await;
+                self.context.runtime.sleep(PAUSE).await;
             }
         }
-        let (mut source, mut replicas) = (None, self.service.catalogue());
-        replicas.sort_by_key(|&replica| self.service.transport.failure(replica).is_some());
+        let (mut source, mut replicas) = (None, self.context.catalogue());
+        replicas.sort_by_key(|&replica| self.context.transport.failure(replica).is_some());
         for replica in replicas {
             if self.compare(replica, latest.unwrap_or(self.slot), false).await.is_some() {
                 source = Some(replica);
@@ -95,14 +95,14 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
 
     /// While there is no snapshot, tries other nodes in turn. By default their first shards are metadata servers.
     async fn load_from_peers(&mut self, round: u64) {
-        let service = self.service;
-        if service.directory.get().is_some() {
+        let context = self.context;
+        if context.directory.get().is_some() {
             return;
         }
-        let (nodes, replicas) = (service.identity.nodes.all(), service.catalogue());
+        let (nodes, replicas) = (context.identity.nodes.all(), context.catalogue());
         let peers = nodes.iter().map(|node| ShardAddr { node: node.id, shard: ShardId(0) });
         let peers: Vec<_> =
-            peers.filter(|peer| *peer != service.identity.place && !replicas.contains(peer)).collect();
+            peers.filter(|peer| *peer != context.identity.place && !replicas.contains(peer)).collect();
         for turn in 0..PEERS_MAX.min(peers.len()) {
             self.compare(peers[(round as usize * PEERS_MAX + turn) % peers.len()], self.slot, false).await;
         }
@@ -121,7 +121,7 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
             upper: None,
             filter: None,
         };
-        let response = self.service.ask_leader(&mut self.leader, &probe, Kind::Page).await?;
+        let response = self.context.ask_leader(&mut self.leader, &probe, Kind::Page).await?;
         Some((&decode::<Page>(&response).ok()?.applied).into())
     }
 
@@ -129,7 +129,7 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
     async fn compare(&mut self, source: ShardAddr, slot_min: Slot, mut waits: bool) -> Option<()> {
         let mut comparison = Comparison::new(MapPart::Rows);
         while let Some(request) = comparison.question(&self.map, waits && !self.is_changed) {
-            let response = self.service.transport.call(source, &request, Kind::MapsCompared).await.ok()?;
+            let response = self.context.transport.call(source, &request, Kind::MapsCompared).await.ok()?;
             let response = MapsCompared::from(decode::<MapsCompared>(&response).ok()?);
             if response.slot < slot_min {
                 return None;
@@ -139,9 +139,9 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
         }
         // Before its first node, a new cluster has not switched enforcement on yet.
         if self.is_changed && self.map.nodes().next().is_some() {
-            let latest = &self.service.node.directory.latest;
+            let latest = &self.context.node.directory.latest;
             let previous = latest.borrow().clone().unwrap_or_default();
-            latest.send_replace(Some(Arc::new(previous.updated(&self.map, &self.service.runtime).await)));
+            latest.send_replace(Some(Arc::new(previous.updated(&self.map, &self.context.runtime).await)));
         }
         self.is_changed = false;
         Some(())

@@ -1,8 +1,8 @@
 //! Checks an application's request against the permissions and policies of its user, under the name of the equivalent
 //! DynamoDB action.
 
+use super::decision::{Denial, Grant};
 use super::directory::{KnownTable, Snapshot};
-use super::{Denial, Grant};
 use evenkeel_model::catalogue::Permission::{self, Manage, Read, Write};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::LedgerRow;

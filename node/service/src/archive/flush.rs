@@ -4,7 +4,7 @@
 //! the partition just before. So nodes may stop in any order, or all at once.
 
 use super::uses_store;
-use crate::service::Service;
+use crate::context::ShardContext;
 use evenkeel_archive::Archiver;
 use evenkeel_archive::limits::{ORDER_TIMEOUT, PARTITIONS_AT_ONCE};
 use evenkeel_control::CallError;
@@ -23,90 +23,91 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How many partitions a failure names.
 const NAMED_MAX: usize = 10;
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Has every write so far of every local replica archived, and logs an error if that fails.
-    pub async fn flush_archive(&self) {
-        let Ok(archiver) = self.archive.archiver() else { return };
-        let (time, partitions) = (Timestamp(self.shard.wall_ns()), self.shard.partitions());
-        let left: RefCell<BTreeSet<u64>> =
-            RefCell::new(partitions.iter().map(|one| one.row().id.0).collect());
-        let flushes = partitions.iter().map(|partition| async {
-            if self.flush_partition(&archiver, partition, time).await {
-                left.borrow_mut().remove(&partition.row().id.0);
-            }
-        });
-        // A node that has never found the store would only wait for the timeout.
-        if uses_store(&self.archive.state()) {
-            self.runtime.within(FLUSH_TIMEOUT, at_most(PARTITIONS_AT_ONCE, flushes)).await;
+/// Has every write so far of every local replica archived, and logs an error if that fails.
+pub async fn flush_archive<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
+    let Ok(archiver) = context.archive.archiver() else { return };
+    let (time, partitions) = (Timestamp(context.shard.wall_ns()), context.shard.partitions());
+    let left: RefCell<BTreeSet<u64>> = RefCell::new(partitions.iter().map(|one| one.row().id.0).collect());
+    let flushes = partitions.iter().map(|partition| async {
+        if flush_partition(context, &archiver, partition, time).await {
+            left.borrow_mut().remove(&partition.row().id.0);
         }
-        let left = left.take();
-        if !left.is_empty() {
-            let cause = self
-                .archive
-                .state()
-                .failure
-                .unwrap_or_else(|| format!("no leader confirmed it within {FLUSH_TIMEOUT:?}"));
-            tracing::error!(
-                node = self.identity.place.node.0,
-                count = left.len(),
-                partitions = ?Vec::from_iter(left.iter().take(NAMED_MAX)),
-                "the archive was not flushed and may lack the last writes: {cause}. Keep the data directories until the \
-                 cluster has run again"
-            );
-        }
+    });
+    // A node that has never found the store would only wait for the timeout.
+    if uses_store(&context.archive.state()) {
+        context.runtime.within(FLUSH_TIMEOUT, at_most(PARTITIONS_AT_ONCE, flushes)).await;
     }
+    let left = left.take();
+    if !left.is_empty() {
+        let cause = context
+            .archive
+            .state()
+            .failure
+            .unwrap_or_else(|| format!("no leader confirmed it within {FLUSH_TIMEOUT:?}"));
+        tracing::error!(
+            node = context.identity.place.node.0,
+            count = left.len(),
+            partitions = ?Vec::from_iter(left.iter().take(NAMED_MAX)),
+            "the archive was not flushed and may lack the last writes: {cause}. Keep the data directories until the \
+             cluster has run again"
+        );
+    }
+}
 
-    /// Returns whether the archive has a partition's writes up to `time`.
-    async fn flush_partition(
-        &self,
-        archiver: &Archiver<D, R>,
-        partition: &Partition<D, R>,
-        time: Timestamp,
-    ) -> bool {
-        let (row, own) = (partition.row(), self.identity.place.node);
-        let request = ArchiveUpTo { partition: row.id, generation: row.generation, time };
-        let is_here = || self.shard.serving(row.id, row.generation).is_some() && !partition.is_removed();
-        let has_quorum = || {
-            let places = partition.redirect().members.places;
-            2 * places.iter().filter(|at| at.node == own || !self.shard.is_silent(at.node)).count()
-                > places.len()
-        };
-        let given_up = async {
-            while is_here() && has_quorum() {
-                self.runtime.sleep(RETRY_PAUSE).await;
-            }
-        };
-        let confirmed = async {
-            while !self.ask_to_archive(partition, &request).await {
-                self.runtime.sleep(RETRY_PAUSE).await;
-            }
-        };
-        unless(given_up, confirmed).await.is_some()
+/// Returns whether the archive has a partition's writes up to `time`.
+async fn flush_partition<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    archiver: &Archiver<D, R>,
+    partition: &Partition<D, R>,
+    time: Timestamp,
+) -> bool {
+    let (row, own) = (partition.row(), context.identity.place.node);
+    let request = ArchiveUpTo { partition: row.id, generation: row.generation, time };
+    let is_here = || context.shard.serving(row.id, row.generation).is_some() && !partition.is_removed();
+    let has_quorum = || {
+        let places = partition.redirect().members.places;
+        2 * places.iter().filter(|at| at.node == own || !context.shard.is_silent(at.node)).count()
+            > places.len()
+    };
+    let given_up = async {
+        while is_here() && has_quorum() {
+            context.runtime.sleep(RETRY_PAUSE).await;
+        }
+    };
+    let confirmed = async {
+        while !ask_to_archive(context, partition, &request).await {
+            context.runtime.sleep(RETRY_PAUSE).await;
+        }
+    };
+    unless(given_up, confirmed).await.is_some()
             || partition.is_removed()
             // The catalogue's last writes record the stops of the other nodes.
             || row.id == PartitionId::CATALOGUE
             || archiver.has_all_writes(row).await
-    }
+}
 
-    /// Tries the leader first, then the other members: an idle follower may not know the leader.
-    async fn ask_to_archive(&self, partition: &Partition<D, R>, request: &ArchiveUpTo) -> bool {
-        let redirect = partition.redirect();
-        let (leader, others): (Vec<_>, Vec<_>) =
-            redirect.members.descriptors().partition(|member| Some(member.member) == redirect.leader);
-        for member in leader.into_iter().chain(others) {
-            let is_own = member.place.node == self.identity.place.node;
-            if is_own || !self.shard.is_silent(member.place.node) {
-                match self
-                    .runtime
-                    .within(ORDER_TIMEOUT, self.members.archive_up_to(member.place, request))
-                    .await
-                {
-                    Some(Ok(())) => return true,
-                    Some(Err(CallError::InProgress { .. })) => return false,
-                    _ => {}
-                }
+/// Tries the leader first, then the other members: an idle follower may not know the leader.
+async fn ask_to_archive<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    partition: &Partition<D, R>,
+    request: &ArchiveUpTo,
+) -> bool {
+    let redirect = partition.redirect();
+    let (leader, others): (Vec<_>, Vec<_>) =
+        redirect.members.descriptors().partition(|member| Some(member.member) == redirect.leader);
+    for member in leader.into_iter().chain(others) {
+        let is_own = member.place.node == context.identity.place.node;
+        if is_own || !context.shard.is_silent(member.place.node) {
+            match context
+                .runtime
+                .within(ORDER_TIMEOUT, context.members.archive_up_to(member.place, request))
+                .await
+            {
+                Some(Ok(())) => return true,
+                Some(Err(CallError::InProgress { .. })) => return false,
+                _ => {}
             }
         }
-        false
     }
+    false
 }

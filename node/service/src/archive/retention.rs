@@ -3,7 +3,8 @@
 //! The replicas need not agree: passes that overlap only repeat each other's deletions.
 
 use super::maintenance::archive_state;
-use crate::service::{CATALOGUE_GENERATION, Service};
+use crate::context::ShardContext;
+use crate::identity::CATALOGUE_GENERATION;
 use evenkeel_archive::{RebuildError, Window};
 use evenkeel_control::earliest_ms;
 use evenkeel_host::join::all;
@@ -14,7 +15,6 @@ use evenkeel_model::{ItemView, PartitionId, ShardAddr, key};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{ArchiveState, Page, Range};
 use evenkeel_wire::{Kind, decode};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Pause between two passes.
@@ -24,25 +24,25 @@ const POLL_UPLOADS: u32 = 5;
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Runs on every core of a node with an archive, and never returns.
-pub async fn run<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, upload_interval: Duration) {
-    let retry = service.shard.health().retry(Job::Archive, None);
+pub async fn run<D: Disk, R: Runtime>(context: &ShardContext<D, R>, upload_interval: Duration) {
+    let retry = context.shard.health().retry(Job::Archive, None);
     let mut due_ns = 0;
     loop {
-        service.runtime.sleep(POLL_INTERVAL_MAX.min(POLL_UPLOADS * upload_interval)).await;
-        let Some(store_proxy) = service.archive.store_proxy() else { continue };
-        if !is_chosen(service).await {
+        context.runtime.sleep(POLL_INTERVAL_MAX.min(POLL_UPLOADS * upload_interval)).await;
+        let Some(store_proxy) = context.archive.store_proxy() else { continue };
+        if !is_chosen(context).await {
             retry.succeeded();
             continue;
         }
-        if service.runtime.now_ns() < due_ns {
+        if context.runtime.now_ns() < due_ns {
             continue;
         }
-        let now_ms = service.shard.wall_ns() / 1_000_000;
-        let Some(windows) = read_windows(service, now_ms).await else { continue };
+        let now_ms = context.shard.wall_ns() / 1_000_000;
+        let Some(windows) = read_windows(context, now_ms).await else { continue };
         let result = store_proxy.collect_garbage(windows, now_ms).await;
         retry.record(&result.as_ref().map_err(|error| format!("deleting expired objects: {error}")));
         if !matches!(result, Err(RebuildError::Store(ObjectError::Away(_)))) {
-            due_ns = service.runtime.now_ns() + PASS_INTERVAL.as_nanos() as u64;
+            due_ns = context.runtime.now_ns() + PASS_INTERVAL.as_nanos() as u64;
         }
         match result {
             Ok(done) => {
@@ -53,12 +53,12 @@ pub async fn run<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, upload_interv
     }
 }
 
-async fn is_chosen<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> bool {
-    let (own, members) = (service.identity.place, service.catalogue());
+async fn is_chosen<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> bool {
+    let (own, members) = (context.identity.place, context.catalogue());
     if !members.contains(&own) {
         return false;
     }
-    let ask = async |member| Some((member, archive_state(service, member).await?));
+    let ask = async |member| Some((member, archive_state(context, member).await?));
     let states: Vec<_> = all(members.into_iter().map(ask)).await.into_iter().flatten().collect();
     choose(&states) == Some(own)
 }
@@ -70,7 +70,7 @@ fn choose(states: &[(ShardAddr, ArchiveState)]) -> Option<ShardAddr> {
 }
 
 /// The recovery windows of all tables, from the catalogue's leader. `None` unless all were read.
-async fn read_windows<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, now_ms: u64) -> Option<Vec<Window>> {
+async fn read_windows<D: Disk, R: Runtime>(context: &ShardContext<D, R>, now_ms: u64) -> Option<Vec<Window>> {
     let (mut lower, mut leader, mut windows) = (recoveries_prefix(), None, Vec::new());
     let upper = key::successor(&lower);
     loop {
@@ -85,7 +85,7 @@ async fn read_windows<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, now_ms: 
             upper: upper.as_deref(),
             filter: None,
         };
-        let response = service.ask_leader(&mut leader, &range, Kind::Page).await?;
+        let response = context.ask_leader(&mut leader, &range, Kind::Page).await?;
         let page = decode::<Page>(&response).ok()?;
         for row in page.rows.iter() {
             let row = RecoveryRow::from_attributes(&ItemView::parse(&row.item).ok()?.to_attributes()).ok()?;

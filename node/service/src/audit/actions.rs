@@ -1,11 +1,11 @@
 //! The names, resources and parameters under which native requests are recorded. Names are those of DynamoDB and IAM
 //! where they exist.
 
-use super::add_table;
 use crate::access::users::range_action;
 use bytes::Bytes;
 use evenkeel_audit::{Event, SELECTION_PREFIX};
 use evenkeel_model::catalogue::pairing::{PEER_REGION_PREFIX, PeerRegion};
+use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{
     ENFORCEMENT, security_prefix, split_user_security_name, tables_prefix, users_prefix,
 };
@@ -281,4 +281,14 @@ pub(super) fn unmet_condition(response: &Bytes) -> Option<&'static str> {
         _ => true,
     };
     (!is_applied).then_some("ConditionalCheckFailedException")
+}
+
+/// Adds a table, or the table and name of a global index.
+pub(super) fn add_table(event: &mut Event, name: &str) {
+    let name = remnant_of(name).unwrap_or(name);
+    let index = name.split_once(':').filter(|(table, _)| !table.is_empty());
+    let table = format!("{:.255}", index.map_or(name, |(table, _)| table));
+    event.add_resource("table", &table);
+    event.add_parameter("tableName", table);
+    index.into_iter().for_each(|(_, index)| event.add_parameter("indexName", format!("{index:.255}")));
 }

@@ -1,8 +1,7 @@
 //! Moves events from a shard's queue to the catalogue, and from there to the archive and to readers.
 
-use super::{AUDIT_FROM, Response, invalid, reporter};
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use super::{AUDIT_FROM, Auditor, decode_event, invalid, reporter};
+use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
 use evenkeel_archive::StoreProxy;
 use evenkeel_audit::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Event, ObjectName, Source, Trail};
@@ -23,52 +22,45 @@ const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest interval between uploads, in which a trail must not outgrow the catalogue.
 const UPLOAD_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-pub(super) fn decode_event(line: &str) -> Result<Event, Rejection> {
-    if line.len() > BATCH_BYTES_MAX {
-        return Err(invalid(format!("an audit event exceeds {BATCH_BYTES_MAX} bytes")));
-    }
-    Event::decode(line).map_err(invalid)
-}
-
-impl<D: Disk, R: Runtime> Service<D, R> {
+impl<D: Disk, R: Runtime> Auditor<D, R> {
     /// Delivers this shard's events as they arrive. Never returns.
     pub(crate) async fn keep_delivering_audit(self: &Rc<Self>) {
         loop {
-            self.audit.queue.filled().await;
-            self.runtime.sleep(self.deliver_audit().await).await;
+            self.queue.filled().await;
+            self.context.runtime.sleep(self.deliver_audit().await).await;
         }
     }
 
     /// Delivers the remaining events before a shutdown.
     pub async fn flush_audit(self: &Rc<Self>) {
         self.report_drops();
-        self.runtime.within(FLUSH_TIMEOUT, self.deliver_audit()).await;
+        self.context.runtime.within(FLUSH_TIMEOUT, self.deliver_audit()).await;
     }
 
     async fn deliver_audit(self: &Rc<Self>) -> Duration {
-        self.audit.queue.deliver(self.now_ms(), |events| self.send_events(events)).await
+        self.queue.deliver(self.context.now_ms(), |events| self.send_events(events)).await
     }
 
     /// Stores an event now, or queues it if the catalogue is unavailable.
     pub(super) async fn store_event(self: &Rc<Self>, event: Event) {
         let sent = Box::pin(self.send_events(vec![event.clone().encode()]));
-        if self.runtime.within(STORE_TIMEOUT, sent).await.flatten().is_none() {
-            self.audit.queue.push(event);
+        if self.context.runtime.within(STORE_TIMEOUT, sent).await.flatten().is_none() {
+            self.queue.push(event);
         }
     }
 
     /// Returns the leader's backlog if it has stored the events.
     async fn send_events(self: &Rc<Self>, events: Vec<String>) -> Option<u64> {
-        let mut leader = self.audit.leader.get();
-        let response = self.ask_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
-        self.audit.leader.set(leader);
+        let mut leader = self.leader.get();
+        let response = self.context.ask_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
+        self.leader.set(leader);
         Some(decode::<AuditAck>(&response?).ok()?.backlog_ms.into())
     }
 
     /// The control plane, if it may store events.
     pub(super) fn audit_control(&self) -> Result<Rc<Control>, Rejection> {
-        let control = self.control()?;
-        if self.shard.log_version() < AUDIT_FROM {
+        let control = self.control.get()?;
+        if self.context.shard.log_version() < AUDIT_FROM {
             return Err(invalid(
                 "the audit log starts once the upgrade is complete; run `evenkeel rollout --finish`",
             ));
@@ -77,8 +69,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     pub(crate) async fn append_audit(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
-        let (lines, control) =
-            (&decode::<AppendAudit>(frame).map_err(malformed)?.events, self.audit_control()?);
+        let (lines, control) = (&decode::<AppendAudit>(frame)?.events, self.audit_control()?);
         if lines.len() > BATCH_EVENTS_MAX
             || lines.iter().map(|line| line.len()).sum::<usize>() > BATCH_BYTES_MAX
         {
@@ -87,7 +78,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             )));
         }
         // Catalogue entries may use the reserve that is kept for deleting tables. A flood would exhaust it.
-        if self.shard.is_disk_full() {
+        if self.context.shard.is_disk_full() {
             return Err(invalid("the disk of the catalogue's leader is full"));
         }
         let (mut events, reporter) = (Vec::new(), reporter(session));
@@ -104,44 +95,45 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             if self.admit_event(&event, line.len()) {
                 events.push(event);
             }
-            self.runtime.yield_if_due().await;
+            self.context.runtime.yield_if_due().await;
         }
         let reports = events.iter().filter(|event| event.event_source == Source::Audit);
         let dropped = reports.map(|event| event.event_count).fold(0, u64::saturating_add);
         control.append_audit(events).await?;
-        self.counts.audit_dropped.update(|count| count.saturating_add(dropped));
+        self.context.counts.audit_dropped.update(|count| count.saturating_add(dropped));
         // Large events count by their size.
         let cost = lines.len().max(frame.body.len() / 1024);
-        let backlog_ms = self.audit.budget.borrow_mut().charge(self.runtime.now_ns() / 1_000_000, cost);
+        let backlog_ms = self.budget.borrow_mut().charge(self.context.runtime.now_ns() / 1_000_000, cost);
         Ok(reply(&frame.header, &AuditAck { backlog_ms }))
     }
 
     /// Applies the sender's quota, unless the archive keeps what the catalogue trims.
     fn admit_event(self: &Rc<Self>, event: &Event, bytes: usize) -> bool {
-        let is_report_due = self.audit.quotas.borrow().has_drops();
-        let now_ms = self.runtime.now_ns() / 1_000_000;
-        let is_admitted = self.archive.store_proxy().is_some()
-            || self.audit.quotas.borrow_mut().admit(now_ms, event, bytes);
+        let is_report_due = self.quotas.borrow().has_drops();
+        let now_ms = self.context.runtime.now_ns() / 1_000_000;
+        let is_admitted = self.context.archive.store_proxy().is_some()
+            || self.quotas.borrow_mut().admit(now_ms, event, bytes);
         if !is_admitted && !is_report_due {
-            let (service, runtime) = (Rc::downgrade(self), self.runtime.clone());
-            self.runtime.spawn(async move {
+            let (auditor, runtime) = (Rc::downgrade(self), self.context.runtime.clone());
+            self.context.runtime.spawn(async move {
                 runtime.sleep(DROP_REPORT_INTERVAL).await;
-                service.upgrade().iter().for_each(|service| service.report_drops());
+                auditor.upgrade().iter().for_each(|auditor| auditor.report_drops());
             });
         }
         is_admitted
     }
 
     fn report_drops(&self) {
-        let reports = self.audit.quotas.borrow_mut().take_drops(self.now_ms());
-        reports.into_iter().for_each(|event| self.audit.queue.push(event));
+        let reports = self.quotas.borrow_mut().take_drops(self.context.now_ms());
+        reports.into_iter().for_each(|event| self.queue.push(event));
     }
 
     pub(crate) async fn read_audit(&self, frame: &Frame) -> Response {
-        let (request, control) = (decode::<ReadAudit>(frame).map_err(malformed)?, self.audit_control()?);
+        let (request, control) = (decode::<ReadAudit>(frame)?, self.audit_control()?);
         let trail =
             *Trail::ALL.get(usize::from(request.trail)).ok_or_else(|| invalid("unknown audit trail"))?;
-        let (folder, store) = (trail.folder(self.identity.cluster), self.archive.store_proxy());
+        let (folder, store) =
+            (trail.folder(self.context.identity.cluster), self.context.archive.store_proxy());
         let failed =
             |error: ObjectError| invalid(format!("cannot read the audit log in the archive: {error}"));
         let text = |text| AuditPage { text, ..AuditPage::default() };
@@ -173,12 +165,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Copies new events to the archive whenever this shard leads the catalogue.
     pub(crate) async fn keep_archiving_audit(&self) {
-        let Some(interval) = self.archive.upload_interval() else { return };
-        let retry = self.shard.health().retry(Job::Archive, None);
+        let Some(interval) = self.context.archive.upload_interval() else { return };
+        let retry = self.context.shard.health().retry(Job::Archive, None);
         loop {
-            self.runtime.until_round(interval.min(UPLOAD_INTERVAL_MAX)).await;
+            self.context.runtime.until_round(interval.min(UPLOAD_INTERVAL_MAX)).await;
             let mut result = Ok(());
-            if let Some((control, store)) = self.audit_control().ok().zip(self.archive.store_proxy()) {
+            if let Some((control, store)) = self.audit_control().ok().zip(self.context.archive.store_proxy())
+            {
                 for trail in Trail::ALL {
                     result = result.and(self.upload_trail(&control, &store, trail).await);
                 }
@@ -199,8 +192,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             && let Ok(AuditPage { text, first, last, .. }) = control.audit_events(trail, head.archived).await
             && last > head.archived
         {
-            let name = ObjectName { first, last, written_ms: self.now_ms() };
-            store.put(format!("{}{name}", trail.folder(self.identity.cluster)), text.into()).await?;
+            let name = ObjectName { first, last, written_ms: self.context.now_ms() };
+            store.put(format!("{}{name}", trail.folder(self.context.identity.cluster)), text.into()).await?;
             if first > head.archived + 1 {
                 let events = first - head.archived - 1;
                 tracing::warn!(%trail, events, "audit events were trimmed before they could be archived");

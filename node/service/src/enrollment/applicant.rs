@@ -3,7 +3,7 @@
 use super::{RETRY_INTERVAL, Seeds, membership, sample};
 use crate::access::rules::rule;
 use crate::mutants::INITIAL_MEMBER_BY_NAME;
-use crate::response::{Rejection, malformed, reply};
+use crate::response::{Rejection, Response, reply};
 use crate::session::{Session, check_cluster};
 use crate::transport::{encoder, refusal_text};
 use bytes::Bytes;
@@ -94,16 +94,13 @@ impl Applicant {
         self.handle(session, frame).unwrap_or_else(|rejection| rejection.reply(&frame.header))
     }
 
-    fn handle(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+    fn handle(&self, session: &Session, frame: &Frame) -> Response {
         match Kind::from_number(frame.header.kind) {
             Some(kind) if !rule(kind).admits(session.principal) => {
                 Err(Rejection::new(RefusalCode::Forbidden, rule(kind).denial(session, kind)))
             }
             Some(Kind::AskMembership) => {
-                check_cluster(
-                    self.cluster,
-                    decode::<AskMembership>(frame).map_err(malformed)?.cluster.0.into(),
-                )?;
+                check_cluster(self.cluster, decode::<AskMembership>(frame)?.cluster.0.into())?;
                 let (initial_members, nodes, registered, catalogue) = Default::default();
                 let (own, is_formed) = (self.own.clone(), self.has_seen_member.get());
                 Ok(reply(
@@ -112,7 +109,7 @@ impl Applicant {
                 ))
             }
             Some(Kind::FormCluster) => {
-                let request = decode::<FormCluster>(frame).map_err(malformed)?;
+                let request = decode::<FormCluster>(frame)?;
                 check_cluster(self.cluster, request.cluster.0.into())?;
                 let initial_members: Vec<NamedNode> =
                     request.initial_members.iter().map(Into::into).collect();

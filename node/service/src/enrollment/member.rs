@@ -1,10 +1,10 @@
 //! A member's side of enrollment.
 
-use crate::registration::{node_rows, read_node_rows};
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use crate::context::ShardContext;
+use crate::control_host::ControlHost;
+use crate::node_rows::{node_rows, read_node_rows};
+use crate::response::{Response, reply};
 use crate::session::check_cluster;
-use bytes::Bytes;
 use evenkeel_control::REGISTER_PAUSE;
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, Runtime};
@@ -12,7 +12,6 @@ use evenkeel_model::{ShardAddr, ShardId};
 use evenkeel_wire::message::{AskMembership, Enroll, Enrolled, Membership, NamedNode};
 use evenkeel_wire::{Frame, decode, encode};
 use std::collections::BTreeSet;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Half the time that an applicant waits for its seed.
@@ -22,69 +21,61 @@ const LOCAL_READ_TIMEOUT: Duration = Duration::from_millis(200);
 const NAMES_FROM_LOG_VERSION: u16 = 7;
 
 /// Handles [`AskMembership`].
-pub(crate) async fn describe<D: Disk, R: Runtime>(
-    service: &Rc<Service<D, R>>,
-    frame: &Frame,
-) -> Result<Bytes, Rejection> {
-    check_cluster(
-        service.identity.cluster,
-        decode::<AskMembership>(frame).map_err(malformed)?.cluster.0.into(),
-    )?;
-    let nodes = &service.identity.nodes;
+pub(crate) async fn describe<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    check_cluster(context.identity.cluster, decode::<AskMembership>(frame)?.cluster.0.into())?;
+    let nodes = &context.identity.nodes;
     let mut registered: Vec<_> = nodes.map().nodes.iter().map(|node| node.address.id).collect();
     if registered.is_empty() {
-        let reading = Rc::clone(service).serve_sibling(encode(&node_rows(false), 0, 0));
-        let page = service.runtime.within(LOCAL_READ_TIMEOUT, reading).await.flatten();
+        let reading = context.serve_sibling(encode(&node_rows(false), 0, 0));
+        let page = context.runtime.within(LOCAL_READ_TIMEOUT, reading).await.flatten();
         registered.extend(page.as_ref().and_then(read_node_rows).iter().flatten().map(|row| row.id));
     }
     let membership = Membership {
-        own: own(service),
+        own: own(context),
         is_formed: true,
-        initial_members: service.node.initial_members.clone(),
+        initial_members: context.node.initial_members.clone(),
         nodes: nodes.all(),
         registered,
-        catalogue: service.catalogue(),
+        catalogue: context.catalogue(),
     };
     Ok(reply(&frame.header, &membership))
 }
 
-fn own<D: Disk, R: Runtime>(service: &Service<D, R>) -> NamedNode {
-    let address = service.identity.nodes.get(service.identity.place.node).expect("a node knows itself");
-    NamedNode { name: service.node.name.clone().unwrap_or_default(), nonce: 0, address }
+fn own<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> NamedNode {
+    let address = context.identity.nodes.get(context.identity.place.node).expect("a node knows itself");
+    NamedNode { name: context.node.name.clone().unwrap_or_default(), nonce: 0, address }
 }
 
 /// Handles [`Enroll`].
-pub(crate) async fn enroll<D: Disk, R: Runtime>(
-    service: &Rc<Service<D, R>>,
-    frame: &Frame,
-) -> Result<Bytes, Rejection> {
-    let request = decode::<Enroll>(frame).map_err(malformed)?;
-    check_cluster(service.identity.cluster, request.cluster.0.into())?;
+pub(crate) async fn enroll<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
+    let context = &host.context;
+    let request = decode::<Enroll>(frame)?;
+    check_cluster(context.identity.cluster, request.cluster.0.into())?;
     let node = NamedNode::from(&request.node);
-    let response = if service.shard.log_version() < NAMES_FROM_LOG_VERSION {
+    let response = if context.shard.log_version() < NAMES_FROM_LOG_VERSION {
         Enrolled::Wait("the cluster is being upgraded; run `evenkeel rollout --finish`".to_owned())
     } else if request.forward {
-        forward(service, node).await
+        forward(context, node).await
     } else {
-        service.control()?.enroll(&node).await?
+        host.get()?.enroll(&node).await?
     };
     Ok(reply(&frame.header, &response))
 }
 
 /// Asks all the catalogue's shards at once, because a dead one would use up the time.
-async fn forward<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, node: NamedNode) -> Enrolled {
-    let request = &Enroll { cluster: service.identity.cluster, node, forward: false };
+async fn forward<D: Disk, R: Runtime>(context: &ShardContext<D, R>, node: NamedNode) -> Enrolled {
+    let request = &Enroll { cluster: context.identity.cluster, node, forward: false };
     let ask = |place: ShardAddr| async move {
-        match place == service.identity.place {
-            true => Rc::clone(service).serve_sibling(encode(request, 0, 0)).await,
-            false => service.transport.ask(place, request).await.ok(),
+        match place == context.identity.place {
+            true => context.serve_sibling(encode(request, 0, 0)).await,
+            false => context.transport.ask(place, request).await.ok(),
         }
     };
     // The local replica may not know that it was replaced, or who has joined since.
     let places: BTreeSet<_> =
-        service.catalogue().into_iter().chain(service.identity.nodes.holders()).collect();
+        context.catalogue().into_iter().chain(context.identity.nodes.holders()).collect();
     let places = places.into_iter();
-    let responses = all(places.map(|place| service.runtime.within(FORWARD_TIMEOUT, ask(place)))).await;
+    let responses = all(places.map(|place| context.runtime.within(FORWARD_TIMEOUT, ask(place)))).await;
     let found = responses.iter().flatten().flatten().find_map(|frame| decode::<Enrolled>(frame).ok());
     found.map(Enrolled::from).unwrap_or_else(|| {
         let reason = "the catalogue has no quorum; bring back the nodes that are down or the data of those that are \
@@ -94,15 +85,15 @@ async fn forward<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, node: NamedNo
 }
 
 /// Returns once the catalogue has a member's name.
-pub(crate) async fn record_name<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>, node: &NamedNode) {
-    while let Enrolled::Wait(_) = forward(service, node.clone()).await {
-        service.runtime.sleep(REGISTER_PAUSE).await;
+pub(crate) async fn record_name<D: Disk, R: Runtime>(context: &ShardContext<D, R>, node: &NamedNode) {
+    while let Enrolled::Wait(_) = forward(context, node.clone()).await {
+        context.runtime.sleep(REGISTER_PAUSE).await;
     }
 }
 
 /// Records the name of a node that got its id from its configuration.
-pub(crate) async fn record_own_name<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
-    if service.identity.place.shard == ShardId(0) && service.node.name.is_some() {
-        record_name(service, &own(service)).await;
+pub(crate) async fn record_own_name<D: Disk, R: Runtime>(context: &ShardContext<D, R>) {
+    if context.identity.place.shard == ShardId(0) && context.node.name.is_some() {
+        record_name(context, &own(context)).await;
     }
 }

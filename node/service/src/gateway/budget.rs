@@ -1,7 +1,7 @@
 //! Bounds the requests in flight at a gateway, per region and class. A slow region cannot starve another one, nor can
 //! items starve control messages.
 
-use super::{Call, MESSAGE_BYTES_MAX};
+use super::call::{Call, MESSAGE_BYTES_MAX};
 use evenkeel_wire::message::{RegionError, TrafficClass};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

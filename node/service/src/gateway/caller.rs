@@ -1,8 +1,8 @@
 //! The calling shard's side: sends a request through a gateway of its own cluster.
 
-use super::{Attempt, CALL_TIMEOUT_MAX, Call, CallResult, check_size};
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use super::Gateway;
+use super::call::{Attempt, CALL_TIMEOUT_MAX, Call, CallResult, check_size};
+use crate::response::{Response, reply};
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 /// How long an operator's ping waits. A client gives up on a shard that takes much longer.
 const OPERATOR_PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+impl<D: Disk, R: Runtime> Gateway<D, R> {
     /// Sends a request about a table to another region, and returns its handler's response or refusal. Calls are not
     /// ordered, and may be delivered more than once.
     ///
@@ -55,13 +55,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         })
     }
 
-    pub(crate) async fn ping_region(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
-        let call = Call::ping(&decode::<PingRegion>(frame).map_err(malformed)?.region);
-        let began_ns = self.runtime.now_ns();
+    pub(crate) async fn ping_region(self: &Rc<Self>, frame: &Frame) -> Response {
+        let call = Call::ping(&decode::<PingRegion>(frame)?.region);
+        let began_ns = self.context.runtime.now_ns();
         let error = self.call_within(call, OPERATOR_PING_TIMEOUT).await.err();
         Ok(reply(
             &frame.header,
-            &RegionPong { error, round_trip_us: (self.runtime.now_ns() - began_ns) / 1000 },
+            &RegionPong { error, round_trip_us: (self.context.runtime.now_ns() - began_ns) / 1000 },
         ))
     }
 
@@ -69,31 +69,31 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub(super) async fn call_within(self: &Rc<Self>, call: Call, timeout: Duration) -> CallResult {
         let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
         let mut gateways: Vec<_> = pairings.gateways().iter().map(|gateway| gateway.shard).collect();
-        let own = self.identity.place;
+        let own = self.context.identity.place;
         let preferred = gateways.iter().position(|gateway| *gateway == own);
         let preferred = preferred.unwrap_or(own.node.0 as usize + usize::from(own.shard.0));
-        for gateway in self.gateway.local.rank(&call.region, &mut gateways, preferred, self.runtime.now_ns())
+        for gateway in self.local.rank(&call.region, &mut gateways, preferred, self.context.runtime.now_ns())
         {
             drop(self.start_local(Call::ping(&call.region), vec![gateway]));
         }
-        let result = self.runtime.within(timeout, self.start_local(call.clone(), gateways)).await;
+        let result = self.context.runtime.within(timeout, self.start_local(call.clone(), gateways)).await;
         result.and_then(Result::ok).unwrap_or_else(|| Err(Call { timeout, ..call }.timed_out()))
     }
 
     fn start_local(self: &Rc<Self>, call: Call, gateways: Vec<ShardAddr>) -> oneshot::Receiver<CallResult> {
-        let (service, (sender, receiver)) = (Rc::clone(self), oneshot::channel());
+        let (gateway, (sender, receiver)) = (Rc::clone(self), oneshot::channel());
         self.spawn_gateway_task(async move {
-            let attempt = |gateway| service.call_through(gateway, &call);
-            service.gateway.local.try_each(&service.runtime, &call.region, gateways, attempt, sender).await;
+            let attempt = |shard| gateway.call_through(shard, &call);
+            gateway.local.try_each(&gateway.context.runtime, &call.region, gateways, attempt, sender).await;
         });
         receiver
     }
 
     async fn call_through(self: &Rc<Self>, gateway: ShardAddr, call: &Call) -> Attempt {
-        if gateway == self.identity.place {
+        if gateway == self.context.identity.place {
             return Attempt { result: self.send_to_region(call.clone()).await, is_isolated: false };
         }
-        let mut response = self.transport.ask(gateway, &call.message()).await;
+        let mut response = self.context.transport.ask(gateway, &call.message()).await;
         loop {
             let frame = match response {
                 Ok(frame) => frame,
@@ -102,7 +102,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 }
             };
             let Ok(pending) = decode::<RegionCallPending>(&frame) else { return Attempt::read(&frame) };
-            response = self.transport.ask(gateway, &PollRegionCall { ticket: pending.ticket.into() }).await;
+            response =
+                self.context.transport.ask(gateway, &PollRegionCall { ticket: pending.ticket.into() }).await;
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Each caller has a preferred gateway, which spreads the load. One that has failed goes last until it responds again.
 //! Pings find that out, so that no request waits for a dead gateway while a live one is known.
 
-use super::{Attempt, CallResult};
+use super::call::{Attempt, CallResult};
 use evenkeel_host::Runtime;
 use evenkeel_wire::message::RegionError;
 use std::cell::RefCell;

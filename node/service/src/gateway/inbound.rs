@@ -1,8 +1,8 @@
 //! The receiving gateway: checks each request against the current pairing before its handler runs.
 
-use super::{Call, CallResult, Origin, check_size};
+use super::Gateway;
+use super::call::{Call, CallResult, Origin, check_size};
 use crate::response::reply;
-use crate::service::Service;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ClusterId;
@@ -10,17 +10,17 @@ use evenkeel_wire::message::{AskPeerTrust, Done, REGION_REMOVED, RegionError, Re
 use evenkeel_wire::{Frame, decode, frame};
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+impl<D: Disk, R: Runtime> Gateway<D, R> {
     /// Starts a request from a region that the transport has authenticated. Responds once, unless the shard stops.
     pub fn serve_region(self: &Rc<Self>, region: &str, frame: Frame, respond: impl FnOnce(Bytes) + 'static) {
-        let (service, region) = (Rc::clone(self), region.to_owned());
+        let (gateway, region) = (Rc::clone(self), region.to_owned());
         self.spawn_gateway_task(async move {
             let request_id = frame.header.request_id;
-            let result = service.receive_from_region(region, frame).await;
+            let result = gateway.receive_from_region(region, frame).await;
             if matches!(result, Err(RegionError::Denied(_))) {
-                service.counts.denied.update(|count| count + 1);
+                gateway.context.counts.denied.update(|count| count + 1);
             }
-            respond(service.region_response(request_id, &result));
+            respond(gateway.region_response(request_id, &result));
         });
     }
 
@@ -32,11 +32,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         drop(envelope);
         check_size(&call.request)?;
         let _reservation =
-            self.gateway.inbound.reserve(&region, &call, self.node.settings.region_buffers())?;
+            self.inbound.reserve(&region, &call, self.context.node.settings.region_buffers())?;
         let pairings = self.pairings_for(&region, call.table.as_deref()).await;
-        let is_removed =
-            self.pairings().is_some_and(|known| known.removed.iter().any(|former| former.cluster == from));
-        if is_removed && to == self.identity.cluster {
+        let is_removed = self
+            .context
+            .pairings()
+            .is_some_and(|known| known.removed.iter().any(|former| former.cluster == from));
+        if is_removed && to == self.context.identity.cluster {
             return Err(RegionError::Denied(REGION_REMOVED.to_owned()));
         }
         let pairings = pairings?;
@@ -44,7 +46,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         if from != peer.cluster {
             return Err(outdated(own, &region));
         }
-        if to != self.identity.cluster || call.region != own {
+        if to != self.context.identity.cluster || call.region != own {
             return Err(outdated(&region, own));
         }
         let inner =
@@ -55,7 +57,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         // Without a table it is a ping, and reaches no handler.
         let Some(table) = call.table else { return Ok(reply(&inner.header, &Done {})) };
         let origin = Origin { region, cluster: from, table, forwarding: peer.forwarding };
-        let response = self.dispatch_from_region(&origin, &inner).await;
+        let response = self.context.dispatch_from_region(&origin, &inner).await;
         let response = response.unwrap_or_else(|rejection| rejection.reply(&inner.header));
         check_size(&response).map(|()| response)
     }

@@ -3,16 +3,14 @@
 //! A call may take longer than an RPC within the cluster. Its caller then gets a ticket and polls, and so still notices
 //! quickly if this gateway dies.
 
-use super::{Attempt, Call, CallResult, PING_TIMEOUT, check_size};
+use super::Gateway;
+use super::call::{Attempt, Call, CallResult, PING_TIMEOUT, PendingResult, check_size};
 use crate::limits::PEER_CALL_TIMEOUT;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use crate::response::{Response, reply};
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{CallRegion, PollRegionCall, RegionCallPending, RegionError, RegionRequest};
 use evenkeel_wire::{Frame, decode, encode};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -22,26 +20,17 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
 const _: () = assert!(2 * POLL_TIMEOUT.as_millis() <= PEER_CALL_TIMEOUT.as_millis());
 
-type PendingResult = oneshot::Receiver<CallResult>;
-
-/// The calls that are between two polls, by ticket.
-#[derive(Default)]
-pub(super) struct PendingCalls {
-    calls: RefCell<BTreeMap<u64, PendingResult>>,
-    issued: Cell<u64>,
-}
-
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(crate) async fn begin_region_call(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
-        let call = Call::read(decode::<CallRegion>(frame).map_err(malformed)?, frame);
-        let (service, (sender, result)) = (Rc::clone(self), oneshot::channel());
-        self.spawn_gateway_task(async move { drop(sender.send(service.send_to_region(call).await)) });
+impl<D: Disk, R: Runtime> Gateway<D, R> {
+    pub(crate) async fn begin_region_call(self: &Rc<Self>, frame: &Frame) -> Response {
+        let call = Call::read(decode::<CallRegion>(frame)?, frame);
+        let (gateway, (sender, result)) = (Rc::clone(self), oneshot::channel());
+        self.spawn_gateway_task(async move { drop(sender.send(gateway.send_to_region(call).await)) });
         Ok(self.await_region_call(frame, result).await)
     }
 
-    pub(crate) async fn poll_region_call(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
-        let ticket = u64::from(decode::<PollRegionCall>(frame).map_err(malformed)?.ticket);
-        let result = self.gateway.pending.calls.borrow_mut().remove(&ticket);
+    pub(crate) async fn poll_region_call(self: &Rc<Self>, frame: &Frame) -> Response {
+        let ticket = u64::from(decode::<PollRegionCall>(frame)?.ticket);
+        let result = self.pending.calls.borrow_mut().remove(&ticket);
         Ok(match result {
             Some(result) => self.await_region_call(frame, result).await,
             None => self
@@ -50,17 +39,19 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     async fn await_region_call(self: &Rc<Self>, frame: &Frame, mut result: PendingResult) -> Bytes {
-        if let Some(result) = self.runtime.within(POLL_TIMEOUT, &mut result).await {
+        if let Some(result) = self.context.runtime.within(POLL_TIMEOUT, &mut result).await {
             let result = result.unwrap_or_else(|_| Err(self.gateway_error("is shutting down")));
             return self.region_response(frame.header.request_id, &result);
         }
-        let (pending, service) = (&self.gateway.pending, Rc::clone(self));
+        let (pending, gateway) = (&self.pending, Rc::clone(self));
         // A ticket from before a restart must not match.
-        let ticket = self.node.incarnation.wrapping_add(pending.issued.replace(pending.issued.get() + 1));
-        pending.calls.borrow_mut().insert(ticket, result);
+        let ticket =
+            self.context.node.incarnation.wrapping_add(pending.issued.replace(pending.issued.get() + 1));
+        let former = pending.calls.borrow_mut().insert(ticket, result);
+        assert!(former.is_none(), "a ticket names one call");
         self.spawn_gateway_task(async move {
-            service.runtime.sleep(PEER_CALL_TIMEOUT).await;
-            service.gateway.pending.calls.borrow_mut().remove(&ticket);
+            gateway.context.runtime.sleep(PEER_CALL_TIMEOUT).await;
+            gateway.pending.calls.borrow_mut().remove(&ticket);
         });
         reply(&frame.header, &RegionCallPending { ticket })
     }
@@ -70,14 +61,16 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         check_size(&call.request)?;
         let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
         let mut addresses = pairings.peers[&call.region].gateways.clone();
-        let preferred = pairings.gateways().iter().position(|gateway| gateway.shard == self.identity.place);
+        let preferred =
+            pairings.gateways().iter().position(|gateway| gateway.shard == self.context.identity.place);
         let preferred = preferred.ok_or_else(|| self.gateway_error("is no longer a gateway"))?;
         for address in
-            self.gateway.remote.rank(&call.region, &mut addresses, preferred, self.runtime.now_ns())
+            self.remote.rank(&call.region, &mut addresses, preferred, self.context.runtime.now_ns())
         {
             drop(self.start_remote(Call::ping(&call.region), vec![address]));
         }
-        let result = self.runtime.within(call.timeout, self.start_remote(call.clone(), addresses)?).await;
+        let result =
+            self.context.runtime.within(call.timeout, self.start_remote(call.clone(), addresses)?).await;
         result.and_then(Result::ok).unwrap_or_else(|| Err(call.timed_out()))
     }
 
@@ -87,17 +80,17 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         addresses: Vec<String>,
     ) -> Result<PendingResult, RegionError> {
         let reservation =
-            self.gateway.outbound.reserve(&call.region, &call, self.node.settings.region_buffers())?;
-        let (service, (sender, result)) = (Rc::clone(self), oneshot::channel());
+            self.outbound.reserve(&call.region, &call, self.context.node.settings.region_buffers())?;
+        let (gateway, (sender, result)) = (Rc::clone(self), oneshot::channel());
         self.spawn_gateway_task(async move {
-            let (service, call) = (&service, &call);
+            let (gateway, call) = (&gateway, &call);
             let attempt = |address: String| async move {
-                service
+                gateway
                     .send_to_gateway(&address, call)
                     .await
                     .map_or_else(Attempt::failed, |frame| Attempt::read(&frame))
             };
-            service.gateway.remote.try_each(&service.runtime, &call.region, addresses, attempt, sender).await;
+            gateway.remote.try_each(&gateway.context.runtime, &call.region, addresses, attempt, sender).await;
             drop(reservation);
         });
         Ok(result)
@@ -105,19 +98,24 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     async fn send_to_gateway(&self, address: &str, call: &Call) -> Result<Frame, RegionError> {
         let pairings = self.pairings_for(&call.region, call.table.as_deref()).await?;
-        let link = self.gateway.link.borrow().clone();
+        let link = self.link.borrow().clone();
         let link = link.ok_or_else(|| self.gateway_error("has not opened its port; see that node's log"))?;
         let peer = &pairings.peers[&call.region];
-        let request = RegionRequest { from: self.identity.cluster, to: peer.cluster, call: call.message() };
+        let request =
+            RegionRequest { from: self.context.identity.cluster, to: peer.cluster, call: call.message() };
         let encoder = |request_id| encode(&request, request_id, 0);
         let response = link.request(peer, address, call.class, &encoder);
-        self.runtime
+        self.context
+            .runtime
             .within(call.timeout.max(PING_TIMEOUT), response)
             .await
             .unwrap_or_else(|| Err(call.timed_out()))
     }
 
     fn gateway_error(&self, what: &str) -> RegionError {
-        RegionError::Unreachable(format!("the local gateway on node {} {what}", self.identity.place.node))
+        RegionError::Unreachable(format!(
+            "the local gateway on node {} {what}",
+            self.context.identity.place.node
+        ))
     }
 }

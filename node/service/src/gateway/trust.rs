@@ -1,9 +1,8 @@
 //! Finds pairings that still trust a CA which its own region has retired.
 
-use super::Call;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use bytes::Bytes;
+use super::Gateway;
+use super::call::Call;
+use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::pairing::PeerRegion;
 use evenkeel_trust::Fingerprint;
@@ -15,12 +14,12 @@ use std::time::Duration;
 /// `evenkeel status` waits this long for a region that is away.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+impl<D: Disk, R: Runtime> Gateway<D, R> {
     /// Passes an operator's request on to the other region.
-    pub(crate) async fn ask_peer_trust(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
-        let region = decode::<AskPeerTrust>(frame).map_err(malformed)?.region.as_str();
+    pub(crate) async fn ask_peer_trust(self: &Rc<Self>, frame: &Frame) -> Response {
+        let region = decode::<AskPeerTrust>(frame)?.region.as_str();
         let exchange = async {
-            let request = encode(&self.authorities(self.pairings()?.peer(region)?), 0, 0);
+            let request = encode(&self.authorities(self.context.pairings()?.peer(region)?), 0, 0);
             let response = self.call_within(Call { request, ..Call::ping(region) }, TIMEOUT).await.ok()?;
             decode::<PeerTrust>(&frame::open_whole(response).ok()?).ok().map(PeerTrust::from)
         };
@@ -39,7 +38,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     fn authorities(&self, peer: &PeerRegion) -> AskPeerTrust {
-        let keys = [self.node.trust.authority_keys(), Fingerprint::of_authority_keys(peer.ca.as_bytes())];
+        let keys =
+            [self.context.node.trust.authority_keys(), Fingerprint::of_authority_keys(peer.ca.as_bytes())];
         let [own, trusted] = keys.map(|keys| keys.iter().map(|key| key.0).collect());
         AskPeerTrust { region: peer.name.clone(), own, trusted }
     }

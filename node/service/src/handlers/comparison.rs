@@ -1,23 +1,23 @@
 //! Requests to compare a partition's replicas. The leader runs the comparison and reports its progress.
 
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use bytes::Bytes;
+use crate::context::ShardContext;
+use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_partition::{Comparison, Difference};
 use evenkeel_wire::message::{ComparePartition, CompareResponse, KeyRange, MemberDifference};
 use evenkeel_wire::{Frame, decode};
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn compare_partition(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let asked = decode::<ComparePartition>(frame).map_err(malformed)?;
-        let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
-        let leads = if asked.begin { partition.scrub().compare().is_some() } else { partition.serves() };
-        if !leads {
-            return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
-        }
-        Ok(reply(&frame.header, &compared(partition.scrub().comparison())))
+pub(super) fn compare_partition<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    let asked = decode::<ComparePartition>(frame)?;
+    let partition = context.partition((&asked.partition).into(), (&asked.generation).into())?;
+    let leads = if asked.begin { partition.scrub().compare().is_some() } else { partition.serves() };
+    if !leads {
+        return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
     }
+    Ok(reply(&frame.header, &compared(partition.scrub().comparison())))
 }
 
 fn compared(comparison: Comparison) -> CompareResponse {

@@ -1,168 +1,155 @@
 //! Replicas that lost acknowledged data to WAL corruption. They are rebuilt from other replicas, if any. A sole replica,
 //! or the last of three, resumes without the data once an operator accepts the loss.
 
-use super::control::only_from;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use crate::session::Session;
-use bytes::Bytes;
+use crate::context::ShardContext;
+use crate::control_host::ControlHost;
+use crate::response::{Rejection, Response, reply};
+use crate::session::{Session, only_from};
 use evenkeel_control::commands::partition_row;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
-use evenkeel_partition::{BrokenReplica, Partition, RecoverError};
+use evenkeel_partition::{Partition, RecoverError};
 use evenkeel_wire::message::{
     AcceptLoss, Done, LossAccepted, PartitionState, Rejoin, Rejoining, ReplicaState,
 };
 use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
 use std::rc::Rc;
 
-/// Explains why a replica rejects requests, and how it is handled.
-pub fn damage_message(copy: &BrokenReplica) -> String {
-    let BrokenReplica { id, missing, .. } = copy;
-    let goes_on =
-        format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
-    match copy.is_only {
-        true => format!("the only replica of partition {id} has lost {missing}; {goes_on}"),
-        false => format!(
-            "this replica of partition {id} has lost {missing} and will be rebuilt from the other replicas. \
-             If there are none, {goes_on}"
-        ),
+pub(super) async fn rejoin<D: Disk, R: Runtime>(
+    host: &ControlHost<D, R>,
+    session: &Session,
+    frame: &Frame,
+) -> Response {
+    let asked = decode::<Rejoin>(frame)?;
+    let at = ShardAddr::from(&asked.place);
+    only_from(session, at.node)?;
+    if host.get()?.rejoin(at, asked.incarnation.into()).await? {
+        return Ok(reply(&frame.header, &Done {}));
     }
+    if let Some(first_new) = host.get()?.first_new_partition(at, asked.incarnation.into()).await? {
+        return Ok(reply(&frame.header, &Rejoining { first_new }));
+    }
+    Err(Rejection::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
 }
 
-/// The error message for requests to a quarantined replica.
-pub fn quarantine_message(id: PartitionId) -> String {
-    format!(
-        "the replica of partition {id} is quarantined because it crashed its node repeatedly; delete its table, or fix \
-         the cause and run `evenkeel partition release {id}` on the node"
-    )
+/// Lets a partition's sole replica resume without its lost data.
+pub(super) async fn accept_loss<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
+    let asked = decode::<AcceptLoss>(frame)?;
+    let id = PartitionId::from(&asked.partition);
+    let is_replicated =
+        |one: &Rc<Partition<D, R>>| one.row().id == id && one.redirect().members.places.len() > 1;
+    if let Some(last) = host.context.shard.partitions().into_iter().find(is_replicated) {
+        Box::pin(check_others_lost(&host.context, &last)).await?;
+        let slot = Box::pin(host.context.shard.resume_alone(id, last.row().generation)).await?;
+        tracing::warn!("partition {id} resumes from its last replica, at slot {slot}");
+        let lost = format!("any writes after slot {slot} that only its lost replicas had");
+        return Ok(reply(&frame.header, &LossAccepted { lost }));
+    }
+    let copy = host.context.shard.broken_copy(id);
+    if copy.is_none_or(|copy| copy.member.is_none()) {
+        describe_again(&host.context, id, copy.is_some()).await?;
+    }
+    let lost = match copy {
+        Some(copy) => {
+            host.context.shard.accept_loss(id).await?;
+            copy.missing.to_string()
+        }
+        None => "all its data".to_owned(),
+    };
+    tracing::warn!("partition {id} resumes after losing {lost}");
+    if id == PartitionId::CATALOGUE {
+        host.start();
+    }
+    Ok(reply(&frame.header, &LossAccepted { lost }))
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn rejoin(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let asked = decode::<Rejoin>(frame).map_err(malformed)?;
-        let at = ShardAddr::from(&asked.place);
-        only_from(session, at.node)?;
-        if self.control()?.rejoin(at, asked.incarnation.into()).await? {
-            return Ok(reply(&frame.header, &Done {}));
-        }
-        if let Some(first_new) = self.control()?.first_new_partition(at, asked.incarnation.into()).await? {
-            return Ok(reply(&frame.header, &Rejoining { first_new }));
-        }
-        Err(Rejection::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
+/// Fails unless the catalogue lists a replica here, and no other member that either knows of can ever return.
+async fn check_others_lost<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    last: &Partition<D, R>,
+) -> Result<(), Rejection> {
+    let (id, own, members) = (last.row().id, context.identity.place, last.redirect().members);
+    for member in members.descriptors().filter(|member| member.place != own) {
+        check_lost(context, last.row(), member).await?;
     }
-
-    /// Lets a partition's sole replica resume without its lost data.
-    pub(super) async fn accept_loss(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
-        let asked = decode::<AcceptLoss>(frame).map_err(malformed)?;
-        let id = PartitionId::from(&asked.partition);
-        let is_replicated =
-            |one: &Rc<Partition<D, R>>| one.row().id == id && one.redirect().members.places.len() > 1;
-        if let Some(last) = self.shard.partitions().into_iter().find(is_replicated) {
-            Box::pin(self.check_others_lost(&last)).await?;
-            let slot = Box::pin(self.shard.resume_alone(id, last.row().generation)).await?;
-            tracing::warn!("partition {id} resumes from its last replica, at slot {slot}");
-            let lost = format!("any writes after slot {slot} that only its lost replicas had");
-            return Ok(reply(&frame.header, &LossAccepted { lost }));
-        }
-        let copy = self.shard.broken_copy(id);
-        if copy.is_none_or(|copy| copy.member.is_none()) {
-            self.describe_again(id, copy.is_some()).await?;
-        }
-        let lost = match copy {
-            Some(copy) => {
-                self.shard.accept_loss(id).await?;
-                copy.missing.to_string()
-            }
-            None => "all its data".to_owned(),
-        };
-        tracing::warn!("partition {id} resumes after losing {lost}");
-        if id == PartitionId::CATALOGUE {
-            self.start_control();
-        }
-        Ok(reply(&frame.header, &LossAccepted { lost }))
+    if id == PartitionId::CATALOGUE {
+        let text = "the catalogue cannot resume from one replica; use `evenkeel recover` (docs/disaster-recovery.md)";
+        return Err(Rejection::new(RefusalCode::Invalid, text));
     }
-
-    /// Fails unless the catalogue lists a replica here, and no other member that either knows of can ever return.
-    async fn check_others_lost(self: &Rc<Self>, last: &Partition<D, R>) -> Result<(), Rejection> {
-        let (id, own, members) = (last.row().id, self.identity.place, last.redirect().members);
-        for member in members.descriptors().filter(|member| member.place != own) {
-            self.check_lost(last.row(), member).await?;
-        }
-        if id == PartitionId::CATALOGUE {
-            let text = "the catalogue cannot resume from one replica; use `evenkeel recover` (docs/disaster-recovery.md)";
-            return Err(Rejection::new(RefusalCode::Invalid, text));
-        }
-        let row = self.row_of(id).await?;
-        // The members of a child partition appear when their parents apply the split.
-        if last.is_removed() || row.unmade.len() > 1 || row.replicas.iter().all(|member| member.place != own)
-        {
-            return Err(RecoverError::HasOthers(id).into());
-        }
-        for &member in row.replicas.iter().filter(|member| member.place != own) {
-            self.check_lost(&row, member).await?;
-        }
-        Ok(())
+    let row = row_of(context, id).await?;
+    // The members of a child partition appear when their parents apply the split.
+    if last.is_removed() || row.unmade.len() > 1 || row.replicas.iter().all(|member| member.place != own) {
+        return Err(RecoverError::HasOthers(id).into());
     }
-
-    async fn check_lost(
-        self: &Rc<Self>,
-        row: &PartitionRow,
-        member: ReplicaDescriptor,
-    ) -> Result<(), Rejection> {
-        let (id, node) = (row.id, member.place.node);
-        if self.identity.nodes.is_gone(node) {
-            return Ok(());
-        }
-        let request = PartitionState { partition: id, generation: row.generation };
-        let Some(response) = self.ask_shard(member.place, &request).await else {
-            let text = format!(
-                "node {node} is unreachable, and may still have partition {id}; start or replace it first"
-            );
-            return Err(Rejection::new(RefusalCode::Invalid, text));
-        };
-        let is_lost = match (decode::<Refusal>(&response), decode::<ReplicaState>(&response)) {
-            // A quarantined replica votes again once it is released.
-            (Ok(refusal), _) => {
-                u16::from(refusal.code) == RefusalCode::WrongPartition as u16
-                    && !refusal.message.contains("quarantined")
-            }
-            // A replacement that was created, but has received nothing.
-            (_, Ok(state)) => state.member != member.member.0 && state.end.0 == 0,
-            _ => false,
-        };
-        if is_lost { Ok(()) } else { Err(RecoverError::HasOthers(id).into()) }
+    for &member in row.replicas.iter().filter(|member| member.place != own) {
+        check_lost(context, &row, member).await?;
     }
+    Ok(())
+}
 
-    /// Restores a sole replica's partition description if that was lost too. Recreates the replica if nothing is left.
-    async fn describe_again(&self, id: PartitionId, is_left: bool) -> Result<(), Rejection> {
-        let row = self.row_of(id).await?;
-        let [only] = row.replicas[..] else { return Err(RecoverError::HasOthers(id).into()) };
-        if only.place != self.identity.place || self.shard.serving(id, row.generation).is_some() {
-            return Err(RecoverError::Whole(id).into());
-        }
-        let stored = encode_item(&row.to_attributes());
-        if is_left {
-            self.shard.remind(id, &stored, only);
-            return Ok(());
-        }
-        Ok(self.shard.create_member(id, &stored, &[only], only.into()).await?)
+async fn check_lost<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    row: &PartitionRow,
+    member: ReplicaDescriptor,
+) -> Result<(), Rejection> {
+    let (id, node) = (row.id, member.place.node);
+    if context.identity.nodes.is_gone(node) {
+        return Ok(());
     }
-
-    /// A partition's catalogue row.
-    async fn row_of(&self, id: PartitionId) -> Result<PartitionRow, Rejection> {
-        if id == PartitionId::CATALOGUE {
-            return Ok(PartitionRow::catalogue(self.identity.founders.clone()));
+    let request = PartitionState { partition: id, generation: row.generation };
+    let Some(response) = context.ask_shard(member.place, &request).await else {
+        let text = format!(
+            "node {node} is unreachable, and may still have partition {id}; start or replace it first"
+        );
+        return Err(Rejection::new(RefusalCode::Invalid, text));
+    };
+    let is_lost = match (decode::<Refusal>(&response), decode::<ReplicaState>(&response)) {
+        // A quarantined replica votes again once it is released.
+        (Ok(refusal), _) => {
+            u16::from(refusal.code) == RefusalCode::WrongPartition as u16
+                && !refusal.message.contains("quarantined")
         }
-        match self.members.partition_row(id).await {
-            Ok(Some(stored)) => Ok(partition_row(id, &stored)?),
-            Ok(None) => Err(RecoverError::Unknown(id).into()),
-            Err(_) => {
-                let text =
-                    format!("cannot look up partition {id}: the catalogue is unavailable; retry later");
-                Err(Rejection::new(RefusalCode::Overloaded, text))
-            }
+        // A replacement that was created, but has received nothing.
+        (_, Ok(state)) => state.member != member.member.0 && state.end.0 == 0,
+        _ => false,
+    };
+    if is_lost { Ok(()) } else { Err(RecoverError::HasOthers(id).into()) }
+}
+
+/// Restores a sole replica's partition description if that was lost too. Recreates the replica if nothing is left.
+async fn describe_again<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    id: PartitionId,
+    is_left: bool,
+) -> Result<(), Rejection> {
+    let row = row_of(context, id).await?;
+    let [only] = row.replicas[..] else { return Err(RecoverError::HasOthers(id).into()) };
+    if only.place != context.identity.place || context.shard.serving(id, row.generation).is_some() {
+        return Err(RecoverError::Whole(id).into());
+    }
+    let stored = encode_item(&row.to_attributes());
+    if is_left {
+        context.shard.remind(id, &stored, only);
+        return Ok(());
+    }
+    Ok(context.shard.create_member(id, &stored, &[only], only.into()).await?)
+}
+
+/// A partition's catalogue row.
+async fn row_of<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    id: PartitionId,
+) -> Result<PartitionRow, Rejection> {
+    if id == PartitionId::CATALOGUE {
+        return Ok(PartitionRow::catalogue(context.identity.founders.clone()));
+    }
+    match context.members.partition_row(id).await {
+        Ok(Some(stored)) => Ok(partition_row(id, &stored)?),
+        Ok(None) => Err(RecoverError::Unknown(id).into()),
+        Err(_) => {
+            let text = format!("cannot look up partition {id}: the catalogue is unavailable; retry later");
+            Err(Rejection::new(RefusalCode::Overloaded, text))
         }
     }
 }

@@ -1,14 +1,13 @@
 //! Requests that run to completion as they arrive: look-ups, gets of items in memory, and writes up to their proposal.
 //!
 //! Each handler first checks, without any effect, that it will not have to wait. Otherwise it returns `None`, and the
-//! request starts over as a task (`items.rs`). So do malformed, misrouted and unauthorized requests.
+//! request starts over as a task (`items.rs`). So do misrouted and unauthorized requests.
 
-use super::admission::{RequestCharge, cost};
-use super::items::{KeyRequest, WriteRequest};
-use crate::lookups;
+use super::items::{Items, WriteRecord};
+use crate::admission::cost;
+use crate::item_request::{KeyRequest, SizesWanted, WriteRequest};
 use crate::mutants::{THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
-use crate::response::{Rejection, SizesWanted};
-use crate::service::Service;
+use crate::response::Rejection;
 use crate::session::Channel;
 use evenkeel_admission::AccessKind;
 use evenkeel_control::DropGuard;
@@ -17,8 +16,8 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
 use evenkeel_partition::CompletedWrite;
-use evenkeel_wire::message::{Get, GetResponse, LOOKUPS_UNAWAITED_US};
-use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
+use evenkeel_wire::message::{Get, GetResponse};
+use evenkeel_wire::{Frame, Kind, decode};
 use std::rc::Rc;
 
 /// How far a request has come without a task.
@@ -31,70 +30,20 @@ pub(super) enum Served {
     Proposed,
 }
 
-/// What is needed to respond to a proposed write. Its frame is not kept.
-pub(crate) struct WriteRecord {
-    channel: Rc<dyn Channel>,
-    header: FrameHeader,
-    began_ns: u64,
-    charge: Option<RequestCharge>,
-    sizes: SizesWanted,
-}
-
-impl<D: Disk, R: Runtime> Service<D, R> {
-    /// Serves a request, unless it needs a task.
-    pub(super) fn serve_inline(
-        &self,
-        channel: &Rc<dyn Channel>,
-        kind: Option<Kind>,
-        frame: &Frame,
-        began_ns: u64,
-    ) -> Option<Served> {
-        if let Err(rejection) = channel.session().check(kind) {
-            return Some(Served::Rejected(rejection));
-        }
-        match kind? {
-            kind @ (Kind::Get | Kind::Put | Kind::Delete | Kind::Update)
-                if !self.is_allowed(channel.session(), kind, frame) =>
-            {
-                None
-            }
-            _ if self.audited_access(channel.session(), frame).is_some() => None,
-            Kind::Get => self.get_inline(&**channel, frame),
-            Kind::Put | Kind::Delete | Kind::Update => self.write_inline(channel, frame, began_ns),
-            // The client then prefers other servers. Look-ups that it waits for are still answered.
-            Kind::LookUps
-                if self.slowness.sheds_lookups.get() && frame.header.timeout_us == LOOKUPS_UNAWAITED_US =>
-            {
-                Some(Served::Rejected(Rejection::new(
-                    RefusalCode::Overloaded,
-                    "this metadata server is slow",
-                )))
-            }
-            Kind::LookUps => {
-                let map_updater = self.map_for(channel.session())?;
-                lookups::look_up_inline(&map_updater, &**channel, frame, &self.counts.look_ups)
-                    .then_some(Served::Done)
-            }
-            // Requests may follow in the same batch.
-            Kind::Hello => {
-                Some(self.hello(channel.session(), frame).map_or_else(Served::Rejected, |welcome| {
-                    channel.send(&frame.header, welcome);
-                    Served::Done
-                }))
-            }
-            _ => None,
-        }
-    }
-
-    fn get_inline(&self, channel: &dyn Channel, frame: &Frame) -> Option<Served> {
+impl<D: Disk, R: Runtime> Items<D, R> {
+    pub(super) fn get_inline(&self, channel: &dyn Channel, frame: &Frame) -> Option<Served> {
         let get = decode::<Get>(frame).ok()?;
         let request = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
-        let owner = self.owner(&request).ok()?;
+        let owner = self.context.owner(&request).ok()?;
         let selection = SelectionView::check(get.hint(frame)).ok()?;
         owner.try_get(&get.key, get.consistent, |item| {
-            let admitted =
-                self.try_admit(channel.session(), &owner, AccessKind::Read, read_units(0, get.consistent))?;
-            self.counts.items_wanted(request.id);
+            let admitted = self.admission.try_admit(
+                channel.session(),
+                &owner,
+                AccessKind::Read,
+                read_units(0, get.consistent),
+            )?;
+            self.context.counts.items_wanted(request.id);
             match admitted {
                 Ok(Some(charge)) => {
                     let bytes = item.filter(|item| !selection.omits(item)).map_or(0, stored_item_bytes);
@@ -112,41 +61,52 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         })?
     }
 
-    fn write_inline(&self, channel: &Rc<dyn Channel>, frame: &Frame, began_ns: u64) -> Option<Served> {
+    pub(super) fn write_inline(
+        &self,
+        channel: &Rc<dyn Channel>,
+        frame: &Frame,
+        began_ns: u64,
+    ) -> Option<Served> {
         let (request, session) = (WriteRequest::decode(frame).ok()?, channel.session());
         // Retries are rare, and have their own admission rule.
         let options = request.options().ok().filter(|options| !options.is_repeated)?;
-        let owner =
-            self.owner(&request.target).ok().filter(|owner| !self.is_paced(session, owner, &request))?;
+        let owner = self
+            .context
+            .owner(&request.target)
+            .ok()
+            .filter(|owner| !self.is_paced(session, owner, &request))?;
         let ready = owner.try_write(request.target.key, request.change, &options)?;
-        let served = match self.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
-            Ok(charge) => match ready.propose().map_err(Rejection::from) {
-                Ok(write) => {
-                    let (channel, sizes) = (Rc::clone(channel), SizesWanted::new(session, &options));
-                    let record = WriteRecord { channel, header: frame.header, began_ns, charge, sizes };
-                    self.pending_writes.push(&owner, write, record);
-                    Served::Proposed
+        let served =
+            match self.admission.try_admit(session, &owner, AccessKind::Write, request.units_min())? {
+                Ok(charge) => match ready.propose().map_err(Rejection::from) {
+                    Ok(write) => {
+                        let (channel, sizes) = (Rc::clone(channel), SizesWanted::new(session, &options));
+                        let record = WriteRecord { channel, header: frame.header, began_ns, charge, sizes };
+                        self.pending_writes.push(&owner, write, record);
+                        Served::Proposed
+                    }
+                    Err(rejection) if rejection.is_elsewhere() => return None,
+                    Err(rejection) => Served::Rejected(rejection),
+                },
+                Err(rejection) => {
+                    if self.context.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) {
+                        let _ = ready.propose();
+                    }
+                    Served::Rejected(rejection)
                 }
-                Err(rejection) if rejection.is_elsewhere() => return None,
-                Err(rejection) => Served::Rejected(rejection),
-            },
-            Err(rejection) => {
-                if self.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) {
-                    let _ = ready.propose();
-                }
-                Served::Rejected(rejection)
-            }
-        };
-        self.counts.items_wanted(request.target.id);
+            };
+        self.context.counts.items_wanted(request.target.id);
         Some(served)
     }
 
     /// The task that responds to proposed writes, until the service is drained. Dropping it drops their records.
     pub(crate) fn complete_writes(self: Rc<Self>) -> impl Future<Output = ()> {
-        let service = Rc::clone(&self);
-        let close = DropGuard(move || service.pending_writes.close());
+        let items = Rc::clone(&self);
+        let close = DropGuard(move || items.pending_writes.close());
         async move {
-            self.pending_writes.run(&self.runtime, |record, write| self.complete_write(record, write)).await;
+            self.pending_writes
+                .run(&self.context.runtime, |record, write| self.complete_write(record, write))
+                .await;
             drop(close);
         }
     }
@@ -156,16 +116,17 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let kind = Kind::from_number(header.kind);
         match write.result {
             Ok(written) => {
+                assert!(written.slot.0 > 0, "only a logged write is acknowledged");
                 if let Some((charge, units)) = charge.take().zip(cost(written.sizes))
-                    && !self.runtime.mutant_enabled(WRITE_NOT_CHARGED)
+                    && !self.context.runtime.mutant_enabled(WRITE_NOT_CHARGED)
                 {
                     charge.pay(write.key, units);
                 }
                 sizes.with_response(written, |response| channel.reply(header, response));
             }
-            Err(error) => channel.send(header, self.response(kind, header, Err(error.into()))),
+            Err(error) => channel.send(header, self.context.response(kind, header, Err(error.into()))),
         }
-        self.counts.record_latency(kind, write.now_ns.saturating_sub(*began_ns));
-        self.end_request(channel.session());
+        self.context.counts.record_latency(kind, write.now_ns.saturating_sub(*began_ns));
+        self.context.end_request(channel.session());
     }
 }

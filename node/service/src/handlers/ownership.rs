@@ -3,9 +3,10 @@
 //! The node records the user: in an attribute of a ledger row, and in the request token that prepared items store.
 //! Clients need not know of either.
 
-use super::items::WriteRequest;
+use crate::access::denied;
+use crate::context::ShardContext;
+use crate::item_request::WriteRequest;
 use crate::response::Rejection;
-use crate::service::Service;
 use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::ledger::{GONE_AT, LedgerRow};
@@ -49,72 +50,81 @@ fn stamp(user: &str, item: &[u8]) -> Option<Attributes> {
     Some(Attributes::new(attributes))
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    #[inline]
-    pub(super) fn is_user_in_ledger(&self, session: &Session, partition: &Partition<D, R>) -> bool {
-        session.user().is_some()
-            && self.directory.get().is_some_and(|snapshot| snapshot.ledger == Some(partition.row().table))
-    }
+#[inline]
+pub(super) fn is_user_in_ledger<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    partition: &Partition<D, R>,
+) -> bool {
+    session.user().is_some()
+        && context.directory.get().is_some_and(|snapshot| snapshot.ledger == Some(partition.row().table))
+}
 
-    pub(super) fn check_ledger_read(&self, session: &Session, row: &[u8]) -> Result<(), Rejection> {
-        match ItemView::parse(row).is_ok_and(|row| is_own(session, &row.to_attributes())) {
-            true => Ok(()),
-            false => Err(self.not_owner(session, Some(Kind::Get))),
-        }
+pub(super) fn check_ledger_read<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    row: &[u8],
+) -> Result<(), Rejection> {
+    match ItemView::parse(row).is_ok_and(|row| is_own(session, &row.to_attributes())) {
+        true => Ok(()),
+        false => Err(not_owner(context, session, Some(Kind::Get))),
     }
+}
 
-    /// Checks that a row is the caller's before and after a write. Returns the item to store for a put.
-    pub(super) async fn check_ledger_write(
-        &self,
-        session: &Session,
-        kind: Option<Kind>,
-        request: &WriteRequest<'_>,
-    ) -> Result<Option<Vec<u8>>, Rejection> {
-        let target = &request.target;
-        let read = async |owner: &Partition<D, R>| owner.get(target.key).await;
-        let stored = self.ask_owner(session, target, self.owner(target)?, read).await?;
-        let denied = || self.not_owner(session, kind);
-        let old = stored.as_deref().map(ItemView::parse).transpose().map_err(|_| denied())?;
-        if old.as_ref().is_some_and(|old| !is_own(session, &old.to_attributes())) {
-            return Err(denied());
-        }
-        match request.change {
-            Change::Put(item) => {
-                let new =
-                    session.user().and_then(|user| stamp(user, item)).filter(|new| is_valid(session, new));
-                Ok(Some(encode_item(&new.ok_or_else(denied)?)))
-            }
-            Change::Update { program, .. } => {
-                let is_allowed = match &old {
-                    Some(old) => {
-                        matches!(program.apply(Some(old), old), Ok(Some(new)) if is_valid(session, &new))
-                    }
-                    // It must not create the row.
-                    None => request.options()?.condition.is_some_and(|condition| !condition.holds(None)),
-                };
-                if is_allowed { Ok(None) } else { Err(denied()) }
-            }
-            Change::Delete => Ok(None),
-        }
+/// Checks that a row is the caller's before and after a write. Returns the item to store for a put.
+pub(super) async fn check_ledger_write<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Option<Kind>,
+    request: &WriteRequest<'_>,
+) -> Result<Option<Vec<u8>>, Rejection> {
+    let target = &request.target;
+    let read = async |owner: &Partition<D, R>| owner.get(target.key).await;
+    let stored = context.ask_owner(session, target, context.owner(target)?, read).await?;
+    let denied = || not_owner(context, session, kind);
+    let old = stored.as_deref().map(ItemView::parse).transpose().map_err(|_| denied())?;
+    if old.as_ref().is_some_and(|old| !is_own(session, &old.to_attributes())) {
+        return Err(denied());
     }
+    match request.change {
+        Change::Put(item) => {
+            let new = session.user().and_then(|user| stamp(user, item)).filter(|new| is_valid(session, new));
+            Ok(Some(encode_item(&new.ok_or_else(denied)?)))
+        }
+        Change::Update { program, .. } => {
+            let is_allowed = match &old {
+                Some(old) => {
+                    matches!(program.apply(Some(old), old), Ok(Some(new)) if is_valid(session, &new))
+                }
+                // It must not create the row.
+                None => request.options()?.condition.is_some_and(|condition| !condition.holds(None)),
+            };
+            if is_allowed { Ok(None) } else { Err(denied()) }
+        }
+        Change::Delete => Ok(None),
+    }
+}
 
-    /// Fails if an application names a transaction that another caller has prepared.
-    pub(super) async fn check_prepared(
-        &self,
-        session: &Session,
-        kind: Kind,
-        partition: &Partition<D, R>,
-        transaction: u128,
-    ) -> Result<(), Rejection> {
-        let Some(user) = session.user() else { return Ok(()) };
-        match partition.transactions().token_of(transaction).await? {
-            Some(token) if token >> 64 != tag(user) => Err(self.not_owner(session, Some(kind))),
-            _ => Ok(()),
-        }
+/// Fails if an application names a transaction that another caller has prepared.
+pub(super) async fn check_prepared<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Kind,
+    partition: &Partition<D, R>,
+    transaction: u128,
+) -> Result<(), Rejection> {
+    let Some(user) = session.user() else { return Ok(()) };
+    match partition.transactions().token_of(transaction).await? {
+        Some(token) if token >> 64 != tag(user) => Err(not_owner(context, session, Some(kind))),
+        _ => Ok(()),
     }
+}
 
-    fn not_owner(&self, session: &Session, kind: Option<Kind>) -> Rejection {
-        let message = format!("this transaction or request token does not belong to {}", session.caller());
-        self.denied(session, kind, None, &message)
-    }
+fn not_owner<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    session: &Session,
+    kind: Option<Kind>,
+) -> Rejection {
+    let message = format!("this transaction or request token does not belong to {}", session.caller());
+    denied(context, session, kind, None, &message)
 }

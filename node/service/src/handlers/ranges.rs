@@ -1,14 +1,15 @@
 //! Range reads. After a split the children are read in sequence, so a client with a stale route still sees one
 //! partition.
 
-use super::items::leader_timeout;
+use super::items::Items;
+use crate::access::hide_rows;
+use crate::context::ShardContext;
 use crate::forwarding;
+use crate::item_request::leader_timeout;
 use crate::limits::{CONTINUED_PAGE_BYTES_MAX, PAGE_ITEMS_MAX};
 use crate::mutants::RANGE_ENDS_AT_SPLIT;
-use crate::response::{Rejection, bad_program, malformed, reply};
-use crate::service::Service;
+use crate::response::{Rejection, Response, bad_program, reply};
 use crate::session::Session;
-use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::{ConditionView, SelectionView};
 use evenkeel_host::{Disk, Runtime};
@@ -28,9 +29,9 @@ struct Span<'a> {
     page: Option<Page>,
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn range(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let range = decode::<Range>(frame).map_err(malformed)?;
+impl<D: Disk, R: Runtime> Items<D, R> {
+    pub(super) async fn range(&self, session: &Session, frame: &Frame) -> Response {
+        let range = decode::<Range>(frame)?;
         let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| match range.consistent {
             true => owner.range(request).await,
             false => owner.range_eventual(request).await,
@@ -45,33 +46,33 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         frame: &Frame,
         range: &ArchivedRange<'_>,
         read: impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
-    ) -> Result<Bytes, Rejection> {
+    ) -> Response {
         let (id, generation) = ((&range.partition).into(), (&range.generation).into());
         let (header, selection) =
             (&frame.header, SelectionView::check(range.hint(frame)).map_err(bad_program)?);
-        self.counts.items_wanted(id);
+        self.context.counts.items_wanted(id);
         let of_leader = range.consistent;
         let max_wait = || if of_leader { leader_timeout(header) } else { Duration::ZERO };
         let mut span = Span { request: range_request(range)?, page: None };
-        let mut next = self.owners(id, generation, &span.request)?;
+        let mut next = owners(&self.context, id, generation, &span.request)?;
         let first = next.last().expect("there is one, or an error");
-        let bill = self.admit(session, first, AccessKind::Read, read_units(0, of_leader)).await?;
+        let bill = self.admission.admit(session, first, AccessKind::Read, read_units(0, of_leader)).await?;
         while let Some(owner) = next.pop() {
             let Some(rest) = span.rest() else {
-                if !self.runtime.mutant_enabled(RANGE_ENDS_AT_SPLIT) {
+                if !self.context.runtime.mutant_enabled(RANGE_ENDS_AT_SPLIT) {
                     span.end_early();
                 }
                 break;
             };
             let ask = async |owner: &Partition<D, R>| read(owner, rest.clone()).await;
-            let found = self.ask(&owner, max_wait, ask).await;
-            let added = match found.map_err(|rejection| self.name_owner(session, &owner, rejection)) {
+            let found = self.context.ask(&owner, max_wait, ask).await;
+            let added = match found.map_err(|rejection| self.context.name_owner(session, &owner, rejection)) {
                 Ok(Some(page)) => {
                     span.add(page);
                     Ok(())
                 }
                 Ok(None) => {
-                    let halves = self.owners(owner.row().id, owner.row().generation, &span.request);
+                    let halves = owners(&self.context, owner.row().id, owner.row().generation, &span.request);
                     halves.map(|halves| next.extend(halves))
                 }
                 Err(error) => Err(error),
@@ -81,9 +82,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 break;
             }
         }
-        let mut page = span.page.ok_or_else(|| self.missing(id, generation))?;
+        let mut page = span.page.ok_or_else(|| self.context.missing(id, generation))?;
         if id == PartitionId::CATALOGUE {
-            self.hide_rows(session, &mut page);
+            hide_rows(&self.context, session, &mut page);
         }
         if let Some(bill) = bill {
             // What follows the last item is read next.
@@ -98,27 +99,27 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let selected = selection.apply(item);
             if selected.len() < item.len() {
                 *item = Rc::from(selected);
-                self.runtime.yield_if_due().await;
+                self.context.runtime.yield_if_due().await;
             }
         }
         Ok(reply(header, &answer(&page)))
     }
+}
 
-    /// The replicas that serve a range, in reverse read order.
-    fn owners(
-        &self,
-        id: PartitionId,
-        generation: Generation,
-        request: &RangeRequest<'_>,
-    ) -> Result<Vec<Rc<Partition<D, R>>>, Rejection> {
-        let owners =
-            forwarding::owners(&self.shard, &self.runtime, id, generation, request.lower, request.upper);
-        let mut owners = owners.ok_or_else(|| self.missing(id, generation))?;
-        if !request.reverse {
-            owners.reverse();
-        }
-        Ok(owners)
+/// The replicas that serve a range, in reverse read order.
+fn owners<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    id: PartitionId,
+    generation: Generation,
+    request: &RangeRequest<'_>,
+) -> Result<Vec<Rc<Partition<D, R>>>, Rejection> {
+    let owners =
+        forwarding::owners(&context.shard, &context.runtime, id, generation, request.lower, request.upper);
+    let mut owners = owners.ok_or_else(|| context.missing(id, generation))?;
+    if !request.reverse {
+        owners.reverse();
     }
+    Ok(owners)
 }
 
 impl<'a> Span<'a> {
@@ -137,6 +138,7 @@ impl<'a> Span<'a> {
             self.page = Some(next);
             return;
         };
+        assert!(!page.more, "a page omits no keys between two partitions");
         page.applied = page.applied.min(next.applied);
         page.items.extend(next.items);
         page.more = next.more;

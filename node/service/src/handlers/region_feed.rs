@@ -1,20 +1,21 @@
 //! Requests of the data plane of global tables, at a partition's leader.
 
-use super::items::{KeyRequest, leader_timeout};
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use crate::admission::Admission;
+use crate::context::ShardContext;
+use crate::item_request::{KeyRequest, leader_timeout};
+use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
-use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
 use evenkeel_partition::Partition;
-use evenkeel_regions::RequestError;
+use evenkeel_regions::{Replicator, RequestError};
 use evenkeel_wire::frame::open_whole;
 use evenkeel_wire::message::{
     AskPartitionReport, DigestRange, Done, MergeRows, RewriteKey, ToPartition, VerifyReplicas,
 };
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
+use std::rc::Rc;
 
 impl From<RequestError> for Rejection {
     fn from(error: RequestError) -> Rejection {
@@ -30,27 +31,42 @@ impl From<RequestError> for Rejection {
     }
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn partition_report(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+/// Serves other regions for the partitions that are led here.
+pub(crate) struct RegionFeed<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    admission: Rc<Admission<D, R>>,
+    replicator: Rc<Replicator<D, R>>,
+}
+
+impl<D: Disk, R: Runtime> RegionFeed<D, R> {
+    pub(crate) fn new(
+        context: Rc<ShardContext<D, R>>,
+        admission: Rc<Admission<D, R>>,
+        replicator: Rc<Replicator<D, R>>,
+    ) -> Self {
+        Self { replicator, context, admission }
+    }
+
+    pub(super) async fn partition_report(&self, frame: &Frame) -> Response {
         let AskPartitionReport { partition: id, generation, close_after_ms } =
-            decode::<AskPartitionReport>(frame).map_err(malformed)?.into();
-        let partition = self.partition(id, generation)?;
+            decode::<AskPartitionReport>(frame)?.into();
+        let partition = self.context.partition(id, generation)?;
         let report = async |partition: &Partition<D, R>| {
             self.replicator.leader(partition)?.report(close_after_ms).await
         };
-        let report = self.ask(&partition, || leader_timeout(&frame.header), report).await?;
-        Ok(reply(&frame.header, &report.ok_or_else(|| self.missing(id, generation))?))
+        let report = self.context.ask(&partition, || leader_timeout(&frame.header), report).await?;
+        Ok(reply(&frame.header, &report.ok_or_else(|| self.context.missing(id, generation))?))
     }
 
-    pub(super) async fn routed_request(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let outer = decode::<ToPartition>(frame).map_err(malformed)?;
+    pub(super) async fn routed_request(&self, session: &Session, frame: &Frame) -> Response {
+        let outer = decode::<ToPartition>(frame)?;
         let inner = open_whole(frame.body.slice_ref(&outer.request));
         let inner = inner.map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
         let target = KeyRequest::new(&frame.header, &outer.partition, &outer.generation, &outer.key);
         let serve = async |owner: &Partition<D, R>| {
             Box::pin(self.serve_routed(owner, &outer.region, &inner, &frame.header)).await
         };
-        self.ask_owner(session, &target, self.owner(&target)?, serve).await
+        self.context.ask_owner(session, &target, self.context.owner(&target)?, serve).await
     }
 
     async fn serve_routed(
@@ -59,15 +75,15 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         region: &str,
         frame: &Frame,
         header: &FrameHeader,
-    ) -> Result<Bytes, Rejection> {
+    ) -> Response {
         let leader = self.replicator.leader(owner)?;
         match Kind::from_number(frame.header.kind) {
             Some(Kind::MergeRows) => {
-                let request = decode::<MergeRows>(frame).map_err(malformed)?;
+                let request = decode::<MergeRows>(frame)?;
                 let merged = leader.merge(region, request).await?;
                 // Never throttled, but this load may call for a split.
                 for row in request.rows.iter() {
-                    self.meters.note_write(
+                    self.admission.meters.note_write(
                         owner,
                         &row.key,
                         write_units(row.item.as_deref().map_or(0, stored_item_bytes)),
@@ -76,16 +92,16 @@ impl<D: Disk, R: Runtime> Service<D, R> {
                 Ok(reply(header, &merged))
             }
             Some(Kind::DigestRange) => {
-                let request = DigestRange::from(decode::<DigestRange>(frame).map_err(malformed)?);
+                let request = DigestRange::from(decode::<DigestRange>(frame)?);
                 Ok(reply(header, &leader.digest(region, &request).await?))
             }
             Some(Kind::RewriteKey) => {
-                leader.rewrite(region, &decode::<RewriteKey>(frame).map_err(malformed)?.into()).await?;
+                leader.rewrite(region, &decode::<RewriteKey>(frame)?.into()).await?;
                 Ok(reply(header, &Done {}))
             }
             _ => {
-                let request = VerifyReplicas::from(decode::<VerifyReplicas>(frame).map_err(malformed)?);
-                let pairings = self.pairings();
+                let request = VerifyReplicas::from(decode::<VerifyReplicas>(frame)?);
+                let pairings = self.context.pairings();
                 Ok(reply(header, &leader.verify(pairings.as_ref().and_then(|all| all.name()), &request)?))
             }
         }

@@ -1,27 +1,45 @@
 //! Requests that set and report the table settings of this shard's partitions.
 
-use super::items::leader_timeout;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use bytes::Bytes;
-use evenkeel_control::commands::renew_settings;
+use crate::context::ShardContext;
+use crate::item_request::leader_timeout;
+use crate::response::{Response, reply};
+use evenkeel_control::commands;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_wire::message::{AskSettings, Done, KnownSettings, RenewSettings};
+use evenkeel_wire::message::{
+    AskSettings, ConfigureReplication, Done, KnownSettings, RenewDuties, RenewSettings,
+};
 use evenkeel_wire::{Frame, decode};
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn renew_settings(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let order = RenewSettings::from(decode::<RenewSettings>(frame).map_err(malformed)?);
-        renew_settings(&self.shard, &order, leader_timeout(&frame.header)).await?;
-        Ok(reply(&frame.header, &Done {}))
-    }
+pub(crate) async fn renew_features<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    let order = RenewDuties::from(decode::<RenewDuties>(frame)?);
+    commands::renew_features(&context.shard, &order, leader_timeout(&frame.header)).await?;
+    Ok(reply(&frame.header, &Done {}))
+}
 
-    pub(super) fn known_settings(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let asked = decode::<AskSettings>(frame).map_err(malformed)?;
-        let partition = self.partition((&asked.partition).into(), (&asked.generation).into())?;
-        if !partition.serves() {
-            return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
-        }
-        Ok(reply(&frame.header, &KnownSettings { settings: partition.settings() }))
-    }
+pub(crate) async fn configure_replication<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    let order = ConfigureReplication::from(decode::<ConfigureReplication>(frame)?);
+    let configured =
+        commands::configure_replication(&context.shard, &order, leader_timeout(&frame.header)).await?;
+    Ok(reply(&frame.header, &configured))
+}
+
+pub(super) async fn renew_settings<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    let order = RenewSettings::from(decode::<RenewSettings>(frame)?);
+    commands::renew_settings(&context.shard, &order, leader_timeout(&frame.header)).await?;
+    Ok(reply(&frame.header, &Done {}))
+}
+
+pub(super) fn known_settings<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let asked = decode::<AskSettings>(frame)?;
+    let partition = context.leader((&asked.partition).into(), (&asked.generation).into())?;
+    Ok(reply(&frame.header, &KnownSettings { settings: partition.settings() }))
 }

@@ -2,8 +2,10 @@
 //!
 //! A traced write is observed through its group's state changes, so untraced requests pay nothing.
 
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use super::items::Items;
+use crate::access::authorize;
+use crate::context::ShardContext;
+use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
 use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
@@ -26,37 +28,37 @@ const STATES_MAX: usize = 4096;
 /// The states of a group, each with the time at which it was seen first.
 type StateTimeline = Vec<(u64, Progress)>;
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+impl<D: Disk, R: Runtime> Items<D, R> {
     /// Runs a traced request.
-    pub(super) async fn traced(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let traced = decode::<Traced>(frame).map_err(malformed)?;
+    pub(super) async fn traced(&self, session: &Session, frame: &Frame) -> Response {
+        let traced = decode::<Traced>(frame)?;
         let request = open_whole(frame.body.slice_ref(&traced.frame))
             .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
-        self.authorize(session, Kind::from_number(request.header.kind), &request).await?;
-        let (began_us, began_ns) = (self.runtime.wall_ns() / 1000, self.runtime.now_ns());
-        let reads_before = self.shard.cache_counts().device_reads;
-        let (answer, seen) = match self.written(&request) {
-            Some(partition) => self.follow(self.carry_out(session, &request), &partition).await,
+        authorize(&self.context, session, Kind::from_number(request.header.kind), &request).await?;
+        let (began_us, began_ns) = (self.context.runtime.wall_ns() / 1000, self.context.runtime.now_ns());
+        let reads_before = self.context.shard.cache_counts().device_reads;
+        let (answer, seen) = match written(&self.context, &request) {
+            Some(partition) => follow(&self.context, self.carry_out(session, &request), &partition).await,
             None => (self.carry_out(session, &request).await, Vec::new()),
         };
         let mut steps = vec![TraceStep { after_ns: 0, what: "request received".to_owned() }];
         if let Some(slot) = answer.as_ref().ok().and_then(written_slot) {
             steps.extend(steps_of(slot, &seen, began_ns));
         }
-        let after_ns = self.runtime.now_ns() - began_ns;
-        let reads = self.shard.cache_counts().device_reads - reads_before;
+        let after_ns = self.context.runtime.now_ns() - began_ns;
+        let reads = self.context.shard.cache_counts().device_reads - reads_before;
         if reads > 0 {
             let what = format!("{reads} pages read from disk meanwhile, across all requests on this core");
             steps.push(TraceStep { after_ns, what });
         }
         steps.push(TraceStep { after_ns, what: outcome(&answer) });
-        let ShardAddr { node, shard } = self.identity.place;
+        let ShardAddr { node, shard } = self.context.identity.place;
         let place = format!("node {node}, shard {shard}");
-        self.node.traces.keep(&traced.id, TracePart { place, is_origin: false, began_us, steps });
+        self.context.node.traces.keep(&traced.id, TracePart { place, is_origin: false, began_us, steps });
         answer
     }
 
-    async fn carry_out(&self, session: &Session, request: &Frame) -> Result<Bytes, Rejection> {
+    async fn carry_out(&self, session: &Session, request: &Frame) -> Response {
         match Kind::from_number(request.header.kind) {
             Some(Kind::Get) => self.get(session, request).await,
             Some(Kind::Put | Kind::Delete | Kind::Update) => self.write(session, request).await,
@@ -68,68 +70,71 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             _ => Err(Rejection::new(RefusalCode::Unsupported, "only item requests can be traced")),
         }
     }
+}
 
-    /// The partition that a request writes to, if it is a write and the partition is here.
-    fn written(&self, request: &Frame) -> Option<Rc<Partition<D, R>>> {
-        let (partition, generation) = match Kind::from_number(request.header.kind)? {
-            Kind::Put => decode::<Put>(request).ok().map(|put| (&put.partition, &put.generation))?,
-            Kind::Delete => {
-                decode::<Delete>(request).ok().map(|delete| (&delete.partition, &delete.generation))?
-            }
-            Kind::Update => {
-                decode::<Update>(request).ok().map(|update| (&update.partition, &update.generation))?
-            }
-            _ => return None,
-        };
-        self.shard.serving(PartitionId::from(partition), Generation::from(generation))
-    }
+/// The partition that a request writes to, if it is a write and the partition is here.
+fn written<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    request: &Frame,
+) -> Option<Rc<Partition<D, R>>> {
+    let (partition, generation) = match Kind::from_number(request.header.kind)? {
+        Kind::Put => decode::<Put>(request).ok().map(|put| (&put.partition, &put.generation))?,
+        Kind::Delete => {
+            decode::<Delete>(request).ok().map(|delete| (&delete.partition, &delete.generation))?
+        }
+        Kind::Update => {
+            decode::<Update>(request).ok().map(|update| (&update.partition, &update.generation))?
+        }
+        _ => return None,
+    };
+    context.shard.serving(PartitionId::from(partition), Generation::from(generation))
+}
 
-    /// Awaits a response while recording each state of the partition's group.
-    async fn follow<T>(
-        &self,
-        asking: impl Future<Output = T>,
-        partition: &Partition<D, R>,
-    ) -> (T, StateTimeline) {
-        let mut asking = pin!(asking);
-        let mut seen = vec![(self.runtime.now_ns(), partition.progress())];
-        while seen.len() < STATES_MAX {
-            let last = seen.last().expect("it begins with one").1.clone();
-            let mut moving = pin!(partition.progressed(&last));
-            let next = poll_fn(|context| match asking.as_mut().poll(context) {
-                Poll::Ready(answer) => Poll::Ready(Err(answer)),
-                Poll::Pending => moving.as_mut().poll(context).map(Ok),
-            });
-            match next.await {
-                Ok(progress) => seen.push((self.runtime.now_ns(), progress)),
-                Err(answer) => {
-                    seen.push((self.runtime.now_ns(), partition.progress()));
-                    return (answer, seen);
-                }
+/// Awaits a response while recording each state of the partition's group.
+async fn follow<D: Disk, R: Runtime, T>(
+    context: &ShardContext<D, R>,
+    asking: impl Future<Output = T>,
+    partition: &Partition<D, R>,
+) -> (T, StateTimeline) {
+    let mut asking = pin!(asking);
+    let mut seen = vec![(context.runtime.now_ns(), partition.progress())];
+    while seen.len() < STATES_MAX {
+        let last = seen.last().expect("it begins with one").1.clone();
+        let mut moving = pin!(partition.progressed(&last));
+        let next = poll_fn(|context| match asking.as_mut().poll(context) {
+            Poll::Ready(answer) => Poll::Ready(Err(answer)),
+            Poll::Pending => moving.as_mut().poll(context).map(Ok),
+        });
+        match next.await {
+            Ok(progress) => seen.push((context.runtime.now_ns(), progress)),
+            Err(answer) => {
+                seen.push((context.runtime.now_ns(), partition.progress()));
+                return (answer, seen);
             }
         }
-        (asking.await, seen)
     }
+    (asking.await, seen)
+}
 
-    /// Stores a trace from another process.
-    pub(super) fn keep_trace(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let keep = decode::<KeepTrace>(frame).map_err(malformed)?;
-        match self.node.traces.keep(&keep.id, (&keep.part).into()) {
-            true => Ok(reply(&frame.header, &Done {})),
-            false => Err(Rejection::new(RefusalCode::Invalid, "the trace span is too large")),
-        }
+/// Stores a trace from another process.
+pub(super) fn keep_trace<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let keep = decode::<KeepTrace>(frame)?;
+    match context.node.traces.keep(&keep.id, (&keep.part).into()) {
+        true => Ok(reply(&frame.header, &Done {})),
+        false => Err(Rejection::new(RefusalCode::Invalid, "the trace span is too large")),
     }
+}
 
-    /// Returns this node's traces of a request.
-    pub(super) fn find_trace(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let find = decode::<FindTrace>(frame).map_err(malformed)?;
-        Ok(reply(&frame.header, &TraceParts { parts: self.node.traces.find(&find.id) }))
-    }
+/// Returns this node's traces of a request.
+pub(super) fn find_trace<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let find = decode::<FindTrace>(frame)?;
+    Ok(reply(&frame.header, &TraceParts { parts: context.node.traces.find(&find.id) }))
+}
 
-    /// The slowest requests whose origin traces this node stores.
-    pub(super) fn slowest(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let count: u32 = decode::<AskSlowest>(frame).map_err(malformed)?.count.into();
-        Ok(reply(&frame.header, &Slowest { requests: self.node.traces.slowest(count as usize) }))
-    }
+/// The slowest requests whose origin traces this node stores.
+pub(super) fn slowest<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let count: u32 = decode::<AskSlowest>(frame)?.count.into();
+    Ok(reply(&frame.header, &Slowest { requests: context.node.traces.slowest(count as usize) }))
 }
 
 /// The slot in a successful write's response.
@@ -164,7 +169,7 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
 }
 
 /// Describes the response.
-fn outcome(answer: &Result<Bytes, Rejection>) -> String {
+fn outcome(answer: &Response) -> String {
     match answer {
         Ok(frame) => format!("response sent, {} bytes", frame.len()),
         Err(Rejection::Refusal(refusal)) => format!("refused: {}", refusal.message),

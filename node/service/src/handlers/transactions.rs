@@ -2,12 +2,11 @@
 //!
 //! A transaction costs twice as much as its items alone. The prepare is charged in full; commit and abort are free.
 
-use super::items::KeyRequest;
-use super::ownership::owned_name;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use super::items::Items;
+use super::ownership::{check_prepared, owned_name};
+use crate::item_request::KeyRequest;
+use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
-use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_changes::transactions;
 use evenkeel_host::{Disk, Runtime};
@@ -27,24 +26,24 @@ fn twice(units: impl Iterator<Item = Units>) -> Units {
     units + units
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) async fn prepare(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let prepare = decode::<Prepare>(frame).map_err(malformed)?;
+impl<D: Disk, R: Runtime> Items<D, R> {
+    pub(super) async fn prepare(&self, session: &Session, frame: &Frame) -> Response {
+        let prepare = decode::<Prepare>(frame)?;
         let key = transactions::first_key(prepare)?;
         let asked = KeyRequest::new(&frame.header, &prepare.partition, &prepare.generation, key);
-        self.counts.items_wanted((&prepare.partition).into());
-        let owner = self.owner(&asked)?;
+        self.context.counts.items_wanted((&prepare.partition).into());
+        let owner = self.context.owner(&asked)?;
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
-        if self.must_pace(&owner, &frame.header, least) {
-            self.pace(&owner, &frame.header, least, PREPARE_WAIT_MAX).await?;
+        if self.admission.must_pace(&owner, &frame.header, least) {
+            self.admission.pace(&owner, &frame.header, least, PREPARE_WAIT_MAX).await?;
         }
-        let bill = self.admit(session, &owner, AccessKind::Write, least).await?;
+        let bill = self.admission.admit(session, &owner, AccessKind::Write, least).await?;
         let ask = async |owner: &Partition<D, R>| {
-            self.check_prepared(session, Kind::Prepare, owner, prepare.transaction.into()).await?;
+            check_prepared(&self.context, session, Kind::Prepare, owner, prepare.transaction.into()).await?;
             let name = owned_name(session, (&prepare.request).into());
             Ok::<_, Rejection>(transactions::prepare_in(owner, prepare, name).await?)
         };
-        let outcome = self.ask_owner(session, &asked, owner, ask).await?;
+        let outcome = self.context.ask_owner(session, &asked, owner, ask).await?;
         let sizes = outcome.sizes();
         // No sizes means that it was already charged.
         if let Some(bill) = bill.filter(|_| !sizes.is_empty()) {
@@ -53,32 +52,32 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Ok(reply(&frame.header, &outcome.answer()))
     }
 
-    pub(super) async fn finish(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let finish = Finish::from(decode::<Finish>(frame).map_err(malformed)?);
+    pub(super) async fn finish(&self, session: &Session, frame: &Frame) -> Response {
+        let finish = Finish::from(decode::<Finish>(frame)?);
         let asked = KeyRequest::new(&frame.header, finish.partition, finish.generation, finish.key);
-        let owner = self.owner(&asked)?;
+        let owner = self.context.owner(&asked)?;
         let ask = async |owner: &Partition<D, R>| {
-            self.check_prepared(session, Kind::Finish, owner, finish.transaction).await?;
+            check_prepared(&self.context, session, Kind::Finish, owner, finish.transaction).await?;
             Ok::<_, Rejection>(transactions::finish_in(owner, &finish).await?)
         };
-        self.ask_owner(session, &asked, owner, ask).await?;
+        self.context.ask_owner(session, &asked, owner, ask).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(super) async fn get_together(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
-        let wanted = decode::<GetTogether>(frame).map_err(malformed)?;
+    pub(super) async fn get_together(&self, session: &Session, frame: &Frame) -> Response {
+        let wanted = decode::<GetTogether>(frame)?;
         if wanted.keys.len() > TRANSACTION_ITEMS_MAX {
             let message = format!("a transaction can read at most {TRANSACTION_ITEMS_MAX} items");
             return Err(Rejection::new(RefusalCode::Invalid, message));
         }
         let key = wanted.keys.first().map(|key| &key[..]).unwrap_or_default();
         let asked = KeyRequest::new(&frame.header, &wanted.partition, &wanted.generation, key);
-        self.counts.items_wanted((&wanted.partition).into());
-        let owner = self.owner(&asked)?;
+        self.context.counts.items_wanted((&wanted.partition).into());
+        let owner = self.context.owner(&asked)?;
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
-        let bill = self.admit(session, &owner, AccessKind::Read, least).await?;
+        let bill = self.admission.admit(session, &owner, AccessKind::Read, least).await?;
         let ask = async |owner: &Partition<D, R>| transactions::get_together_in(owner, wanted).await;
-        let together = self.ask_owner(session, &asked, owner, ask).await?;
+        let together = self.context.ask_owner(session, &asked, owner, ask).await?;
         if let Some(bill) = bill {
             let sizes = together.items.iter().map(|(_, item)| item.as_deref().map_or(0, stored_item_bytes));
             bill.pay(key, twice(sizes.map(|bytes| read_units(bytes, true))));

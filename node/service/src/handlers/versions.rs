@@ -1,8 +1,7 @@
 //! Protocol and WAL format versions, for rolling upgrades.
 
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
-use bytes::Bytes;
+use crate::context::ShardContext;
+use crate::response::{Rejection, Response, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_storage::{AdoptError, LOG_VERSION, Refused};
 use evenkeel_wire::message::{AdoptFormats, AskVersions, Done, Versions};
@@ -16,37 +15,38 @@ const AGAIN_AFTER: Duration = Duration::from_millis(5);
 const _: () =
     assert!(LOG_VERSION == 7, "raise `REQUESTS.highest` with each WAL version, then update this check");
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn versions(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        decode::<AskVersions>(frame).map_err(malformed)?;
-        let mut versions = Versions::own(self.shard.log_version());
-        if let Some(commit) = self.node.commit {
-            versions.program.extend(["+", commit]);
-        }
-        Ok(reply(&frame.header, &versions))
+pub(super) fn versions<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    decode::<AskVersions>(frame)?;
+    let mut versions = Versions::own(context.shard.log_version());
+    if let Some(commit) = context.node.commit {
+        versions.program.extend(["+", commit]);
     }
+    Ok(reply(&frame.header, &versions))
+}
 
-    /// Switches the WAL to the latest format, then notifies the other cores.
-    pub(super) async fn adopt_formats(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        decode::<AdoptFormats>(frame).map_err(malformed)?;
-        let adopting = async {
-            loop {
-                match self.shard.adopt_log_version().await {
-                    Err(AdoptError::Refused(Refused::Busy)) => self.runtime.sleep(AGAIN_AFTER).await,
-                    settled => return settled,
-                }
+/// Switches the WAL to the latest format, then notifies the other cores.
+pub(super) async fn adopt_formats<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    decode::<AdoptFormats>(frame)?;
+    let adopting = async {
+        loop {
+            match context.shard.adopt_log_version().await {
+                Err(AdoptError::Refused(Refused::Busy)) => context.runtime.sleep(AGAIN_AFTER).await,
+                settled => return settled,
             }
+        }
+    };
+    let given = Duration::from_micros(frame.header.timeout_us) / 2;
+    let adopted = context.runtime.within(given, adopting).await;
+    adopted.unwrap_or(Err(AdoptError::Refused(Refused::Busy))).map_err(|error| {
+        let code = match error {
+            AdoptError::Refused(_) => RefusalCode::Overloaded,
+            AdoptError::Log(_) => RefusalCode::Failed,
         };
-        let given = Duration::from_micros(frame.header.timeout_us) / 2;
-        let adopted = self.runtime.within(given, adopting).await;
-        adopted.unwrap_or(Err(AdoptError::Refused(Refused::Busy))).map_err(|error| {
-            let code = match error {
-                AdoptError::Refused(_) => RefusalCode::Overloaded,
-                AdoptError::Log(_) => RefusalCode::Failed,
-            };
-            Rejection::new(code, format!("cannot switch to the latest log format yet: {error}"))
-        })?;
-        self.transport.announce_log_version(self.shard.log_version());
-        Ok(reply(&frame.header, &Done {}))
-    }
+        Rejection::new(code, format!("cannot switch to the latest log format yet: {error}"))
+    })?;
+    context.transport.announce_log_version(context.shard.log_version());
+    Ok(reply(&frame.header, &Done {}))
 }

@@ -1,6 +1,6 @@
 //! One partition's load and hot keys on this core.
 
-use super::RequestTally;
+use super::outcome::RequestTally;
 use evenkeel_admission::{AccessKind, Allocation, Headroom, Heat, HeatAnalysis, Verdict};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, Throughput, WARM_ON_DEMAND};
 use evenkeel_model::units::Usage;

@@ -1,7 +1,7 @@
 //! Table quotas for native clients. They bypass routers, so the serving core meters their usage against its own quota.
 
-use super::Throttled;
 use super::load_monitor::LoadMonitor;
+use super::outcome::Throttled;
 use evenkeel_admission::{AccessKind, LocalBuckets};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionSettings;

@@ -4,7 +4,8 @@
 //! The registered nodes decide. While a cluster forms there are none, and a node must agree with any other.
 
 use crate::KeyManager;
-use crate::service::Service;
+use crate::context::ShardContext;
+use crate::node_rows::{node_rows, read_node_rows};
 use evenkeel_control::registration::RegistrationError;
 use evenkeel_control::{REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
 use evenkeel_host::{Disk, Runtime};
@@ -12,39 +13,38 @@ use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::message::{AskKeyProof, KeyProof, is_encrypted_store};
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
-use std::rc::Rc;
 
 /// Returns once the node may register. If that takes long, periodically calls `waits` with the unreachable nodes.
 pub(super) async fn check<D: Disk, R: Runtime>(
-    service: &Rc<Service<D, R>>,
+    context: &ShardContext<D, R>,
     keys: &dyn KeyManager,
     waits: impl Fn(&[ShardAddr]),
 ) -> Result<(), RegistrationError> {
-    let mut report_at_ns = service.runtime.now_ns() + REGISTER_TIMEOUT.as_nanos() as u64;
+    let mut report_at_ns = context.runtime.now_ns() + REGISTER_TIMEOUT.as_nanos() as u64;
     loop {
-        match attempt(service, keys).await {
+        match attempt(context, keys).await {
             Ok(verdict) => return verdict,
-            Err(silent) if service.runtime.now_ns() >= report_at_ns => {
-                report_at_ns = service.runtime.now_ns() + REGISTER_REMINDER.as_nanos() as u64;
+            Err(silent) if context.runtime.now_ns() >= report_at_ns => {
+                report_at_ns = context.runtime.now_ns() + REGISTER_REMINDER.as_nanos() as u64;
                 waits(&silent);
             }
             Err(_) => {}
         }
-        service.runtime.sleep(REGISTER_PAUSE).await;
+        context.runtime.sleep(REGISTER_PAUSE).await;
     }
 }
 
 /// The verdict, or else the shards that it waits for.
 async fn attempt<D: Disk, R: Runtime>(
-    service: &Rc<Service<D, R>>,
+    context: &ShardContext<D, R>,
     keys: &dyn KeyManager,
 ) -> Result<Result<(), RegistrationError>, Vec<ShardAddr>> {
-    let own = service.identity.place.node;
-    let Some(rows) = registered(service).await else {
-        return Err(service
+    let own = context.identity.place.node;
+    let Some(rows) = registered(context).await else {
+        return Err(context
             .catalogue()
             .into_iter()
-            .filter(|&at| service.transport.failure(at).is_some())
+            .filter(|&at| context.transport.failure(at).is_some())
             .collect());
     };
     if rows.iter().any(|row| row.id == own) {
@@ -53,15 +53,15 @@ async fn attempt<D: Disk, R: Runtime>(
     let has_key = |row: &&NodeRow| {
         is_encrypted_store(row.store)
             && row.life != NodeStatus::Gone
-            && service.identity.replaces != Some(row.id)
+            && context.identity.replaces != Some(row.id)
     };
     let others: Vec<NodeId> = match rows.is_empty() {
-        true => service.catalogue().iter().map(|at| at.node).filter(|&node| node != own).collect(),
+        true => context.catalogue().iter().map(|at| at.node).filter(|&node| node != own).collect(),
         false => rows.iter().filter(has_key).map(|row| row.id).collect(),
     };
     let (mut silent, mut differing) = (Vec::new(), None);
     for place in others.into_iter().map(|node| ShardAddr { node, shard: ShardId(0) }) {
-        match agrees(service, keys, place).await {
+        match agrees(context, keys, place).await {
             Some(true) => return Ok(Ok(())),
             Some(false) => differing = Some(place.node),
             None => silent.push(place),
@@ -82,17 +82,17 @@ async fn attempt<D: Disk, R: Runtime>(
 }
 
 /// The catalogue's nodes, if its leader responds.
-async fn registered<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) -> Option<Vec<NodeRow>> {
-    super::read_node_rows(&service.ask_leader(&mut None, &super::node_rows(true), Kind::Page).await?)
+async fn registered<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> Option<Vec<NodeRow>> {
+    read_node_rows(&context.ask_leader(&mut None, &node_rows(true), Kind::Page).await?)
 }
 
 /// Whether this node has another node's root key. A plaintext node or an earlier release raises no objection.
 async fn agrees<D: Disk, R: Runtime>(
-    service: &Rc<Service<D, R>>,
+    context: &ShardContext<D, R>,
     keys: &dyn KeyManager,
     place: ShardAddr,
 ) -> Option<bool> {
-    let response = service.ask_shard(place, &AskKeyProof {}).await?;
+    let response = context.ask_shard(place, &AskKeyProof {}).await?;
     if let Ok(refusal) = decode::<Refusal>(&response) {
         return (u16::from(refusal.code) == RefusalCode::Unsupported as u16).then_some(true);
     }

@@ -1,9 +1,9 @@
 //! Combines the heartbeats, or the quota requests, of a node's shards in one message. The shards start together, so
 //! their rounds nearly coincide.
 
-use super::{Call, Relay, seal};
-use crate::heartbeat::refusal_code;
-use crate::transport::refusal_text;
+use super::Relay;
+use super::inbox::Call;
+use crate::transport::{refusal_code, refusal_text, seal};
 use bytes::Bytes;
 use evenkeel_control::CallError;
 use evenkeel_host::Runtime;
@@ -11,10 +11,8 @@ use evenkeel_host::join::all;
 use evenkeel_model::ShardAddr;
 use evenkeel_wire::message::{HealthReportAck, RequestBatch, ResponseBatch};
 use evenkeel_wire::{Frame, Kind, RefusalCode, decode, encode, frame};
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Notify;
 
 /// How long a heartbeat waits for those of the other shards.
 const HEARTBEAT_LINGER: Duration = Duration::from_millis(100);
@@ -22,13 +20,6 @@ const HEARTBEAT_LINGER: Duration = Duration::from_millis(100);
 const QUOTA_LINGER: Duration = Duration::from_millis(10);
 /// A batch is sent once it has this size, and a request of this size is sent alone.
 const BATCH_BYTES: usize = 1 << 20;
-
-/// Calls of one kind to one destination.
-#[derive(Default)]
-pub(super) struct Batch {
-    calls: RefCell<Vec<Call>>,
-    full: Notify,
-}
 
 impl<R: Runtime> Relay<R> {
     /// How long a call may wait for others, if it is batched. A node that is still joining does not wait.
@@ -73,6 +64,7 @@ impl<R: Runtime> Relay<R> {
             Ok(None) => return drop(all(calls.into_iter().map(|call| self.forward(call))).await),
             Err(error) => vec![Err(error); calls.len()],
         };
+        assert_eq!(results.len(), calls.len(), "each call gets its own response");
         for (call, result) in calls.into_iter().zip(results) {
             let _ = call.reply.send(Some(result));
         }

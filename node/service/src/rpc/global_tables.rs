@@ -1,6 +1,6 @@
 //! The control plane's client for other regions and for the partitions of global tables.
 
-use crate::service::Service;
+use crate::gateway::Gateway;
 use crate::settings::LiveSettings;
 use evenkeel_archive::{RebuildError, RebuildRequest, StoreProxy, names};
 use evenkeel_control::{CallError, RegionReply, Regions, Reply};
@@ -18,13 +18,13 @@ use std::time::Duration;
 
 /// Valid while its service runs.
 pub(crate) struct GlobalTableClient<D: Disk, R: Runtime> {
-    pub service: Weak<Service<D, R>>,
+    pub gateway: Weak<Gateway<D, R>>,
     pub settings: Arc<LiveSettings>,
 }
 
 impl<D: Disk, R: Runtime> GlobalTableClient<D, R> {
-    fn service(&self) -> Result<Rc<Service<D, R>>, RegionError> {
-        self.service.upgrade().ok_or_else(|| RegionError::Unreachable("this shard is stopping".to_owned()))
+    fn gateway(&self) -> Result<Rc<Gateway<D, R>>, RegionError> {
+        self.gateway.upgrade().ok_or_else(|| RegionError::Unreachable("this shard is stopping".to_owned()))
     }
 
     async fn ask<T>(
@@ -34,8 +34,8 @@ impl<D: Disk, R: Runtime> GlobalTableClient<D, R> {
         read: fn(&Frame) -> Option<T>,
     ) -> Result<T, CallError> {
         let unreachable = || CallError::Unreachable { place, reason: "no response".to_owned() };
-        let service = self.service.upgrade().ok_or_else(unreachable)?;
-        let response = service.ask_shard(place, request).await.ok_or_else(unreachable)?;
+        let gateway = self.gateway.upgrade().ok_or_else(unreachable)?;
+        let response = gateway.context.ask_shard(place, request).await.ok_or_else(unreachable)?;
         read(&response).ok_or_else(|| CallError::Refused { place, message: reason(&response) })
     }
 }
@@ -46,11 +46,11 @@ impl<D: Disk, R: Runtime> Regions for GlobalTableClient<D, R> {
     }
 
     fn local_region(&self) -> Option<String> {
-        self.service.upgrade()?.pairings()?.name().map(str::to_owned)
+        self.gateway.upgrade()?.context.pairings()?.name().map(str::to_owned)
     }
 
     fn check_pairing<'a>(&'a self, region: &'a str, table: &'a str) -> RegionReply<'a, ()> {
-        Box::pin(async move { self.service()?.pairings_for(region, Some(table)).await.map(drop) })
+        Box::pin(async move { self.gateway()?.pairings_for(region, Some(table)).await.map(drop) })
     }
 
     fn call<'a>(
@@ -63,7 +63,7 @@ impl<D: Disk, R: Runtime> Regions for GlobalTableClient<D, R> {
         Box::pin(async move {
             let call = ReplicaCall { region: String::new(), table: String::new(), request };
             let response =
-                self.service()?.call_region(region, table, TrafficClass::Control, timeout, &call).await?;
+                self.gateway()?.call_region(region, table, TrafficClass::Control, timeout, &call).await?;
             let refused = |_| {
                 RegionError::Unreachable(format!("region {region} responded: {:.512}", reason(&response)))
             };
@@ -96,12 +96,13 @@ impl<D: Disk, R: Runtime> Regions for GlobalTableClient<D, R> {
     fn store_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()> {
         Box::pin(async move {
             let failed = |message| CallError::InProgress { place: own, message };
-            let service = self.service().map_err(|error| failed(error.to_string()))?;
-            let store = service
+            let gateway = self.gateway().map_err(|error| failed(error.to_string()))?;
+            let store = gateway
+                .context
                 .archive
                 .store_proxy()
                 .ok_or_else(|| failed("archiving has not started".to_owned()))?;
-            put_backup(&store, service.identity.cluster, backup)
+            put_backup(&store, gateway.context.identity.cluster, backup)
                 .await
                 .map_err(|error| failed(error.to_string()))
         })

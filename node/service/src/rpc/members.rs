@@ -1,7 +1,7 @@
 //! The control plane's RPC client for replicas on other shards.
 
 use crate::archive::{NoArchive, ShardArchive};
-use crate::service::CATALOGUE_GENERATION;
+use crate::identity::CATALOGUE_GENERATION;
 use crate::transport::Transport;
 use evenkeel_archive::ArchiverError;
 use evenkeel_control::{CallError, MemberState, Members, Nodes, Reply};
@@ -155,7 +155,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
                 return self.order(at, order).await;
             }
             let archiver = self.archive.archiver().map_err(|none| none.at(at))?;
-            archiver.archive_up_to(order).await.map_err(|unfinished| unfinished_at(at, &unfinished))
+            archiver.waiters.archive_up_to(order).await.map_err(|unfinished| unfinished_at(at, &unfinished))
         })
     }
 
@@ -167,7 +167,7 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
             // A permanent error would abort the restore, and this core may soon archive again.
             let not_yet = |none: NoArchive| CallError::InProgress { place: at, message: none.to_string() };
             let archiver = self.archive.archiver().map_err(not_yet)?;
-            let begun = archiver.begin_with_content(order.row, &order.source);
+            let begun = archiver.loads.begin_with_content(order.row, &order.source);
             begun.map_err(|unfinished| unfinished_at(at, &unfinished))
         })
     }

@@ -1,14 +1,15 @@
 //! The RPC client that keeps a partition map current, from other maps, the nodes' leaders and the catalogue.
 
-use crate::rpc::{ask_in_turn, leader};
-use crate::service::CATALOGUE_GENERATION;
-use crate::transport::Transport;
+use crate::identity::CATALOGUE_GENERATION;
+use crate::transport::{Transport, ask_in_turn};
 use evenkeel_control::metadata::{LedGroups, Sources};
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot};
 use evenkeel_partition::{RangeRequest, ReadError, Shard};
-use evenkeel_wire::message::{AskLed, CompareMaps, LedResponse, MapsCompared, Page, Range, Redirect};
+use evenkeel_wire::message::{
+    AskLed, CompareMaps, LedResponse, MapsCompared, Page, Range, Redirect, named_leader,
+};
 use evenkeel_wire::{DecodeError, Kind, decode};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -118,7 +119,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
         let answer = self.transport.ask(place, &range).await.map_err(|_| None::<ShardAddr>)?;
         match decode::<Page>(&answer) {
             Ok(page) => Ok((&page.applied).into()),
-            Err(_) => Err(decode::<Redirect>(&answer).ok().and_then(leader)),
+            Err(_) => Err(decode::<Redirect>(&answer).ok().and_then(named_leader)),
         }
     }
 }

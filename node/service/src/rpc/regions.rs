@@ -1,13 +1,15 @@
 //! Connects the data plane of global tables to the gateways: calls to other regions, and the routing of their
 //! requests to local partitions. A sender knows nothing of the receiver's partitions.
 
+use super::workers::WorkerClient;
 use super::workers::decode_reply;
-use crate::gateway::Origin;
+use crate::context::ShardContext;
+use crate::gateway::{Gateway, Origin};
 use crate::limits::PEER_CALL_TIMEOUT;
-use crate::response::{Rejection, malformed, reply};
-use crate::service::Service;
+use crate::response::{Rejection, Response, reply};
 use crate::settings::LiveSettings;
 use bytes::Bytes;
+use evenkeel_changes::routes::Routes;
 use evenkeel_changes::{Owner, TableRef, WorkerReply};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
@@ -28,14 +30,14 @@ const ATTEMPTS_MAX: usize = 4;
 const FAN_OUT_MAX: usize = 64;
 
 /// One core's client for other regions, valid while its service runs.
-pub(crate) struct RegionClient<D: Disk, R: Runtime>(pub Weak<Service<D, R>>, pub Arc<LiveSettings>);
+pub(crate) struct RegionClient<D: Disk, R: Runtime>(pub Weak<Gateway<D, R>>, pub Arc<LiveSettings>);
 
 impl<D: Disk, R: Runtime> Environment for RegionClient<D, R> {
     fn call<'a>(&'a self, region: &'a str, table: &'a str, timeout: Duration, request: Bytes) -> Reply<'a> {
         Box::pin(async move {
-            let service =
+            let gateway =
                 self.0.upgrade().ok_or_else(|| CallError::Failed("the node is stopping".to_owned()))?;
-            let response = match service
+            let response = match gateway
                 .call_region_encoded(region, table, TrafficClass::Bulk, timeout, request)
                 .await
             {
@@ -71,14 +73,20 @@ fn no_leader(table: &str) -> Rejection {
     Rejection::new(RefusalCode::Overloaded, format!("a partition of table {table} has no reachable leader"))
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// Routes the requests of other regions.
+pub(crate) struct RegionRouter<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    routes: Routes<WorkerClient<D, R>>,
+}
+
+impl<D: Disk, R: Runtime> RegionRouter<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
+        Self { routes: Routes::new(Rc::new(WorkerClient(Rc::downgrade(&context)))), context }
+    }
+
     /// Divides another region's rows among the partitions that own them.
-    pub(crate) async fn route_rows(
-        self: &Rc<Self>,
-        origin: &Origin,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        let request = decode::<MergeRows>(frame).map_err(malformed)?;
+    pub(crate) async fn route_rows(&self, origin: &Origin, frame: &Frame) -> Response {
+        let request = decode::<MergeRows>(frame)?;
         let (link, is_resync) = ((&request.link).into(), request.is_resync);
         let mut rows: Vec<ReplicatedRow<'_>> = request.rows.iter().map(ReplicatedRow::from).collect();
         rows.sort_by_key(|row| row.key);
@@ -102,9 +110,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             for (response, (_, rows)) in at_most(FAN_OUT_MAX, merges).await.into_iter().zip(&groups) {
                 match response? {
                     // Any partition's floor is a horizon of the whole table.
-                    Some(merged) => {
-                        floor = floor.max((&decode::<RowsMerged>(&merged).map_err(malformed)?.floor).into())
-                    }
+                    Some(merged) => floor = floor.max((&decode::<RowsMerged>(&merged)?.floor).into()),
                     None => pending.push(rows),
                 }
             }
@@ -115,38 +121,27 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         Err(no_leader(&origin.table))
     }
 
-    pub(crate) async fn route_digest(
-        self: &Rc<Self>,
-        origin: &Origin,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        let request = DigestRange::from(decode::<DigestRange>(frame).map_err(malformed)?);
+    pub(crate) async fn route_digest(&self, origin: &Origin, frame: &Frame) -> Response {
+        let request = DigestRange::from(decode::<DigestRange>(frame)?);
         let response =
             self.call_owner(&origin.region, &origin.table, &request.lower, &encode(&request, 0, 0)).await?;
-        Ok(reply(&frame.header, &RangeDigest::from(decode::<RangeDigest>(&response).map_err(malformed)?)))
+        Ok(reply(&frame.header, &RangeDigest::from(decode::<RangeDigest>(&response)?)))
     }
 
-    pub(crate) async fn route_rewrite(
-        self: &Rc<Self>,
-        origin: &Origin,
-        frame: &Frame,
-    ) -> Result<Bytes, Rejection> {
-        let request = RewriteKey::from(decode::<RewriteKey>(frame).map_err(malformed)?);
+    pub(crate) async fn route_rewrite(&self, origin: &Origin, frame: &Frame) -> Response {
+        let request = RewriteKey::from(decode::<RewriteKey>(frame)?);
         self.call_owner(&origin.region, &origin.table, &request.key, &encode(&request, 0, 0)).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
-    pub(crate) async fn route_verification(self: &Rc<Self>, frame: &Frame) -> Result<Bytes, Rejection> {
-        let request = VerifyReplicas::from(decode::<VerifyReplicas>(frame).map_err(malformed)?);
+    pub(crate) async fn route_verification(&self, frame: &Frame) -> Response {
+        let request = VerifyReplicas::from(decode::<VerifyReplicas>(frame)?);
         let response = self.call_owner("", &request.table, &request.from, &encode(&request, 0, 0)).await?;
-        Ok(reply(
-            &frame.header,
-            &VerifyProgress::from(decode::<VerifyProgress>(&response).map_err(malformed)?),
-        ))
+        Ok(reply(&frame.header, &VerifyProgress::from(decode::<VerifyProgress>(&response)?)))
     }
 
     async fn call_owner(
-        self: &Rc<Self>,
+        &self,
         region: &str,
         table: &str,
         key: &[u8],
@@ -162,7 +157,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     async fn locate(&self, table: &str, key: &[u8]) -> Result<Rc<PartitionLocation>, Rejection> {
-        match self.region_routes.owner(TableRef { name: table, id: None }, key).await {
+        match self.routes.owner(TableRef { name: table, id: None }, key).await {
             Owner::At(owner) => Ok(owner),
             Owner::NoTable => {
                 Err(Rejection::new(RefusalCode::TableNotFound, format!("table {table} does not exist")))
@@ -173,7 +168,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Sends a request once. Returns `None` if the route was outdated, and corrects the cache.
     async fn call_partition(
-        self: &Rc<Self>,
+        &self,
         region: &str,
         table: &str,
         owner: &PartitionLocation,
@@ -182,19 +177,18 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Result<Option<Frame>, Rejection> {
         let (partition, generation) = (owner.word.partition, owner.word.generation);
         let message = ToPartition { partition, generation, key, region: region.to_owned(), request };
-        let observe = |reply: WorkerReply| {
-            self.region_routes.observe(TableRef { name: table, id: None }, owner, &reply)
-        };
+        let observe =
+            |reply: WorkerReply| self.routes.observe(TableRef { name: table, id: None }, owner, &reply);
         let call = async {
             match *owner.copies.first()? {
                 // In a task of its own, so that a timeout does not cancel a merge.
-                leader if leader == self.identity.place => {
-                    Rc::clone(self).serve_sibling(encode(&message, 0, 0)).await
+                leader if leader == self.context.identity.place => {
+                    self.context.serve_sibling(encode(&message, 0, 0)).await
                 }
-                leader => self.transport.ask(leader, &message).await.ok(),
+                leader => self.context.transport.ask(leader, &message).await.ok(),
             }
         };
-        let Some(response) = self.runtime.within(PEER_CALL_TIMEOUT, call).await.flatten() else {
+        let Some(response) = self.context.runtime.within(PEER_CALL_TIMEOUT, call).await.flatten() else {
             observe(WorkerReply::Silent);
             // Not transient: prompt retries would hold the sender's memory for several timeouts.
             let message = format!("the leader of partition {partition} of table {table} does not respond");
@@ -203,13 +197,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         match (Kind::from_number(response.header.kind), refusal(&response)) {
             (Some(Kind::Redirect | Kind::LookupResponse), _)
             | (_, Some((RefusalCode::WrongPartition, _))) => {
-                observe(decode_reply(&response, &self.identity.nodes).unwrap_or(WorkerReply::Silent));
+                observe(decode_reply(&response, &self.context.identity.nodes).unwrap_or(WorkerReply::Silent));
                 Ok(None)
             }
             (_, Some((code, message))) => {
                 if !is_transient(code) {
                     // The route may be that of an earlier table of this name.
-                    self.region_routes.forget_table(table);
+                    self.routes.forget_table(table);
                 }
                 Err(Rejection::new(code, message))
             }

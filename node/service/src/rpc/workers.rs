@@ -1,7 +1,7 @@
 //! The RPC client of the index, TTL and transaction workers.
 
+use crate::context::ShardContext;
 use crate::limits::PEER_CALL_TIMEOUT;
-use crate::service::Service;
 use evenkeel_changes::{Owner, Reply, TableRef, Transport, WorkerReply, WorkerRequest};
 use evenkeel_control::Nodes;
 use evenkeel_host::{Disk, Runtime};
@@ -14,15 +14,15 @@ use evenkeel_wire::{DecodeError, Frame, Kind, Refusal, RefusalCode, decode};
 use std::rc::{Rc, Weak};
 
 /// One core's client for the others, valid while its service runs.
-pub struct WorkerClient<D: Disk, R: Runtime>(pub Weak<Service<D, R>>);
+pub struct WorkerClient<D: Disk, R: Runtime>(pub Weak<ShardContext<D, R>>);
 
 impl<D: Disk, R: Runtime> Transport for WorkerClient<D, R> {
     fn find<'a>(&'a self, table: TableRef<'a>, key: &'a [u8]) -> Reply<'a, Owner> {
         Box::pin(async move {
-            let Some(service) = self.0.upgrade() else { return Owner::Unknown };
-            match look_up(&service, false, table, key).await {
+            let Some(context) = self.0.upgrade() else { return Owner::Unknown };
+            match look_up(&context, false, table, key).await {
                 // A newly created table may not be in the map yet.
-                Owner::NoTable => look_up(&service, true, table, key).await,
+                Owner::NoTable => look_up(&context, true, table, key).await,
                 found => found,
             }
         })
@@ -30,20 +30,20 @@ impl<D: Disk, R: Runtime> Transport for WorkerClient<D, R> {
 
     fn ask<'a>(&'a self, at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
         Box::pin(async move {
-            let Some(service) = self.0.upgrade() else { return WorkerReply::Silent };
+            let Some(context) = self.0.upgrade() else { return WorkerReply::Silent };
             let asking = async {
                 match &asked {
-                    WorkerRequest::Take(batch) => service.ask_shard(at, batch).await,
-                    WorkerRequest::Feed(question) => service.ask_shard(at, question).await,
-                    WorkerRequest::Finish(order) => service.ask_shard(at, order).await,
-                    WorkerRequest::Get(get) => service.ask_shard(at, get).await,
-                    WorkerRequest::Update(update) => service.ask_shard(at, update).await,
-                    WorkerRequest::Delete(delete) => service.ask_shard(at, delete).await,
-                    WorkerRequest::Clock => service.ask_shard(at, &AskClock {}).await,
+                    WorkerRequest::Take(batch) => context.ask_shard(at, batch).await,
+                    WorkerRequest::Feed(question) => context.ask_shard(at, question).await,
+                    WorkerRequest::Finish(order) => context.ask_shard(at, order).await,
+                    WorkerRequest::Get(get) => context.ask_shard(at, get).await,
+                    WorkerRequest::Update(update) => context.ask_shard(at, update).await,
+                    WorkerRequest::Delete(delete) => context.ask_shard(at, delete).await,
+                    WorkerRequest::Clock => context.ask_shard(at, &AskClock {}).await,
                 }
             };
-            let answer = service.runtime.within(PEER_CALL_TIMEOUT, asking).await.flatten();
-            let told = answer.map(|answer| decode_reply(&answer, &service.identity.nodes));
+            let answer = context.runtime.within(PEER_CALL_TIMEOUT, asking).await.flatten();
+            let told = answer.map(|answer| decode_reply(&answer, &context.identity.nodes));
             told.map_or(WorkerReply::Silent, |told| {
                 told.unwrap_or(WorkerReply::Refused(RefusalCode::Invalid))
             })
@@ -53,19 +53,19 @@ impl<D: Disk, R: Runtime> Transport for WorkerClient<D, R> {
 
 /// Asks the cores that hold the catalogue, which know all tables, until one answers.
 async fn look_up<D: Disk, R: Runtime>(
-    service: &Rc<Service<D, R>>,
+    context: &ShardContext<D, R>,
     is_sure: bool,
     table: TableRef<'_>,
     key: &[u8],
 ) -> Owner {
     let question = Lookup { table: table.name, sought: LookupTarget::Owner, key };
     let question = LookUps { is_sure, asked: vec![question] };
-    let mut holders = service.catalogue();
-    holders.sort_by_key(|holder| *holder != service.identity.place);
+    let mut holders = context.catalogue();
+    holders.sort_by_key(|holder| *holder != context.identity.place);
     for holder in holders {
-        let answer = service.ask_shard(holder, &question).await;
+        let answer = context.ask_shard(holder, &question).await;
         if let Some(found) = answer.as_ref().and_then(|answer| decode::<LookupResponse>(answer).ok()) {
-            return owner_in(found, table, &service.identity.nodes);
+            return owner_in(found, table, &context.identity.nodes);
         }
     }
     Owner::Unknown

@@ -1,14 +1,15 @@
 //! Point reads that complete at once, because everything they need is in memory. They pin nothing and copy nothing.
 
-use super::{Engine, LatestImage};
+use super::LatestImage;
+use super::read::ItemReader;
 use crate::tree;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_model::item::packed::{unpacked, unpacked_shared};
 use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Passes the applied image of a key to `read`. Returns `None` if [`Engine::get`] would wait or fail.
+impl<D: Disk, R: Runtime> ItemReader<D, R> {
+    /// Passes the applied image of a key to `read`. Returns `None` if [`crate::ItemReader::get`] would wait or fail.
     pub fn try_get<T>(
         &self,
         id: PartitionId,
@@ -16,24 +17,24 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         read: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
         let (entry, root) = {
-            let partitions = self.inner.partitions.borrow();
+            let partitions = self.state.partitions.borrow();
             let content = &partitions.get(id)?.content;
             (content.memtable().get(key).cloned(), content.tree())
         };
         let read = |image: Option<&[u8]>| read(image.map(unpacked).as_deref());
         match (entry, root) {
-            (None, Some(root)) => tree::try_get(&self.inner.pages, &root, key, read),
+            (None, Some(root)) => tree::try_get(&self.state.pages, &root, key, read),
             (entry, _) => Some(read(entry.flatten().as_deref())),
         }
     }
 
-    /// The result of [`Engine::newest`], unless that would wait or fail.
+    /// The result of [`crate::ItemReader::newest`], unless that would wait or fail.
     pub fn try_newest(&self, id: PartitionId, key: &[u8]) -> Option<LatestImage> {
-        let partitions = self.inner.partitions.borrow();
+        let partitions = self.state.partitions.borrow();
         let content = &partitions.get(id)?.content;
         let flushed = |image: Option<&[u8]>| LatestImage { image: image.map(Rc::from), pending: None };
         let newest = match (content.newest(key), content.tree()) {
-            (None, Some(root)) => tree::try_get(&self.inner.pages, &root, key, flushed)?,
+            (None, Some(root)) => tree::try_get(&self.state.pages, &root, key, flushed)?,
             (newest, _) => newest.unwrap_or_default(),
         };
         Some(LatestImage { image: newest.image.map(unpacked_shared), ..newest })

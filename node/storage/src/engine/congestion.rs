@@ -1,7 +1,7 @@
 //! Tells writers when to wait, before the engine would have to reject them.
 
 use super::Engine;
-use super::append::can_move;
+use super::records::can_move;
 use crate::Refused;
 use crate::limits::PENDING_MEMORY_PART;
 use crate::wal::log::Class;
@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Whether a new write should wait for a flush or for WAL writes. False on a full disk, where waiting cannot help.
     #[inline]
     pub fn is_congested(&self, id: PartitionId, demand: WriteDemand) -> bool {
-        let (partitions, log) = (self.inner.partitions.borrow(), self.inner.log.borrow());
+        let (partitions, log) = (self.inner.state.partitions.borrow(), self.inner.state.log.borrow());
         let (WriteDemand::Light(bytes) | WriteDemand::Heavy(bytes)) = demand;
         let is_heavy = matches!(demand, WriteDemand::Heavy(_));
         let is_queue_long = |divisor| log.queued_frames() > log.config().frames_queued_max / divisor;
@@ -40,10 +40,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             || pins_memory()
             || partitions.awaits_flush(id, bytes, is_heavy)
             || log.ring.is_nearly_full() && lacks_segments();
-        if !is_congested || self.inner.upkeep.is_out_of_space() || log.ring.is_starved() {
+        if !is_congested || self.inner.schedule.is_out_of_space() || log.ring.is_starved() {
             return false;
         }
-        self.wake_upkeep();
+        self.inner.schedule.wake_upkeep();
         true
     }
 }

@@ -3,7 +3,7 @@
 //! A comparison outlasts later flushes, which free the previous tree's pages. On request, the next consistency point's
 //! tree is therefore pinned until the caller releases it.
 
-use super::{ConsistencyPoint, Engine};
+use super::ConsistencyPoint;
 use crate::{
     space::{Page, PageKind, PageReference, Pages, Pin, RootReference},
     tree::{TreeError, compare::Side},
@@ -21,8 +21,8 @@ pub struct ConsistencyTree<D: Disk, R: Runtime> {
     pub mark: ConsistencyPoint,
     /// The tree, unless it is empty.
     pub root: Option<RootReference>,
-    pages: Pages<D, R>,
-    _pin: Pin<D, R>,
+    pub(super) pages: Pages<D, R>,
+    pub(super) _pin: Pin<D, R>,
 }
 
 impl<D: Disk, R: Runtime> ConsistencyTree<D, R> {
@@ -37,36 +37,5 @@ impl<D: Disk, R: Runtime> ConsistencyTree<D, R> {
     /// It could not be read.
     pub async fn page(&self, page: PageReference, kind: PageKind) -> Result<Page<D::Buffer>, TreeError> {
         Ok(self.pages.read(page, kind).await?)
-    }
-}
-
-impl<D: Disk, R: Runtime> Engine<D, R> {
-    /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
-    /// `unpin_marks`.
-    pub fn keep_marks(&self, id: PartitionId) {
-        self.inner.marked.borrow_mut().entry(id).or_default();
-    }
-
-    /// The latest consistency point's tree since pinning was requested.
-    pub fn marked_tree(&self, id: PartitionId) -> Option<Rc<ConsistencyTree<D, R>>> {
-        self.inner.marked.borrow().get(&id)?.clone()
-    }
-
-    /// Stops pinning a partition's consistency point trees.
-    pub fn unpin_marks(&self, id: PartitionId) {
-        self.inner.marked.borrow_mut().remove(&id);
-    }
-
-    /// Pins the tree just flushed at a consistency point, if requested.
-    pub(super) fn keep_if_wanted(
-        &self,
-        id: PartitionId,
-        mark: ConsistencyPoint,
-        root: Option<RootReference>,
-    ) {
-        if let Some(kept) = self.inner.marked.borrow_mut().get_mut(&id) {
-            let pages = self.inner.pages.clone();
-            *kept = Some(Rc::new(ConsistencyTree { mark, root, _pin: pages.pin_partition(id), pages }));
-        }
     }
 }

@@ -5,7 +5,8 @@
 //!
 //! Finding an intact replica is the caller's job.
 
-use super::Engine;
+use super::checkpoint::schedule::Schedule;
+use super::state::EngineState;
 use crate::{
     partition::{Missing, Partition},
     space::PageError,
@@ -13,6 +14,8 @@ use crate::{
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::{
     future::poll_fn,
     task::{Poll, Waker},
@@ -60,10 +63,21 @@ impl ContentVersion {
     }
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// Records and reports corrupt replicas.
+pub struct DamageTracker<D: Disk, R: Runtime> {
+    state: Rc<EngineState<D, R>>,
+    schedule: Rc<Schedule<D, R>>,
+    unreported: RefCell<UnreportedDamage>,
+}
+
+impl<D: Disk, R: Runtime> DamageTracker<D, R> {
+    pub(crate) fn new(state: Rc<EngineState<D, R>>, schedule: Rc<Schedule<D, R>>) -> Rc<Self> {
+        Rc::new(Self { state, schedule, unreported: RefCell::default() })
+    }
+
     /// The corruption detected in a replica, if any.
     pub fn damage(&self, id: PartitionId) -> Option<Damage> {
-        let partitions = self.inner.partitions.borrow();
+        let partitions = self.state.partitions.borrow();
         let partition = partitions.get(id)?;
         partition.found.missing().map(Damage::Log).or_else(|| partition.content.damage().cloned())
     }
@@ -76,7 +90,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Records corruption in a partition's current data.
     pub(super) fn found_damaged(&self, id: PartitionId, damage: Damage) {
         let edition =
-            self.inner.partitions.borrow().get(id).map(|partition| ContentVersion::of(id, partition));
+            self.state.partitions.borrow().get(id).map(|partition| ContentVersion::of(id, partition));
         if let Some(edition) = edition {
             self.note_damage(edition, || damage);
         }
@@ -85,10 +99,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Resolves with the partitions found corrupt since the last call, or `None` once the engine is closed.
     pub async fn damaged(&self) -> Option<Vec<PartitionId>> {
         poll_fn(|context| {
-            if self.inner.upkeep.is_closed() {
+            if self.schedule.is_closed() {
                 return Poll::Ready(None);
             }
-            let mut found = self.inner.found.borrow_mut();
+            let mut found = self.unreported.borrow_mut();
             if found.partitions.is_empty() {
                 found.repairer = Some(context.waker().clone());
                 return Poll::Pending;
@@ -110,17 +124,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Records corruption, unless the affected data has since been replaced.
     pub(super) fn note_damage(&self, edition: ContentVersion, damage: impl FnOnce() -> Damage) {
-        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut partitions = self.state.partitions.borrow_mut();
         let present = partitions.get_mut(edition.id).filter(|partition| edition.is_in(partition));
         let Some(partition) = present else { return };
         if partition.content.note_damage(damage) {
-            self.inner.found.borrow_mut().partitions.push(edition.id);
+            self.unreported.borrow_mut().partitions.push(edition.id);
             self.wake_repairer();
         }
     }
 
     /// Wakes the repair task.
     pub(super) fn wake_repairer(&self) {
-        self.inner.found.borrow_mut().repairer.take().into_iter().for_each(Waker::wake);
+        self.unreported.borrow_mut().repairer.take().into_iter().for_each(Waker::wake);
     }
 }

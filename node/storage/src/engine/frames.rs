@@ -1,6 +1,7 @@
 //! Reads frames back from the live WAL. Released frames stay readable until their file is overwritten.
 
-use super::{Engine, scrub::frame_at};
+use super::state::EngineState;
+use crate::wal::frame::{FrameFault, FrameHeader};
 use crate::wal::{
     frame,
     index::FrameLocation,
@@ -8,11 +9,12 @@ use crate::wal::{
     record::{RecordFault, RecordView, read_record},
     segment::LiveSegment,
 };
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
+use std::rc::Rc;
 
 /// A cursor over WAL frames.
-pub(super) struct Frames<D: Disk, R: Runtime> {
-    engine: Engine<D, R>,
+pub(super) struct Frames<'a, D: Disk, R: Runtime> {
+    wal: &'a WalReader<D, R>,
     reader: Reader<D>,
     plaintext: Vec<u8>,
     segment_bytes: u64,
@@ -24,22 +26,14 @@ pub(super) struct Frames<D: Disk, R: Runtime> {
 /// The records of a frame, as they are stored.
 pub(super) struct Records<'a>(pub(super) &'a [u8]);
 
-impl<D: Disk, R: Runtime> Frames<D, R> {
+impl<'a, D: Disk, R: Runtime> Frames<'a, D, R> {
     /// Starts at the last indexed frame at or before `frame`; `None` if it is gone. Reads `read_bytes` at a time.
-    pub(super) fn before(engine: &Engine<D, R>, frame: u64, read_bytes: usize) -> Option<Self> {
-        let FrameLocation { frame: next, segment, offset } = engine.noted_place(frame)?;
-        let segment = engine.readable_segment(segment)?;
-        let segment_bytes = engine.inner.log.borrow().config().segment_bytes;
-        let reader = Reader::new(engine.inner.pages.disk().clone(), segment_bytes, read_bytes);
-        Some(Frames {
-            engine: engine.clone(),
-            reader,
-            plaintext: Vec::new(),
-            segment_bytes,
-            segment,
-            offset,
-            next,
-        })
+    pub(super) fn before(wal: &'a WalReader<D, R>, frame: u64, read_bytes: usize) -> Option<Self> {
+        let FrameLocation { frame: next, segment, offset } = wal.noted_place(frame)?;
+        let segment = wal.readable_segment(segment)?;
+        let segment_bytes = wal.state.log.borrow().config().segment_bytes;
+        let reader = Reader::new(wal.state.pages.disk().clone(), segment_bytes, read_bytes);
+        Some(Frames { wal, reader, plaintext: Vec::new(), segment_bytes, segment, offset, next })
     }
 
     /// The number of the next frame.
@@ -50,9 +44,9 @@ impl<D: Disk, R: Runtime> Frames<D, R> {
     /// Advances over the next frame, returning its length in bytes and its records. `None` if it is gone or corrupt.
     pub(super) async fn pass(&mut self) -> Option<(u64, Records<'_>)> {
         // The first frame of each segment is indexed.
-        let noted = self.engine.noted_place(self.next).filter(|place| place.frame == self.next);
+        let noted = self.wal.noted_place(self.next).filter(|place| place.frame == self.next);
         if let Some(FrameLocation { segment, offset, .. }) = noted {
-            (self.segment, self.offset) = (self.engine.readable_segment(segment)?, offset);
+            (self.segment, self.offset) = (self.wal.readable_segment(segment)?, offset);
         }
         if self.offset >= self.segment_bytes {
             return None;
@@ -65,7 +59,7 @@ impl<D: Disk, R: Runtime> Frames<D, R> {
         let frame_bytes = u64::from(header.frame_bytes);
         (self.next, self.offset) = (self.next + 1, offset + frame_bytes);
         let bytes = self.reader.piece(segment.file, offset, header.frame_bytes as usize).await.ok()?;
-        let cipher = self.engine.inner.pages.cipher().map(AsRef::as_ref);
+        let cipher = self.wal.state.pages.cipher().map(AsRef::as_ref);
         Some((frame_bytes, Records(frame::records(cipher, &header, bytes, &mut self.plaintext).ok()?)))
     }
 }
@@ -88,13 +82,44 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// Reads the live WAL, for lagging replicas and the archiver.
+pub struct WalReader<D: Disk, R: Runtime> {
+    pub(super) state: Rc<EngineState<D, R>>,
+}
+
+impl<D: Disk, R: Runtime> WalReader<D, R> {
+    pub(crate) fn new(state: Rc<EngineState<D, R>>) -> Rc<Self> {
+        Rc::new(Self { state })
+    }
+
     /// The location of the last indexed frame at or before `frame`.
     pub(super) fn noted_place(&self, frame: u64) -> Option<FrameLocation> {
-        self.inner.log.borrow().ring.index().before(frame)
+        self.state.log.borrow().ring.index().before(frame)
     }
 
     pub(super) fn readable_segment(&self, sequence: u32) -> Option<LiveSegment> {
-        self.inner.log.borrow().ring.readable().find(|readable| readable.sequence == sequence)
+        self.state.log.borrow().ring.readable().find(|readable| readable.sequence == sequence)
+    }
+}
+
+/// The frame of a segment at `offset`, and its checksum; otherwise a description of what is there.
+pub(super) async fn frame_at<D: Disk>(
+    reader: &mut Reader<D>,
+    segment_bytes: u64,
+    segment: LiveSegment,
+    offset: u64,
+) -> Result<(FrameHeader, u128), String> {
+    let room = usize::try_from(segment_bytes - offset).unwrap_or(usize::MAX);
+    let block = reader.piece(segment.file, offset, BLOCK_BYTES).await.map_err(|error| error.to_string())?;
+    let claim = frame::claim(block, room).filter(|claim| claim.segment == segment.sequence);
+    let claim = claim.ok_or_else(|| "no valid frame header for its segment".to_owned())?;
+    let bytes = reader.piece(segment.file, offset, claim.frame_bytes).await;
+    match frame::open(bytes.map_err(|error| error.to_string())?) {
+        Ok(frame) => Ok(frame),
+        Err(FrameFault::Absent) => Err("no frame".to_owned()),
+        Err(FrameFault::Broken { expected, found }) => {
+            Err(format!("one whose checksum is {found:032x} instead of {expected:032x}"))
+        }
+        Err(FrameFault::Unsupported { what, found }) => Err(format!("one whose {what} is {found}")),
     }
 }

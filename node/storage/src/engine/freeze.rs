@@ -12,63 +12,70 @@
 //!
 //! The caller chooses the slots and compares the hashes.
 
-use super::{Engine, Isolation, append::move_pending, checkpoint::CheckpointError};
+use super::checkpoint::TreeWriter;
+use super::checkpoint::error::CheckpointError;
+use super::consistency_trees::ConsistencyTree;
+use super::records::move_pending;
+use crate::partition::frozen::{ConsistencyPoint, Frozen};
+use crate::space::RootReference;
 use crate::{
-    memtable::Pinned,
     mutants,
     partition::{Content, Partition},
-    space::ManifestRow,
     wal::log::Log,
 };
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{PartitionId, Slot};
+use evenkeel_model::PartitionId;
 use std::rc::Rc;
 
-/// A flushed consistency point and the partition's content hash there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConsistencyPoint {
-    /// The last slot in the tree.
-    pub slot: Slot,
-    /// The sum of the items' hashes, modulo 2^128; equal for equal content, whatever the tree's shape.
-    pub content_hash: u128,
-}
+impl<D: Disk, R: Runtime> TreeWriter<D, R> {
+    /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
+    /// `unpin_marks`.
+    pub fn keep_marks(&self, id: PartitionId) {
+        self.consistency_trees.borrow_mut().entry(id).or_default();
+    }
 
-/// The input state of a flush.
-#[derive(Debug)]
-pub(crate) struct Frozen {
-    pub(crate) memtable: Pinned,
-    pub(super) table_bytes: u64,
-    /// The future manifest row, without tree and state.
-    pub(super) checkpoint: ManifestRow,
-    /// The frame of the rewritten pending entries, which must be durable first.
-    pub(super) moved_frame: u64,
-    pub(super) logged_bytes: u64,
-    /// The caller's partition state.
-    pub(super) state: Rc<[u8]>,
-    pub(super) is_mark: bool,
-    pub(super) isolation: Isolation,
-}
+    /// The latest consistency point's tree since pinning was requested.
+    pub fn marked_tree(&self, id: PartitionId) -> Option<Rc<ConsistencyTree<D, R>>> {
+        self.consistency_trees.borrow().get(&id)?.clone()
+    }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+    /// Stops pinning a partition's consistency point trees.
+    pub fn unpin_marks(&self, id: PartitionId) {
+        self.consistency_trees.borrow_mut().remove(&id);
+    }
+
+    /// Pins the tree just flushed at a consistency point, if requested.
+    pub(super) fn keep_if_wanted(
+        &self,
+        id: PartitionId,
+        mark: ConsistencyPoint,
+        root: Option<RootReference>,
+    ) {
+        if let Some(kept) = self.consistency_trees.borrow_mut().get_mut(&id) {
+            let pages = self.state.pages.clone();
+            *kept = Some(Rc::new(ConsistencyTree { mark, root, _pin: pages.pin_partition(id), pages }));
+        }
+    }
+
     /// Sets a consistency point: the partition's next flush, due immediately, ends at the currently applied slot with
     /// `state`.
     ///
     /// # Errors
     /// The point is skipped: an earlier one is not flushed yet, the partition is sealed or awaits its physical split
-    /// ([cut](Self::cut)), or too many memtable snapshots are pinned.
+    /// ([cut](crate::TreeWriter::cut)), or too many memtable snapshots are pinned.
     pub fn mark(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
         let marked = self.freeze_at_mark(id, state);
         match &marked {
-            Ok(()) => self.inner.upkeep.add_marked(id),
+            Ok(()) => self.schedule.add_marked(id),
             Err(_) => self.pass_mark(),
         }
-        self.wake_upkeep();
+        self.schedule.wake_upkeep();
         marked
     }
 
     fn freeze_at_mark(&self, id: PartitionId, state: &[u8]) -> Result<(), CheckpointError> {
-        let mut partitions = self.inner.partitions.borrow_mut();
-        let mut log = self.inner.log.borrow_mut();
+        let mut partitions = self.state.partitions.borrow_mut();
+        let mut log = self.state.log.borrow_mut();
         let marked = partitions.counted(id, |partition| {
             let standing = &partition.standing;
             if partition.content.is_marked() || standing.is_sealed() || standing.part_of().is_some() {
@@ -83,17 +90,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Counts a consistency point that the caller skipped.
     pub fn pass_mark(&self) {
-        self.inner.upkeep.count(|counts| counts.marks_passed += 1);
+        self.state.count(|counts| counts.marks_passed += 1);
     }
 
     /// The partition's last flushed consistency point since startup.
     pub fn last_mark(&self, id: PartitionId) -> Option<ConsistencyPoint> {
-        self.inner.partitions.borrow().get(id)?.content.last_mark()
+        self.state.partitions.borrow().get(id)?.content.last_mark()
     }
 
     /// Whether a flush that may end at a consistency point is due or in progress.
     pub fn may_reach_mark(&self, id: PartitionId) -> bool {
-        let partitions = self.inner.partitions.borrow();
+        let partitions = self.state.partitions.borrow();
         let may = |content: &Content| content.is_marked() || content.is_merging();
         partitions.get(id).is_some_and(|partition| may(&partition.content))
     }
@@ -107,7 +114,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         state: &[u8],
     ) -> Result<Frozen, CheckpointError> {
         let Some(mut marked) = partition.content.take_marked() else {
-            let runtime = &self.inner.runtime;
+            let runtime = &self.state.runtime;
             let superseded = runtime
                 .mutant_enabled(mutants::SUPERSEDED_RECORDS_REPLAYED)
                 .then(|| partition.row(id, log.ring.current(), log.newest_frame()).log.frame);
@@ -120,7 +127,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             return Ok(frozen);
         };
-        if self.inner.runtime.mutant_enabled(mutants::MARK_OVERRUN) {
+        if self.state.runtime.mutant_enabled(mutants::MARK_OVERRUN) {
             marked.memtable = partition.content.pin(partition.tail.applied().slot)?;
         }
         Ok(marked)

@@ -9,18 +9,14 @@
 
 use super::open::{check_junction, describe, load};
 use super::types::Recovery;
-use crate::{
-    error::OpenError,
-    partition::Partition,
-    partitions::Partitions,
-    space::{
-        ManifestRow, Pages, PagesConfig, SpaceUsed,
-        anchor::{self, COPY_BLOCKS},
-        superblock::{Superblock, SuperblockFault},
-    },
-    tree::verify::{VerifyTotals, Walk},
-    wal::{log::Identity, recovery::recover},
-};
+use crate::error::OpenError;
+use crate::partition::Partition;
+use crate::partitions::Partitions;
+use crate::space::anchor::COPY_BLOCKS;
+use crate::space::superblock::{Superblock, SuperblockFault};
+use crate::space::{ManifestRow, Pages, PagesConfig, SpaceUsed, anchor};
+use crate::tree::verify::{VerifyTotals, Walk};
+use crate::wal::recovery::{Identity, recover};
 use evenkeel_cipher::DataKeys;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};

@@ -12,11 +12,12 @@
 //!
 //! The caller obtains the snapshot and ensures that its slot is chosen.
 
-use super::{
-    Content, Engine, Position,
-    append::move_pending,
-    checkpoint::{CheckpointError, FlushGuard, Trim, write_state},
-};
+use super::checkpoint::error::CheckpointError;
+use super::checkpoint::schedule::Trim;
+use super::checkpoint::{FlushGuard, TreeWriter};
+use super::records::move_pending;
+use super::state::write_state;
+use super::{Content, Position};
 use crate::{
     limits::FLUSH_POLL_INTERVAL,
     mutants,
@@ -24,6 +25,7 @@ use crate::{
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot, Timestamp};
+use std::rc::Rc;
 
 /// A durable snapshot ready to install. Blocks flushes of the partition while it exists; dropping it frees its pages.
 pub struct PreparedSnapshot<D: Disk, R: Runtime> {
@@ -38,15 +40,15 @@ pub struct InstalledSnapshot<D: Disk, R: Runtime> {
     in_flight: FlushGuard<D, R>,
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Prepares a snapshot and the caller's matching state for installation. Does all the slow work, and waits for any
     /// flush in progress.
     ///
     /// # Errors
     /// The partition is unknown, or the page file is full or has failed. [`CheckpointError::InProgress`] if an earlier
-    /// partition with this id awaits its physical split ([cut](Self::cut)). Nothing has changed.
+    /// partition with this id awaits its physical split ([cut](crate::TreeWriter::cut)). Nothing has changed.
     pub async fn prepare(
-        &self,
+        self: &Rc<Self>,
         id: PartitionId,
         content: Content<D, R>,
         state: &[u8],
@@ -54,13 +56,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let Content { mut batch, root } = content;
         let (in_flight, replaced) = self.hold_merges(id).await?;
         // The partition may be dropped meanwhile.
-        let _pin = self.inner.pages.pin_partition(id);
+        let _pin = self.state.pages.pin_partition(id);
         batch.set_owner(id);
         if let Some(old) = replaced.as_ref().and_then(|replaced| replaced.root) {
-            self.release_tree(&mut batch, &old).await;
+            self.state.release_tree(&mut batch, &old).await;
         }
         if let Some(old) = replaced.and_then(|replaced| replaced.state) {
-            self.release_state(&mut batch, old);
+            self.state.release_state(&mut batch, old);
         }
         let state = write_state(&mut batch, state).await?;
         let finished = batch.finish().await?;
@@ -69,23 +71,23 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Waits for a partition's running flush and blocks new ones. Returns the last flush's manifest row.
     async fn hold_merges(
-        &self,
+        self: &Rc<Self>,
         id: PartitionId,
     ) -> Result<(FlushGuard<D, R>, Option<ManifestRow>), CheckpointError> {
         loop {
             {
-                let mut partitions = self.inner.partitions.borrow_mut();
+                let mut partitions = self.state.partitions.borrow_mut();
                 if partitions.is_uncut(id) {
                     return Err(CheckpointError::InProgress { id });
                 }
                 let partition = partitions.get_mut(id).ok_or(CheckpointError::Gone { id })?;
                 if partition.may_be_merged() {
                     partition.content.begin_merge();
-                    let in_flight = FlushGuard { engine: self.clone(), id, life: partition.standing.life() };
+                    let in_flight = FlushGuard { writer: self.clone(), id, life: partition.standing.life() };
                     return Ok((in_flight, partition.content.checkpoint().cloned()));
                 }
             }
-            self.inner.runtime.sleep(FLUSH_POLL_INTERVAL).await;
+            self.state.runtime.sleep(FLUSH_POLL_INTERVAL).await;
         }
     }
 }
@@ -106,9 +108,9 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
         timestamp: Timestamp,
     ) -> Result<InstalledSnapshot<D, R>, CheckpointError> {
         let PreparedSnapshot { root, state, finished, mut in_flight } = self;
-        let (engine, id) = (in_flight.engine.clone(), in_flight.id);
-        let mut partitions = engine.inner.partitions.borrow_mut();
-        let mut log = engine.inner.log.borrow_mut();
+        let (writer, id) = (in_flight.writer.clone(), in_flight.id);
+        let mut partitions = writer.state.partitions.borrow_mut();
+        let mut log = writer.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
             return Err(reason.into());
         }
@@ -123,7 +125,7 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
         let life = partitions.renew(id, frame, |partition| {
             let memtable = partition.content.retire_memtable();
             partition.begin(base, timestamp, frame, root);
-            engine.free_in_background(memtable);
+            writer.state.free_in_background(memtable);
             move_pending(&mut log, id, partition);
             moved_frame = partition.tail.moved_frame();
             let row = ManifestRow { root, state, ..partition.row(id, log.ring.current(), frame) };
@@ -132,10 +134,9 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
         });
         in_flight.life = life;
         drop((partitions, log));
-        engine.forget_bad_pages(id);
-        let upkeep = &engine.inner.upkeep;
-        upkeep.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
-        upkeep.add_finished(finished);
+        writer.scrubber.forget_bad_pages(id);
+        writer.schedule.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
+        writer.committer.add_finished(finished);
         Ok(InstalledSnapshot { in_flight })
     }
 }
@@ -146,14 +147,14 @@ impl<D: Disk, R: Runtime> InstalledSnapshot<D, R> {
     /// # Errors
     /// The commit failed. The snapshot is in place and the partition stays sealed; the call may be retried.
     pub async fn until_durable(&self) -> Result<(), CheckpointError> {
-        let FlushGuard { engine, id, life } = &self.in_flight;
-        if engine.inner.runtime.mutant_enabled(mutants::INSTALLED_UNCOMMITTED) {
-            engine.inner.partitions.borrow_mut().set_listed(&[*life]);
+        let FlushGuard { writer, id, life } = &self.in_flight;
+        if writer.state.runtime.mutant_enabled(mutants::INSTALLED_UNCOMMITTED) {
+            writer.state.partitions.borrow_mut().set_listed(&[*life]);
             return Ok(());
         }
-        let is_sealed = || engine.inner.partitions.borrow().is_sealed(*id, *life);
+        let is_sealed = || writer.state.partitions.borrow().is_sealed(*id, *life);
         while is_sealed() {
-            engine.commit_unless(|| !is_sealed()).await?;
+            writer.committer.commit_unless(|| !is_sealed()).await?;
         }
         Ok(())
     }

@@ -1,16 +1,20 @@
 //! Bulk load: writes sorted items straight to pages, bypassing WAL and memtable.
 //!
-//! The result becomes a new partition ([`Engine::load`]) or replaces an existing one's data
+//! The result becomes a new partition ([`crate::TreeWriter::load`]) or replaces an existing one's data
 //! ([`PreparedSnapshot::install`](super::PreparedSnapshot::install)), atomically with a checkpoint commit. Until then it is invisible,
 //! and a crash leaves its blocks free.
 
-use super::{Engine, KeyAndImage, Position, checkpoint::CheckpointError, checkpoint::write_state};
+use super::checkpoint::TreeWriter;
+use super::checkpoint::error::CheckpointError;
+use super::state::write_state;
+use super::{KeyAndImage, Position};
 use crate::{
     space::{Batch, LogPosition, ManifestRow, RootReference},
     tree::{self, LoadFault},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, Timestamp};
+use std::rc::Rc;
 
 /// Lowest urgency of a load, as [`Pacer`](crate::pace::Pacer) defines it: the load pauses for half of the time.
 const LOAD_PRESSURE: f64 = 2.0 / 3.0;
@@ -68,7 +72,7 @@ pub enum LoadError {
     },
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Creates a partition from the items that `next` yields in ascending key order; durable on return. Cancelling
     /// before the last item leaves nothing behind. Paced like a flush.
     pub async fn load(
@@ -95,7 +99,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.check_absent(id)?;
         // It has no WAL records yet.
         let log = {
-            let log = self.inner.log.borrow();
+            let log = self.state.log.borrow();
             LogPosition { segment: log.ring.current(), frame: log.newest_frame() }
         };
         let row = ManifestRow {
@@ -112,9 +116,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             root,
             is_damaged: false,
         };
-        self.inner.partitions.borrow_mut().insert_sealed(row);
-        self.inner.upkeep.add_finished(finished);
-        self.commit_checkpoint().await.map_err(|reason| LoadError::NotDurable { id, reason })
+        self.state.partitions.borrow_mut().insert_sealed(row);
+        self.committer.add_finished(finished);
+        self.committer.commit_checkpoint().await.map_err(|reason| LoadError::NotDurable { id, reason })
     }
 
     /// Builds a tree from the items that `next` yields in ascending key order. Paced like a flush, but pauses at most
@@ -127,10 +131,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         id: PartitionId,
         next: impl AsyncFnMut() -> Option<KeyAndImage>,
     ) -> Result<Content<D, R>, LoadError> {
-        let mut batch = self.inner.pages.batch();
+        let mut batch = self.state.pages.batch();
         let place = self.layout(id);
-        let engine = self.clone();
-        let pace = self.pace(move || engine.pressure().max(LOAD_PRESSURE));
+        let state = Rc::clone(&self.state);
+        let pace = self.state.pace(move || state.pressure().max(LOAD_PRESSURE));
         let root = tree::load(&mut batch, place, &pace, next).await.map_err(|fault| match fault {
             LoadFault::OutOfOrder(key) => LoadError::OutOfOrder { key: Box::from(&*key) },
             LoadFault::Space(error) => CheckpointError::from(error).into(),
@@ -139,7 +143,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     fn check_absent(&self, id: PartitionId) -> Result<(), LoadError> {
-        let partitions = self.inner.partitions.borrow();
+        let partitions = self.state.partitions.borrow();
         let is_here = partitions.get(id).is_some() || partitions.is_uncut(id);
         if is_here { Err(LoadError::Exists { id }) } else { Ok(()) }
     }

@@ -1,7 +1,8 @@
 //! Partitions that lost acknowledged data. If other replicas exist, a new incarnation replaces the corrupt one. A sole
 //! replica continues without the lost data once the loss is explicitly accepted.
 
-use super::{Engine, checkpoint::CheckpointError};
+use super::Engine;
+use super::checkpoint::error::CheckpointError;
 use crate::{error::PartitionError, wal::Durable};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, MemberKind, PartitionId};
@@ -9,18 +10,18 @@ use evenkeel_model::{Generation, MemberKind, PartitionId};
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Whether this shard may have lost entire partitions without a trace.
     pub fn may_lack_replicas(&self) -> bool {
-        self.inner.partitions.borrow().may_lack_replicas
+        self.inner.state.partitions.borrow().may_lack_replicas
     }
 
     /// Sets that flag on an empty shard that succeeds a lost one. Durable with the next checkpoint commit.
     pub fn mark_forgetful(&self) {
-        self.inner.partitions.borrow_mut().may_lack_replicas = true;
+        self.inner.state.partitions.borrow_mut().may_lack_replicas = true;
     }
 
     /// Clears that flag once the control plane has handled the missing partitions. Durable with the next checkpoint
     /// commit.
     pub fn confirm_replicas(&self) {
-        self.inner.partitions.borrow_mut().may_lack_replicas = false;
+        self.inner.state.partitions.borrow_mut().may_lack_replicas = false;
     }
 
     /// Atomically drops and recreates a partition.
@@ -47,19 +48,19 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The partition is still marked corrupt; the call may be retried.
     pub async fn repair(&self, id: PartitionId, meta: &[u8], state: &[u8]) -> Result<(), CheckpointError> {
         let missing = {
-            let mut partitions = self.inner.partitions.borrow_mut();
+            let mut partitions = self.inner.state.partitions.borrow_mut();
             let partition = partitions.get_mut(id).ok_or(CheckpointError::Gone { id })?;
             partition.standing.describe(meta);
             let missing = partition.found.missing();
             partition.found.set_missing(None);
             missing
         };
-        let repaired = match self.checkpoint(id, state).await {
-            Ok(()) => self.commit_checkpoint().await,
+        let repaired = match self.inner.trees.checkpoint(id, state).await {
+            Ok(()) => self.inner.committer.commit_checkpoint().await,
             failed => failed,
         };
         if repaired.is_err()
-            && let Some(partition) = self.inner.partitions.borrow_mut().get_mut(id)
+            && let Some(partition) = self.inner.state.partitions.borrow_mut().get_mut(id)
         {
             partition.found.set_missing(missing);
         }

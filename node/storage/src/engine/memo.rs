@@ -10,36 +10,36 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The WAL position for peers to remember. `None` until a checkpoint has recorded this run, since a later recovery
     /// might not know the run otherwise.
     pub fn log_end(&self) -> Option<LogEnd> {
-        let frame = self.inner.log.borrow().commits.durable();
+        let frame = self.inner.state.log.borrow().commits.durable();
         (self.flush_counts().checkpoints > 0).then(|| LogEnd { run: self.run(), frame })
     }
 
     /// This run's id, chosen randomly at startup and stored in each WAL frame.
     pub fn run(&self) -> u64 {
-        self.inner.log.borrow().run()
+        self.inner.state.log.borrow().run()
     }
 
     /// Whether the WAL reaches a position that a peer [remembers](Self::log_end). If not, the disk was rolled back and
     /// everything acknowledged since is lost.
     pub fn has_come_to(&self, known: LogEnd) -> bool {
         match known.run == self.run() {
-            true => known.frame <= self.inner.log.borrow().commits.durable(),
-            false => self.inner.partitions.borrow().history.holds(known),
+            true => known.frame <= self.inner.state.log.borrow().commits.durable(),
+            false => self.inner.state.partitions.borrow().history.holds(known),
         }
     }
 
     /// The memo that was [written](Self::write_down) last.
     pub fn memo(&self) -> Rc<[u8]> {
-        self.inner.partitions.borrow().memo.clone()
+        self.inner.state.partitions.borrow().memo.clone()
     }
 
-    /// Replaces the memo. Durable with the next checkpoint commit, which becomes [due](Self::checkpoints_due).
+    /// Replaces the memo. Durable with the next checkpoint commit, which becomes [due](crate::Schedule::checkpoints_due).
     ///
     /// # Panics
     /// If it is longer than [`MEMO_BYTES_MAX`].
     pub fn write_down(&self, memo: &[u8]) {
         assert!(memo.len() <= MEMO_BYTES_MAX, "a memo is small");
-        self.inner.partitions.borrow_mut().memo = Rc::from(memo);
-        self.request_checkpoint();
+        self.inner.state.partitions.borrow_mut().memo = Rc::from(memo);
+        self.inner.schedule.request_checkpoint();
     }
 }

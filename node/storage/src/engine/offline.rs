@@ -6,19 +6,14 @@
 use super::inspect::{pages_config, segment_bytes};
 use super::open::{check_junction, checkpointed, describe};
 use super::{Counts, KeyAndImage, Operation, Recovery};
-use crate::{
-    PayloadView,
-    error::OpenError,
-    partitions::Partitions,
-    space::{Pages, anchor},
-    tree::{Cursor, TreeError},
-    wal::{
-        log::Identity,
-        record::{RecordHeader, RecordKind, RecordView},
-        recovery::{RecordLocation, Replay, ReplayFault, recover},
-        salvage::salvage,
-    },
-};
+use crate::PayloadView;
+use crate::error::OpenError;
+use crate::partitions::Partitions;
+use crate::space::{Pages, anchor};
+use crate::tree::{Cursor, TreeError};
+use crate::wal::record::{RecordHeader, RecordKind, RecordView};
+use crate::wal::recovery::{Identity, RecordLocation, Replay, ReplayFault, recover};
+use crate::wal::salvage::salvage;
 use evenkeel_cipher::DataKeys;
 use evenkeel_host::{Disk, FileId, Runtime};
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr};

@@ -4,24 +4,21 @@
 //! and marks each possibly affected partition as corrupt. A checkpoint records this before new writes, because the
 //! segments that show the gap will be recycled.
 
-use super::{Engine, EngineConfig, Inner, Recovery, quarantine::spill, scrub::ScrubState};
-use crate::{
-    error::{OpenError, WalFailed},
-    limits::HELD_PART,
-    mutants,
-    partition::Partition,
-    partitions::Partitions,
-    space::{Manifest, ManifestRow, PageError, Pages, SpaceError, StateReference},
-    wal::{
-        WalConfig,
-        frame::BOOKMARKS_FROM,
-        log::{Identity, Log},
-        recovery::{End, RecoveredWal, recover, recover_from},
-        salvage::salvage,
-        segment::SegmentRing,
-        writer,
-    },
-};
+use super::quarantine::spill::read_blocks;
+use super::state::EngineState;
+use super::{Engine, EngineConfig, Recovery, quarantine::spill};
+use crate::error::{OpenError, WalFailed};
+use crate::limits::HELD_PART;
+use crate::mutants;
+use crate::partition::Partition;
+use crate::partitions::Partitions;
+use crate::space::{Manifest, ManifestRow, Pages, SpaceError};
+use crate::wal::frame::BOOKMARKS_FROM;
+use crate::wal::log::Log;
+use crate::wal::recovery::{End, Identity, RecoveredWal, recover, recover_from};
+use crate::wal::salvage::salvage;
+use crate::wal::segment::SegmentRing;
+use crate::wal::{WalConfig, writer};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{cell::RefCell, io, rc::Rc};
 
@@ -117,23 +114,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         log.borrow_mut().records.set_budget(partitions.bytes_max());
         runtime.spawn(writer::run(disk, runtime.clone(), Rc::clone(&log)));
         let partitions = RefCell::new(partitions);
-        let scrubbed = RefCell::new(ScrubState::at(bookmarks.scrub));
-        let (upkeep, refusals, found, marked, scans) = Default::default();
-        let inner = Inner {
-            runtime,
-            log,
-            partitions,
-            pages,
-            limits,
-            upkeep,
-            refusals,
-            scrubbed,
-            found,
-            marked,
-            scans,
-        };
-        let engine = Engine { inner: Rc::new(inner) };
-        engine.start_key_rotation();
+        let (refusals, flush_counts) = Default::default();
+        let state = EngineState { runtime, log, partitions, pages, limits, refusals, flush_counts };
+        let engine = Engine::assemble(Rc::new(state), bookmarks.scrub);
+        engine.inner.key_rotation.start_key_rotation();
         match started.await {
             Ok(()) => Ok((engine, recovery)),
             Err(WalFailed::Disk(error)) => Err(error.into()),
@@ -266,26 +250,6 @@ pub(super) async fn load<D: Disk, R: Runtime>(
     }
     let chunks = spill::decode_index(row, &state)?;
     spill::load(pages, row, partitions.quarantine.chunks.entry(reference.page).or_insert(chunks)).await
-}
-
-/// Reads the state of a checkpoint, or a chunk of its spill.
-pub(super) async fn read_blocks<D: Disk, R: Runtime>(
-    pages: &Pages<D, R>,
-    checkpoint: &ManifestRow,
-    state: StateReference,
-) -> Result<Vec<u8>, OpenError> {
-    let offset = state.page.extent.offset();
-    match pages.read_from_device(state.page).await {
-        Ok(page) => Ok(page[..state.bytes as usize].to_vec()),
-        Err(PageError::Disk(error)) => Err(error.into()),
-        Err(PageError::Key { fault, .. }) => Err(OpenError::Key { file: FileId::Pages, offset, fault }),
-        Err(corrupt) => Err(OpenError::Corrupt {
-            file: FileId::Pages,
-            offset,
-            expected: format!("the state of partition {} at slot {}", checkpoint.id, checkpoint.applied),
-            found: corrupt.to_string(),
-        }),
-    }
 }
 
 /// Cross-checks WAL and page file: each records a minimum position of the other.

@@ -8,10 +8,12 @@
 
 pub(super) mod spill;
 
-use super::{
-    Engine, RecoveredPartition, Recovery, append::rewrite_pending, checkpoint::write_state,
-    damage::ContentVersion, freeze::Frozen,
-};
+use super::checkpoint::TreeWriter;
+use super::damage::ContentVersion;
+use super::records::rewrite_pending;
+use super::state::write_state;
+use super::{Engine, RecoveredPartition, Recovery};
+use crate::partition::frozen::{Frozen, Isolation};
 use crate::{
     error::Refused,
     pace::Pacer,
@@ -30,23 +32,14 @@ pub(crate) struct Quarantine {
     failing: Option<PartitionId>,
 }
 
-/// How far a partition is quarantined.
-#[derive(Clone, Debug)]
-pub(crate) enum Isolation {
-    InService,
-    /// This and its memtable are still to be spilled.
-    Unsaved(Rc<RecoveredPartition>),
-    Spilled,
-}
-
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Quarantines a partition, as recovery found it, until the engine is closed. Call it before anything else is done
     /// with the partition. The catalogue is never quarantined.
     pub fn quarantine(&self, found: &RecoveredPartition) {
-        if found.id == PartitionId::CATALOGUE || self.is_quarantined(found.id) {
+        if found.id == PartitionId::CATALOGUE || self.inner.state.is_quarantined(found.id) {
             return;
         }
-        self.inner.partitions.borrow_mut().counted(found.id, |partition| {
+        self.inner.state.partitions.borrow_mut().counted(found.id, |partition| {
             partition.forget_pending();
             if has_spill(partition) && partition.tail.oldest_segment().is_none() {
                 partition.content.replace(partition.content.tree());
@@ -59,16 +52,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Stops even the spill of a quarantined partition, for when that panics too. The partition then pins the WAL.
     pub fn suspend_checkpoints(&self, id: PartitionId) {
-        if let Some(partition) = self.inner.partitions.borrow_mut().get_mut(id) {
+        if let Some(partition) = self.inner.state.partitions.borrow_mut().get_mut(id) {
             partition.content.hold_back(u64::MAX);
             partition.content.begin_merge();
         }
-    }
-
-    /// Whether a partition is quarantined.
-    pub fn is_quarantined(&self, id: PartitionId) -> bool {
-        let partitions = self.inner.partitions.borrow();
-        partitions.get(id).is_some_and(|one| !matches!(one.standing.isolation, Isolation::InService))
     }
 
     /// Returns the spilled partitions that are not quarantined to service, by writing their pending entries to the WAL
@@ -86,14 +73,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             Isolation::Unsaved(_) => partition.may_be_merged(),
             Isolation::Spilled => false,
         };
-        let partitions = self.inner.partitions.borrow();
+        let partitions = self.inner.state.partitions.borrow();
         let ids = recovery.partitions.iter().map(|found| found.id);
         ids.filter(|&id| partitions.get(id).is_some_and(is_due)).collect()
     }
 
     fn log_spilled_entries(&self, id: PartitionId) -> Result<(), Refused> {
-        let mut log = self.inner.log.borrow_mut();
-        let logged = self.inner.partitions.borrow_mut().counted(id, |partition| {
+        let mut log = self.inner.state.log.borrow_mut();
+        let logged = self.inner.state.partitions.borrow_mut().counted(id, |partition| {
             let is_logged = partition.tail.pending().all(|(_, _, at)| at.segment != spill::NOT_LOGGED);
             if is_logged { Ok(()) } else { rewrite_pending(&mut log, id, partition) }
         });
@@ -102,9 +89,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Makes every flush of a partition panic, to test how a node contains that.
     pub fn inject_flush_panic(&self, id: PartitionId) {
-        self.inner.partitions.borrow_mut().quarantine.failing = Some(id);
+        self.inner.state.partitions.borrow_mut().quarantine.failing = Some(id);
     }
+}
 
+impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Spills a frozen state if its partition is quarantined, and completes its row except for the tree. Returns whether
     /// it did; otherwise the caller flushes.
     pub(super) async fn spill_if_quarantined(
@@ -115,7 +104,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         pace: &Pacer<D, R>,
     ) -> Result<bool, SpaceError> {
         let Isolation::Unsaved(found) = &frozen.isolation else {
-            assert!(self.inner.partitions.borrow().quarantine.failing != Some(of.id), "injected flush panic");
+            assert!(self.state.partitions.borrow().quarantine.failing != Some(of.id), "injected flush panic");
             return Ok(false);
         };
         assert_eq!(
@@ -127,17 +116,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let index =
             write_state(batch, &spill::encode_index(&chunks)).await?.expect("an index is never empty");
         frozen.checkpoint.set_spill(index);
-        self.inner.partitions.borrow_mut().quarantine.chunks.insert(index.page, chunks);
+        self.state.partitions.borrow_mut().quarantine.chunks.insert(index.page, chunks);
         Ok(true)
-    }
-
-    /// Frees the state of a row that is replaced or dropped, with its chunks if it is a spill.
-    pub(super) fn release_state(&self, batch: &mut Batch<D, R>, state: StateReference) {
-        batch.release(state.page.extent);
-        // The list is kept, because the batch may fail and be repeated.
-        let partitions = self.inner.partitions.borrow();
-        let chunks = partitions.quarantine.chunks.get(&state.page);
-        chunks.into_iter().flatten().for_each(|chunk| batch.release(chunk.page.extent));
     }
 }
 

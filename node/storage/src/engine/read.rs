@@ -7,9 +7,11 @@
 //!
 //! Tombstones never end a page. A read yields while it skips them, and reports them so that a flush removes them.
 
-use super::{
-    Engine, KeyAndImage, LatestImage, Page, RangeQuery, damage::ContentVersion, scans::SCAN_PAGE_BYTES_MIN,
-};
+use super::checkpoint::schedule::Schedule;
+use super::damage::DamageTracker;
+use super::scans::Scans;
+use super::state::EngineState;
+use super::{KeyAndImage, LatestImage, Page, RangeQuery, damage::ContentVersion, scans::SCAN_PAGE_BYTES_MIN};
 use crate::{
     error::{ReadError, TooManyFrozen},
     key_bounds::KeyBounds,
@@ -26,6 +28,7 @@ use evenkeel_model::item::{
     stored_item_bytes,
 };
 use evenkeel_model::{PartitionId, Slot};
+use std::cell::RefCell;
 use std::{cmp::Ordering, iter::Peekable, ops::ControlFlow, rc::Rc};
 
 /// A read yields to other tasks each time it has skipped this many tombstones.
@@ -47,12 +50,28 @@ struct Leaves<D: Disk, R: Runtime> {
     cursor: Cursor<D, R>,
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// Reads the items of a shard's partitions.
+pub struct ItemReader<D: Disk, R: Runtime> {
+    pub(super) state: Rc<EngineState<D, R>>,
+    pub(super) schedule: Rc<Schedule<D, R>>,
+    pub(super) damage: Rc<DamageTracker<D, R>>,
+    scans: RefCell<Scans>,
+}
+
+impl<D: Disk, R: Runtime> ItemReader<D, R> {
+    pub(crate) fn new(
+        state: Rc<EngineState<D, R>>,
+        schedule: Rc<Schedule<D, R>>,
+        damage: Rc<DamageTracker<D, R>>,
+    ) -> Rc<Self> {
+        Rc::new(Self { state, schedule, damage, scans: RefCell::default() })
+    }
+
     /// The newest image of a key, applied or not. A caller that relies on it must keep others from changing
     /// the key meanwhile.
     pub async fn newest(&self, id: PartitionId, key: &[u8]) -> Result<LatestImage, ReadError> {
         let tree = {
-            let partitions = self.inner.partitions.borrow();
+            let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             match partition.content.newest(key) {
                 Some(newest) => {
@@ -67,7 +86,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The applied image of a key.
     pub async fn get(&self, id: PartitionId, key: &[u8]) -> Result<Option<Rc<[u8]>>, ReadError> {
         let tree = {
-            let partitions = self.inner.partitions.borrow();
+            let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             match partition.content.memtable().get(key) {
                 Some(held) => return Ok(held.clone().map(unpacked_shared)),
@@ -79,15 +98,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     pub(super) fn pin_tree(&self, id: PartitionId, partition: &Partition) -> Option<PinnedTree<D, R>> {
         let edition = ContentVersion::of(id, partition);
-        partition.content.tree().map(|root| PinnedTree { edition, root, pin: self.pin_pages(id, partition) })
-    }
-
-    /// Pins a partition's pages; those of all partitions while it shares its parent's tree.
-    pub(super) fn pin_pages(&self, id: PartitionId, partition: &Partition) -> space::Pin<D, R> {
-        match partition.standing.part_of() {
-            Some(_) => self.inner.pages.pin(),
-            None => self.inner.pages.pin_partition(id),
-        }
+        partition.content.tree().map(|root| PinnedTree {
+            edition,
+            root,
+            pin: self.state.pin_pages(id, partition),
+        })
     }
 
     async fn get_below(
@@ -96,8 +111,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         key: &[u8],
     ) -> Result<Option<Rc<[u8]>>, ReadError> {
         let Some(tree) = tree else { return Ok(None) };
-        let found = tree::get(&self.inner.pages, &tree.root, key).await;
-        Ok(found.inspect_err(|error| self.meet(tree.edition, error))?.map(unpacked_shared))
+        let found = tree::get(&self.state.pages, &tree.root, key).await;
+        Ok(found.inspect_err(|error| self.damage.meet(tree.edition, error))?.map(unpacked_shared))
     }
 
     /// A page of the applied items of a range.
@@ -111,15 +126,15 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// The same page with packed rows as they are stored, for a reader that needs the content of only some.
     pub async fn stored_range(&self, id: PartitionId, query: RangeQuery) -> Result<Page, ReadError> {
-        let is_scan = self.inner.scans.borrow_mut().resume(id, &query);
+        let is_scan = self.scans.borrow_mut().resume(id, &query);
         let RangeQuery { lower, upper, reverse, items_max, bytes_max } = query;
         let mut rest = RemainingRange { lower, upper, reverse, leaf: None };
         let mut page = PageBuilder::new(items_max, bytes_max as u64, PAGE_MEMORY_BYTES_MAX);
         page.is_scan = is_scan;
         let present = |rest: &mut RemainingRange| {
-            let partitions = self.inner.partitions.borrow();
+            let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
-            if !self.inner.runtime.mutant_enabled(mutants::CLIP_FORGOTTEN) {
+            if !self.state.runtime.mutant_enabled(mutants::CLIP_FORGOTTEN) {
                 rest.stay_within(partition.content.memtable().clip());
             }
             Ok::<_, ReadError>(self.pin_tree(id, partition).map(|tree| self.leaves(&tree, is_scan)))
@@ -128,7 +143,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         loop {
             let leaf = self.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
             let step = {
-                let partitions = self.inner.partitions.borrow();
+                let partitions = self.state.partitions.borrow();
                 let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
                 if partition.content.tree() != leaves.as_ref().map(|leaves| leaves.root) {
                     // A flush has moved memtable items into the tree, so this leaf is stale.
@@ -145,12 +160,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 {
                     partition.content.memtable().skips().add_in_runs(range);
                 }
-                self.count_skips(id, partition, excess);
+                self.schedule.count_skips(id, partition, excess);
                 step
             };
             if self.advance(step, leaf, &mut rest).await.is_break() {
                 if let Some(end) = page.end_of_scan() {
-                    self.inner.scans.borrow_mut().pause(id, reverse, end);
+                    self.scans.borrow_mut().pause(id, reverse, end);
                 }
                 return Ok(page.done());
             }
@@ -163,20 +178,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             Step::PageFull => ControlFlow::Break(()),
             Step::LeafDone => {
                 if leaf.tombstones > leaf.items.len() as u64 {
-                    self.inner.pages.disk().give_way().await;
+                    self.state.pages.disk().give_way().await;
                 }
                 rest.leave(&leaf)
             }
             Step::YieldAt(tombstone) => {
                 rest.resume_after(&tombstone, leaf);
-                self.inner.pages.disk().give_way().await;
+                self.state.pages.disk().give_way().await;
                 ControlFlow::Continue(())
             }
         }
     }
 
     fn leaves(&self, tree: &PinnedTree<D, R>, is_scan: bool) -> Leaves<D, R> {
-        let cursor = Cursor::new(&self.inner.pages, tree.pin.clone(), tree.root, is_scan);
+        let cursor = Cursor::new(&self.state.pages, tree.pin.clone(), tree.root, is_scan);
         Leaves { edition: tree.edition, root: tree.root, cursor }
     }
 
@@ -196,41 +211,41 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let RemainingRange { lower, upper, reverse, .. } = rest;
         let wanted = RangeHint { lower, upper: upper.as_deref(), reverse: *reverse, items, bytes };
         let found = cursor.next(wanted).await;
-        Ok(found.inspect_err(|error| self.meet(*edition, error))?)
+        Ok(found.inspect_err(|error| self.damage.meet(*edition, error))?)
     }
 
     /// Takes a snapshot of the applied state.
     ///
     /// # Panics
     /// If the partition is not here.
-    pub fn pin(&self, id: PartitionId) -> Result<Pinned<D, R>, TooManyFrozen> {
-        let mut partitions = self.inner.partitions.borrow_mut();
+    pub fn pin(self: &Rc<Self>, id: PartitionId) -> Result<Pinned<D, R>, TooManyFrozen> {
+        let mut partitions = self.state.partitions.borrow_mut();
         let pinned = partitions.counted(id, |partition| {
             let memtable = partition.content.pin(partition.tail.applied().slot)?;
             Ok::<_, TooManyFrozen>((memtable, self.pin_tree(id, partition)))
         });
         let (memtable, tree) = pinned.expect("only a partition that is here is pinned")?;
-        Ok(Pinned { engine: self.clone(), memtable, tree: tree.map(Rc::new) })
+        Ok(Pinned { reader: self.clone(), memtable, tree: tree.map(Rc::new) })
     }
 }
 
 /// An immutable snapshot of a partition. Clones share it.
 pub struct Pinned<D: Disk, R: Runtime> {
-    engine: Engine<D, R>,
+    reader: Rc<ItemReader<D, R>>,
     memtable: memtable::Pinned,
     tree: Option<Rc<PinnedTree<D, R>>>,
 }
 
 impl<D: Disk, R: Runtime> Clone for Pinned<D, R> {
     fn clone(&self) -> Self {
-        Pinned { engine: self.engine.clone(), memtable: self.memtable.clone(), tree: self.tree.clone() }
+        Pinned { reader: self.reader.clone(), memtable: self.memtable.clone(), tree: self.tree.clone() }
     }
 }
 
 impl<D: Disk, R: Runtime> Drop for Pinned<D, R> {
     fn drop(&mut self) {
         // If the memtable has been flushed meanwhile, this is its last owner.
-        self.engine.free_in_background(std::mem::take(&mut self.memtable));
+        self.reader.state.free_in_background(std::mem::take(&mut self.memtable));
     }
 }
 
@@ -249,14 +264,14 @@ impl<D: Disk, R: Runtime> Pinned<D, R> {
         let mut rest = RemainingRange { lower: lower.to_vec(), upper: None, reverse: false, leaf: None };
         rest.stay_within(self.memtable.clip());
         let mut page = PageBuilder::new(usize::MAX, u64::MAX, memory_bytes);
-        let mut leaves = self.tree.as_deref().map(|tree| self.engine.leaves(tree, false));
+        let mut leaves = self.tree.as_deref().map(|tree| self.reader.leaves(tree, false));
         loop {
-            self.engine.inner.runtime.yield_if_due().await;
-            let leaf = self.engine.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
+            self.reader.state.runtime.yield_if_due().await;
+            let leaf = self.reader.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
             let part = rest.within(&leaf);
             let above = self.memtable.range(part.lower, part.upper);
             let step = page.take(&leaf, above, &part);
-            if self.engine.advance(step, leaf, &mut rest).await.is_break() {
+            if self.reader.advance(step, leaf, &mut rest).await.is_break() {
                 return Ok(page.done());
             }
         }

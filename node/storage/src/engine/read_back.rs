@@ -7,7 +7,8 @@
 
 mod old_frames;
 
-use super::{Engine, Entry, Position};
+use super::frames::WalReader;
+use super::{Entry, Position};
 use crate::{
     mutants,
     partition::IndexPoint,
@@ -38,7 +39,7 @@ pub struct ReadBack {
 /// Entries of a partition by slot and checksum. A slot has several if an entry in it was replaced.
 type CandidateEntries = BTreeMap<(Slot, u128), Entry>;
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// Reads one message's worth of evicted, applied entries following `after`. Returns `None` if they are trimmed, if
     /// the engine closes, or if the partition's log from there exceeds both its data and `always_bytes`, making a
     /// snapshot cheaper.
@@ -52,25 +53,25 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 None => self.index_old_frames().await,
             }
         };
-        let durable = self.inner.log.borrow().commits.wait(to.frame);
+        let durable = self.state.log.borrow().commits.wait(to.frame);
         durable.await.ok()?;
         // Between waypoints, the checksum of `after` comes from its record.
         let slots = after.max(from.at.slot.next())..=to.at.slot;
-        let mut search = self.inner.log.borrow().records.search(id, slots, from.frame..=to.frame);
-        let slicer = self.inner.pages.slicer();
-        while self.inner.log.borrow().records.advance(&mut search) {
+        let mut search = self.state.log.borrow().records.search(id, slots, from.frame..=to.frame);
+        let slicer = self.state.pages.slicer();
+        while self.state.log.borrow().records.advance(&mut search) {
             slicer.yield_if_due().await;
         }
         let mut rivals = self.read_entries(id, generation, &search.found).await?;
         rivals.entry((from.at.slot, from.at.checksum)).or_default();
         let read = self.follow_back(id, generation, rivals, after, to.at)?;
-        self.inner.log.borrow_mut().count_read_back(read.entries.len(), 0);
+        self.state.log.borrow_mut().count_read_back(read.entries.len(), 0);
         Some(read)
     }
 
-    /// Whether [`Engine::read_back`] would attempt a read. Does no IO.
+    /// Whether [`crate::WalReader::read_back`] would attempt a read. Does no IO.
     pub fn may_read_back(&self, id: PartitionId, after: Slot, always_bytes: u64) -> bool {
-        let partitions = self.inner.partitions.borrow();
+        let partitions = self.state.partitions.borrow();
         let Some(partition) = partitions.get(id) else { return false };
         let (trail, data) = (partition.tail.trail(), partition.content.counts());
         let entry_bytes =
@@ -82,7 +83,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// The partition's generation and the waypoints around the entries after a slot, if their records are indexed.
     fn indexed_range(&self, id: PartitionId, after: Slot) -> Option<(Generation, IndexPoint, IndexPoint)> {
-        let (partitions, log) = (self.inner.partitions.borrow(), self.inner.log.borrow());
+        let (partitions, log) = (self.state.partitions.borrow(), self.state.log.borrow());
         let partition = partitions.get(id)?;
         let (from, to) = partition.tail.trail().around(after)?;
         let first_frame = log.records.first_frame().max(log.ring.index().first()?);
@@ -101,9 +102,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 && (one.offset..one.end + SECTOR_BYTES as u64).contains(&next.offset)
         };
         let runs: Vec<_> = records.chunk_by(is_adjacent).collect();
-        let (mut found, slicer) = (CandidateEntries::new(), self.inner.pages.slicer());
+        let (mut found, slicer) = (CandidateEntries::new(), self.state.pages.slicer());
         for runs in runs.chunks(READS_AT_ONCE) {
-            if self.inner.log.borrow().closing() {
+            if self.state.log.borrow().closing() {
                 return None;
             }
             let reads = all(runs.iter().map(|run| self.read_run(run))).await;
@@ -111,13 +112,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             for (run, (start, mut bytes)) in
                 runs.iter().zip(reads).filter_map(|(run, read)| Some((run, read?)))
             {
-                if let Some(cipher) = self.inner.pages.cipher()
+                if let Some(cipher) = self.state.pages.cipher()
                     && cipher.decrypt_blocks(run[0].segment, start, &mut bytes).is_err()
                 {
                     continue;
                 }
                 found.extend(run.iter().filter_map(|extent| {
-                    let at = self.inner.pages.layout().content_bytes((extent.offset - start) as usize);
+                    let at = self.state.pages.layout().content_bytes((extent.offset - start) as usize);
                     let (record, _) = read_record(&bytes[at..]).ok()?;
                     let of = &record.header;
                     let is_wanted =
@@ -132,14 +133,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Reads adjacent records. Also returns the offset at which the buffer starts.
     async fn read_run(&self, run: &[RecordExtent]) -> Option<(u64, D::Buffer)> {
-        let (first, last, disk) = (run.first()?, run.last()?, self.inner.pages.disk());
+        let (first, last, disk) = (run.first()?, run.last()?, self.state.pages.disk());
         let file = self.readable_segment(first.segment)?.file;
         let aligned = |unit: usize| {
             let start = first.offset - first.offset % unit as u64;
             (start, ((last.end - start) as usize).next_multiple_of(unit))
         };
         let (start, bytes) =
-            aligned(if self.inner.pages.cipher().is_some() { BLOCK_BYTES } else { SECTOR_BYTES });
+            aligned(if self.state.pages.cipher().is_some() { BLOCK_BYTES } else { SECTOR_BYTES });
         let read = match disk.read_sectors(file, start, bytes).await.ok()? {
             Some(buffer) => (start, buffer),
             None => {
@@ -147,7 +148,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 (start, disk.read(file, start, disk.page_buffer(bytes)).await.ok()?)
             }
         };
-        self.inner.log.borrow_mut().count_read_back(0, read.1.len() as u64);
+        self.state.log.borrow_mut().count_read_back(0, read.1.len() as u64);
         Some(read)
     }
 
@@ -160,7 +161,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         after: Slot,
         to: Position,
     ) -> Option<ReadBack> {
-        let mutant_enabled = self.inner.runtime.mutant_enabled(mutants::RIVAL_READ_BACK);
+        let mutant_enabled = self.state.runtime.mutant_enabled(mutants::RIVAL_READ_BACK);
         let (mut entries, mut next) = (Vec::new(), to);
         while next.slot > after {
             let entry = rivals.remove(&(next.slot, next.checksum))?;

@@ -10,12 +10,16 @@
 //! unless a good copy is cached; other reads are unaffected. The partition is marked [damaged](super::damage) and the
 //! partition layer is notified.
 
-use super::{Engine, damage::ContentVersion};
+use super::checkpoint::schedule::Schedule;
+use super::damage::ContentVersion;
+use super::damage::DamageTracker;
+use super::frames::frame_at;
+use super::state::EngineState;
 use crate::{
     attribution::attributed,
     limits::{
-        SCRUB_PAUSED_POLL_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_SAVE_NS, SCRUB_SAVE_TIMEOUT,
-        SCRUB_SLEEP_NS_MIN, SCRUB_STRETCH_NS,
+        SCRUB_PAUSED_POLL_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_SAVE_NS, SCRUB_SLEEP_NS_MIN,
+        SCRUB_STRETCH_NS,
     },
     partition::Partition,
     space::{PageError, ScrubPosition},
@@ -24,7 +28,7 @@ use crate::{
         verify::{Fault, Walk},
     },
     wal::{
-        frame::{self, BOOKMARKS_FROM, FrameFault, FrameHeader},
+        frame::{BOOKMARKS_FROM, FrameHeader},
         index::FrameLocation,
         reader::Reader,
         segment::LiveSegment,
@@ -32,6 +36,7 @@ use crate::{
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
+use std::rc::Rc;
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -124,23 +129,40 @@ impl ScrubFault {
     }
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// Verifies a shard's files.
+pub struct Scrubber<D: Disk, R: Runtime> {
+    state: Rc<EngineState<D, R>>,
+    schedule: Rc<Schedule<D, R>>,
+    damage: Rc<DamageTracker<D, R>>,
+    progress: RefCell<ScrubState>,
+}
+
+impl<D: Disk, R: Runtime> Scrubber<D, R> {
+    pub(crate) fn new(
+        state: Rc<EngineState<D, R>>,
+        schedule: Rc<Schedule<D, R>>,
+        damage: Rc<DamageTracker<D, R>>,
+        position: ScrubPosition,
+    ) -> Rc<Self> {
+        Rc::new(Self { state, schedule, damage, progress: RefCell::new(ScrubState::at(position)) })
+    }
+
     /// Scrubs repeatedly until the engine is closed or [scrubs are stopped](Self::stop_scrub). `bytes_per_second` is
     /// polled continuously; 0 pauses. `report` is called once per new fault.
     pub async fn scrub(&self, bytes_per_second: impl Fn() -> u64, report: impl FnMut(&ScrubFault)) {
         let mut round = Round::new(self, bytes_per_second, report);
-        round.saved_ns = Some(self.inner.runtime.now_ns());
-        while !self.inner.scrubbed.borrow().closed {
+        round.saved_ns = Some(self.state.runtime.now_ns());
+        while !self.progress.borrow().closed {
             if (round.bytes_per_second)() == 0 {
                 // It ends early if scrubs are stopped, which the next turn sees.
                 let _ = round.sleep(SCRUB_PAUSED_POLL_NS).await;
                 continue;
             }
-            let began_ns = self.inner.runtime.now_ns();
+            let began_ns = self.state.runtime.now_ns();
             let from = self.scrub_position();
             // It is not known when a resumed round began, so the next one follows at once.
             if round.run(&from).await.is_some() && from == ScrubPosition::Start {
-                let spent_ns = self.inner.runtime.now_ns().saturating_sub(began_ns);
+                let spent_ns = self.state.runtime.now_ns().saturating_sub(began_ns);
                 round.sleep(SCRUB_ROUND_NS.saturating_sub(spent_ns)).await;
             }
         }
@@ -155,36 +177,29 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Where a round would resume. Faults are not stored, so while a page is bad a restart must check everything.
     pub(super) fn scrub_position(&self) -> ScrubPosition {
-        let scrubbed = self.scrubbed().borrow();
+        let scrubbed = self.progress.borrow();
         let has_bad_page = matches!(scrubbed.bad.keys().next(), Some(FaultLocation::Page(_)));
         if has_bad_page { ScrubPosition::Start } else { scrubbed.position.clone() }
     }
 
     pub(super) fn scrub_position_saved(&self, position: ScrubPosition) {
-        self.scrubbed().borrow_mut().saved = position;
+        self.progress.borrow_mut().saved = position;
     }
 
-    fn is_scrub_position_unsaved(&self) -> bool {
-        self.log_version() >= BOOKMARKS_FROM && self.scrub_position() != self.scrubbed().borrow().saved
-    }
-
-    /// Saves the position before the engine closes. If that fails, the scrub repeats a few seconds of work.
-    pub(super) async fn save_scrub_position(&self) {
-        if self.is_scrub_position_unsaved() {
-            self.inner.runtime.within(SCRUB_SAVE_TIMEOUT, self.commit_checkpoint()).await;
-        }
+    pub(crate) fn is_scrub_position_unsaved(&self) -> bool {
+        self.state.log_version() >= BOOKMARKS_FROM && self.scrub_position() != self.progress.borrow().saved
     }
 
     /// Stops all scrubs.
     pub fn stop_scrub(&self) {
-        let mut scrubbed = self.inner.scrubbed.borrow_mut();
+        let mut scrubbed = self.progress.borrow_mut();
         scrubbed.closed = true;
         scrubbed.sleeper.take().into_iter().for_each(Waker::wake);
     }
 
     /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
-        let scrubbed = self.inner.scrubbed.borrow();
+        let scrubbed = self.progress.borrow();
         let bad_pages = scrubbed.bad(|place| matches!(place, FaultLocation::Page(_)));
         let bad_frames = scrubbed.bad(|place| matches!(place, FaultLocation::Frame(..)));
         ScrubCounts { bad_pages, bad_frames, ..scrubbed.counts }
@@ -192,24 +207,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// All faults known now.
     pub fn scrub_faults(&self) -> Vec<ScrubFault> {
-        self.inner.scrubbed.borrow().bad.values().cloned().collect()
+        self.progress.borrow().bad.values().cloned().collect()
     }
 
     /// Forgets the bad pages of a partition whose content was replaced: they are part of no tree any more.
     pub(super) fn forget_bad_pages(&self, id: PartitionId) {
         let is_gone =
             |fault: &ScrubFault| matches!(fault, ScrubFault::Page { partition, .. } if *partition == id);
-        self.inner.scrubbed.borrow_mut().bad.retain(|_, fault| !is_gone(fault));
-    }
-
-    fn scrubbed(&self) -> &RefCell<ScrubState> {
-        &self.inner.scrubbed
+        self.progress.borrow_mut().bad.retain(|_, fault| !is_gone(fault));
     }
 }
 
 /// One walk over everything. Its steps return `None` when the walk must end.
 struct Round<'a, D: Disk, R: Runtime, P, F> {
-    engine: &'a Engine<D, R>,
+    scrubber: &'a Scrubber<D, R>,
     bytes_per_second: P,
     /// The sleep that the bytes read since the last one require.
     owed_ns: u64,
@@ -221,25 +232,25 @@ struct Round<'a, D: Disk, R: Runtime, P, F> {
 }
 
 impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D, R, P, F> {
-    fn new(engine: &'a Engine<D, R>, bytes_per_second: P, report: F) -> Self {
-        Round { engine, bytes_per_second, owed_ns: 0, saved_ns: None, found: BTreeMap::new(), report }
+    fn new(scrubber: &'a Scrubber<D, R>, bytes_per_second: P, report: F) -> Self {
+        Round { scrubber, bytes_per_second, owed_ns: 0, saved_ns: None, found: BTreeMap::new(), report }
     }
 
     /// Records progress. Requests a checkpoint at intervals, and at the end of a round.
     fn advance(&mut self, position: ScrubPosition) {
-        let (Some(saved_ns), now_ns) = (self.saved_ns, self.engine.inner.runtime.now_ns()) else { return };
+        let (Some(saved_ns), now_ns) = (self.saved_ns, self.scrubber.state.runtime.now_ns()) else { return };
         let is_due = position == ScrubPosition::Start || now_ns.saturating_sub(saved_ns) >= SCRUB_SAVE_NS;
-        self.engine.scrubbed().borrow_mut().position = position;
-        if is_due && self.engine.is_scrub_position_unsaved() {
+        self.scrubber.progress.borrow_mut().position = position;
+        if is_due && self.scrubber.is_scrub_position_unsaved() {
             self.saved_ns = Some(now_ns);
-            self.engine.request_checkpoint();
+            self.scrubber.schedule.request_checkpoint();
         }
     }
 
     async fn run(&mut self, from: &ScrubPosition) -> Option<()> {
         self.found.clear();
-        let engine = self.engine;
-        let after = |last| engine.inner.partitions.borrow().tree_after(last);
+        let scrubber = self.scrubber;
+        let after = |last| scrubber.state.partitions.borrow().tree_after(last);
         let (mut next, mut key, frame) = match from.clone() {
             ScrubPosition::Start => (after(None), Vec::new(), None),
             ScrubPosition::Tree(id, key) => (Some(id), key, None),
@@ -247,25 +258,25 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         };
         while let Some(id) = next {
             let key = std::mem::take(&mut key);
-            if !engine.is_quarantined(id) {
+            if !scrubber.state.is_quarantined(id) {
                 attributed(id, self.walk(id, key)).await?;
             }
             next = after(Some(id));
         }
         self.read_log(frame).await?;
-        if !engine.inner.pages.verify_manifest().await {
-            engine.request_checkpoint();
+        if !scrubber.state.pages.verify_manifest().await {
+            scrubber.schedule.request_checkpoint();
         }
         self.settle().await?;
         self.advance(ScrubPosition::Start);
         // The corrupt data may have been replaced since it was checked.
         let is_there = |fault: &ScrubFault| match fault {
             ScrubFault::Page { fault: Fault::Unreadable(TreeError::Page(PageError::Key { .. })), .. } => true,
-            ScrubFault::Page { partition, .. } => self.engine.damage(*partition).is_some(),
+            ScrubFault::Page { partition, .. } => self.scrubber.damage.damage(*partition).is_some(),
             ScrubFault::Frame { .. } => true,
         };
         self.found.retain(|_, fault| is_there(fault));
-        let mut scrubbed = self.engine.scrubbed().borrow_mut();
+        let mut scrubbed = self.scrubber.progress.borrow_mut();
         scrubbed.counts.rounds += 1;
         // Old faults not found again are in data that is no longer live.
         if *from == ScrubPosition::Start {
@@ -279,12 +290,12 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         let mut lower = Some(from);
         while let Some(from) = lower.take() {
             self.advance(ScrubPosition::Tree(id, from.clone()));
-            let pages = &self.engine.inner.pages;
+            let pages = &self.scrubber.state.pages;
             let present = {
-                let partitions = self.engine.inner.partitions.borrow();
+                let partitions = self.scrubber.state.partitions.borrow();
                 let tree = |one: &Partition| {
                     Some((
-                        self.engine.pin_pages(id, one),
+                        self.scrubber.state.pin_pages(id, one),
                         ContentVersion::of(id, one),
                         one.content.tree()?,
                         one.content.memtable().clip().clone(),
@@ -295,20 +306,22 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             let Some((pin, edition, root, clip)) = present else { return Some(()) };
             let (mut from, mut end) = (from, None);
             clip.narrow(&mut from, &mut end);
-            let began_ns = self.engine.inner.runtime.now_ns();
+            let began_ns = self.scrubber.state.runtime.now_ns();
             let mut walk = Walk::within(pages.clone(), &root, from.clone(), end);
             while let Some((page, looked)) = walk.step().await {
-                self.engine.scrubbed().borrow_mut().counts.pages += 1;
+                self.scrubber.progress.borrow_mut().counts.pages += 1;
                 let is_leaf = page.is_leaf;
                 if let Err(fault) = looked {
                     match &fault {
-                        Fault::Unreadable(error) => self.engine.meet(edition, error),
-                        Fault::OutOfPlace { .. } => self.engine.note_damage(edition, || fault.clone().into()),
+                        Fault::Unreadable(error) => self.scrubber.damage.meet(edition, error),
+                        Fault::OutOfPlace { .. } => {
+                            self.scrubber.damage.note_damage(edition, || fault.clone().into())
+                        }
                     }
                     self.note(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
                 }
                 self.pay(page.extent.bytes()).await?;
-                let spent_ns = self.engine.inner.runtime.now_ns().saturating_sub(began_ns);
+                let spent_ns = self.scrubber.state.runtime.now_ns().saturating_sub(began_ns);
                 // Each layer has a leaf that begins before the stretch.
                 if is_leaf && spent_ns >= SCRUB_STRETCH_NS && walk.next_key().is_none_or(|next| *next > *from)
                 {
@@ -323,7 +336,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
 
     fn note(&mut self, fault: ScrubFault) {
         let place = fault.place();
-        let before = self.engine.scrubbed().borrow_mut().bad.insert(place, fault.clone());
+        let before = self.scrubber.progress.borrow_mut().bad.insert(place, fault.clone());
         if before.as_ref() != Some(&fault) {
             (self.report)(&fault);
         }
@@ -332,14 +345,14 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
 
     /// Applies the rate limit to bytes just read. A rate of 0 ends the walk, which would otherwise pin obsolete pages.
     async fn pay(&mut self, bytes: usize) -> Option<()> {
-        self.engine.scrubbed().borrow_mut().counts.bytes += bytes as u64;
+        self.scrubber.progress.borrow_mut().counts.bytes += bytes as u64;
         let cost_ns = (bytes as u128 * 1_000_000_000).checked_div((self.bytes_per_second)().into())? as u64;
         self.owed_ns = self.owed_ns.saturating_add(cost_ns);
         if self.owed_ns >= SCRUB_SLEEP_NS_MIN {
             return self.settle().await;
         }
-        self.engine.inner.runtime.yield_if_due().await;
-        (!self.engine.scrubbed().borrow().closed).then_some(())
+        self.scrubber.state.runtime.yield_if_due().await;
+        (!self.scrubber.progress.borrow().closed).then_some(())
     }
 
     /// Sleeps for the bytes read so far.
@@ -350,9 +363,9 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
 
     /// Waits; returns `None` if the walk must end.
     async fn sleep(&mut self, ns: u64) -> Option<()> {
-        let mut sleep = pin!(self.engine.inner.runtime.sleep(Duration::from_nanos(ns)));
+        let mut sleep = pin!(self.scrubber.state.runtime.sleep(Duration::from_nanos(ns)));
         poll_fn(|context| {
-            let mut scrubbed = self.engine.scrubbed().borrow_mut();
+            let mut scrubbed = self.scrubber.progress.borrow_mut();
             if scrubbed.closed {
                 return Poll::Ready(None);
             }
@@ -365,11 +378,11 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
     /// Checks the durable WAL frames, segment by segment.
     async fn read_log(&mut self, from: Option<FrameLocation>) -> Option<()> {
         let (live, durable, segment_bytes) = {
-            let log = self.engine.inner.log.borrow();
+            let log = self.scrubber.state.log.borrow();
             let live: Vec<LiveSegment> = log.ring.live().collect();
             (live, log.commits.durable(), log.config().segment_bytes)
         };
-        let disk = self.engine.inner.pages.disk().clone();
+        let disk = self.scrubber.state.pages.disk().clone();
         let mut reader = Reader::new(disk, segment_bytes, SCRUB_READ_BYTES);
         let mut previous = None;
         for (index, &segment) in live.iter().enumerate() {
@@ -407,7 +420,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
             let found = match read {
                 Ok((header, _)) if next.is_none() && header.sequence >= end => break,
                 Ok((header, checksum)) if follows(&header) => {
-                    self.engine.scrubbed().borrow_mut().counts.frames += 1;
+                    self.scrubber.progress.borrow_mut().counts.frames += 1;
                     let at = FrameLocation { frame: header.sequence, segment: segment.sequence, offset };
                     self.advance(ScrubPosition::Log(at));
                     self.pay(header.frame_bytes as usize).await?;
@@ -418,41 +431,19 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 Ok((header, _)) => format!("frame {}", header.sequence),
                 Err(found) => found,
             };
-            let is_live = self.engine.inner.log.borrow().ring.live().any(|live| live == segment);
+            let is_live = self.scrubber.state.log.borrow().ring.live().any(|live| live == segment);
             if !is_live {
                 return Some(None);
             }
             if let Some(next) = next {
                 let (block, expected) = (offset / BLOCK_BYTES as u64, format!("frame {next}"));
                 self.note(ScrubFault::Frame { file: segment.file, block, expected, found });
-                self.engine.inner.log.borrow_mut().ring.stop_retaining(segment.sequence);
+                self.scrubber.state.log.borrow_mut().ring.stop_retaining(segment.sequence);
             }
             (next, previous) = (None, None);
             self.pay(BLOCK_BYTES).await?;
             offset += BLOCK_BYTES as u64;
         }
         Some(previous)
-    }
-}
-
-/// The frame of a segment at `offset`, and its checksum; otherwise a description of what is there.
-pub(super) async fn frame_at<D: Disk>(
-    reader: &mut Reader<D>,
-    segment_bytes: u64,
-    segment: LiveSegment,
-    offset: u64,
-) -> Result<(FrameHeader, u128), String> {
-    let room = usize::try_from(segment_bytes - offset).unwrap_or(usize::MAX);
-    let block = reader.piece(segment.file, offset, BLOCK_BYTES).await.map_err(|error| error.to_string())?;
-    let claim = frame::claim(block, room).filter(|claim| claim.segment == segment.sequence);
-    let claim = claim.ok_or_else(|| "no valid frame header for its segment".to_owned())?;
-    let bytes = reader.piece(segment.file, offset, claim.frame_bytes).await;
-    match frame::open(bytes.map_err(|error| error.to_string())?) {
-        Ok(frame) => Ok(frame),
-        Err(FrameFault::Absent) => Err("no frame".to_owned()),
-        Err(FrameFault::Broken { expected, found }) => {
-            Err(format!("one whose checksum is {found:032x} instead of {expected:032x}"))
-        }
-        Err(FrameFault::Unsupported { what, found }) => Err(format!("one whose {what} is {found}")),
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! No checkpoint refers to these pages, so they are free again after a restart.
 
-use super::{Engine, Entry, checkpoint::write_state, frames::Records};
+use super::Entry;
+use super::checkpoint::TreeWriter;
+use super::frames::Records;
+use super::state::write_state;
 use crate::{
     partitions::read_entry,
     space::{FinishedBatch, Pages, SpaceError, StateReference},
@@ -18,7 +21,7 @@ pub struct Spilled<D: Disk, R: Runtime> {
     _blocks: FinishedBatch<D, R>,
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Writes entries and their chained checksums to temporary pages.
     ///
     /// # Errors
@@ -34,9 +37,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 write_payload(payload, &entry.operations, &entry.note)
             });
         }
-        let mut batch = self.inner.pages.batch();
+        let mut batch = self.state.pages.batch();
         let records = write_state(&mut batch, &bytes).await?;
-        Ok(Spilled { pages: self.inner.pages.clone(), records, _blocks: batch.finish().await? })
+        Ok(Spilled { pages: self.state.pages.clone(), records, _blocks: batch.finish().await? })
     }
 }
 

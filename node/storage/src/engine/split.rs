@@ -8,14 +8,12 @@
 //! last entry. Nothing is copied and no request waits. Replay repeats the split from its record, so any WAL prefix
 //! yields either the parent or both children.
 //!
-//! On disk the parent remains until the physical split ([cut](Engine::cut)). Until then the children have no
+//! On disk the parent remains until the physical split ([cut](crate::TreeWriter::cut)). Until then the children have no
 //! checkpoints and skip consistency points.
 
-use super::{
-    Engine,
-    append::{HERE, write},
-    control_record,
-};
+use super::Engine;
+use super::records::{HERE, control_record, write};
+use crate::wal::split::Child;
 use crate::{
     error::{PartitionError, Refused},
     limits::META_BYTES_MAX,
@@ -23,18 +21,7 @@ use crate::{
     wal::{Durable, frame::SPLITS_FROM, record::RecordKind, recovery::RecordLocation, split::encode_split},
 };
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{Generation, PartitionId};
-
-/// A child partition of a split.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Child<'a> {
-    /// The partition id.
-    pub id: PartitionId,
-    /// Its generation.
-    pub generation: Generation,
-    /// The caller's description of the partition.
-    pub meta: &'a [u8],
-}
+use evenkeel_model::PartitionId;
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Replaces a partition with two children: the first gets the keys before `key`, the second the rest. Both accept
@@ -54,7 +41,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ) -> Result<Durable, PartitionError> {
         assert!(children.iter().all(|child| child.meta.len() <= META_BYTES_MAX), "descriptions are small");
         assert!(children[0].id != children[1].id, "the children are two");
-        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut partitions = self.inner.state.partitions.borrow_mut();
         for id in children.map(|child| child.id) {
             if let Some(present) = partitions.get(id) {
                 return Err(PartitionError::Exists { id, generation: present.standing.generation() });
@@ -62,11 +49,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let parent = partitions.get(id).expect(HERE);
         if parent.standing.is_sealed() {
-            return Err(self.refuse(Refused::Busy).into());
+            return Err(self.inner.state.refuse(Refused::Busy).into());
         }
         let (end, damage) = (parent.tail.end(), parent.content.damage().cloned());
         assert_eq!(parent.tail.applied(), end, "a partition is split behind its last entry");
-        let mut log = self.inner.log.borrow_mut();
+        let mut log = self.inner.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
             return Ok(log.commits.refused(reason));
         }
@@ -78,19 +65,19 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let written = write(&mut log, &header, end.checksum, payload.len(), |bytes| {
             bytes.copy_from_slice(&payload);
         });
-        let (frame, segment) = written.map_err(|refused| self.refuse(refused))?;
+        let (frame, segment) = written.map_err(|refused| self.inner.state.refuse(refused))?;
         log.ring.pin(segment);
         partitions.split(id, end, RecordLocation { segment, frame }, key, &children);
         let durable = log.commits.wait(frame);
         drop((partitions, log));
-        self.unpin_marks(id);
-        if !self.inner.runtime.mutant_enabled(mutants::PIN_LOST_IN_SPLIT) {
-            self.inner.pages.widen_pins(id);
+        self.inner.trees.unpin_marks(id);
+        if !self.inner.state.runtime.mutant_enabled(mutants::PIN_LOST_IN_SPLIT) {
+            self.inner.state.pages.widen_pins(id);
         }
         if let Some(damage) = damage {
-            children.iter().for_each(|child| self.found_damaged(child.id, damage.clone()));
+            children.iter().for_each(|child| self.inner.damage.found_damaged(child.id, damage.clone()));
         }
-        self.wake_upkeep();
+        self.inner.schedule.wake_upkeep();
         Ok(durable)
     }
 }

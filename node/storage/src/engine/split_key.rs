@@ -1,6 +1,7 @@
 //! Finds the split key that halves a partition's size, and the size of key ranges.
 
-use super::{Engine, RangeQuery};
+use super::RangeQuery;
+use super::read::ItemReader;
 use crate::{error::ReadError, tree};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, item::stored_item_bytes};
@@ -8,19 +9,27 @@ use evenkeel_model::{PartitionId, item::stored_item_bytes};
 /// Items scanned between yields.
 const ITEMS_AT_ONCE: usize = 128;
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> ItemReader<D, R> {
+    /// The number of sorted runs in front of a partition's tree.
+    pub async fn run_count(&self, id: PartitionId) -> Result<usize, ReadError> {
+        let tree =
+            self.pin_tree(id, self.state.partitions.borrow().get(id).ok_or(ReadError::Unknown { id })?);
+        let Some(tree) = tree else { return Ok(0) };
+        Ok(tree::run_count(&self.state.pages, tree.root).await?)
+    }
+
     /// The key that halves a partition's size; `None` if there is no interior one. Ignores the memtable unless it holds
     /// most of the data.
     pub async fn middle(&self, id: PartitionId) -> Result<Option<Vec<u8>>, ReadError> {
         let (tree, clip, bytes) = {
-            let partitions = self.inner.partitions.borrow();
+            let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             let content = &partition.content;
             (self.pin_tree(id, partition), content.memtable().clip().clone(), content.counts().bytes)
         };
         if let Some(tree) = tree.filter(|tree| tree.root.item_bytes >= bytes / 2) {
-            let found = tree::middle(&self.inner.pages, &tree.root, &clip).await;
-            let found = found.inspect_err(|error| self.meet(tree.edition, error))?;
+            let found = tree::middle(&self.state.pages, &tree.root, &clip).await;
+            let found = found.inspect_err(|error| self.damage.meet(tree.edition, error))?;
             if found.is_some() || !tree.root.has_runs() {
                 return Ok(found);
             }
@@ -31,13 +40,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The size in bytes of the items between two keys, ignoring the memtable.
     pub async fn weigh(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
         let tree = {
-            let partitions = self.inner.partitions.borrow();
+            let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             self.pin_tree(id, partition)
         };
         let Some(tree) = tree else { return Ok(0) };
-        let weighed = tree::weigh(&self.inner.pages, &tree.root, lower, upper).await;
-        Ok(weighed.inspect_err(|error| self.meet(tree.edition, error))?)
+        let weighed = tree::weigh(&self.state.pages, &tree.root, lower, upper).await;
+        Ok(weighed.inspect_err(|error| self.damage.meet(tree.edition, error))?)
     }
 
     /// The key of the first item with at least `half` bytes before it; failing that, of the last one. This reads all
@@ -62,7 +71,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 return Ok(last.map(|key| key.to_vec()));
             };
             lower = [&key[..], &[0]].concat();
-            self.inner.runtime.yield_if_due().await;
+            self.state.runtime.yield_if_due().await;
         }
     }
 }

@@ -4,11 +4,8 @@
 //! the old replica's, so both are discarded. This takes one WAL record regardless of data size, and replay reproduces
 //! it.
 
-use super::{
-    Engine,
-    append::{HERE, pin, write},
-    control_record,
-};
+use super::Engine;
+use super::records::{HERE, control_record, pin, write};
 use crate::{
     error::{PartitionError, Refused},
     limits::META_BYTES_MAX,
@@ -33,14 +30,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         meta: &[u8],
     ) -> Result<Durable, PartitionError> {
         assert!(meta.len() <= META_BYTES_MAX, "a partition's description is small");
-        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut partitions = self.inner.state.partitions.borrow_mut();
         let present = partitions.get(id).filter(|present| present.standing.generation() == generation);
         let present = present.ok_or(PartitionError::Unknown { id, generation })?;
         assert!(!present.content.is_absent(), "there is no content to go on with");
         if present.standing.is_sealed() {
-            return Err(self.refuse(Refused::Busy).into());
+            return Err(self.inner.state.refuse(Refused::Busy).into());
         }
-        let mut log = self.inner.log.borrow_mut();
+        let mut log = self.inner.state.log.borrow_mut();
         if let Some(reason) = log.stopped() {
             return Ok(log.commits.refused(reason));
         }
@@ -51,7 +48,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let written = write(&mut log, &header, applied.checksum, meta.len(), |payload| {
             payload.copy_from_slice(meta);
         });
-        let (frame, segment) = written.map_err(|refused| self.refuse(refused))?;
+        let (frame, segment) = written.map_err(|refused| self.inner.state.refuse(refused))?;
         let taken = partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, Slot(0));
             partition.hand_on(meta);

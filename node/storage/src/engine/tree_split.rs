@@ -10,12 +10,13 @@
 //!
 //! A child may itself be split meanwhile. Its children then share its new tree.
 
-use super::{
-    Engine,
-    checkpoint::{CheckpointError, FlushGuard, ReclaimGuard, Trim, write_state},
-    damage::ContentVersion,
-    freeze::{Frozen, freeze},
-};
+use super::checkpoint::error::CheckpointError;
+use super::checkpoint::schedule::Trim;
+use super::checkpoint::{FlushGuard, ReclaimGuard, TreeWriter};
+use super::damage::ContentVersion;
+use super::freeze::freeze;
+use super::state::write_state;
+use crate::partition::frozen::Frozen;
 use crate::{
     attribution::attributed,
     limits::STUCK_AGAIN_NS,
@@ -55,16 +56,16 @@ struct Part {
     frozen: Frozen,
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// The partitions ready for a physical split ([cut](Self::cut)), oldest split first. While there are any,
-    /// [checkpoints are due](Self::checkpoints_due). One with unreadable pages is skipped for a few seconds.
+    /// [checkpoints are due](crate::Schedule::checkpoints_due). One with unreadable pages is skipped for a few seconds.
     pub fn uncut(&self) -> Vec<PendingTreeSplit> {
-        self.inner.partitions.borrow_mut().report_pending_splits(self.inner.runtime.now_ns())
+        self.state.partitions.borrow_mut().report_pending_splits(self.state.runtime.now_ns())
     }
 
     /// Physically splits a partition: gives each child its own tree with everything applied at the time of the call.
     /// `states` are the caller's states for the children, in the order of [`PendingTreeSplit::parts`]. That list must be current,
-    /// so fetch it before each call. Durable after the next checkpoint commit ([`commit_checkpoint`](Self::commit_checkpoint)).
+    /// so fetch it before each call. Durable after the next checkpoint commit ([`commit_checkpoint`](crate::Committer::commit_checkpoint)).
     ///
     /// # Errors
     /// Nothing has changed. [`CheckpointError::InProgress`] if the list is stale or a child is busy;
@@ -73,26 +74,26 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// # Panics
     /// If there is not one state per child.
     pub fn cut(
-        &self,
+        self: &Rc<Self>,
         parent: PartitionId,
         states: &[Rc<[u8]>],
     ) -> impl Future<Output = Result<(), CheckpointError>> + use<D, R> {
         let begun = self.begin_cut(parent, states).map(|cutting| {
-            let guard = |id, life| FlushGuard { engine: self.clone(), id, life };
+            let guard = |id, life| FlushGuard { writer: self.clone(), id, life };
             let parts: Vec<_> = cutting.parts.iter().map(|part| guard(part.of.id, part.of.life)).collect();
             let whole = guard(cutting.parent, cutting.life);
             (cutting, whole, parts)
         });
         async move {
             let (cutting, whole, _parts) = begun?;
-            let (engine, life) = (&whole.engine, whole.life);
+            let (writer, life) = (&whole.writer, whole.life);
             // The parent is gone, so work on the shared tree is attributed to its first child.
-            let cut = attributed(cutting.parts[0].of.id, engine.carry_out(cutting)).await;
+            let cut = attributed(cutting.parts[0].of.id, writer.carry_out(cutting)).await;
             if cut.as_ref().is_err_and(|error| error.unreadable().is_some()) {
-                let until_ns = engine.inner.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
-                engine.inner.partitions.borrow_mut().hold_back_cut(life, until_ns);
+                let until_ns = writer.state.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
+                writer.state.partitions.borrow_mut().hold_back_cut(life, until_ns);
             }
-            engine.after_merge(&cut).await;
+            writer.after_merge(&cut).await;
             cut
         }
     }
@@ -102,9 +103,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         parent: PartitionId,
         states: &[Rc<[u8]>],
     ) -> Result<ActiveTreeSplit<D, R>, CheckpointError> {
-        let now_ns = self.inner.runtime.now_ns();
-        let mut partitions = self.inner.partitions.borrow_mut();
-        let mut log = self.inner.log.borrow_mut();
+        let now_ns = self.state.runtime.now_ns();
+        let mut partitions = self.state.partitions.borrow_mut();
+        let mut log = self.state.log.borrow_mut();
         let Some((life, ids)) = partitions.take_reported(parent, now_ns) else {
             return Err(match partitions.is_uncut(parent) {
                 true => CheckpointError::InProgress { id: parent },
@@ -122,24 +123,24 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             parts.push(part.expect("a part that has ended is on no list")?);
         }
         let replaced = partitions.begin_cut(life);
-        Ok(ActiveTreeSplit { parent, life, parts, items, tree, replaced, pin: self.inner.pages.pin() })
+        Ok(ActiveTreeSplit { parent, life, parts, items, tree, replaced, pin: self.state.pages.pin() })
     }
 
     async fn carry_out(&self, mut cutting: ActiveTreeSplit<D, R>) -> Result<(), CheckpointError> {
-        let (pages, limits) = (&self.inner.pages, self.layout(cutting.parent).limits);
+        let (pages, limits) = (&self.state.pages, self.layout(cutting.parent).limits);
         let mut batch = pages.batch();
         batch.set_owner(cutting.parent);
-        let engine = self.clone();
-        let pace = self.pace(move || engine.pressure());
+        let state = Rc::clone(&self.state);
+        let pace = self.state.pace(move || state.pressure());
         let ranges: Vec<_> =
             cutting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.clip().clone())).collect();
         let cut = tree::cut(pages, &mut batch, limits, cutting.tree, &ranges).await;
         let pieces =
-            cut.inspect_err(|error| cutting.parts.iter().for_each(|part| self.meet(part.of, error)))?;
+            cut.inspect_err(|error| cutting.parts.iter().for_each(|part| self.damage.meet(part.of, error)))?;
         for piece in pieces.unowned {
-            self.release_tree(&mut batch, &piece).await;
+            self.state.release_tree(&mut batch, &piece).await;
         }
-        let room = ReclaimGuard::begin(self, cutting.items);
+        let room = ReclaimGuard::begin(&self.state.partitions, cutting.items);
         for (part, piece) in cutting.parts.iter_mut().zip(pieces.of_parts) {
             if attributed(part.of.id, self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace))
                 .await?
@@ -151,17 +152,17 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             let flush = self.tree_flush(of.id, &mut batch, &pace);
             let passed = || room.progress.pass();
             let merged = attributed(of.id, flush.run(piece, memtable, &passed)).await;
-            checkpoint.root = merged.inspect_err(|error| self.meet(of, error))?;
+            checkpoint.root = merged.inspect_err(|error| self.damage.meet(of, error))?;
             checkpoint.state = write_state(&mut batch, state).await?;
         }
         drop(room);
         if let Some(replaced) = &cutting.replaced {
             // All data may have been replaced since that row was written.
             if let Some(old) = replaced.root.filter(|old| Some(*old) != cutting.tree) {
-                self.release_tree(&mut batch, &old).await;
+                self.state.release_tree(&mut batch, &old).await;
             }
             if let Some(old) = replaced.state {
-                self.release_state(&mut batch, old);
+                self.state.release_state(&mut batch, old);
             }
         }
         let finished = batch.finish().await?;
@@ -178,30 +179,29 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ) -> Result<Vec<memtable::Pinned>, CheckpointError> {
         let ActiveTreeSplit { parent, life: whole, parts, tree, pin, .. } = cutting;
         drop(pin);
-        let mut partitions = self.inner.partitions.borrow_mut();
+        let mut partitions = self.state.partitions.borrow_mut();
         if !partitions.is_made_of(whole, parts.iter().map(|part| part.of.id)) {
             return Err(CheckpointError::Gone { id: parent });
         }
-        let upkeep = &self.inner.upkeep;
         let mut merged = Vec::with_capacity(parts.len());
         for Part { of: ContentVersion { id, life, .. }, frozen } in parts {
             let Frozen { memtable, table_bytes, checkpoint, moved_frame, logged_bytes, .. } = frozen;
             let segment = checkpoint.log.segment;
-            upkeep.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
+            self.schedule.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
             if partitions.get(id).is_some_and(|partition| partition.standing.life() == life) {
                 partitions.counted(id, |partition| partition.unshare(&memtable, checkpoint));
             } else {
                 let is_there = partitions.merged_before_split(life, tree, &memtable, checkpoint);
                 assert!(is_there, "a part that was split meanwhile has children");
             }
-            upkeep.count(|counts| {
+            self.state.count(|counts| {
                 counts.merges += 1;
                 counts.table_bytes += table_bytes;
             });
             merged.push(memtable);
         }
         partitions.end_cut(whole);
-        upkeep.add_finished(finished);
+        self.committer.add_finished(finished);
         Ok(merged)
     }
 }

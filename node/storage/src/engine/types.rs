@@ -1,20 +1,17 @@
 //! The engine's configuration, argument and result types.
 
+use crate::entry::Entry;
+use crate::wal::recovery::TornTail;
 use crate::{
     limits::FIRST_PAGE_FILE_BYTES,
     partition::Missing,
     space::PagesConfig,
     tree::Limits,
-    wal::{
-        Gap, WalConfig,
-        record::{RecordHeader, RecordKind, entry_checksum},
-    },
+    wal::{Gap, WalConfig},
 };
-use evenkeel_host::FileId;
 use evenkeel_model::{
     Ballot, ClusterId, Generation, NodeId, PartitionId, ShardAddr, ShardId, Slot, Timestamp,
 };
-use smallvec::SmallVec;
 use std::rc::Rc;
 
 pub use evenkeel_model::log::{Operation, Position};
@@ -37,7 +34,7 @@ pub struct EngineConfig {
     pub pages: PageSettings,
     /// How long recovery retains applied entries with metadata for the caller, by entry timestamps.
     pub notes_ns: u64,
-    /// Maximum WAL size retained for a tailing reader ([`Engine::hold_log`](crate::Engine::hold_log)), capped at a
+    /// Maximum WAL size retained for a tailing reader ([`Engine::hold_log`](crate::WalReader::hold_log)), capped at a
     /// quarter of the WAL budget. 0 disables retention.
     pub held_log_bytes: u64,
 }
@@ -104,19 +101,6 @@ pub struct Recovery {
     pub may_lack_replicas: bool,
 }
 
-/// A torn WAL tail, in flight when the process or machine stopped.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TornTail {
-    /// The file of the first torn frame.
-    pub file: FileId,
-    /// Its offset in the file.
-    pub offset: u64,
-    /// Its sequence; the next run writes this sequence again.
-    pub frame_sequence: u64,
-    /// Intact frames after it, also unacknowledged.
-    pub frames_whole: u64,
-}
-
 /// A partition's recovered state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredPartition {
@@ -145,62 +129,6 @@ pub struct RecoveredPartition {
     pub missing: Option<Missing>,
     /// Entries that are not known to be chosen, with their checksums.
     pub pending: Vec<(Entry, u128)>,
-}
-
-/// An entry's operations. The common single operation is stored inline.
-pub type Operations = SmallVec<[Operation; 1]>;
-
-/// Entry metadata. Stored inline if short, as for nearly every write.
-pub type MetadataBytes = SmallVec<[u8; 48]>;
-
-/// One entry of a partition's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Entry {
-    /// Its slot.
-    pub slot: Slot,
-    /// The ballot it was accepted under.
-    pub ballot: Ballot,
-    /// When it was made.
-    pub timestamp: Timestamp,
-    /// What it changes, in order.
-    pub operations: Operations,
-    /// Entry metadata, interpreted by the caller.
-    pub note: MetadataBytes,
-    /// Whether the metadata is caller state that lasts until the next lasting metadata of its kind.
-    pub lasting: bool,
-    /// Whether the metadata starts with a kind byte and a version byte. Early versions wrote neither.
-    pub has_kind: bool,
-    /// The commit index when this entry was written. A log replica may record less, since recovery applies, and so
-    /// discards, entries up to it. Not part of the entry's identity.
-    pub chosen: Slot,
-}
-
-impl Entry {
-    /// The chained checksum of this entry when it follows one with the checksum `previous`. It identifies the entry;
-    /// neither ballot nor `chosen` change it.
-    pub fn checksum(&self, partition: PartitionId, generation: Generation, previous: u128) -> u128 {
-        entry_checksum(&self.header(partition, generation), previous, &self.operations, &self.note)
-    }
-
-    /// The metadata kind, if it has one.
-    pub(crate) fn kind(&self) -> Option<u8> {
-        self.note.first().copied().filter(|_| self.has_kind)
-    }
-
-    pub(crate) fn header(&self, partition: PartitionId, generation: Generation) -> RecordHeader {
-        RecordHeader {
-            partition,
-            generation,
-            kind: RecordKind::Entry,
-            lasting: self.lasting,
-            has_kind: self.has_kind,
-            again: false,
-            ballot: self.ballot,
-            slot: self.slot,
-            chosen: self.chosen,
-            timestamp: self.timestamp,
-        }
-    }
 }
 
 /// The newest image of a key.

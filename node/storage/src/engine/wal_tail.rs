@@ -9,8 +9,7 @@
 //!
 //! A reader that keeps up can be served from an in-memory buffer (`wal::tail_cache`) without disk reads.
 
-use super::Engine;
-use super::frames::{Frames, Records};
+use super::frames::{Frames, Records, WalReader};
 use crate::limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES};
 use crate::wal::record::RecordView;
 use crate::wal::tail_cache::{Batch, TailCache};
@@ -26,26 +25,26 @@ pub enum LogRead {
     Broken(u64),
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// The frame after the last durable one.
     pub fn next_frame(&self) -> u64 {
-        self.inner.log.borrow().commits.durable() + 1
+        self.state.log.borrow().commits.durable() + 1
     }
 
     /// Approximate WAL bytes from `frame` on; the whole WAL if that frame is trimmed.
     pub fn log_bytes_from(&self, frame: u64) -> u64 {
-        let log = self.inner.log.borrow();
+        let log = self.state.log.borrow();
         log.ring.bytes_from(frame).unwrap_or_else(|| log.ring.bytes_used())
     }
 
     /// Buffers up to `bytes_max` of the newest records in memory until read. The batch being read takes as much again.
     pub fn keep_fresh(&self, bytes_max: usize) {
-        self.inner.log.borrow_mut().fresh = TailCache::new(bytes_max);
+        self.state.log.borrow_mut().fresh = TailCache::new(bytes_max);
     }
 
     /// Resolves when the records [kept in memory](Self::keep_fresh) should be read; never if buffering is off.
     pub async fn until_fresh(&self) {
-        poll_fn(|context| self.inner.log.borrow_mut().fresh.poll_enough(context)).await;
+        poll_fn(|context| self.state.log.borrow_mut().fresh.poll_enough(context)).await;
     }
 
     /// Visits the records of durable frames in order, from the given frame (0: the oldest needed), for about `bytes_max`
@@ -57,7 +56,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         mut visit: impl FnMut(u64, &RecordView<'_>),
     ) -> LogRead {
         let (from, end, next) = {
-            let log = self.inner.log.borrow();
+            let log = self.state.log.borrow();
             let oldest = log.ring.tail_frame();
             let (end, next) = (log.unreadable_from(), log.commits.durable() + 1);
             (if from == 0 { oldest } else { from }, end, next)
@@ -65,7 +64,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if from >= end {
             return LogRead::Upto(from.max(next));
         }
-        let fresh = self.inner.log.borrow_mut().fresh.take(from, next);
+        let fresh = self.state.log.borrow_mut().fresh.take(from, next);
         if let Some(fresh) = fresh {
             return self.read_fresh(fresh, from, visit).await;
         }
@@ -74,9 +73,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let Some(mut frames) = Frames::before(self, from, read_bytes) else {
             return self.broken_at(from, next);
         };
-        let (pace, mut bytes) = (self.pace(|| 0.0), 0);
+        let (pace, mut bytes) = (self.state.pace(|| 0.0), 0);
         while frames.next() < end && bytes < bytes_max.max(1) {
-            if self.inner.log.borrow().closing() {
+            if self.state.log.borrow().closing() {
                 return LogRead::Upto(frames.next().max(from));
             }
             let frame = frames.next();
@@ -102,7 +101,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         from: u64,
         mut visit: impl FnMut(u64, &RecordView<'_>),
     ) -> LogRead {
-        let pace = self.pace(|| 0.0);
+        let pace = self.state.pace(|| 0.0);
         for (frame, records) in fresh.frames(from) {
             for record in Records(records) {
                 visit(frame, &record.expect("encoded by this process and never stored"));
@@ -110,13 +109,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             pace.yield_if_due().await;
         }
         let next = fresh.next();
-        self.inner.log.borrow_mut().fresh.give_back(fresh);
+        self.state.log.borrow_mut().fresh.give_back(fresh);
         LogRead::Upto(next)
     }
 
     /// Skips an unreadable frame: resumes at the next indexed frame, or at `next`.
     fn broken_at(&self, frame: u64, next: u64) -> LogRead {
-        let noted = self.inner.log.borrow().ring.index().behind(frame);
+        let noted = self.state.log.borrow().ring.index().behind(frame);
         LogRead::Broken(noted.map_or(next, |noted| noted.min(next)))
     }
 
@@ -124,6 +123,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// [`EngineConfig::held_log_bytes`](super::EngineConfig::held_log_bytes). After open, all of it is retained; on a
     /// full disk, none.
     pub fn hold_log(&self, from: u64) {
-        self.inner.log.borrow_mut().hold_from(from);
+        self.state.log.borrow_mut().hold_from(from);
     }
 }

@@ -7,16 +7,15 @@
 //! A full manifest replaces the chain once the deltas would outgrow it. Over time that at most doubles the blocks written,
 //! and a start reads at most twice the manifest. `docs/internals/page-file.md` has the layout.
 
-use super::{
-    Extents, FinishedBatch, Manifest, PageReference, Pages, SpaceError,
-    codec::{DecodeError, Reader},
-    free::ExtentSet,
-    manifest::{DecodedManifest, MANIFEST_VERSION_OF_DELTA, encode_page},
-    open::read_piece,
-    superblock::{Superblock, read_reference},
-};
+use super::codec::{DecodeError, Reader};
+use super::free::ExtentSet;
+use super::manifest::{DecodedManifest, MANIFEST_VERSION_OF_DELTA, encode_page};
+use super::open::corrupt;
+use super::superblock::{Superblock, read_reference};
+use super::{Extents, FinishedBatch, Manifest, PageReference, Pages, SpaceError, checksum};
+use crate::error::OpenError;
 use crate::mutants;
-use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 use evenkeel_model::PartitionId;
 use std::collections::BTreeMap;
 
@@ -203,4 +202,15 @@ pub(super) fn apply(
     }
     manifest.partitions = rows.into_values().collect();
     Ok(DecodedManifest { manifest, free })
+}
+
+pub(super) async fn read_piece<D: Disk>(disk: &D, piece: &PageReference) -> Result<D::Buffer, OpenError> {
+    let extent = piece.extent;
+    let read = disk.read(FileId::Pages, extent.offset(), disk.page_buffer(extent.bytes())).await?;
+    let found = checksum(&read);
+    if found != piece.checksum {
+        let expected = format!("a manifest chunk with checksum {:016x}", piece.checksum);
+        return Err(corrupt(extent.offset(), expected, format!("checksum {found:016x}")));
+    }
+    Ok(read)
 }

@@ -15,7 +15,7 @@
 
 pub mod anchor;
 mod batch;
-mod bookmarks;
+pub(crate) mod bookmarks;
 pub mod cache;
 mod codec;
 mod commit;
@@ -28,7 +28,7 @@ mod open;
 pub mod pages;
 mod pins;
 pub mod superblock;
-mod wait;
+pub(crate) mod wait;
 
 pub use bookmarks::Bookmarks;
 pub use cache::{CacheCounts, Page, PageCache, PageError};
@@ -41,7 +41,7 @@ pub use pages::{Batch, FinishedBatch, Pages, PagesConfig, Pin, SpaceError, Write
 
 pub(crate) use bookmarks::ScrubPosition;
 pub(crate) use cache::PageRead;
-pub(crate) use wait::{Detached, detach};
+pub(crate) use wait::detach;
 
 use evenkeel_host::BLOCK_BYTES;
 use std::{fmt, rc::Rc};

@@ -1,9 +1,9 @@
 //! Opens the page file at its last durable checkpoint, or creates it.
 
+use super::delta::read_piece;
 use super::{
     HEAD_BLOCKS, PageReference,
     anchor::{self, COPY_BLOCKS},
-    checksum,
     codec::DecodeError,
     delta::{self, Delta},
     extents::Extents,
@@ -223,24 +223,13 @@ async fn read_manifest<D: Disk>(
     Ok((decoded, pieces))
 }
 
-pub(super) async fn read_piece<D: Disk>(disk: &D, piece: &PageReference) -> Result<D::Buffer, OpenError> {
-    let extent = piece.extent;
-    let read = disk.read(FileId::Pages, extent.offset(), disk.page_buffer(extent.bytes())).await?;
-    let found = checksum(&read);
-    if found != piece.checksum {
-        let expected = format!("a manifest chunk with checksum {:016x}", piece.checksum);
-        return Err(corrupt(extent.offset(), expected, format!("checksum {found:016x}")));
-    }
-    Ok(read)
-}
-
 fn all_free(superblock: &Superblock) -> ExtentSet {
     let mut free = ExtentSet::new();
     free.insert(HEAD_BLOCKS..superblock.blocks_total);
     free
 }
 
-fn corrupt(offset: u64, expected: impl Into<String>, found: impl Into<String>) -> OpenError {
+pub(crate) fn corrupt(offset: u64, expected: impl Into<String>, found: impl Into<String>) -> OpenError {
     OpenError::Corrupt { file: FileId::Pages, offset, expected: expected.into(), found: found.into() }
 }
 

@@ -6,12 +6,10 @@
 //!
 //! The trees may be on different nodes.
 
-use super::{
-    TreeError,
-    inner::{InnerView, Sums},
-    leaf::LeafView,
-    subtree::Subtree,
-};
+use super::inner::{InnerView, Sums};
+use super::leaf::LeafView;
+use super::pages::TreeError;
+use super::subtree::Subtree;
 use crate::space::{DecodeError, Page, PageKind, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
 use std::{future::Future, ops::Deref};

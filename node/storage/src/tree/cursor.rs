@@ -1,13 +1,11 @@
 //! Reads a range of a base and its runs together, in *windows*: key ranges that lie within one leaf of each layer.
 
-use super::{
-    LeafPage, TreeError,
-    change::Change,
-    read::{RangeHint, seek},
-    read_ahead::ReadAhead,
-    runs::Stack,
-    subtree::Subtree,
-};
+use super::change::Change;
+use super::pages::{LeafPage, TreeError};
+use super::read::{RangeHint, seek};
+use super::read_ahead::ReadAhead;
+use super::runs::Stack;
+use super::subtree::Subtree;
 use crate::{
     engine::KeyAndImage,
     mutants,

@@ -1,8 +1,8 @@
 //! Point reads. They search the runs from the newest, then the base, and read only leaves whose filter passes.
 
-use super::{
-    InnerPage, LeafPage, TreeError, TreePage, filter::Probe, inner::STACK_LEVEL, leaf_page, routing_page,
-};
+use super::filter::Probe;
+use super::inner::STACK_LEVEL;
+use super::pages::{InnerPage, LeafPage, TreeError, TreePage, leaf_page, routing_page};
 use crate::space::{PageKind, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;

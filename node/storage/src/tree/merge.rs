@@ -1,8 +1,10 @@
 //! Flushes a memtable into a tree, rewriting only the changed pages and, during a key rotation, some with old keys.
 
-use super::{
-    TreeError, TreeLayout, builder::Builder, inner_page, leaf_page, read_ahead::ReadAhead, subtree::Subtree,
-};
+use super::TreeLayout;
+use super::builder::Builder;
+use super::pages::{TreeError, inner_page, leaf_page};
+use super::read_ahead::ReadAhead;
+use super::subtree::Subtree;
 use crate::{
     memtable::{self, MemtableEntry, held_bytes},
     pace::Pacer,

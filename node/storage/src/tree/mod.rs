@@ -25,6 +25,7 @@ mod load;
 mod merge;
 mod packer;
 pub mod page;
+mod pages;
 mod read;
 mod read_ahead;
 mod remove;
@@ -48,15 +49,14 @@ pub(crate) use split_key::{middle, weigh};
 
 use crate::{
     key_prefixes::KeyPrefixes,
-    space::{DecodeError, Page, PageError, PageKind, PageReference, Pages, SpaceError},
+    space::{DecodeError, PageKind},
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
+use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::PartitionId;
-use inner::InnerView;
-use leaf::LeafView;
 use page::{PageHeader, PageView};
 
 pub use evenkeel_model::log::item_hash;
+pub use pages::TreeError;
 
 /// Sizes of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,58 +120,6 @@ pub(crate) struct TreeLayout {
     pub(crate) is_run: bool,
 }
 
-/// A tree could not be read or written.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TreeError {
-    /// A page could not be read, or does not match its reference.
-    #[error(transparent)]
-    Page(#[from] PageError),
-    /// A page has a valid checksum but is malformed.
-    #[error("{file} at block {block} ({blocks} blocks) is malformed: {fault}", file = FileId::Pages)]
-    Malformed {
-        /// Its first block.
-        block: u64,
-        /// Its length in blocks.
-        blocks: u32,
-        /// What is wrong with it.
-        fault: DecodeError,
-    },
-    /// The page file is full or has failed.
-    #[error(transparent)]
-    Space(#[from] SpaceError),
-}
-
-/// A page of a tree in memory.
-struct TreePage<D: Disk> {
-    reference: PageReference,
-    page: Page<D::Buffer>,
-}
-
-struct InnerPage<D: Disk>(TreePage<D>);
-struct LeafPage<D: Disk>(TreePage<D>);
-
-async fn inner_page<D: Disk, R: Runtime>(
-    pages: &Pages<D, R>,
-    reference: PageReference,
-) -> Result<InnerPage<D>, TreeError> {
-    Ok(InnerPage(TreePage { reference, page: pages.read(reference, PageKind::Inner).await? }))
-}
-
-/// Like [`inner_page`], but it may lack the sums.
-async fn routing_page<D: Disk, R: Runtime>(
-    pages: &Pages<D, R>,
-    reference: PageReference,
-) -> Result<InnerPage<D>, TreeError> {
-    Ok(InnerPage(TreePage { reference, page: pages.read_as_cached(reference, PageKind::Inner).await? }))
-}
-
-async fn leaf_page<D: Disk, R: Runtime>(
-    pages: &Pages<D, R>,
-    reference: PageReference,
-) -> Result<LeafPage<D>, TreeError> {
-    Ok(LeafPage(TreePage { reference, page: pages.read_as_cached(reference, PageKind::Leaf).await? }))
-}
-
 /// A typed view of a page of one kind.
 trait View<'a>: Sized {
     const KIND: PageKind;
@@ -179,36 +127,6 @@ trait View<'a>: Sized {
     fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError>;
     fn reopen(bytes: &'a [u8], heads: &'a KeyPrefixes) -> Self;
     fn page(&self) -> &PageView<'a>;
-}
-
-impl<D: Disk> TreePage<D> {
-    /// A view of the page's content, which is only checked the first time.
-    fn view<'a, V: View<'a>>(&'a self) -> Result<V, TreeError> {
-        if let Some(heads) = self.page.sound(V::KIND) {
-            return Ok(V::reopen(&self.page, heads));
-        }
-        let (_, view) = V::open(&self.page).map_err(|fault| self.malformed(fault))?;
-        let page = view.page();
-        self.page.set_sound(V::KIND, page.count(), |index| page.entry(index).0);
-        Ok(view)
-    }
-
-    fn malformed(&self, fault: DecodeError) -> TreeError {
-        let extent = self.reference.extent;
-        TreeError::Malformed { block: extent.first_block, blocks: extent.blocks, fault }
-    }
-}
-
-impl<D: Disk> InnerPage<D> {
-    fn view(&self) -> Result<InnerView<'_>, TreeError> {
-        self.0.view()
-    }
-}
-
-impl<D: Disk> LeafPage<D> {
-    fn view(&self) -> Result<LeafView<'_>, TreeError> {
-        self.0.view()
-    }
 }
 
 const _: () = assert!(page::PAGE_HEADER_BYTES < BLOCK_BYTES);

@@ -1,13 +1,10 @@
 //! Finds the leaf of one tree in which a range begins, and reads the following ones ahead.
 
-use super::{
-    LeafPage, TreeError,
-    filter::Probe,
-    inner::{InnerView, STACK_LEVEL},
-    read_ahead::{ReadAhead, RemainingRange},
-    routing_page,
-    subtree::Subtree,
-};
+use super::filter::Probe;
+use super::inner::{InnerView, STACK_LEVEL};
+use super::pages::{LeafPage, TreeError, routing_page};
+use super::read_ahead::{ReadAhead, RemainingRange};
+use super::subtree::Subtree;
 use crate::space::{Batch, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
 

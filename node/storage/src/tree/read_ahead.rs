@@ -2,7 +2,7 @@
 //!
 //! A traversal announces the leaves it will need, in order. It may read others in between.
 
-use super::{LeafPage, TreeError, TreePage, leaf_page};
+use super::pages::{LeafPage, TreeError, TreePage, leaf_page};
 use crate::space::{PageRead, PageReference, Pages, Pin};
 use evenkeel_host::{BURST_BYTES, Disk, Runtime};
 use std::collections::VecDeque;

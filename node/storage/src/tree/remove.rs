@@ -1,8 +1,10 @@
 //! Removes a key range from a tree. Only the pages on the paths to its two ends are read and rewritten.
 
-use super::{
-    TreeError, TreeLayout, builder::Builder, compare::KeyRange, inner_page, leaf_page, subtree::Subtree,
-};
+use super::TreeLayout;
+use super::builder::Builder;
+use super::compare::KeyRange;
+use super::pages::{TreeError, inner_page, leaf_page};
+use super::subtree::Subtree;
 use crate::space::{Batch, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
 

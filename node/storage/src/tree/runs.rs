@@ -20,13 +20,11 @@ mod lookup;
 
 pub(crate) use flush::Flush;
 
-use super::{
-    TreeError,
-    inner::{self, STACK_LEVEL, Sums},
-    inner_page,
-    page::PageHeader,
-    subtree::Subtree,
-};
+use super::inner;
+use super::inner::{STACK_LEVEL, Sums};
+use super::page::PageHeader;
+use super::pages::{TreeError, inner_page};
+use super::subtree::Subtree;
 use crate::{
     bytes::u64_at,
     space::{Batch, DecodeError, PageKind, Pages, RootReference, SpaceError},

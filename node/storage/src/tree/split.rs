@@ -2,13 +2,11 @@
 //!
 //! Those pages may be nearly empty; the next flush that reaches them merges them with neighbours.
 
-use super::{
-    Limits, TreeError, TreeLayout,
-    builder::Builder,
-    inner_page, leaf_page,
-    runs::{Run, Stack},
-    subtree::Subtree,
-};
+use super::builder::Builder;
+use super::pages::{TreeError, inner_page, leaf_page};
+use super::runs::{Run, Stack};
+use super::subtree::Subtree;
+use super::{Limits, TreeLayout};
 use crate::{
     key_bounds::KeyBounds,
     space::{Batch, Pages, RootReference},

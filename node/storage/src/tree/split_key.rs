@@ -1,13 +1,10 @@
 //! Finds the key that halves a tree's size, using the sums in inner pages. Reads one path for the midpoint and one for
 //! each clipped end. Range sizes are computed the same way.
 
-use super::{
-    TreeError,
-    compare::{Side, sums_before},
-    inner_page, leaf_page,
-    runs::Stack,
-    subtree::Subtree,
-};
+use super::compare::{Side, sums_before};
+use super::pages::{TreeError, inner_page, leaf_page};
+use super::runs::Stack;
+use super::subtree::Subtree;
 use crate::{
     key_bounds::KeyBounds,
     space::{Pages, RootReference},

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use super::*;
+use crate::space::pages::Pages;
 use crate::{
     key_bounds::KeyBounds,
     memtable::Memtable,

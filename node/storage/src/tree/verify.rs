@@ -2,14 +2,12 @@
 //!
 //! Reads bypass the cache. A bad page is reported and its subtree skipped.
 
-use super::{
-    TreeError,
-    filter::Probe,
-    inner::{InnerView, Sums},
-    leaf::LeafView,
-    page::PageHeader,
-    subtree::Subtree,
-};
+use super::filter::Probe;
+use super::inner::{InnerView, Sums};
+use super::leaf::LeafView;
+use super::page::PageHeader;
+use super::pages::TreeError;
+use super::subtree::Subtree;
 use crate::space::{DecodeError, Extent, Page, Pages, RootReference};
 use evenkeel_host::{Disk, FileId, Runtime};
 

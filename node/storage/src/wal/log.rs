@@ -9,6 +9,7 @@
 
 mod versions;
 
+use super::recovery::Identity;
 use super::{
     WalConfig,
     commit::Commits,
@@ -21,12 +22,10 @@ use super::{
     tail_cache::TailCache,
 };
 use crate::{
-    encryption::Cipher,
     engine::EngineStatistics,
     error::{Refused, WalFailed},
 };
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Histogram};
-use evenkeel_model::{ClusterId, NodeId, ShardId};
 use std::{
     collections::VecDeque,
     rc::Rc,
@@ -37,17 +36,6 @@ use versions::Versions;
 /// Space that records always leave free: one block for the covering frame, and one for the frame that records released
 /// segments, without which a full WAL could never be trimmed.
 const LAST_FRAMES_BYTES: usize = 2 * BLOCK_BYTES;
-
-/// The WAL writer's identity, stored in each frame, and its keys.
-#[derive(Clone, Debug)]
-pub(crate) struct Identity {
-    pub(crate) cluster: ClusterId,
-    pub(crate) node: NodeId,
-    pub(crate) shard: ShardId,
-    /// Chosen randomly at each start.
-    pub(crate) run: u64,
-    pub(crate) cipher: Option<Rc<Cipher>>,
-}
 
 /// A record's priority when space is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

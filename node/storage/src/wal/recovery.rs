@@ -28,23 +28,20 @@ mod shortcut;
 
 pub(crate) use shortcut::recover_from;
 
-use super::{
-    frame::{self, Claim, FRAME_VERSION, FrameFault, FrameHeader},
-    index::{FrameIndex, FrameLocation},
-    log::Identity,
-    reader::Reader,
-    record::{RecordFault, RecordKind, RecordView, read_record},
-    segment::LiveSegment,
-};
-use crate::{
-    encryption::check_mode,
-    engine::TornTail,
-    error::OpenError,
-    limits::{RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX},
-    mutants,
-};
+use super::frame;
+use super::frame::{Claim, FRAME_VERSION, FrameFault, FrameHeader};
+use super::index::{FrameIndex, FrameLocation};
+use super::reader::Reader;
+use super::record::{RecordFault, RecordKind, RecordView, read_record};
+use super::segment::LiveSegment;
+use crate::encryption::{Cipher, check_mode};
+use crate::error::OpenError;
+use crate::limits::{RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX};
+use crate::mutants;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
+use evenkeel_model::{ClusterId, NodeId, ShardId};
 use std::fmt;
+use std::rc::Rc;
 
 /// The WAL's state after its last intact frame.
 #[derive(Debug)]
@@ -658,4 +655,28 @@ impl Position {
         self.sequence += 1;
         self.previous = checksum;
     }
+}
+
+/// A torn WAL tail, in flight when the process or machine stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TornTail {
+    /// The file of the first torn frame.
+    pub file: FileId,
+    /// Its offset in the file.
+    pub offset: u64,
+    /// Its sequence; the next run writes this sequence again.
+    pub frame_sequence: u64,
+    /// Intact frames after it, also unacknowledged.
+    pub frames_whole: u64,
+}
+
+/// The WAL writer's identity, stored in each frame, and its keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(crate) cluster: ClusterId,
+    pub(crate) node: NodeId,
+    pub(crate) shard: ShardId,
+    /// Chosen randomly at each start.
+    pub(crate) run: u64,
+    pub(crate) cipher: Option<Rc<Cipher>>,
 }

@@ -11,13 +11,11 @@
 //!
 //! The next run starts above the lost sequences, so none is reused and the gap is found again while its segments exist.
 
-use super::{
-    frame::{self, FRAME_MAGIC, FrameHeader},
-    index::FrameIndex,
-    log::Identity,
-    recovery::{End, Gap, RecoveredWal, Recovery, Replay, make_durable},
-    segment::LiveSegment,
-};
+use super::frame;
+use super::frame::{FRAME_MAGIC, FrameHeader};
+use super::index::FrameIndex;
+use super::recovery::{End, Gap, Identity, RecoveredWal, Recovery, Replay, make_durable};
+use super::segment::LiveSegment;
 use crate::{
     bytes::{u32_at, u64_at},
     error::OpenError,

@@ -12,10 +12,7 @@
 //! ```
 
 use super::record::RecordFault;
-use crate::{
-    bytes::{u16_at, u32_at, u64_at},
-    engine::Child,
-};
+use crate::bytes::{u16_at, u32_at, u64_at};
 use evenkeel_model::{Generation, PartitionId};
 
 const KEY_LENGTH_BYTES: usize = 2;
@@ -65,6 +62,17 @@ fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], RecordFault> 
     let (taken, behind) = rest.split_at_checked(bytes).ok_or(short)?;
     *rest = behind;
     Ok(taken)
+}
+
+/// A child partition of a split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Child<'a> {
+    /// The partition id.
+    pub id: PartitionId,
+    /// Its generation.
+    pub generation: Generation,
+    /// The caller's description of the partition.
+    pub meta: &'a [u8],
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ impl Shard {
     }
 
     pub fn commit(&self) {
-        self.run(self.engine.commit_checkpoint()).unwrap();
+        self.run(self.engine.committer().commit_checkpoint()).unwrap();
     }
 
     pub fn items(&self, id: PartitionId) -> Items {
@@ -63,11 +63,11 @@ impl Shard {
     pub fn start_flushing(&self) {
         let engine = self.engine.clone();
         self.runtime.spawn(async move {
-            while let Some(due) = engine.checkpoints_due().await {
+            while let Some(due) = engine.schedule().checkpoints_due().await {
                 for id in due {
-                    engine.checkpoint(id, b"").await.unwrap();
+                    engine.trees().checkpoint(id, b"").await.unwrap();
                 }
-                engine.commit_checkpoint().await.unwrap();
+                engine.committer().commit_checkpoint().await.unwrap();
             }
         });
     }

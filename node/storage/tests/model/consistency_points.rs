@@ -18,7 +18,7 @@ impl World {
     /// Sets a consistency point at the applied slot.
     pub fn mark(&mut self, id: PartitionId) {
         let Some(generation) = self.newest.get(&id).map(|partition| partition.generation) else { return };
-        if self.engine().mark(id, &self.state(id)).is_err() {
+        if self.engine().trees().mark(id, &self.state(id)).is_err() {
             self.coverage.marks_passed += 1;
             return;
         }
@@ -33,7 +33,7 @@ impl World {
         let engine = self.engine();
         let ended = |(id, (generation, mark)): (&PartitionId, &(_, ConsistencyPoint))| {
             let same_life = engine.generation(*id) == Some(*generation);
-            let last = engine.last_mark(*id).filter(|last| same_life && last.slot == mark.slot)?;
+            let last = engine.trees().last_mark(*id).filter(|last| same_life && last.slot == mark.slot)?;
             Some((*id, *mark, last))
         };
         let ended: Vec<_> = self.marks.iter().filter_map(ended).collect();

@@ -9,7 +9,10 @@ use evenkeel_storage::limits::ROTATION_INTERVAL;
 impl World {
     /// Destroys the retired keys of an encrypted run, and sometimes adds a key or lets the rotation advance.
     pub fn rotate_keys(&mut self) {
-        let (Some(keys), Some(oldest)) = (config().wal.keys, self.engine().oldest_key_id()) else { return };
+        let (Some(keys), Some(oldest)) = (config().wal.keys, self.engine().key_rotation().oldest_key_id())
+        else {
+            return;
+        };
         keys.remove_below(oldest);
         if self.random.once_in(if oldest == keys.current_id() { 20 } else { 200 }) {
             keys.add(data_key(keys.current_id() + 1));

@@ -51,7 +51,7 @@ impl World {
                 promised: Ballot::default(),
             };
             let mut items = items.into_iter().map(|(key, image)| (Rc::from(key), Rc::from(image)));
-            Ok(engine.load(new, async || items.next()).await?)
+            Ok(engine.trees().load(new, async || items.next()).await?)
         }
     }
 
@@ -98,8 +98,8 @@ impl World {
         async move {
             let state = content.meta;
             let mut items = content.items.into_iter().map(|(key, image)| (Rc::from(key), Rc::from(image)));
-            let loaded = engine.load_content(id, async || items.next()).await?;
-            let prepared = engine.prepare(id, loaded, &state).await?;
+            let loaded = engine.trees().load_content(id, async || items.next()).await?;
+            let prepared = engine.trees().prepare(id, loaded, &state).await?;
             let installed = prepared.install(base, Timestamp(0))?;
             installed.until_durable().await.map_err(Failure::NotDurable)
         }

@@ -29,8 +29,8 @@ fn cut_power_at_every_write(mutants: &'static [Mutant]) -> Result<(), String> {
     disk.set_automatic(false);
     let owner = engine.clone();
     runtime.spawn(async move {
-        owner.checkpoint(P1, &[]).await.unwrap();
-        owner.commit_checkpoint().await.unwrap();
+        owner.trees().checkpoint(P1, &[]).await.unwrap();
+        owner.committer().commit_checkpoint().await.unwrap();
     });
     runtime.run_ready();
     while disk.complete_oldest() {

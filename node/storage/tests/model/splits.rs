@@ -41,7 +41,7 @@ impl World {
         };
         self.coverage.splits += 1;
         self.coverage.splits_of_children +=
-            u64::from(engine.uncut().iter().any(|uncut| uncut.parts.len() > 2));
+            u64::from(engine.trees().uncut().iter().any(|uncut| uncut.parts.len() > 2));
         self.applied.remove(&parent);
         self.applied.extend(children.each_ref().map(|(id, child)| (*id, child.last_slot)));
         // Until the physical split, their counts are estimates.
@@ -52,9 +52,9 @@ impl World {
 
     /// Starts all pending physical splits in the background.
     pub fn cut_wholes(&mut self) {
-        for PendingTreeSplit { parent, parts } in self.engine().uncut() {
+        for PendingTreeSplit { parent, parts } in self.engine().trees().uncut() {
             let states: Vec<Rc<[u8]>> = parts.into_iter().map(|part| Rc::from(self.state(part))).collect();
-            let cutting = self.engine().cut(parent, &states);
+            let cutting = self.engine().trees().cut(parent, &states);
             let (cuts, fault_profile) = (Rc::clone(&self.cuts), self.fault_profile);
             self.runtime.spawn(async move {
                 match cutting.await {

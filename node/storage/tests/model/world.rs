@@ -189,7 +189,7 @@ impl World {
         self.coverage.cuts += u64::from(recovery.cut.is_some());
         self.coverage.cuts_with_whole_frames +=
             u64::from(recovery.cut.as_ref().is_some_and(|cut| cut.frames_whole > 0));
-        self.coverage.splits_found += u64::from(!engine.uncut().is_empty());
+        self.coverage.splits_found += u64::from(!engine.trees().uncut().is_empty());
         let found = match found(&self.runtime, &self.disk, &engine, &recovery) {
             Ok(found) => found,
             Err(ReadError::Tree(error)) => {
@@ -361,7 +361,7 @@ impl World {
             Err(error) => return Err(broken(error)),
         }
         if let Some((key, image)) = expected.get(to.0 as usize % expected.len().max(1)) {
-            match self.runtime.block_on(&self.disk, engine.get(id, key)) {
+            match self.runtime.block_on(&self.disk, engine.reader().get(id, key)) {
                 Err(ReadError::Tree(error)) => self.excuse(&error)?,
                 Ok(Some(found)) if *found == **image => {}
                 _ => return Err(broken("a get returns something else than a range")),
@@ -379,7 +379,7 @@ impl World {
 
     fn pin(&mut self, id: PartitionId, model: ModelPartition) {
         if self.random.once_in(3)
-            && let Ok(pinned) = self.engine().pin(id)
+            && let Ok(pinned) = self.engine().reader().pin(id)
         {
             self.pins.push((pinned, model));
         }
@@ -398,7 +398,7 @@ impl World {
         if !self.newest.contains_key(&id) {
             return;
         }
-        let merge = self.engine().checkpoint(id, &self.state(id));
+        let merge = self.engine().trees().checkpoint(id, &self.state(id));
         self.checkpointed.insert(id);
         let (merges, fault_profile) = (Rc::clone(&self.merges), self.fault_profile);
         self.runtime.spawn(async move {
@@ -417,7 +417,7 @@ impl World {
     pub fn commit_checkpoint(&mut self) {
         let (engine, merges, fault_profile) = (self.engine(), Rc::clone(&self.merges), self.fault_profile);
         self.runtime.spawn(async move {
-            match engine.commit_checkpoint().await {
+            match engine.committer().commit_checkpoint().await {
                 Ok(()) => merges.borrow_mut().1 += 1,
                 Err(error) => assert!(is_excused(fault_profile, &error), "{error}"),
             }

@@ -3,14 +3,14 @@
 use crate::client::Client;
 use crate::erased::{AnyMessage, BoxFuture};
 use crate::limits::PARTITIONS_ASKED_MAX;
-use evenkeel_caller::{Error, Replicas, Route, Target, Transport, leader};
+use evenkeel_caller::{Error, Replicas, Route, Target, Transport};
 use evenkeel_model::catalogue::{PartitionRow, PartitionSettings, TableRow, partition_key, tables_prefix};
 use evenkeel_model::{
     Ballot, Generation, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, TableId,
 };
 use evenkeel_wire::message::{
     ArchivedCompareResponse, ArchivedMemberDifference, AskSettings, ComparePartition, CompareResponse,
-    KnownSettings, PartitionState, ReplicaState,
+    KnownSettings, PartitionState, ReplicaState, named_leader,
 };
 use evenkeel_wire::{Frame, Kind, decode};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -365,7 +365,7 @@ impl Client {
             member: state.member.into(),
             leads: state.leads,
             leased: state.leased,
-            leader: leader(&state.redirect),
+            leader: named_leader(&state.redirect),
             ballot: (&state.ballot).into(),
             applied: (&state.applied).into(),
             end: (&state.end).into(),

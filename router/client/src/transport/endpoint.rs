@@ -24,7 +24,7 @@ mod tests;
 pub(crate) use handle::{Lane, SharedConnection};
 
 use commands::{Command, CommandQueue, Dial};
-use driver::Driver;
+use driver::{CLOSED, Driver};
 use evenkeel_caller::Counters;
 use outlet::SendBatch;
 use quinn::{AsyncUdpSocket, ClientConfig};
@@ -34,9 +34,6 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
-
-/// The close reason when the client shuts down.
-const CLOSED: &str = "the client was closed";
 
 /// Owns a client's connections. Dropping it closes them.
 pub(crate) struct Endpoint {

@@ -1,6 +1,5 @@
 //! The samples of all processes on one time axis, without the duplicates that several nodes keep.
 
-use super::MINUTES_MAX;
 use evenkeel_client::health::StoredSample;
 use evenkeel_process::samples::{Detail, Sample, Source, Summary};
 use serde::de::DeserializeOwned;
@@ -101,3 +100,6 @@ fn retain_since<T>(tracks: &mut BTreeMap<Source, Track<T>>, since_ms: i64) {
         !track.is_empty()
     });
 }
+
+/// The longest time range, which is what nodes keep.
+pub const MINUTES_MAX: u32 = 15;

@@ -7,7 +7,7 @@
 
 use super::lexer::Kind;
 use super::parser::{Fault, Parser, malformed};
-use crate::attribute::TOO_DEEP;
+use crate::decode::TOO_DEEP;
 use crate::expression::operators::operand_count;
 use evenkeel_model::limits::NESTING_LEVELS_READ_MAX;
 use evenkeel_model::value::sorted_by_name;

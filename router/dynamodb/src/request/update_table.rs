@@ -73,7 +73,7 @@ pub struct UpdateTable {
 }
 
 const NOTHING_TO_CHANGE: &str = "At least one of ProvisionedThroughput, BillingMode, UpdateStreamEnabled, GlobalSecondaryIndexUpdates or SSESpecification or ReplicaUpdates is required";
-const NOT_STRONG: &str = "The parameter MultiRegionConsistency is not supported yet with the value STRONG; omit it, or use EVENTUAL. That applies to this kind of cluster; STRONG works on one cluster that is stretched over three regions: see docs/regions.md and docs/stretched.md";
+const NOT_STRONG: &str = "The parameter MultiRegionConsistency is not supported yet with the value STRONG; omit it, or use EVENTUAL. That applies to this kind of cluster; STRONG works on one cluster that is stretched over three regions: see docs/regions.md and docs/regions.md#stretched-clusters";
 const ON_DEMAND_HAS_NO_UNITS: &str =
     "Neither ReadCapacityUnits nor WriteCapacityUnits can be specified when BillingMode is PAY_PER_REQUEST";
 

@@ -1,10 +1,10 @@
 //! Export manifests.
 
-use super::ExportLocation;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_dynamodb::reply::time_text;
 use evenkeel_dynamodb::request::ExportFormat;
+use evenkeel_model::JobId;
 use md5::{Digest, Md5};
 use serde::Serialize;
 
@@ -131,4 +131,41 @@ pub fn summary(
 
 fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(out, value).expect("writing to memory does not fail");
+}
+
+/// Where the files of an export are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExportLocation {
+    /// The object key prefix.
+    pub prefix: Option<String>,
+    /// The export ID.
+    pub id: JobId,
+    /// Whether it holds changes only.
+    pub is_incremental: bool,
+}
+
+impl ExportLocation {
+    /// The folder that holds all files of the export, without a final slash.
+    pub fn exports(&self) -> String {
+        // Object stores do not allow empty path segments.
+        let prefix = self.prefix.as_deref().unwrap_or_default().trim_matches('/');
+        if prefix.is_empty() { "AWSDynamoDB".to_owned() } else { format!("{prefix}/AWSDynamoDB") }
+    }
+
+    /// The name of a metadata file.
+    pub(crate) fn about(&self, name: &str) -> String {
+        format!("{}/{}/{name}", self.exports(), self.id)
+    }
+
+    pub(crate) fn data(&self, name: &str) -> String {
+        match self.is_incremental {
+            true => format!("{}/data/{name}", self.exports()),
+            false => self.about(&format!("data/{name}")),
+        }
+    }
+
+    /// The name of the file that is written last.
+    pub fn summary(&self) -> String {
+        self.about(SUMMARY)
+    }
 }

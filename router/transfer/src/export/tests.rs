@@ -5,8 +5,8 @@ use crate::convert::Change;
 use crate::input::Source;
 use crate::{Feed, Origin, Sink};
 use evenkeel_model::{
-    Attribute, AttributeValue as Value, Attributes, KeyAttribute, KeySchema, KeyType, Number, StoredHeader,
-    Timestamp, encode_item, stamp_item,
+    Attribute, AttributeValue as Value, Attributes, JobId, KeyAttribute, KeySchema, KeyType, Number,
+    StoredHeader, Timestamp, encode_item, stamp_item,
 };
 use serde_json::json;
 use std::ops::ControlFlow;

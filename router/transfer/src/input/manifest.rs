@@ -50,7 +50,7 @@ fn mismatch(what: String) -> io::Error {
 /// DynamoDB writes base64; `md5sum` writes hexadecimal and a file name.
 fn is_digest(stated: &str, digest: &[u8]) -> bool {
     let stated = stated.split_whitespace().next().unwrap_or_default();
-    let hexadecimal: String = evenkeel_model::hex::Hex(&digest).to_string();
+    let hexadecimal: String = evenkeel_model::hex::Hex(digest).to_string();
     stated == BASE64.encode(digest) || stated.eq_ignore_ascii_case(&hexadecimal)
 }
 

@@ -3,8 +3,8 @@
 mod header;
 mod splitter;
 
-use super::Unreadable;
 use super::json::VALUE_BYTES_MAX;
+use super::record::Unreadable;
 use crate::input::Text;
 pub use header::Header;
 use splitter::{Split, Splitter, is_line_break};

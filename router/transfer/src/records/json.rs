@@ -3,7 +3,7 @@
 //! After a malformed value, reading resumes at the next line that starts an object and is indented no deeper. So a bad
 //! JSON Lines record or pretty-printed array element loses only itself.
 
-use super::Unreadable;
+use super::record::Unreadable;
 use super::scanner::{ScanResult, Scanner};
 use crate::input::{Reopen, Text};
 use std::io;

@@ -1,6 +1,8 @@
 //! Tests of record parsing against a table with the keys `pk` (S) and `n` (N).
 
 use super::*;
+use crate::convert::Change;
+use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::{AttributeValue as Value, Attributes, KeyType, Number};
 
 fn schema() -> KeySchema {

@@ -196,7 +196,7 @@ async fn recover(
     }
     let began = clock.now();
     let mut native = native_transport(natives[0].clone()).await?;
-    let mut http = http_transport(Random::from_seed(LAST_CLIENT));
+    let mut http = http_transport(Random(LAST_CLIENT));
     for partition in 0..record.ranges.count() {
         let names = (0..).map(|number| format!("end-{number}"));
         let own = names.into_iter().find(|name| record.ranges.of_key(name) == partition);

@@ -140,7 +140,7 @@ impl Schedule {
     pub fn new(seed: u64, run: Duration) -> Schedule {
         let share = run / (ROUNDS_MIN * Kind::ALL.len() as u32);
         let lasts_max = share.clamp(LASTS_MIN * 2, LASTS_MAX);
-        Schedule { random: Random::from_seed(seed), round: Vec::new(), lasts_max }
+        Schedule { random: Random(seed), round: Vec::new(), lasts_max }
     }
 
     /// The next fault, of the possible ones: kinds, each with a machine that it may hit. Nothing if there is none.

@@ -172,8 +172,8 @@ impl World {
             }
             96 if self.is_checkpointed => {
                 // Children that still share a tree are skipped.
-                let _ = self.runtime.block_on(&self.disk, self.engine.checkpoint(id, b"state"));
-                self.runtime.block_on(&self.disk, self.engine.commit_checkpoint()).unwrap();
+                let _ = self.runtime.block_on(&self.disk, self.engine.trees().checkpoint(id, b"state"));
+                self.runtime.block_on(&self.disk, self.engine.committer().commit_checkpoint()).unwrap();
             }
             97 => self.restart(),
             _ => {}
@@ -203,7 +203,8 @@ impl World {
     fn check(&self, recovery: &Recovery) {
         let mut collector = Collector::new(self.runtime.clone(), Duration::from_secs(5));
         let about = |_, _| PartitionInfo { keeps: Buffering::Records, table: Some(TABLE) };
-        let reading = self.engine.read_log(0, u64::MAX, |frame, record| collector.take(frame, record, about));
+        let reading =
+            self.engine.wal().read_log(0, u64::MAX, |frame, record| collector.take(frame, record, about));
         let read = self.runtime.block_on(&self.disk, reading);
         assert!(matches!(read, LogRead::Upto(_)), "{read:?}");
         for found in &recovery.partitions {

@@ -140,7 +140,8 @@ impl Cluster {
                 bytes_max: usize::MAX,
             };
             let is_equal = async move {
-                one.range(id, all()).await.unwrap().items == other.range(id, all()).await.unwrap().items
+                one.reader().range(id, all()).await.unwrap().items
+                    == other.reader().range(id, all()).await.unwrap().items
             };
             assert_eq!(self.world.run(SECOND, is_equal), Some(true));
         }

@@ -173,8 +173,8 @@ fn readers_of_items_pass_over_a_hundred_thousand_changes_without_reading_them() 
     let load = async move {
         let (engine, partition) = loaded;
         let mut rows = changes.chain(items).map(|(key, image)| (Rc::from(key), Rc::from(image)));
-        let content = engine.load_content(single, async || rows.next()).await.unwrap();
-        let prepared = engine.prepare(single, content, &[]).await.unwrap();
+        let content = engine.trees().load_content(single, async || rows.next()).await.unwrap();
+        let prepared = engine.trees().prepare(single, content, &[]).await.unwrap();
         let base = engine.position(single, partition.applied()).unwrap();
         prepared.install(base, Timestamp(0)).unwrap().until_durable().await.unwrap();
     };

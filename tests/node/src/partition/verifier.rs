@@ -22,7 +22,7 @@ struct TestVerifier {
 impl Verifier for TestVerifier {
     fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>> {
         let right = self.right.borrow();
-        let known = right.as_ref().and_then(|engine| engine.last_mark(row.id));
+        let known = right.as_ref().and_then(|engine| engine.trees().last_mark(row.id));
         let sure = known.filter(|known| known.slot == mark).map(|known| known.content_hash);
         Box::pin(std::future::ready(sure))
     }

@@ -344,8 +344,8 @@ impl Simulation {
             reason: SplitReason::Size,
         }];
         self.on_core(region, self.catalogue_leader(region)?, async |core| {
-            let place = core.service.identity.place;
-            core.service.ask_shard(place, &ShardWishes { place, requests }).await
+            let place = core.service.context.identity.place;
+            core.service.context.ask_shard(place, &ShardWishes { place, requests }).await
         })
         .await;
         Err("the partition is not split yet".to_owned())

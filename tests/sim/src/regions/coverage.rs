@@ -32,7 +32,7 @@ pub async fn observe(sim: Rc<Simulation>, region: usize, end_ns: u64) {
         }
         for core in sim.world(region).cores().filter_map(|(_, core)| core.running()) {
             note(core.service.changes.expired.get() > 0, "item expired");
-            note(core.service.shard.snapshots_installed() > 0, "snapshot installed");
+            note(core.service.context.shard.snapshots_installed() > 0, "snapshot installed");
         }
         sim.sleep(400).await;
     }

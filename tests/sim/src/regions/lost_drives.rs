@@ -125,10 +125,11 @@ async fn until_replicated(sim: &Simulation, partition_count: usize) -> Checked {
             let (id, members) = (leader.row().id, leader.redirect().members);
             let running = world.cores().filter_map(|(_, core)| core.running());
             let running = running.filter(|core| core.engine.end(id).slot.0 > 0);
-            let replicas = running.flat_map(|core| core.service.shard.partitions()).filter(|replica| {
-                replica.row().id == id
-                    && members.configuration.kind(replica.member()) == Some(MemberKind::Storage)
-            });
+            let replicas =
+                running.flat_map(|core| core.service.context.shard.partitions()).filter(|replica| {
+                    replica.row().id == id
+                        && members.configuration.kind(replica.member()) == Some(MemberKind::Storage)
+                });
             if replicas.count() != NODES || !members.configuration.is_settled() {
                 return Err(format!("partition {id} has {members:?}"));
             }

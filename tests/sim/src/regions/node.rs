@@ -111,7 +111,7 @@ async fn open(links: &Rc<Links>) -> Running {
     }
     let relay = Relay::start(&identity, node, links.clone(), runtime.clone());
     let service = Service::start(identity, node.clone(), shard, archive, relay, runtime.clone());
-    service.set_region_link(Some(links.clone()));
+    service.gateway.set_region_link(Some(links.clone()));
     Running { service, engine }
 }
 
@@ -119,6 +119,7 @@ impl Running {
     /// The partitions that this core leads.
     pub fn led(&self) -> impl Iterator<Item = Rc<Local>> + use<> {
         self.service
+            .context
             .shard
             .partitions()
             .into_iter()
@@ -200,7 +201,7 @@ impl Core for RegionCore {
         if hop.kind == HopKind::Request {
             let back = hop.reverse(HopKind::Response).encode();
             let respond = move |response| outbox.answer(back, open_frame(response));
-            return running.service.serve_region(NAMES[hop.from.0], frame, respond);
+            return running.service.gateway.serve_region(NAMES[hop.from.0], frame, respond);
         }
         let call = self.links.remote_calls.borrow_mut().remove(&frame.header.request_id);
         let _ = call.filter(|_| hop.kind == HopKind::Response).map(|call| call.send(frame));

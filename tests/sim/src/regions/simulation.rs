@@ -239,7 +239,7 @@ impl Simulation {
         self.world(region).visit(place, |core| {
             let Some(running) = core.running() else { return };
             let task = task(running.clone());
-            running.service.runtime.spawn(async move { drop(sender.send(task.await)) });
+            running.service.context.runtime.spawn(async move { drop(sender.send(task.await)) });
         });
         self.runtime.within(Duration::from_secs(2), result).await?.ok()
     }

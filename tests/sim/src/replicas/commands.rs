@@ -36,7 +36,7 @@ impl Node {
                 let generation = self.local(partition).map_or(GENERATION, |here| here.row().generation);
                 self.request(&DropPartition { partition, generation, member }).await
             }
-            _ if self.service.control.borrow().is_none() => return None,
+            _ if self.service.control.current().is_none() => return None,
             Command::MakeTable { table } => self.create_table(table).await,
             Command::MakeLedger => self.request(&MakeLedger {}).await,
             Command::DeleteTable { table } => self.request(&DeleteTable { name: table_name(table) }).await,
@@ -57,7 +57,7 @@ impl Node {
                     reason: SplitReason::Traffic,
                 };
                 self.request(&ShardWishes {
-                    place: self.service.identity.place,
+                    place: self.service.context.identity.place,
                     requests: vec![split_request],
                 })
                 .await

@@ -66,7 +66,7 @@ pub async fn all_rows(partition: Rc<Local>, engine: LocalEngine) -> Option<Rows>
         items_max: usize::MAX,
         bytes_max: usize::MAX,
     };
-    let page = engine.range(partition.row().id, query).await.ok()?;
+    let page = engine.reader().range(partition.row().id, query).await.ok()?;
     assert!(!page.more, "partitions are small");
     // What was applied while it was read may be in it or not.
     let is_sure = partition.term() == Some(term) && partition.serves();

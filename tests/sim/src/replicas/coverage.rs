@@ -115,7 +115,8 @@ impl Replicas {
 
     /// Counts archive events. The archive must never differ from all replicas.
     fn notice_archive(&self, noticed: &mut CountedEvents) {
-        let Some(archiver) = self.node.get().and_then(|node| node.service.archive.archiver().ok()) else {
+        let Some(archiver) = self.node.get().and_then(|node| node.service.context.archive.archiver().ok())
+        else {
             return;
         };
         let counts = archiver.counts();

@@ -40,14 +40,14 @@ impl Node {
         let [embedded, dedicated] = shape.servers();
         let is_default = shape.keys > 1;
         if *place == embedded || is_default && place.core == 0 {
-            let mut settings = settings(shape, serves.then_some(self.service.identity.place.node));
+            let mut settings = settings(shape, serves.then_some(self.service.context.identity.place.node));
             if is_default && serves {
                 settings.metadata.clear();
             }
             node.settings.set(&settings);
             match serves {
-                true => self.service.start_keeper(),
-                false if *place == embedded => self.service.close_keeper(),
+                true => self.service.maps.reconcile(),
+                false if *place == embedded => self.service.maps.close(),
                 false => {}
             }
         }
@@ -57,7 +57,7 @@ impl Node {
     }
 
     fn start_dedicated(self: &Rc<Self>) -> DedicatedServer {
-        let nodes = Rc::new(Nodes::new(self.service.identity.nodes.all(), Vec::new()));
+        let nodes = Rc::new(Nodes::new(self.service.context.identity.nodes.all(), Vec::new()));
         let direct = Connections::new(Rc::downgrade(self), nodes.clone());
         let transport = ShardTransport::new(Rc::downgrade(self), direct, true);
         let runtime = self.runtime.begin_incarnation();
@@ -77,7 +77,7 @@ impl Node {
     pub fn with_keeper<T>(&self, read: impl FnOnce(&MapUpdater<TestRuntime>) -> T) -> Option<T> {
         match &*self.dedicated.borrow() {
             Some(server) => Some(read(&server.service.map_updater)),
-            None => self.service.map_updater().map(|map_updater| read(&map_updater)),
+            None => self.service.maps.map_updater().map(|map_updater| read(&map_updater)),
         }
     }
 

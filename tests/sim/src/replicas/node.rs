@@ -157,7 +157,7 @@ impl Node {
                 calls: Rc::new(Calls::new(own, runtime.clone(), outbox.clone())),
                 links,
                 dedicated: RefCell::default(),
-                uncut: RefCell::new(engine.uncut()),
+                uncut: RefCell::new(engine.trees().uncut()),
                 awaited: RefCell::default(),
                 throughput: RefCell::default(),
                 shard,
@@ -208,7 +208,8 @@ impl Node {
     /// Sends a request to this core's own service.
     pub async fn request(&self, message: &impl Message) -> Frame {
         self.service
-            .ask_shard(self.service.identity.place, message)
+            .context
+            .ask_shard(self.service.context.identity.place, message)
             .await
             .expect("a local request is never lost")
     }

@@ -113,7 +113,7 @@ impl Node {
                 if self
                     .service
                     .control
-                    .borrow()
+                    .current()
                     .as_ref()
                     .is_none_or(|control| control.overview().is_none()) =>
             {

@@ -97,7 +97,7 @@ impl Node {
         if left.is_empty() {
             return;
         }
-        let (count, uncut) = (left.len(), self.engine.uncut());
+        let (count, uncut) = (left.len(), self.engine.trees().uncut());
         left.retain(|left| uncut.iter().any(|uncut| uncut.parent == left.parent));
         (left.len()..count).for_each(|_| self.outbox.note("cut after a restart"));
     }

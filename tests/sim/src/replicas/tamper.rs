@@ -21,12 +21,13 @@ impl Replicas {
                 items_max: usize::MAX,
                 bytes_max: usize::MAX,
             };
-            let mut items = engine.range(id, query).await.expect("its pages are whole").items;
+            let mut items = engine.reader().range(id, query).await.expect("its pages are whole").items;
             let at = items.iter().position(|(other, _)| **other == *key).expect("there is such an item");
             items[at].1 = items[(at + 1) % items.len()].1.clone();
             let mut items = items.into_iter();
-            let content = engine.load_content(id, async || items.next()).await.expect("there is room");
-            let prepared = engine.prepare(id, content, &[]).await.expect("there is room");
+            let content =
+                engine.trees().load_content(id, async || items.next()).await.expect("there is room");
+            let prepared = engine.trees().prepare(id, content, &[]).await.expect("there is room");
             let installed = prepared.install(engine.applied(id), Timestamp(0)).expect("it is not dropped");
             installed.until_durable().await.expect("the disk is whole");
         });

@@ -200,7 +200,7 @@ impl Process {
         }
         let (service, site) = (self.open(assignment).await, self.site.clone());
         let member = self.service.borrow_mut().insert(service.clone()).clone();
-        self.runtime.spawn(async move { discover(&member, &*site).await });
+        self.runtime.spawn(async move { discover(&member.heartbeats, &*site).await });
         let halt = crate::replicas::node::run_service(&service).await;
         self.status.replace(format!("{halt:?}"));
         self.exit();
@@ -273,7 +273,7 @@ impl Process {
         self.service
             .borrow()
             .iter()
-            .flat_map(|service| service.shard.partitions())
+            .flat_map(|service| service.context.shard.partitions())
             .filter(|group| group.serves())
             .collect()
     }
@@ -325,7 +325,7 @@ impl Outbox for Process {
             if let Some(service) = receiver {
                 let sender = ShardAddr { node: from.id, shard: ShardId(0) };
                 // As in the handshake of a link.
-                service.identity.nodes.learn(from);
+                service.context.identity.nodes.learn(from);
                 service.receive(sender, message);
             }
         });

@@ -111,7 +111,7 @@ pub const ALARMS: &[Alarm] = &[
         summary: "A certificate of {instance} is about to expire",
         remedy: "Once it expires, the process cannot connect to the cluster. Run `evenkeel certs renew` and \
              replace the files; no restart is needed.",
-        page: "certificates.md#renew-them",
+        page: "security.md#renew-certificates",
     },
     Alarm {
         name: "EvenkeelTableFails",
@@ -327,7 +327,7 @@ pub const ALARMS: &[Alarm] = &[
         shown: DisplayUnit::Number,
         summary: "A drive or the network of node {node} is much slower than those of its peers",
         remedy: "Other nodes lead its partitions. `evenkeel status` shows the measurement; repair or replace the node.",
-        page: "overload.md#a-slow-node",
+        page: "health.md#a-slow-node",
     },
     Alarm {
         name: "EvenkeelPathIsBroken",
@@ -339,7 +339,7 @@ pub const ALARMS: &[Alarm] = &[
         shown: DisplayUnit::Number,
         summary: "A router or client cannot reach node {node}",
         remedy: "Its requests pass through another node. `evenkeel status` shows its address; check firewalls and routes.",
-        page: "overload.md#a-broken-path",
+        page: "health.md#a-broken-path",
     },
     Alarm {
         name: "EvenkeelBackgroundJobFails",
@@ -364,7 +364,7 @@ pub const ALARMS: &[Alarm] = &[
         shown: DisplayUnit::Number,
         summary: "A certificate of {instance} expires soon",
         remedy: "Run `evenkeel certs renew` and replace the files; no restart is needed.",
-        page: "certificates.md#renew-them",
+        page: "security.md#renew-certificates",
     },
     Alarm {
         name: "EvenkeelCopiesMissing",
@@ -403,7 +403,7 @@ pub const ALARMS: &[Alarm] = &[
         summary: "A shard of {instance} is at {value} of its client connection limit",
         remedy: "At the limit, new routers and native clients are refused; nodes and commands still connect. Share \
              clients within each application, or raise node.client_connections_max.",
-        page: "resources.md#connections",
+        page: "sizing.md#connections",
     },
     Alarm {
         name: "EvenkeelWritesRefused",
@@ -511,7 +511,7 @@ pub const ALARMS: &[Alarm] = &[
         shown: DisplayUnit::Number,
         summary: "The audit log is dropping events",
         remedy: "`evenkeel audit show --action AuditEventsDropped` names the senders that exceed their share.",
-        page: "audit.md#limits",
+        page: "security.md#audit-limits",
     },
     Alarm {
         name: "EvenkeelArchiveGap",
@@ -556,7 +556,7 @@ pub const ALARMS: &[Alarm] = &[
         summary: "Node {node} has corrupt data on disk",
         remedy: "Corrupt replicas are rebuilt from healthy ones. If this recurs, replace the disk; the node's \
              log lists the files.",
-        page: "damage.md",
+        page: "drives.md",
     },
     Alarm {
         name: "EvenkeelCheckpointsFail",
@@ -569,7 +569,7 @@ pub const ALARMS: &[Alarm] = &[
         summary: "Checkpoints fail on node {node}",
         remedy: "New writes accumulate in the memtables and the WAL until these are full. Check the disk and \
              the node's log.",
-        page: "damage.md",
+        page: "drives.md",
     },
 ];
 

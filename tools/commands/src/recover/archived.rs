@@ -4,7 +4,7 @@
 //! The recovery's cut is the archive's own restore point, or the survivors' last entry if that is later. A partition is
 //! read beyond the cut only until its first transaction with another partition.
 
-use super::RecoverError;
+use super::error::RecoverError;
 use super::ranges::Source;
 use super::scan::Scanner;
 use super::survivors::Replica;

@@ -3,7 +3,7 @@
 //! The table starts on demand, with only its local indexes. Global indexes are backfilled afterwards, because they would
 //! reject items that are older than the index and do not fit its key. Throughput limits, stream and TTL come last.
 
-use super::RecoverError;
+use super::error::RecoverError;
 use super::plan::{Plan, TablePlan};
 use super::progress::{ProgressFile, TableProgress};
 use super::ranges::KeyRange;

@@ -1,7 +1,7 @@
 //! What can be recovered, from where, and what is lost.
 
-use super::RecoverError;
 use super::archived::{RecoveryCut, archived_sources};
+use super::error::RecoverError;
 use super::ranges::{KeyRange, Overlay, Source, choose};
 use super::scan::Scanner;
 use super::survivors::Survivors;

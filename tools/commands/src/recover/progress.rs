@@ -1,6 +1,6 @@
 //! The file from which an interrupted recovery resumes. It also keeps a repeated one from overwriting newer writes.
 
-use super::RecoverError;
+use super::error::RecoverError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
 //! Streams the rows of a key range from its sources, each once and in no particular order.
 
-use super::RecoverError;
+use super::error::RecoverError;
 use super::ranges::{KeyRange, Overlay, Source, apply};
 use super::survivors::Shard;
 use crate::archive::Archive;

@@ -1,6 +1,6 @@
 //! The replicas in the data directories of stopped nodes.
 
-use super::RecoverError;
+use super::error::RecoverError;
 use super::transactions::History;
 use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, all_shards, keys_of, lock};
 use crate::output::tell;

@@ -3,8 +3,8 @@
 //! The new cluster restores tables asynchronously, so an interrupted run leaves tables that get their items but not
 //! their remaining features. The next run finds them by their source table.
 
-use super::cut::{Cut, live_tables, read_catalogue, tables_as_of, with_newest_access};
-use super::point::{RestorePoint, check_resolved, complete_until, gap_at};
+use super::cut::{Cut, as_of, live_tables, read_catalogue, tables_as_of, with_newest_access};
+use super::point::{RestorePoint, check_resolved, complete_until, gap_at, source_of};
 use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
@@ -15,12 +15,11 @@ use crate::archive::{
 use crate::cluster::ClusterArguments;
 use crate::output::{Output, print, print_json, tell};
 use clap::Args;
-use evenkeel_archive::names::{Folder, parent_in};
+use evenkeel_archive::names::Folder;
 use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, children, plan};
 use evenkeel_client::{
     Client, Error, ExpiryChange, FeaturesChange, RecoveryChange, StreamChange, TableChange, index_tables,
 };
-use evenkeel_host::Objects;
 use evenkeel_model::catalogue::{
     PartitionRow, SettingsChange, TableFeatures, TableRow, TableStatus, is_hidden,
 };
@@ -490,62 +489,12 @@ async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Re
     Ok(false)
 }
 
-/// The point to which a lost partition is rebuilt for a time: its end, if no entry is later.
-pub(super) async fn as_of(
-    archive: &Archive,
-    table: TableId,
-    partition: PartitionId,
-    at: Option<Timestamp>,
-) -> Result<RebuildLimit, RebuildError> {
-    let folder = Folder { cluster: archive.cluster, table, partition };
-    if let Some(time) = at {
-        let until = RebuildLimit::Time(time);
-        match plan(&archive.store, &RebuildRequest::all(folder, until)).await {
-            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => {}
-            planned => return planned.map(|_| until),
-        }
-    }
-    plan(&archive.store, &RebuildRequest::all(folder, RebuildLimit::End)).await.map(|_| RebuildLimit::End)
-}
-
-/// A partition's source; `None` if it was created too late to be archived.
-pub(super) async fn source_of(
+/// Whether an unarchived partition was created empty just before the cluster was lost.
+pub(crate) async fn is_new(
     archive: &Archive,
     table: &TableRow,
     row: &PartitionRow,
-    at: Option<Timestamp>,
-) -> Result<Option<Source>, RebuildError> {
-    let mut partition = row.id;
-    let mut until = as_of(archive, table.id, partition, at).await;
-    if matches!(until, Err(RebuildError::Lacking(_))) && has_nothing(archive, table.id, row.id).await? {
-        if let Some(whole) = row.parent {
-            // The split was so recent that the parent has the newest archived state.
-            partition = whole;
-            until = as_of(archive, table.id, whole, at).await;
-        } else if is_new(archive, table, row).await? {
-            return Ok(None);
-        }
-    }
-    let time = match until? {
-        RebuildLimit::Time(time) => time,
-        _ => Source::NEWEST,
-    };
-    Ok(Some(Source { cluster: archive.cluster, table: table.id, partition, time }))
-}
-
-/// Whether the archive has at most the partition's parent link.
-pub(super) async fn has_nothing(
-    archive: &Archive,
-    table: TableId,
-    partition: PartitionId,
 ) -> Result<bool, RebuildError> {
-    let folder = Folder { cluster: archive.cluster, table, partition };
-    let listed = archive.store.list(&folder.to_string(), "").await?;
-    Ok(listed.objects.iter().all(|object| parent_in(&object.name).is_some()))
-}
-
-/// Whether an unarchived partition was created empty just before the cluster was lost.
-async fn is_new(archive: &Archive, table: &TableRow, row: &PartitionRow) -> Result<bool, RebuildError> {
     if row.generation == Generation::WITH_CONTENT {
         return Ok(false);
     }

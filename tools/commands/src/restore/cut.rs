@@ -5,10 +5,11 @@
 //! older items: a table may have been copied and deleted since.
 
 use super::NS_PER_MS;
-use super::cluster::{as_of, has_nothing};
 use super::point::RestorePoint;
 use crate::archive::{Archive, ArchiveError, Catalogue, exact_moment};
-use evenkeel_archive::{RebuildError, RebuildLimit, Watermarks};
+use evenkeel_archive::names::{Folder, parent_in};
+use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Watermarks, plan};
+use evenkeel_host::Objects;
 use evenkeel_model::catalogue::features::index_table;
 use evenkeel_model::catalogue::{
     PartitionRow, TableRow, TableStatus, is_hidden, split_table_security_name, table_security_name,
@@ -149,6 +150,35 @@ async fn has_unarchived_parent(archive: &Archive, rows: Vec<&PartitionRow>) -> R
         }
     }
     Ok(false)
+}
+
+/// The point to which a lost partition is rebuilt for a time: its end, if no entry is later.
+pub(super) async fn as_of(
+    archive: &Archive,
+    table: TableId,
+    partition: PartitionId,
+    at: Option<Timestamp>,
+) -> Result<RebuildLimit, RebuildError> {
+    let folder = Folder { cluster: archive.cluster, table, partition };
+    if let Some(time) = at {
+        let until = RebuildLimit::Time(time);
+        match plan(&archive.store, &RebuildRequest::all(folder, until)).await {
+            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => {}
+            planned => return planned.map(|_| until),
+        }
+    }
+    plan(&archive.store, &RebuildRequest::all(folder, RebuildLimit::End)).await.map(|_| RebuildLimit::End)
+}
+
+/// Whether the archive has at most the partition's parent link.
+pub(super) async fn has_nothing(
+    archive: &Archive,
+    table: TableId,
+    partition: PartitionId,
+) -> Result<bool, RebuildError> {
+    let folder = Folder { cluster: archive.cluster, table, partition };
+    let listed = archive.store.list(&folder.to_string(), "").await?;
+    Ok(listed.objects.iter().all(|object| parent_in(&object.name).is_some()))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 //! transaction was prepared whose outcome is missing. Commit times are later than all prepare times, so the minimum over all
 //! partitions splits no transaction.
 
-use super::cluster::source_of;
+use super::cluster::is_new;
+use super::cut::{as_of, has_nothing};
 use super::{NS_PER_MS, RestoreError};
 use crate::archive::{Archive, Catalogue};
 use evenkeel_archive::gaps::{Gap, Span, lacking};
@@ -16,7 +17,7 @@ use evenkeel_archive::{
 use evenkeel_host::Objects;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, is_hidden};
-use evenkeel_model::{Part, PartitionId, TableId, Timestamp};
+use evenkeel_model::{Part, PartitionId, Source, TableId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Retention, too, assumes that no transaction stays open for longer.
@@ -285,6 +286,31 @@ pub async fn check_resolved(archive: &Archive, parts: &[Part], time: Timestamp) 
         latest = latest.min(unless_damaged(resolved)?.flatten().unwrap_or(time));
     }
     if latest < time { Err(RestoreError::Unresolved(latest)) } else { Ok(()) }
+}
+
+/// A partition's source; `None` if it was created too late to be archived.
+pub(super) async fn source_of(
+    archive: &Archive,
+    table: &TableRow,
+    row: &PartitionRow,
+    at: Option<Timestamp>,
+) -> Result<Option<Source>, RebuildError> {
+    let mut partition = row.id;
+    let mut until = as_of(archive, table.id, partition, at).await;
+    if matches!(until, Err(RebuildError::Lacking(_))) && has_nothing(archive, table.id, row.id).await? {
+        if let Some(whole) = row.parent {
+            // The split was so recent that the parent has the newest archived state.
+            partition = whole;
+            until = as_of(archive, table.id, whole, at).await;
+        } else if is_new(archive, table, row).await? {
+            return Ok(None);
+        }
+    }
+    let time = match until? {
+        RebuildLimit::Time(time) => time,
+        _ => Source::NEWEST,
+    };
+    Ok(Some(Source { cluster: archive.cluster, table: table.id, partition, time }))
 }
 
 #[cfg(test)]

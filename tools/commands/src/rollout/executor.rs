@@ -1,9 +1,10 @@
 //! Rollout execution: waits and health checks around a [`Driver`].
 
 use super::driver::{Driver, POLL_INTERVAL, until};
+use super::error::RolloutError;
+use super::events;
 use super::health_check::{self, RouterCounts};
 use super::steps::{Package, Step, StepOutcome, Steps};
-use super::{RolloutError, events};
 use crate::output::announce;
 use evenkeel_canary::CanaryHandle;
 use evenkeel_client::Client;

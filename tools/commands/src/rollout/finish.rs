@@ -1,6 +1,6 @@
 //! `evenkeel rollout --finish`: switches all nodes to the latest WAL format, which rules out a rollback.
 
-use super::RolloutError;
+use super::error::RolloutError;
 use crate::output::announce;
 use crate::versions;
 use evenkeel_client::{Adoption, Client, ClientConfig, Error};

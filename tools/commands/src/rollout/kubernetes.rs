@@ -8,8 +8,9 @@ mod objects;
 mod prune;
 
 use super::driver::{Driver, until};
+use super::error::RolloutError;
 use super::steps::{Package, Steps};
-use super::{RolloutArguments, RolloutError, execute};
+use super::{RolloutArguments, execute};
 use crate::output::announce;
 use api::{Api, Kind};
 use evenkeel_client::{Client, ClientConfig};

@@ -1,8 +1,9 @@
 //! The driver for fixed servers: installs packages with the commands of `machines.toml`.
 
 use super::driver::{Driver, until};
+use super::error::RolloutError;
 use super::steps::Package;
-use super::{Packages, RolloutError, commands};
+use super::{Packages, commands};
 use evenkeel_machines::{Action, Fleet, FleetError, Machine};
 use std::net::IpAddr;
 use std::path::Path;

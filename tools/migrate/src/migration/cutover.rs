@@ -2,7 +2,7 @@
 //!
 //! What the way back needs comes before that write. TTL and throughput follow it, and cannot fail the cut-over.
 
-use super::Context;
+use super::context::Context;
 use super::job::Job;
 use super::plan::Plan;
 use super::settings::{enable_stream, set_ttl};

@@ -3,7 +3,7 @@
 //! A stream can deliver records late, behind any number of empty pages, so its silence proves nothing. The evidence is a
 //! comparison, during which no record arrives: the source then still equals a target that has only older writes.
 
-use super::Context;
+use super::context::Context;
 use super::job::{Job, UNCERTAIN_KEYS_MAX};
 use super::settings::set_ttl;
 use super::state::State;

@@ -1,7 +1,7 @@
 //! One table's running migration: its phases, the copy, and its checkpoints.
 
-use super::Context;
 use super::checksum::Checksum;
+use super::context::Context;
 use super::setup::Claim;
 use super::spool::{Extent, Offset, Spool};
 use super::state::{Record, Segment, State};

@@ -1,6 +1,6 @@
 //! Read-only checks that decide how each table is migrated.
 
-use super::Context;
+use super::context::Context;
 use super::settings::{self, GLOBAL, LOCAL, Settings};
 use super::state::{Record, State};
 use super::table::Table;

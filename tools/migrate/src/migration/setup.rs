@@ -1,6 +1,6 @@
 //! Takes exclusive ownership of a table's migration, and prepares both sides.
 
-use super::Context;
+use super::context::Context;
 use super::plan::{Mode, Plan, identity};
 use super::settings::enable_stream;
 use super::state::{RECORD, Record, Segment, State, create_directory};

@@ -3,9 +3,9 @@
 //! The scans only yield suspects. A suspect is different if the source does not change it, and it stays unequal until
 //! the stream has delivered no earlier record for `--stream-timeout`.
 
-use super::Context;
 use super::buckets::Buckets;
 use super::checksum::Checksum;
+use super::context::Context;
 use super::drain::still_written;
 use super::item::digest;
 use super::job::Job;

@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} is about to expire"
           description: "Once it expires, the process cannot connect to the cluster. Run `evenkeel certs renew` and replace the files; no restart is needed."
-          manual: "docs/certificates.md#renew-them"
+          manual: "docs/security.md#renew-certificates"
       - alert: EvenkeelTableFails
         expr: "sum by (table) (rate(evenkeel_router_table_requests_total{outcome=\"failed\"}[5m])) / sum by (table) (rate(evenkeel_router_table_requests_total[5m])) > 0.01"
         for: 10m
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: "A drive or the network of node {{ $labels.node }} is much slower than those of its peers"
           description: "Other nodes lead its partitions. `evenkeel status` shows the measurement; repair or replace the node."
-          manual: "docs/overload.md#a-slow-node"
+          manual: "docs/health.md#a-slow-node"
       - alert: EvenkeelPathIsBroken
         expr: "max by (instance, node) (evenkeel_path_broken) > 0"
         for: 1m
@@ -234,7 +234,7 @@ groups:
         annotations:
           summary: "A router or client cannot reach node {{ $labels.node }}"
           description: "Its requests pass through another node. `evenkeel status` shows its address; check firewalls and routes."
-          manual: "docs/overload.md#a-broken-path"
+          manual: "docs/health.md#a-broken-path"
       - alert: EvenkeelBackgroundJobFails
         expr: "max by (instance, node, kind) (evenkeel_background_jobs_failing) > 0"
         for: 5m
@@ -252,7 +252,7 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires soon"
           description: "Run `evenkeel certs renew` and replace the files; no restart is needed."
-          manual: "docs/certificates.md#renew-them"
+          manual: "docs/security.md#renew-certificates"
       - alert: EvenkeelCopiesMissing
         expr: "max(evenkeel_cluster_replicas_missing) > 0"
         for: 30m
@@ -279,7 +279,7 @@ groups:
         annotations:
           summary: "A shard of {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its client connection limit"
           description: "At the limit, new routers and native clients are refused; nodes and commands still connect. Share clients within each application, or raise node.client_connections_max."
-          manual: "docs/resources.md#connections"
+          manual: "docs/sizing.md#connections"
       - alert: EvenkeelWritesRefused
         expr: "sum by (instance, node) (rate(evenkeel_refused_memtable_full_total[5m]) + rate(evenkeel_refused_log_full_total[5m]) + rate(evenkeel_refused_above_share_total[5m]) + rate(evenkeel_refused_busy_total[5m])) > 0"
         for: 10m
@@ -351,7 +351,7 @@ groups:
         annotations:
           summary: "The audit log is dropping events"
           description: "`evenkeel audit show --action AuditEventsDropped` names the senders that exceed their share."
-          manual: "docs/audit.md#limits"
+          manual: "docs/security.md#audit-limits"
       - alert: EvenkeelArchiveGap
         expr: "sum by (instance, node) (increase(evenkeel_archive_gaps_total[60m])) > 0"
         for: 0m
@@ -378,7 +378,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} has corrupt data on disk"
           description: "Corrupt replicas are rebuilt from healthy ones. If this recurs, replace the disk; the node's log lists the files."
-          manual: "docs/damage.md"
+          manual: "docs/drives.md"
       - alert: EvenkeelCheckpointsFail
         expr: "increase(evenkeel_checkpoints_failed_total[30m]) > 0"
         for: 30m
@@ -387,4 +387,4 @@ groups:
         annotations:
           summary: "Checkpoints fail on node {{ $labels.node }}"
           description: "New writes accumulate in the memtables and the WAL until these are full. Check the disk and the node's log."
-          manual: "docs/damage.md"
+          manual: "docs/drives.md"

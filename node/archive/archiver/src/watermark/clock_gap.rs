@@ -2,7 +2,7 @@
 //! that had been acknowledged by then.
 
 use super::{Watermark, Watermarks, folder};
-use crate::archiver::Archiver;
+use crate::context::ArchiveContext;
 use crate::gaps::lacking;
 use crate::names::{Folder, GapName};
 use crate::{RebuildError, RebuildLimit, RebuildRequest};
@@ -13,7 +13,7 @@ use evenkeel_partition::FUTURE_AFTER_NS;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-impl<D: Disk, R: Runtime> Archiver<D, R> {
+impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
     /// Ensures that the table has a gap from now to the partition's hybrid clock.
     pub(super) async fn record_clock_gap(
         &self,

@@ -55,25 +55,25 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Writes the watermarks of the shard at `place` until the archiver is closed.
     pub fn start_watermarks(self: &Rc<Self>, place: ShardAddr) {
         let archiver = Rc::clone(self);
-        self.spawn(async move { Publisher::load(archiver, place).await.run().await });
+        self.context.spawn(async move { Publisher::load(archiver, place).await.run().await });
     }
 }
 
 impl<D: Disk, R: Runtime> Publisher<D, R> {
     /// Continues from the stored object, which may hold the only watermark of a partition.
     async fn load(archiver: Rc<Archiver<D, R>>, place: ShardAddr) -> Self {
-        let (name, runtime) = (object_name(archiver.cluster, place), &archiver.runtime);
-        let clocks_ns = (runtime.now_ns(), archiver.shard.wall_ns());
+        let (name, runtime) = (object_name(archiver.context.cluster, place), &archiver.context.runtime);
+        let clocks_ns = (runtime.now_ns(), archiver.context.shard.wall_ns());
         runtime.sleep(START_DELAY).await;
         let stored = loop {
-            match archiver.store_proxy.get(name.clone()).await {
+            match archiver.context.store_proxy.get(name.clone()).await {
                 Ok(object) => {
                     let report =
                         |reason: &&str| tracing::warn!(name, reason, "replacing unreadable watermarks");
                     break Watermarks::decode(&object).inspect_err(report).ok();
                 }
                 Err(ObjectError::Absent(_)) => break None,
-                Err(_) => runtime.sleep(Duration::from_nanos(archiver.pause_ns())).await,
+                Err(_) => runtime.sleep(Duration::from_nanos(archiver.context.pause_ns())).await,
             }
         };
         let (partitions, sampled, pending, future) = Default::default();
@@ -82,13 +82,13 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
     }
 
     async fn run(mut self) {
-        let runtime = self.archiver.runtime.clone();
+        let runtime = self.archiver.context.runtime.clone();
         loop {
-            let interval_end_ns = runtime.now_ns() + self.archiver.every_ns();
+            let interval_end_ns = runtime.now_ns() + self.archiver.context.every_ns();
             self.sampled.clear();
             // Later scans pick up new partitions and new leaders, and retry what has failed.
             while runtime.now_ns() < interval_end_ns {
-                let scan_end_ns = interval_end_ns.min(runtime.now_ns() + self.archiver.pause_ns());
+                let scan_end_ns = interval_end_ns.min(runtime.now_ns() + self.archiver.context.pause_ns());
                 self.scan().await;
                 self.upload(scan_end_ns).await;
                 self.publish().await;
@@ -99,7 +99,8 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     /// The time to close. A forward jump of the wall clock counts only once two scans have seen it.
     fn closable_time(&mut self) -> Timestamp {
-        let (now_ns, wall_ns) = (self.archiver.runtime.now_ns(), self.archiver.shard.wall_ns());
+        let (now_ns, wall_ns) =
+            (self.archiver.context.runtime.now_ns(), self.archiver.context.shard.wall_ns());
         let (then_ns, then_wall_ns) = std::mem::replace(&mut self.clocks_ns, (now_ns, wall_ns));
         let wall_ns = wall_ns.min(then_wall_ns + (now_ns - then_ns));
         Timestamp(wall_ns.saturating_sub(WATERMARK_CLOCK_MARGIN.as_nanos() as u64))
@@ -109,9 +110,9 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
     async fn scan_clocks(&mut self) {
         let previous = std::mem::take(&mut self.future);
         for partition in
-            self.archiver.shard.partitions().iter().filter(|partition| partition.term().is_some())
+            self.archiver.context.shard.partitions().iter().filter(|partition| partition.term().is_some())
         {
-            self.archiver.runtime.yield_if_due().await;
+            self.archiver.context.runtime.yield_if_due().await;
             let (row, clock, now) =
                 (partition.row(), partition.last_timestamp(), Timestamp(partition.wall_ns()));
             if !is_far_ahead(clock, now) {
@@ -121,7 +122,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
             let future = match previous.get(&row.id).filter(|known| !is_far_ahead(clock, known.gap_end)) {
                 Some(known) if known.last_commit.0 == last_commit.0 => *known,
                 Some(known) => FutureClock { last_commit, ..*known },
-                None if self.archiver.record_clock_gap(row, clock).await.is_ok() => {
+                None if self.archiver.context.record_clock_gap(row, clock).await.is_ok() => {
                     FutureClock { gap_end: clock, last_commit }
                 }
                 None => continue,
@@ -135,17 +136,17 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
         let (time, archiver) = (self.closable_time(), &self.archiver);
         self.watermarks.partitions.retain(|id, watermark| {
             let age = Duration::from_nanos(time.0.saturating_sub(watermark.time.0));
-            age < WATERMARK_RETENTION || archiver.engine.generation(*id).is_some()
+            age < WATERMARK_RETENTION || archiver.context.engine.generation(*id).is_some()
         });
-        let mut due = archiver.shard.partitions();
+        let mut due = archiver.context.shard.partitions();
         due.retain(|partition| partition.term().is_some() && !self.sampled.contains(&partition.row().id));
         let future = &self.future;
         let sample = |partition: Rc<Partition<D, R>>| async move {
-            archiver.runtime.yield_if_due().await;
+            archiver.context.runtime.yield_if_due().await;
             let (row, clock) = (partition.row(), partition.last_timestamp());
             let (slot, time) =
-                archiver.runtime.within(SAMPLE_TIMEOUT, partition.watermark(time)).await?.ok()?;
-            let is_empty = archiver.engine.counts(row.id).items == 0;
+                archiver.context.runtime.within(SAMPLE_TIMEOUT, partition.watermark(time)).await?.ok()?;
+            let is_empty = archiver.context.engine.counts(row.id).items == 0;
             let (now, last_commit) = (Timestamp(partition.wall_ns()), partition.last_commit());
             let is_future = is_far_ahead(clock, now);
             // Its gap is stored first.
@@ -169,9 +170,9 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
         let mut pause_ns = POLL_NS_MIN;
         self.collect_uploaded();
         while !self.pending.is_empty() {
-            self.archiver.request_uploads(self.pending.keys().copied()).await;
-            let left_ns = deadline_ns.saturating_sub(self.archiver.runtime.now_ns());
-            self.archiver.runtime.sleep(Duration::from_nanos(pause_ns.min(left_ns))).await;
+            self.archiver.waiters.request_uploads(self.pending.keys().copied()).await;
+            let left_ns = deadline_ns.saturating_sub(self.archiver.context.runtime.now_ns());
+            self.archiver.context.runtime.sleep(Duration::from_nanos(pause_ns.min(left_ns))).await;
             self.collect_uploaded();
             if left_ns <= pause_ns {
                 return;
@@ -182,13 +183,14 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     fn collect_uploaded(&mut self) {
         self.pending.retain(|&(id, generation), samples| {
-            let archived = self.archiver.log.borrow().known(id).unwrap_or_default().slot;
+            let archived = self.archiver.context.log.borrow().known(id).unwrap_or_default().slot;
             let uploaded = samples.partition_point(|sample| sample.slot <= archived);
             if let Some(watermark) = samples.drain(..uploaded).next_back() {
+                assert!(watermark.slot <= archived, "a watermark claims only what is archived");
                 self.watermarks.partitions.insert(id, watermark);
                 self.is_dirty = true;
             }
-            let is_pending = !samples.is_empty() && self.archiver.led(id, generation).is_some();
+            let is_pending = !samples.is_empty() && self.archiver.context.led(id, generation).is_some();
             if !is_pending {
                 self.archiver.waiters.cancel(id);
             }
@@ -198,9 +200,10 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
 
     async fn publish(&mut self) {
         if self.is_dirty {
-            let stored = self.archiver.store_proxy.put(self.name.clone(), self.watermarks.encode()).await;
+            let stored =
+                self.archiver.context.store_proxy.put(self.name.clone(), self.watermarks.encode()).await;
             self.is_dirty = stored.is_err();
-            add(&self.archiver.counts.failures, self.is_dirty.into());
+            add(&self.archiver.context.counts.failures, self.is_dirty.into());
         }
     }
 }

@@ -3,7 +3,6 @@
 //! A child is rebuilt from its parent until it has an old enough snapshot of its own. After that, the parent is needed
 //! only for times before the split.
 
-use super::Times;
 use super::retained::Object;
 use crate::mutants;
 use crate::names::parent_in;
@@ -123,4 +122,13 @@ impl Member {
         self.last = self.last.max(time);
         self.has_content = true;
     }
+}
+
+/// The times to which content must stay restorable.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Times {
+    /// Every time from here on.
+    pub from: Timestamp,
+    /// These too.
+    pub moments: BTreeSet<Timestamp>,
 }

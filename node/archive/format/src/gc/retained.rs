@@ -6,7 +6,7 @@
 //!   └──────────────── retained ─────────────────────┘        a recovery window also retains everything later
 //! ```
 
-use super::Times;
+use super::lineage::Times;
 use crate::limits::{PARTS_KEPT, REPLACED_KEPT};
 use crate::names::{Folder, LogName, PartName, SnapshotName};
 use evenkeel_host::ObjectInfo;

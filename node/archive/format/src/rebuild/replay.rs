@@ -1,13 +1,12 @@
 //! Applies log entries in order.
 
-use super::AttemptError;
 use crate::descendants::children_in;
 use crate::format::{FormatError, Log};
 use crate::names::{Folder, LogName};
-use crate::plan::Plan;
-use crate::request::RebuildRequest;
+use crate::plan::{Junction, Plan};
+use crate::request::{RebuildError, RebuildRequest};
 use crate::restore_point::{EntryPortion, RestorePoint};
-use crate::runs::LatestImages;
+use crate::runs::{LatestImages, MergeError};
 use bytes::Bytes;
 use evenkeel_host::Objects;
 use evenkeel_model::log::record::{RecordHeader, RecordKind, RecordView, stored_checksum};
@@ -116,5 +115,40 @@ impl<'a, S: Objects> Replay<'a, S> {
             (Some(one), Some(other)) => Some(one.min(other)),
             (one, other) => one.or(other),
         };
+    }
+}
+
+/// Why one attempt has failed.
+#[derive(Debug)]
+pub(crate) enum AttemptError {
+    /// An object is lost or damaged: its name, and why.
+    Corrupt(String, String),
+    /// A log diverges at the point where it should continue.
+    Apart(Junction),
+    Other(RebuildError),
+}
+
+impl AttemptError {
+    pub(crate) fn of(name: String, fault: FormatError) -> AttemptError {
+        match fault {
+            FormatError::Later { .. } => AttemptError::Other(RebuildError::Later(fault)),
+            FormatError::Corrupt(reason) => AttemptError::Corrupt(name, reason.to_owned()),
+        }
+    }
+}
+
+impl From<RebuildError> for AttemptError {
+    fn from(error: RebuildError) -> AttemptError {
+        AttemptError::Other(error)
+    }
+}
+
+impl From<MergeError> for AttemptError {
+    fn from(fault: MergeError) -> AttemptError {
+        match fault {
+            MergeError::Base(name, reason) => AttemptError::Corrupt(name, reason),
+            MergeError::Store(error) => AttemptError::Other(error.into()),
+            MergeError::Later(fault) => AttemptError::Other(RebuildError::Later(fault)),
+        }
     }
 }

@@ -3,7 +3,6 @@
 //! A page visits only the directories that hold its names. The sorted entries of a directory that spans several pages
 //! are cached while its change time stays the same, so a whole listing is linear and still sees every completed write.
 
-use super::found;
 use evenkeel_host::objects::NAMES_MAX;
 use evenkeel_host::{ObjectInfo, ObjectListing};
 use std::collections::VecDeque;
@@ -144,6 +143,14 @@ impl Lister {
         self.entries_read.fetch_add(names.len(), std::sync::atomic::Ordering::Relaxed);
         names.sort_unstable();
         Ok(Arc::new(Entries { version, seen, is_settled, names }))
+    }
+}
+
+/// `None` for a file that does not exist.
+pub(crate) fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -16,7 +16,6 @@
 pub(crate) mod readmission;
 
 use crate::DropGuard;
-use crate::commands::swap_fault;
 use crate::limits::{
     CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX,
     JOIN_PROBE_INTERVAL, JOIN_SILENCE_MAX, LOG_REPLICA_JOIN_TIMEOUT, LOG_REPLICAS_AT_ONCE, NODE_AVOIDED_FOR,
@@ -644,4 +643,16 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
 /// The number of log replicas being created.
 fn stand_ins(in_flight: &HashMap<PartitionId, ActiveChange>) -> usize {
     in_flight.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
+}
+
+/// Why a member swap was rejected.
+pub fn swap_fault(refused: &ProposeError) -> &'static str {
+    match refused {
+        ProposeError::NotLeader(_) => "this replica is not the leader",
+        ProposeError::SwapPending => "a membership change is in progress",
+        ProposeError::Full => "too many operations are in progress",
+        ProposeError::BadSwap => {
+            "the replica to remove is the leader or not a member, or the new replica id is taken"
+        }
+    }
 }

@@ -96,11 +96,13 @@ impl Ids {
     ) -> Result<u64, ControlError> {
         if self.term != Some(term) || self.left < count {
             let last = catalogue.sequence().await?.last + lost;
+            assert!(self.term != Some(term) || last + 1 >= self.next + self.left, "ids are never reused");
             let taken = IDS_AT_ONCE.max(count);
             catalogue.put_sequence(term, SequenceRow { last: last + taken }).await?;
             *self = Ids { term: Some(term), next: last + 1, left: taken };
         }
         let first = self.next;
+        assert!(first > 0, "id 0 is the catalogue's");
         (self.next, self.left) = (first + count, self.left - count);
         Ok(first)
     }

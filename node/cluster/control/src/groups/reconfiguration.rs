@@ -41,7 +41,11 @@ pub(crate) struct GroupGuard {
 
 impl Drop for GroupGuard {
     fn drop(&mut self) {
-        self.control.changes.0.borrow_mut().remove(&self.id);
+        let held = self.control.changes.0.borrow_mut().remove(&self.id);
+        assert!(
+            held.is_some_and(|held| Rc::ptr_eq(&held, &self.busy)),
+            "a group has one operation at a time"
+        );
     }
 }
 
@@ -110,6 +114,7 @@ impl GroupController<'_> {
         order: &Command,
         hold: &GroupGuard,
     ) -> Result<(), StepError> {
+        assert_eq!(hold.id, row.id, "a command holds the lock of its own group");
         let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
         loop {
             let error = match self.give(row, order).await {

@@ -1,9 +1,10 @@
 //! Tracks each node's load and spare capacity during planning. Each planned step is counted immediately, so the steps
 //! are consistent with each other.
 
+use super::ActiveSteps;
 use super::load_model::{KINDS, LoadModel, Shares};
 use super::view::{GroupView, NodeView, PlacementLimits, ShardLoad, Step, View};
-use super::{ActiveSteps, COPIES};
+use crate::limits::COPIES;
 use crate::slices::Slices;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Ordering;

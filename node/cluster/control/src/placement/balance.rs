@@ -4,10 +4,11 @@
 //! node causes no moves. Nothing moves while groups are under-replicated, because the cluster then has less spare
 //! capacity.
 
+use super::Planner;
 use super::accounting::{Accounting, Eligibility, Group};
 use super::load_model::{KINDS, LoadModel, MoveCandidate, MoveCandidates};
 use super::view::Step;
-use super::{COPIES, Planner};
+use crate::limits::COPIES;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor};
 
 impl Planner<'_> {

@@ -9,8 +9,8 @@
 mod builder;
 mod quotas;
 
-use super::COPIES;
 use super::view::NodeView;
+use crate::limits::COPIES;
 use crate::slices::Slices;
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Reverse;

@@ -6,10 +6,10 @@
 //! A restored partition starts with one replica. The other two join together, which needs three zones. While only two
 //! zones have a node up, it is placed like any other partition.
 
-use super::COPIES;
 use super::accounting::is_full;
 use super::copysets::{Copysets, scatter};
 use super::view::{NodeView, ShardLoad};
+use crate::limits::COPIES;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{
     Generation, MemberId, MemberKind, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,

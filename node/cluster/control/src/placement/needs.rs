@@ -1,7 +1,7 @@
 //! Determines each group's deficit and its urgency.
 
-use super::COPIES;
 use super::accounting::{Accounting, Eligibility, Group, Zone};
+use crate::limits::COPIES;
 use evenkeel_model::{MemberKind, NodeId};
 
 /// Why a member must be replaced, most urgent first.

@@ -3,12 +3,13 @@
 //! A *stray* group, which is on no copyset or on none with its leader zone, moves to the nearest one. Any other move
 //! lowers the sum of squared levels over nodes and cores, so balancing converges.
 
+use super::Planner;
 use super::accounting::{Eligibility, Group, ReplicaLoad};
 use super::balance::is_whole;
 use super::copysets::scatter;
 use super::load_model::{KINDS, LoadModel, MoveCandidate, MoveCandidates};
 use super::view::{Relocation, Step};
-use super::{COPIES, Planner};
+use crate::limits::COPIES;
 use evenkeel_model::{PartitionId, ShardAddr};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! The input and output types of the planner.
 
-use super::{COPIES, Copysets};
+use super::Copysets;
+use crate::limits::COPIES;
 use crate::registry::reports::KnownNode;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
 use std::fmt;

@@ -2,6 +2,7 @@
 
 use super::ordering::unpaired;
 use super::reconciler::CALL_INTERVALS;
+use super::template::not_a_member;
 use super::{ReplicaController, membership, template};
 use crate::ControlError;
 use crate::tables::validation::table_name;
@@ -135,13 +136,5 @@ pub(super) fn name_taken(table: &str, region: &str) -> ControlError {
     ControlError::Invalid(format!(
         "Failed to create the new replica of table with name: '{table}' because one or more replicas already existed \
          as tables: {region}"
-    ))
-}
-
-/// Terraform matches DynamoDB's wording.
-pub(super) fn not_a_member(table: &str, region: &str) -> ControlError {
-    ControlError::Invalid(format!(
-        "Replica specified in the Replica Update or Replica Delete action of the request was not found: {region:.64} is \
-         not part of the global table {table}"
     ))
 }

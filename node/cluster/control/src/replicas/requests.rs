@@ -1,7 +1,8 @@
 //! Users' and operators' changes to global tables. Each responds once it is durable; reconcilers complete it.
 
-use super::inbound::{name_taken, not_a_member};
+use super::inbound::name_taken;
 use super::ordering::{Deadline, unavailable, unpaired};
+use super::template::not_a_member;
 use super::{ReplicaController, SharedChange, membership, template};
 use crate::tables::indexes::has_index_in_flight;
 use crate::tables::validation::table_name;

@@ -1,6 +1,5 @@
 //! A global table's shared settings: taken from a table, edited by requests, and applied to each replica. No I/O.
 
-use super::inbound::not_a_member;
 use crate::ControlError;
 use crate::tables::features::{change_expiry, change_indexes, change_stream};
 use crate::tables::index_capacity::IndexCapacity;
@@ -327,4 +326,12 @@ pub(super) fn follow(row: &GlobalTableRow, table: &mut TableRow, now_ms: u64) ->
         table.duties.global.extend(wanted.iter().find(|index| !present.contains(index)).cloned());
     }
     shared_indexes(table) == wanted
+}
+
+/// Terraform matches DynamoDB's wording.
+pub(super) fn not_a_member(table: &str, region: &str) -> ControlError {
+    ControlError::Invalid(format!(
+        "Replica specified in the Replica Update or Replica Delete action of the request was not found: {region:.64} is \
+         not part of the global table {table}"
+    ))
 }

@@ -1,6 +1,5 @@
 //! The simulated nodes: they send heartbeats and execute membership commands, but store nothing.
 
-use super::Shape;
 use super::host::Clock;
 use crate::limits::{GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX};
 use crate::placement::{NodeView, stand_in};
@@ -20,6 +19,7 @@ use evenkeel_wire::message::{
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::future::ready;
+use std::time::Duration;
 
 const PARTITION_BYTES: u64 = 1 << 24;
 const SHARD_BYTES: u64 = 1 << 50;
@@ -386,4 +386,21 @@ fn refused(place: ShardAddr, message: &str) -> CallError {
 
 fn not_simulated<'a, T: 'a>(at: ShardAddr) -> Reply<'a, T> {
     Box::pin(ready(Err(refused(at, "this command is not simulated"))))
+}
+
+/// The simulated cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Shape {
+    /// Nodes, assigned to the zones in turn.
+    pub nodes: u32,
+    /// Zones; at least three.
+    pub zones: u32,
+    /// Shards per node.
+    pub shards: u16,
+    /// Partitions, besides the catalogue.
+    pub partitions: u64,
+    /// How long a shard takes to receive one replica. It receives one at a time.
+    pub transfer: Duration,
+    /// How long a node may be down before its replicas are rebuilt.
+    pub replace_after: Duration,
 }

@@ -3,7 +3,8 @@
 //! The row decides the transaction. Only three writes apply to it: a put if absent, and a change of `state` from
 //! [`State::Pending`] to either outcome. It is deleted once all participants have finished, or after [`KEPT_SECONDS`].
 
-use crate::catalogue::{Reader, RowError, integer, integer_in, map, text};
+use crate::catalogue::reader::RowError;
+use crate::catalogue::{Reader, integer, integer_in, map, text};
 use crate::key::{KeyAttribute, KeySchema, KeyType, KeyValue, encode_key};
 use crate::value::{AttributeValue, Attributes};
 

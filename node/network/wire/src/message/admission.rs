@@ -3,11 +3,11 @@
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::Rates;
 use evenkeel_model::units::Usage;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Reports table usage to the catalogue's leader and requests the next quotas. Router workers, and cores that serve
 /// native clients, send it twice per second regardless of load.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct TakeShares {
     /// The caller's random id, chosen at startup.
     pub asker: u64,
@@ -16,7 +16,7 @@ pub struct TakeShares {
 }
 
 /// One caller's usage of a table.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableUse {
     /// The table.
     pub table: TableId,
@@ -33,14 +33,14 @@ pub struct TableUse {
 }
 
 /// The response to [`TakeShares`]. A quota stays valid until the next one arrives.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Shares {
     /// The quotas for the requested tables.
     pub tables: Vec<TableShare>,
 }
 
 /// One caller's quota for a table.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableShare {
     /// The table.
     pub table: TableId,
@@ -48,29 +48,7 @@ pub struct TableShare {
     pub share: Usage,
 }
 
-impl From<&ArchivedTakeShares> for TakeShares {
-    fn from(archived: &ArchivedTakeShares) -> TakeShares {
-        let table = |table: &ArchivedTableUse| TableUse {
-            table: (&table.table).into(),
-            version: table.version.into(),
-            limit: (&table.limit).into(),
-            used: (&table.used).into(),
-            refused: (&table.refused).into(),
-            share: (&table.share).into(),
-        };
-        TakeShares { asker: archived.asker.into(), tables: archived.tables.iter().map(table).collect() }
-    }
-}
-
-impl From<&ArchivedShares> for Shares {
-    fn from(archived: &ArchivedShares) -> Shares {
-        let table = |table: &ArchivedTableShare| TableShare {
-            table: (&table.table).into(),
-            share: (&table.share).into(),
-        };
-        Shares { tables: archived.tables.iter().map(table).collect() }
-    }
-}
+evenkeel_model::from_archived!(ArchivedTakeShares as TakeShares, ArchivedShares as Shares);
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use super::{Range, Row};
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::{Generation, PartitionId, Slot, TableId};
 use rkyv::with::{InlineAsBox, Map};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Sends a global index partition the row updates for a feed's changes after `after`. They are applied only if that
 /// matches the partition's cursor. [`ChangesAck`] always returns the current cursor.
@@ -43,7 +43,7 @@ pub struct ChangesAck {
 }
 
 /// Asks the leader of a partition's group about its feed.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AskFeed {
     /// The partition.
     pub partition: PartitionId,
@@ -52,7 +52,7 @@ pub struct AskFeed {
 }
 
 /// The response to [`AskFeed`].
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedState {
     /// The feed.
     pub feed: u64,
@@ -67,7 +67,7 @@ pub struct FeedState {
 }
 
 /// A global index's progress in a feed.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexCursorState {
     /// The index: its hidden table.
     pub index: TableId,
@@ -78,7 +78,7 @@ pub struct IndexCursorState {
 }
 
 /// A shard of a stream.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardState {
     /// The partition that wrote its records.
     pub partition: PartitionId,
@@ -93,7 +93,7 @@ pub struct ShardState {
 }
 
 /// Reads records of a stream's shard.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadChanges {
     /// The partition that has the feed.
     pub partition: PartitionId,
@@ -153,49 +153,11 @@ pub struct CollectionWeight {
     pub bytes: u64,
 }
 
-impl From<&ArchivedAskFeed> for AskFeed {
-    fn from(archived: &ArchivedAskFeed) -> AskFeed {
-        AskFeed { partition: (&archived.partition).into(), generation: (&archived.generation).into() }
-    }
-}
-
-impl From<&ArchivedFeedState> for FeedState {
-    fn from(archived: &ArchivedFeedState) -> FeedState {
-        let sent = |sent: &ArchivedIndexCursorState| IndexCursorState {
-            index: (&sent.index).into(),
-            upto: (&sent.upto).into(),
-            is_filled: sent.is_filled,
-        };
-        let shard = |shard: &ArchivedShardState| ShardState {
-            partition: (&shard.partition).into(),
-            parent: shard.parent.as_ref().map(PartitionId::from),
-            begins: (&shard.begins).into(),
-            ends: shard.ends.as_ref().map(Slot::from),
-            began_ms: shard.began_ms.into(),
-        };
-        FeedState {
-            feed: archived.feed.into(),
-            lower: archived.lower.to_vec(),
-            end: (&archived.end).into(),
-            sent: archived.sent.iter().map(sent).collect(),
-            shards: archived.shards.iter().map(shard).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedReadChanges> for ReadChanges {
-    fn from(archived: &ArchivedReadChanges) -> ReadChanges {
-        ReadChanges {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            stream: archived.stream.into(),
-            from: (&archived.from).into(),
-            before: archived.before.as_ref().map(Slot::from),
-            records_max: archived.records_max.into(),
-            bytes_max: archived.bytes_max.into(),
-        }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedAskFeed as AskFeed,
+    ArchivedFeedState as FeedState,
+    ArchivedReadChanges as ReadChanges
+);
 
 #[cfg(test)]
 mod tests {

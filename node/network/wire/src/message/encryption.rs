@@ -1,7 +1,7 @@
 //! The state and the rotation of encryption keys. No message carries a key.
 
 use evenkeel_model::NodeId;
-use rkyv::{Archive, Deserialize, Serialize, rancor};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// A table's security row with the key that its SSESpecification names.
 pub const SSE_ROW: &str = "sse";
@@ -104,14 +104,4 @@ impl EncryptionState {
     }
 }
 
-impl From<&ArchivedChangeKeys> for ChangeKeys {
-    fn from(archived: &ArchivedChangeKeys) -> ChangeKeys {
-        rancor::ResultExt::always_ok(rkyv::deserialize::<_, rancor::Panic>(archived))
-    }
-}
-
-impl From<&ArchivedEncryptionState> for EncryptionState {
-    fn from(archived: &ArchivedEncryptionState) -> EncryptionState {
-        rancor::ResultExt::always_ok(rkyv::deserialize::<_, rancor::Panic>(archived))
-    }
-}
+evenkeel_model::from_archived!(ArchivedChangeKeys as ChangeKeys, ArchivedEncryptionState as EncryptionState);

@@ -2,10 +2,10 @@
 
 use super::NodeAddress;
 use evenkeel_model::{ClusterId, NodeId, ShardAddr};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// A node with its name.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct NamedNode {
     /// The name, which outlasts the node's data.
     pub name: String,
@@ -23,7 +23,7 @@ pub struct AskMembership {
 }
 
 /// What a node knows of its cluster without a quorum.
-#[derive(Archive, Serialize, Clone, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Membership {
     /// The node.
     pub own: NamedNode,
@@ -60,7 +60,7 @@ pub struct Enroll {
 }
 
 /// The response to [`Enroll`].
-#[derive(Archive, Serialize, Clone, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub enum Enrolled {
     /// The node's id; durable.
     As(NodeId),
@@ -75,38 +75,16 @@ impl NamedNode {
     }
 }
 
-impl From<&ArchivedNamedNode> for NamedNode {
-    fn from(node: &ArchivedNamedNode) -> NamedNode {
-        NamedNode { name: node.name.to_string(), nonce: node.nonce.into(), address: (&node.address).into() }
-    }
-}
-
-impl From<&ArchivedMembership> for Membership {
-    fn from(membership: &ArchivedMembership) -> Membership {
-        Membership {
-            own: (&membership.own).into(),
-            is_formed: membership.is_formed,
-            initial_members: membership.initial_members.iter().map(Into::into).collect(),
-            nodes: membership.nodes.iter().map(Into::into).collect(),
-            registered: membership.registered.iter().map(Into::into).collect(),
-            catalogue: membership.catalogue.iter().map(Into::into).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedEnrolled> for Enrolled {
-    fn from(enrolled: &ArchivedEnrolled) -> Enrolled {
-        match enrolled {
-            ArchivedEnrolled::As(id) => Enrolled::As(id.into()),
-            ArchivedEnrolled::Wait(reason) => Enrolled::Wait(reason.to_string()),
-        }
-    }
-}
-
 crate::kinds!(
     AskMembership => AskMembership,
     Membership => Membership,
     FormCluster => FormCluster,
     Enroll => Enroll,
     Enrolled => Enrolled,
+);
+
+evenkeel_model::from_archived!(
+    ArchivedNamedNode as NamedNode,
+    ArchivedMembership as Membership,
+    ArchivedEnrolled as Enrolled
 );

@@ -1,6 +1,6 @@
 //! DynamoDB API calls that a router forwards to the routers of a paired region.
 
-use rkyv::{Archive, Deserialize, Serialize, rancor};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Asks a node to send a call to another region. Idempotent. Returns a [`CallOutcome`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -58,16 +58,4 @@ crate::kinds!(
     FinishCall => FinishCall, CallOutcome => CallOutcome,
 );
 
-impl From<&ArchivedForwardCall> for ForwardCall {
-    fn from(archived: &ArchivedForwardCall) -> ForwardCall {
-        let Ok(call) = rkyv::deserialize::<ForwardCall, rancor::Panic>(archived);
-        call
-    }
-}
-
-impl From<&ArchivedCallOutcome> for CallOutcome {
-    fn from(archived: &ArchivedCallOutcome) -> CallOutcome {
-        let Ok(outcome) = rkyv::deserialize::<CallOutcome, rancor::Panic>(archived);
-        outcome
-    }
-}
+evenkeel_model::from_archived!(ArchivedForwardCall as ForwardCall, ArchivedCallOutcome as CallOutcome);

@@ -6,10 +6,10 @@
 
 use evenkeel_model::ClusterId;
 use rkyv::with::InlineAsBox;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Each class has its own connections and memory budget, so neither waits for the other.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TrafficClass {
     /// Membership, watermarks and other small requests.
     Control,
@@ -17,20 +17,11 @@ pub enum TrafficClass {
     Bulk,
 }
 
-impl From<&ArchivedTrafficClass> for TrafficClass {
-    fn from(class: &ArchivedTrafficClass) -> TrafficClass {
-        match class {
-            ArchivedTrafficClass::Control => TrafficClass::Control,
-            ArchivedTrafficClass::Bulk => TrafficClass::Bulk,
-        }
-    }
-}
-
 /// The text of the [`RegionError::Denied`] by which a former peer learns of its removal. It must not change.
 pub const REGION_REMOVED: &str = "an operator of that region has removed this one";
 
 /// Why a request to another region got no response from its handler.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegionError {
     /// One side's pairing does not allow it.
     #[error("{0}")]
@@ -41,16 +32,6 @@ pub enum RegionError {
     /// No response arrived. The request may have been executed.
     #[error("{0}")]
     Unreachable(String),
-}
-
-impl From<&ArchivedRegionError> for RegionError {
-    fn from(error: &ArchivedRegionError) -> RegionError {
-        match error {
-            ArchivedRegionError::Denied(text) => RegionError::Denied(text.to_string()),
-            ArchivedRegionError::Busy(text) => RegionError::Busy(text.to_string()),
-            ArchivedRegionError::Unreachable(text) => RegionError::Unreachable(text.to_string()),
-        }
-    }
 }
 
 /// Asks a local gateway to send a request. The response is [`RegionResponse`] or [`RegionCallPending`].
@@ -135,7 +116,7 @@ pub struct AskPeerTrust {
 }
 
 /// The response to [`AskPeerTrust`].
-#[derive(Archive, Serialize, Clone, Copy, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct PeerTrust {
     /// Whether the calling region trusts a CA that the other no longer has.
     pub caller_trusts_retired: bool,
@@ -143,16 +124,14 @@ pub struct PeerTrust {
     pub peer_trusts_retired: bool,
 }
 
-impl From<&ArchivedPeerTrust> for PeerTrust {
-    fn from(
-        &ArchivedPeerTrust { caller_trusts_retired, peer_trusts_retired }: &ArchivedPeerTrust,
-    ) -> PeerTrust {
-        PeerTrust { caller_trusts_retired, peer_trusts_retired }
-    }
-}
-
 crate::kinds!(
     CallRegion<'_> => CallRegion, RegionCallPending => RegionCallPending, PollRegionCall => PollRegionCall,
     RegionRequest<'_> => RegionRequest, RegionResponse<'_> => RegionResponse,
     PingRegion => PingRegion, RegionPong => RegionPong, AskPeerTrust => AskPeerTrust, PeerTrust => PeerTrust,
+);
+
+evenkeel_model::from_archived!(
+    ArchivedTrafficClass as TrafficClass,
+    ArchivedRegionError as RegionError,
+    ArchivedPeerTrust as PeerTrust
 );

@@ -1,7 +1,7 @@
 //! Requests that manage the replicas of global tables, and the calls between their regions' control planes.
 
 use evenkeel_model::catalogue::global::Overrides;
-use rkyv::{Archive, Deserialize, Serialize, rancor};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// How a rejection begins if another region has not authorized a change to its replica. It must not change.
 pub const REPLICA_DENIED: &str = "access denied in region";
@@ -108,14 +108,10 @@ crate::kinds!(
     ReplicaCall => ReplicaCall, ReplicaReply => ReplicaReply, AskCatchUp => AskCatchUp, CatchUp => CatchUp,
 );
 
-macro_rules! from_archived {
-    ($($message:ident),*) => {$(
-        impl From<&rkyv::Archived<$message>> for $message {
-            fn from(archived: &rkyv::Archived<$message>) -> $message {
-                let Ok(message) = rkyv::deserialize::<$message, rancor::Panic>(archived);
-                message
-            }
-        }
-    )*};
-}
-from_archived!(AskCatchUp, CatchUp, ChangeReplicas, ReplicaCall, ReplicaReply);
+evenkeel_model::from_archived!(
+    ArchivedAskCatchUp as AskCatchUp,
+    ArchivedCatchUp as CatchUp,
+    ArchivedChangeReplicas as ChangeReplicas,
+    ArchivedReplicaCall as ReplicaCall,
+    ArchivedReplicaReply as ReplicaReply
+);

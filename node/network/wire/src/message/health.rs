@@ -5,10 +5,10 @@
 
 use super::{ClusterState, ShardReport, ShardReportAck};
 use evenkeel_model::{NodeId, PartitionId, ShardAddr};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Why a replica does not count as in sync, the most serious reason first.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicaCondition {
     /// It crashed its node repeatedly and is not run.
     Quarantined,
@@ -39,7 +39,7 @@ impl ReplicaCondition {
 }
 
 /// A replica that does not count as in sync.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaProblem {
     /// Its partition.
     pub partition: PartitionId,
@@ -52,7 +52,7 @@ pub struct ReplicaProblem {
 }
 
 /// A background job that keeps failing.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct FailingJob {
     /// Its kind, such as `ttl`.
     pub kind: String,
@@ -69,7 +69,7 @@ pub struct FailingJob {
 }
 
 /// A transaction that is prepared and not finished.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreparedTransaction {
     /// The partition in which it locks keys.
     pub partition: PartitionId,
@@ -78,7 +78,7 @@ pub struct PreparedTransaction {
 }
 
 /// The problems that one shard sees. Each report replaces the previous one.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardHealth {
     /// Replicas on this shard, and followers of partitions that it leads; a bounded number.
     pub replicas: Vec<ReplicaProblem>,
@@ -97,7 +97,7 @@ pub struct ShardHealth {
 }
 
 /// A [`ShardReport`] with the shard's health.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HealthReport {
     /// The report.
     pub report: ShardReport,
@@ -106,7 +106,7 @@ pub struct HealthReport {
 }
 
 /// The response to [`HealthReport`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HealthReportAck {
     /// The response to the report.
     pub heard: ShardReportAck,
@@ -119,7 +119,7 @@ pub struct HealthReportAck {
 pub struct DescribeHealth {}
 
 /// The response to [`DescribeHealth`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ClusterHealth {
     /// Nodes and replicas.
     pub state: ClusterState,
@@ -130,7 +130,7 @@ pub struct ClusterHealth {
 }
 
 /// The problems of a cluster. The lists are bounded.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Problems {
     /// Out-of-sync replicas on running nodes, the most serious first.
     pub replicas: Vec<ReplicaProblem>,
@@ -165,74 +165,11 @@ impl Problems {
     }
 }
 
-impl From<&ArchivedReplicaProblem> for ReplicaProblem {
-    fn from(archived: &ArchivedReplicaProblem) -> ReplicaProblem {
-        ReplicaProblem {
-            partition: (&archived.partition).into(),
-            place: (&archived.place).into(),
-            condition: match archived.condition {
-                ArchivedReplicaCondition::Quarantined => ReplicaCondition::Quarantined,
-                ArchivedReplicaCondition::Damaged => ReplicaCondition::Damaged,
-                ArchivedReplicaCondition::Snapshot => ReplicaCondition::Snapshot,
-                ArchivedReplicaCondition::Behind => ReplicaCondition::Behind,
-                ArchivedReplicaCondition::Unresponsive => ReplicaCondition::Unresponsive,
-                ArchivedReplicaCondition::Starting => ReplicaCondition::Starting,
-            },
-            reason: archived.reason.to_string(),
-        }
-    }
-}
-
-impl From<&ArchivedFailingJob> for FailingJob {
-    fn from(archived: &ArchivedFailingJob) -> FailingJob {
-        FailingJob {
-            kind: archived.kind.to_string(),
-            place: (&archived.place).into(),
-            partition: archived.partition.as_ref().map(Into::into),
-            age_ms: archived.age_ms.into(),
-            attempts: archived.attempts.into(),
-            error: archived.error.to_string(),
-        }
-    }
-}
-
-impl From<&ArchivedPreparedTransaction> for PreparedTransaction {
-    fn from(archived: &ArchivedPreparedTransaction) -> PreparedTransaction {
-        PreparedTransaction { partition: (&archived.partition).into(), age_ms: archived.age_ms.into() }
-    }
-}
-
-impl From<&ArchivedHealthReport> for HealthReport {
-    fn from(ArchivedHealthReport { report, health }: &ArchivedHealthReport) -> HealthReport {
-        let health = ShardHealth {
-            replicas: health.replicas.iter().map(Into::into).collect(),
-            overflow: health.overflow.iter().map(Into::into).collect(),
-            is_starting: health.is_starting,
-            is_catching_up: health.is_catching_up,
-            jobs: health.jobs.iter().map(Into::into).collect(),
-            job_count: health.job_count.into(),
-            oldest_prepared: health.oldest_prepared.as_ref().map(Into::into),
-        };
-        HealthReport { report: report.into(), health }
-    }
-}
-
-impl From<&ArchivedHealthReportAck> for HealthReportAck {
-    fn from(archived: &ArchivedHealthReportAck) -> HealthReportAck {
-        HealthReportAck { heard: (&archived.heard).into(), is_behind: archived.is_behind }
-    }
-}
-
-impl From<&ArchivedClusterHealth> for ClusterHealth {
-    fn from(ArchivedClusterHealth { state, problems, is_complete }: &ArchivedClusterHealth) -> ClusterHealth {
-        let problems = Problems {
-            replicas: problems.replicas.iter().map(Into::into).collect(),
-            replica_count: problems.replica_count.into(),
-            jobs: problems.jobs.iter().map(Into::into).collect(),
-            job_count: problems.job_count.into(),
-            oldest_prepared: problems.oldest_prepared.as_ref().map(Into::into),
-            tables: problems.tables.iter().map(|table| ((&table.0).into(), table.1.to_string())).collect(),
-        };
-        ClusterHealth { state: state.into(), problems, is_complete: *is_complete }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedReplicaProblem as ReplicaProblem,
+    ArchivedFailingJob as FailingJob,
+    ArchivedPreparedTransaction as PreparedTransaction,
+    ArchivedHealthReport as HealthReport,
+    ArchivedHealthReportAck as HealthReportAck,
+    ArchivedClusterHealth as ClusterHealth
+);

@@ -12,11 +12,13 @@
 use super::{NodeAddress, Table};
 use evenkeel_model::{Ballot, Generation, PartitionId, ShardAddr, Slot, TableId};
 use rkyv::with::{AsOwned, InlineAsBox, Map};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::borrow::Cow;
 
 /// The version of a key range's route; the highest wins. Child partitions have higher ids than their parent.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
+)]
 pub struct RouteVersion {
     /// The partition that owns the range.
     pub partition: PartitionId,
@@ -29,7 +31,7 @@ pub struct RouteVersion {
 }
 
 /// A partition's route: its key range and replicas.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionLocation {
     /// Its table.
     pub table: TableId,
@@ -115,7 +117,7 @@ pub struct LookupResult {
 
 /// Asks a node which groups it leads. Each metadata server polls each node at a constant rate. Later responses cover
 /// what one omits, so no update is lost permanently.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AskLed {
     /// The node's number for the last change received; 0 for none.
     pub after: u64,
@@ -124,7 +126,7 @@ pub struct AskLed {
 }
 
 /// The response to [`AskLed`]: changes, newest first, then other partitions round-robin. Its size is bounded.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct LedResponse {
     /// Chosen at random when the node started. Changes are counted anew then.
     pub incarnation: u64,
@@ -137,7 +139,7 @@ pub struct LedResponse {
 }
 
 /// A part of a map that can be compared by itself.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MapPart {
     /// The rows of tables, nodes and users, by their keys in the catalogue.
     Rows,
@@ -148,7 +150,7 @@ pub enum MapPart {
 }
 
 /// A range of a map, and a hash of what is there.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct HashedRange {
     /// Inclusive lower bound.
     pub lower: Vec<u8>,
@@ -159,7 +161,7 @@ pub struct HashedRange {
 }
 
 /// Asks what differs from the sender's map.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct CompareMaps {
     /// What is compared.
     pub part: MapPart,
@@ -170,7 +172,7 @@ pub struct CompareMaps {
 }
 
 /// The response to [`CompareMaps`]. Ranges in which nothing differs are left out.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct MapsCompared {
     /// The slot of the catalogue as of which this holds.
     pub slot: Slot,
@@ -181,7 +183,7 @@ pub struct MapsCompared {
 }
 
 /// A range of a map with its content.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct MapRange {
     /// Inclusive lower bound.
     pub lower: Vec<u8>,
@@ -194,7 +196,7 @@ pub struct MapRange {
 }
 
 /// A row of the catalogue in a map.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct MapRow {
     /// Its encoded key.
     pub key: Vec<u8>,
@@ -207,7 +209,7 @@ pub struct MapRow {
 pub struct AskMetadata {}
 
 /// The response to [`AskMetadata`].
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataState {
     /// The servers that serve look-ups.
     pub servers: Vec<MetadataServer>,
@@ -233,7 +235,7 @@ impl MetadataState {
 }
 
 /// A metadata server's address.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MetadataServer {
     /// `host:port`, with brackets around an IPv6 address.
     pub address: String,
@@ -241,112 +243,17 @@ pub struct MetadataServer {
     pub place: Option<ShardAddr>,
 }
 
-impl From<&ArchivedRouteVersion> for RouteVersion {
-    fn from(archived: &ArchivedRouteVersion) -> RouteVersion {
-        RouteVersion {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            version: archived.version.into(),
-            ballot: (&archived.ballot).into(),
-        }
-    }
-}
-
-impl From<&ArchivedPartitionLocation> for PartitionLocation {
-    fn from(archived: &ArchivedPartitionLocation) -> PartitionLocation {
-        PartitionLocation {
-            table: (&archived.table).into(),
-            lower: archived.lower.to_vec(),
-            upper: archived.upper.as_ref().map(|upper| upper.to_vec()),
-            word: (&archived.word).into(),
-            copies: archived.copies.iter().map(ShardAddr::from).collect(),
-            logs: archived.logs.iter().map(ShardAddr::from).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedAskLed> for AskLed {
-    fn from(archived: &ArchivedAskLed) -> AskLed {
-        AskLed { after: archived.after.into(), turn: (&archived.turn).into() }
-    }
-}
-
-impl From<&ArchivedLedResponse> for LedResponse {
-    fn from(archived: &ArchivedLedResponse) -> LedResponse {
-        LedResponse {
-            incarnation: archived.incarnation.into(),
-            upto: archived.upto.into(),
-            turn: (&archived.turn).into(),
-            groups: archived.groups.iter().map(PartitionLocation::from).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedMapPart> for MapPart {
-    fn from(archived: &ArchivedMapPart) -> MapPart {
-        match archived {
-            ArchivedMapPart::Rows => MapPart::Rows,
-            ArchivedMapPart::Routes => MapPart::Routes,
-            ArchivedMapPart::Words => MapPart::Words,
-        }
-    }
-}
-
-impl From<&ArchivedHashedRange> for HashedRange {
-    fn from(archived: &ArchivedHashedRange) -> HashedRange {
-        HashedRange {
-            lower: archived.lower.to_vec(),
-            upper: archived.upper.as_ref().map(|upper| upper.to_vec()),
-            hash: archived.hash.into(),
-        }
-    }
-}
-
-impl From<&ArchivedCompareMaps> for CompareMaps {
-    fn from(archived: &ArchivedCompareMaps) -> CompareMaps {
-        CompareMaps {
-            part: (&archived.part).into(),
-            waits: archived.waits,
-            ranges: archived.ranges.iter().map(HashedRange::from).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedMapsCompared> for MapsCompared {
-    fn from(archived: &ArchivedMapsCompared) -> MapsCompared {
-        let row = |kept: &ArchivedMapRow| MapRow { key: kept.key.to_vec(), row: kept.row.to_vec() };
-        let told = |told: &ArchivedMapRange| MapRange {
-            lower: told.lower.to_vec(),
-            upper: told.upper.as_ref().map(|upper| upper.to_vec()),
-            rows: told.rows.iter().map(row).collect(),
-            routes: told.routes.iter().map(PartitionLocation::from).collect(),
-        };
-        MapsCompared {
-            slot: (&archived.slot).into(),
-            differing: archived.differing.iter().map(HashedRange::from).collect(),
-            told: archived.told.iter().map(told).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedMetadataState> for MetadataState {
-    fn from(archived: &ArchivedMetadataState) -> MetadataState {
-        let server = |server: &ArchivedMetadataServer| MetadataServer {
-            address: server.address.as_str().to_owned(),
-            place: server.place.as_ref().map(ShardAddr::from),
-        };
-        MetadataState {
-            servers: archived.servers.iter().map(server).collect(),
-            is_whole: archived.is_whole,
-            slot: (&archived.slot).into(),
-            tables: archived.tables.into(),
-            partitions: archived.partitions.into(),
-            partition_bytes: archived.partition_bytes.into(),
-            look_ups: archived.look_ups.into(),
-            requests: archived.requests.into(),
-        }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedRouteVersion as RouteVersion,
+    ArchivedPartitionLocation as PartitionLocation,
+    ArchivedAskLed as AskLed,
+    ArchivedLedResponse as LedResponse,
+    ArchivedMapPart as MapPart,
+    ArchivedHashedRange as HashedRange,
+    ArchivedCompareMaps as CompareMaps,
+    ArchivedMapsCompared as MapsCompared,
+    ArchivedMetadataState as MetadataState
+);
 
 #[cfg(test)]
 mod tests {

@@ -1,10 +1,10 @@
 //! Node addresses, the shards' per-second heartbeats to the catalogue's leader, and operator requests about nodes.
 
 use evenkeel_model::{Generation, MemberId, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Where a node is: shard `n` listens on UDP port `port_base + n`.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NodeAddress {
     /// The node.
     pub id: NodeId,
@@ -19,7 +19,7 @@ pub struct NodeAddress {
 }
 
 /// A shard's disk usage and load.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardLoad {
     /// Disk bytes used by its WAL and trees.
     pub used_bytes: u64,
@@ -34,7 +34,7 @@ pub struct ShardLoad {
 }
 
 /// A group, as its leader knows it.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
     /// The partition.
     pub partition: PartitionId,
@@ -56,7 +56,7 @@ pub struct GroupReport {
 
 /// A shard's heartbeat to the catalogue's leader, once per second. Its size is bounded: excess groups are reported
 /// later.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardReport {
     /// The shard.
     pub place: ShardAddr,
@@ -75,7 +75,7 @@ pub struct ShardReport {
 }
 
 /// The response to [`ShardReport`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardReportAck {
     /// The last list of changes fully recorded in the catalogue; 0 for none.
     pub upto: u64,
@@ -84,7 +84,7 @@ pub struct ShardReportAck {
 }
 
 /// Each shard's copy of the node list, available even while the catalogue has no leader.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ClusterMap {
     /// Identifies the content; not monotonic. 0 for no map.
     pub version: u64,
@@ -95,7 +95,7 @@ pub struct ClusterMap {
 }
 
 /// A node as the catalogue knows it.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MapNode {
     /// Which node, and where it listens.
     pub address: NodeAddress,
@@ -115,7 +115,7 @@ pub struct ChangeNode {
 }
 
 /// An operator's action on a node.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     /// Moves its replicas to other nodes, so that it can be shut down.
     Drain,
@@ -130,7 +130,7 @@ pub enum NodeChange {
 pub struct DescribeCluster {}
 
 /// The response to [`DescribeCluster`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ClusterState {
     /// The nodes, by id.
     pub nodes: Vec<NodeState>,
@@ -151,7 +151,7 @@ pub struct ClusterState {
 }
 
 /// A node's status.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
     /// Which node, and where it listens.
     pub address: NodeAddress,
@@ -168,7 +168,7 @@ pub struct NodeState {
 }
 
 /// Re-replication progress.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HealingState {
     /// Replicas still to create.
     pub left: u64,
@@ -179,7 +179,7 @@ pub struct HealingState {
 }
 
 /// An under-replicated partition.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct EndangeredPartition {
     /// Which one.
     pub partition: PartitionId,
@@ -213,138 +213,19 @@ impl ClusterState {
     }
 }
 
-impl From<&ArchivedNodeAddress> for NodeAddress {
-    fn from(archived: &ArchivedNodeAddress) -> NodeAddress {
-        NodeAddress {
-            id: (&archived.id).into(),
-            zone: archived.zone.as_str().to_owned(),
-            host: archived.host.as_str().to_owned(),
-            port_base: archived.port_base.into(),
-            shards: archived.shards.into(),
-        }
-    }
-}
-
-impl From<&ArchivedShardLoad> for ShardLoad {
-    fn from(archived: &ArchivedShardLoad) -> ShardLoad {
-        ShardLoad {
-            used_bytes: archived.used_bytes.into(),
-            free_bytes: archived.free_bytes.into(),
-            partitions: archived.partitions.into(),
-            leaders: archived.leaders.into(),
-            traffic: archived.traffic.into(),
-        }
-    }
-}
-
-impl From<&ArchivedGroupReport> for GroupReport {
-    fn from(archived: &ArchivedGroupReport) -> GroupReport {
-        GroupReport {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            leader: (&archived.leader).into(),
-            version: archived.version.into(),
-            descriptors: archived.descriptors.iter().map(ReplicaDescriptor::from).collect(),
-            bytes: archived.bytes.into(),
-            traffic: archived.traffic.into(),
-            needs_copy_soon: archived.needs_copy_soon,
-        }
-    }
-}
-
-impl From<&ArchivedShardReport> for ShardReport {
-    fn from(archived: &ArchivedShardReport) -> ShardReport {
-        ShardReport {
-            place: (&archived.place).into(),
-            incarnation: archived.incarnation.into(),
-            load: (&archived.load).into(),
-            map_version: archived.map_version.into(),
-            changed: archived.changed.iter().map(GroupReport::from).collect(),
-            upto: archived.upto.into(),
-            led: archived.led.iter().map(GroupReport::from).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedShardReportAck> for ShardReportAck {
-    fn from(archived: &ArchivedShardReportAck) -> ShardReportAck {
-        ShardReportAck { upto: archived.upto.into(), map: archived.map.as_ref().map(ClusterMap::from) }
-    }
-}
-
-impl From<&ArchivedClusterMap> for ClusterMap {
-    fn from(archived: &ArchivedClusterMap) -> ClusterMap {
-        let node = |node: &ArchivedMapNode| MapNode {
-            address: (&node.address).into(),
-            store: node.store.into(),
-            life: (&node.life).into(),
-        };
-        ClusterMap {
-            version: archived.version.into(),
-            nodes: archived.nodes.iter().map(node).collect(),
-            catalogue: archived.catalogue.iter().map(ShardAddr::from).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedNodeChange> for NodeChange {
-    fn from(archived: &ArchivedNodeChange) -> NodeChange {
-        match archived {
-            ArchivedNodeChange::Drain => NodeChange::Drain,
-            ArchivedNodeChange::KeepOn => NodeChange::KeepOn,
-            ArchivedNodeChange::Remove => NodeChange::Remove,
-        }
-    }
-}
-
-impl From<&ArchivedClusterState> for ClusterState {
-    fn from(archived: &ArchivedClusterState) -> ClusterState {
-        ClusterState {
-            nodes: archived.nodes.iter().map(NodeState::from).collect(),
-            copies_wanted: archived.copies_wanted,
-            partitions: archived.partitions.map(u64::from),
-            stand_ins: archived.stand_ins.into(),
-            healing: archived.healing.as_ref().map(HealingState::from),
-            endangered: archived.endangered.iter().map(EndangeredPartition::from).collect(),
-            waiting: archived.waiting.iter().map(|reason| reason.as_str().to_owned()).collect(),
-            replace_after_ms: archived.replace_after_ms.into(),
-        }
-    }
-}
-
-impl From<&ArchivedNodeState> for NodeState {
-    fn from(archived: &ArchivedNodeState) -> NodeState {
-        NodeState {
-            address: (&archived.address).into(),
-            life: (&archived.life).into(),
-            life_ms: archived.life_ms.as_ref().map(|&ms| ms.into()),
-            silent_ms: archived.silent_ms.into(),
-            copies: archived.copies.into(),
-            load: (&archived.load).into(),
-        }
-    }
-}
-
-impl From<&ArchivedHealingState> for HealingState {
-    fn from(archived: &ArchivedHealingState) -> HealingState {
-        HealingState {
-            left: archived.left.into(),
-            total: archived.total.into(),
-            left_ms: archived.left_ms.as_ref().map(|&ms| ms.into()),
-        }
-    }
-}
-
-impl From<&ArchivedEndangeredPartition> for EndangeredPartition {
-    fn from(archived: &ArchivedEndangeredPartition) -> EndangeredPartition {
-        EndangeredPartition {
-            partition: (&archived.partition).into(),
-            copies: archived.copies,
-            voters: archived.voters,
-            lost: archived.lost.iter().map(NodeId::from).collect(),
-        }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedNodeAddress as NodeAddress,
+    ArchivedShardLoad as ShardLoad,
+    ArchivedGroupReport as GroupReport,
+    ArchivedShardReport as ShardReport,
+    ArchivedShardReportAck as ShardReportAck,
+    ArchivedClusterMap as ClusterMap,
+    ArchivedNodeChange as NodeChange,
+    ArchivedClusterState as ClusterState,
+    ArchivedNodeState as NodeState,
+    ArchivedHealingState as HealingState,
+    ArchivedEndangeredPartition as EndangeredPartition
+);
 
 #[cfg(test)]
 mod tests {

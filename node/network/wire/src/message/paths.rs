@@ -2,7 +2,7 @@
 
 use evenkeel_model::{NodeId, ShardAddr};
 use rkyv::with::InlineAsBox;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 
 /// Asks a shard to pass a request on to one that the client cannot reach. The response is that of the inner request, or
@@ -62,7 +62,7 @@ pub struct ComparePerformance {
 }
 
 /// A shard's measurements of the last second.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Performance {
     /// The latency of drive reads, if there were any.
     pub read_us: Option<u64>,
@@ -70,16 +70,6 @@ pub struct Performance {
     pub write_us: Option<u64>,
     /// The percentage of packets lost to each node.
     pub loss: Vec<(NodeId, u8)>,
-}
-
-impl From<&ArchivedPerformance> for Performance {
-    fn from(archived: &ArchivedPerformance) -> Performance {
-        Performance {
-            read_us: archived.read_us.as_ref().map(Into::into),
-            write_us: archived.write_us.as_ref().map(Into::into),
-            loss: archived.loss.iter().map(|path| ((&path.0).into(), path.1)).collect(),
-        }
-    }
 }
 
 crate::kinds!(
@@ -90,3 +80,5 @@ crate::kinds!(
     ComparePerformance => ComparePerformance,
     Performance => Performance,
 );
+
+evenkeel_model::from_archived!(ArchivedPerformance as Performance);

@@ -1,16 +1,14 @@
 //! Archive messages: upload commands, point-in-time recovery and restores.
 
-use super::{ArchivedKeyRange, CreateTable, KeyRange};
+use super::{CreateTable, KeyRange};
 use evenkeel_model::catalogue::{Restored, SettingsChange};
 use evenkeel_model::{Generation, Part, PartitionId, Slot, Source, TableId, Timestamp};
-use rkyv::option::ArchivedOption;
-use rkyv::rend::unaligned::u64_ule;
 use rkyv::with::InlineAsBox;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Tells a partition's leader to close this time, so that all future entries are later, and to archive everything up to
 /// it. Returns [`Done`](super::Done); until then it is rejected as overloaded and may be retried.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveUpTo {
     /// The partition.
     pub partition: PartitionId,
@@ -45,7 +43,7 @@ impl BeginWithContent<'_> {
 pub struct AskArchive {}
 
 /// The response to [`AskArchive`].
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveState {
     /// Whether archiving is on.
     pub is_on: bool,
@@ -71,7 +69,7 @@ pub struct ChangeRecovery {
 }
 
 /// A change of a table's point-in-time recovery.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecoveryChange {
     /// Disables it.
     Off,
@@ -80,7 +78,7 @@ pub enum RecoveryChange {
 }
 
 /// The response to [`ChangeRecovery`].
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recovery {
     /// The table.
     pub table: TableId,
@@ -102,7 +100,7 @@ pub struct CutTable {
 }
 
 /// The response to [`CutTable`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct TableRestorePoint {
     /// The table's row of the catalogue, as a stored item.
     pub row: Vec<u8>,
@@ -135,7 +133,7 @@ pub struct AskRestore {
 }
 
 /// The response to [`AskRestore`].
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restoring {
     /// How many partitions the table has.
     pub partitions: u64,
@@ -163,7 +161,7 @@ pub struct CompareReference {
 }
 
 /// The response to [`CompareReference`]: the last comparison.
-#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReferenceCompared {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,
@@ -179,94 +177,15 @@ pub struct ReferenceCompared {
     pub failure: Option<String>,
 }
 
-fn number(archived: &ArchivedOption<u64_ule>) -> Option<u64> {
-    archived.as_ref().map(|number| number.to_native())
-}
-
-impl From<&ArchivedArchiveUpTo> for ArchiveUpTo {
-    fn from(archived: &ArchivedArchiveUpTo) -> ArchiveUpTo {
-        ArchiveUpTo {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            time: (&archived.time).into(),
-        }
-    }
-}
-
-impl From<&ArchivedArchiveState> for ArchiveState {
-    fn from(archived: &ArchivedArchiveState) -> ArchiveState {
-        ArchiveState {
-            is_on: archived.is_on,
-            sent_ms: archived.sent_ms.into(),
-            unsent_bytes: archived.unsent_bytes.into(),
-            gaps: archived.gaps.into(),
-            differences: archived.differences.into(),
-            failure: archived.failure.as_ref().map(|failure| failure.as_str().to_owned()),
-        }
-    }
-}
-
-impl From<&ArchivedRecoveryChange> for RecoveryChange {
-    fn from(archived: &ArchivedRecoveryChange) -> RecoveryChange {
-        match archived {
-            ArchivedRecoveryChange::Off => RecoveryChange::Off,
-            ArchivedRecoveryChange::On(days) => {
-                RecoveryChange::On(days.as_ref().map(|days| days.to_native()))
-            }
-        }
-    }
-}
-
-impl From<&ArchivedRecovery> for Recovery {
-    fn from(archived: &ArchivedRecovery) -> Recovery {
-        Recovery {
-            table: (&archived.table).into(),
-            days: archived.days.as_ref().map(|days| days.to_native()),
-            earliest_ms: number(&archived.earliest_ms),
-            latest_ms: number(&archived.latest_ms),
-        }
-    }
-}
-
-impl From<&ArchivedTableRestorePoint> for TableRestorePoint {
-    fn from(archived: &ArchivedTableRestorePoint) -> TableRestorePoint {
-        TableRestorePoint {
-            row: archived.row.to_vec(),
-            time: (&archived.time).into(),
-            parts: archived.parts.iter().map(Part::from).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedRestoring> for Restoring {
-    fn from(archived: &ArchivedRestoring) -> Restoring {
-        Restoring {
-            partitions: archived.partitions.into(),
-            loaded: archived.loaded.into(),
-            whole: archived.whole.into(),
-            bytes: archived.bytes.into(),
-            bytes_done: archived.bytes_done.into(),
-            waits: archived.waits.iter().map(|wait| wait.as_str().to_owned()).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedReferenceCompared> for ReferenceCompared {
-    fn from(archived: &ArchivedReferenceCompared) -> ReferenceCompared {
-        let range = |range: &ArchivedKeyRange| KeyRange {
-            lower: range.lower.to_vec(),
-            upper: range.upper.as_ref().map(|upper| upper.to_vec()),
-        };
-        ReferenceCompared {
-            number: archived.number.into(),
-            is_over: archived.is_over,
-            slot: (&archived.slot).into(),
-            items: archived.items.into(),
-            ranges: archived.ranges.iter().map(range).collect(),
-            failure: archived.failure.as_ref().map(|failure| failure.as_str().to_owned()),
-        }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedArchiveUpTo as ArchiveUpTo,
+    ArchivedArchiveState as ArchiveState,
+    ArchivedRecoveryChange as RecoveryChange,
+    ArchivedRecovery as Recovery,
+    ArchivedTableRestorePoint as TableRestorePoint,
+    ArchivedRestoring as Restoring,
+    ArchivedReferenceCompared as ReferenceCompared
+);
 
 #[cfg(test)]
 mod tests {

@@ -233,29 +233,6 @@ pub struct DifferingKey {
     pub remote: Option<Timestamp>,
 }
 
-/// Implements the conversion from the archived form.
-macro_rules! owned {
-    ($($name:ident),*) => {
-        $(impl From<&rkyv::Archived<$name>> for $name {
-            fn from(archived: &rkyv::Archived<$name>) -> $name {
-                let Ok(owned) = rkyv::deserialize::<$name, rkyv::rancor::Panic>(archived);
-                owned
-            }
-        })*
-    };
-}
-
-owned!(
-    RewriteKey,
-    ReplicaLink,
-    DigestRange,
-    RangeDigest,
-    AskPartitionReport,
-    PartitionReport,
-    VerifyReplicas,
-    VerifyProgress
-);
-
 impl<'a> From<&'a ArchivedReplicatedRow<'_>> for ReplicatedRow<'a> {
     fn from(row: &'a ArchivedReplicatedRow<'_>) -> ReplicatedRow<'a> {
         let (time, replica) = ((&row.time).into(), row.replica.into());
@@ -268,4 +245,15 @@ crate::kinds!(
     RewriteKey => RewriteKey, ToPartition<'_> => ToPartition,
     AskPartitionReport => AskPartitionReport, PartitionReport => PartitionReport,
     VerifyReplicas => VerifyReplicas, VerifyProgress => VerifyProgress,
+);
+
+evenkeel_model::from_archived!(
+    ArchivedRewriteKey as RewriteKey,
+    ArchivedReplicaLink as ReplicaLink,
+    ArchivedDigestRange as DigestRange,
+    ArchivedRangeDigest as RangeDigest,
+    ArchivedAskPartitionReport as AskPartitionReport,
+    ArchivedPartitionReport as PartitionReport,
+    ArchivedVerifyReplicas as VerifyReplicas,
+    ArchivedVerifyProgress as VerifyProgress
 );

@@ -2,11 +2,11 @@
 
 use evenkeel_model::global::ReplicationConfig;
 use evenkeel_model::{Generation, PartitionId, Timestamp};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Sends the configuration to a partition's leader. Returns [`ReplicationConfigured`] once the group has chosen it or a
 /// newer one.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ConfigureReplication {
     /// The partition.
     pub partition: PartitionId,
@@ -25,12 +25,4 @@ pub struct ReplicationConfigured {
 
 crate::kinds!(ConfigureReplication => ConfigureReplication, ReplicationConfigured => ReplicationConfigured);
 
-impl From<&ArchivedConfigureReplication> for ConfigureReplication {
-    fn from(archived: &ArchivedConfigureReplication) -> ConfigureReplication {
-        ConfigureReplication {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            config: (&archived.config).into(),
-        }
-    }
-}
+evenkeel_model::from_archived!(ArchivedConfigureReplication as ConfigureReplication);

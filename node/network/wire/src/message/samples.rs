@@ -2,7 +2,7 @@
 //!
 //! A sample is JSON that nodes do not interpret, so a release can add figures without a new message.
 
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Stores a router's sample on a node. The response is [`Done`](super::Done).
 #[derive(Archive, Serialize, Clone, Debug)]
@@ -14,7 +14,7 @@ pub struct RecordSample {
 }
 
 /// Requests the samples that a node has stored since an earlier response. The default requests all.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadSamples {
     /// The node's incarnation. After a restart, the positions are ignored.
     pub incarnation: u64,
@@ -25,7 +25,7 @@ pub struct ReadSamples {
 }
 
 /// The response to [`ReadSamples`].
-#[derive(Archive, Serialize, Clone, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Samples {
     /// Summaries, oldest first.
     pub summaries: Vec<StoredSample>,
@@ -38,7 +38,7 @@ pub struct Samples {
 }
 
 /// One part of a sample.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct StoredSample {
     /// Milliseconds since it was stored. Unlike a timestamp, this is immune to clock skew.
     pub age_ms: u64,
@@ -46,27 +46,4 @@ pub struct StoredSample {
     pub json: String,
 }
 
-impl From<&ArchivedReadSamples> for ReadSamples {
-    fn from(archived: &ArchivedReadSamples) -> ReadSamples {
-        ReadSamples {
-            incarnation: archived.incarnation.into(),
-            summary: archived.summary.into(),
-            detail: archived.detail.into(),
-        }
-    }
-}
-
-impl From<&ArchivedSamples> for Samples {
-    fn from(archived: &ArchivedSamples) -> Samples {
-        let sample = |sample: &ArchivedStoredSample| StoredSample {
-            age_ms: sample.age_ms.into(),
-            json: sample.json.to_string(),
-        };
-        Samples {
-            summaries: archived.summaries.iter().map(sample).collect(),
-            details: archived.details.iter().map(sample).collect(),
-            next: (&archived.next).into(),
-            has_more: archived.has_more,
-        }
-    }
-}
+evenkeel_model::from_archived!(ArchivedReadSamples as ReadSamples, ArchivedSamples as Samples);

@@ -1,7 +1,7 @@
 //! Messages for retiring secrets: revocation lists, the credentials in use, and re-encrypted access keys.
 
 use super::NewAccessKey;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Polls any shard for its node's revocation list.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
@@ -15,7 +15,7 @@ pub struct ReadRevocations {
 }
 
 /// A node's revocation list.
-#[derive(Archive, Serialize, Clone, Debug, Default)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default)]
 pub struct Revocations {
     /// Changes with the list; 0 if it is empty.
     pub digest: u64,
@@ -23,13 +23,6 @@ pub struct Revocations {
     pub keys: Vec<[u8; 32]>,
     /// Seconds since the list last matched the catalogue, if it ever has.
     pub age_s: Option<u64>,
-}
-
-impl From<&ArchivedRevocations> for Revocations {
-    fn from(list: &ArchivedRevocations) -> Revocations {
-        let age_s = list.age_s.as_ref().map(|age_s| age_s.to_native());
-        Revocations { digest: list.digest.into(), keys: list.keys.to_vec(), age_s }
-    }
 }
 
 /// Requests a node's own report, and those of recent [`ReadRevocations`] requests.
@@ -57,3 +50,5 @@ crate::kinds!(
     ReadRevocations => ReadRevocations, Revocations => Revocations, ResealSecret => ResealSecret,
     ListCredentials => ListCredentials, CredentialReports => CredentialReports,
 );
+
+evenkeel_model::from_archived!(ArchivedRevocations as Revocations);

@@ -2,11 +2,11 @@
 
 use evenkeel_model::catalogue::PartitionSettings;
 use evenkeel_model::{Generation, PartitionId};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Tells the leader of a partition's group the settings of its table. The response is [`Done`](super::Done) once the
 /// group has chosen them, or has newer ones.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct RenewSettings {
     /// The partition.
     pub partition: PartitionId,
@@ -32,15 +32,7 @@ pub struct KnownSettings {
     pub settings: PartitionSettings,
 }
 
-impl From<&ArchivedRenewSettings> for RenewSettings {
-    fn from(archived: &ArchivedRenewSettings) -> RenewSettings {
-        RenewSettings {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            settings: (&archived.settings).into(),
-        }
-    }
-}
+evenkeel_model::from_archived!(ArchivedRenewSettings as RenewSettings);
 
 #[cfg(test)]
 mod tests {

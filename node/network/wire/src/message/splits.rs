@@ -2,10 +2,10 @@
 
 use evenkeel_model::units::Usage;
 use evenkeel_model::{Generation, PartitionId, ShardAddr};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Split requests from a shard's leaders. Best effort: the sender repeats those that still apply.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardWishes {
     /// The shard.
     pub place: ShardAddr,
@@ -14,7 +14,7 @@ pub struct ShardWishes {
 }
 
 /// A leader's request to split its partition.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitRequest {
     /// The partition.
     pub partition: PartitionId,
@@ -27,7 +27,7 @@ pub struct SplitRequest {
 }
 
 /// Why a partition is to be split.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitReason {
     /// It takes more traffic than one core should carry for it.
     Traffic,
@@ -37,7 +37,7 @@ pub enum SplitReason {
 
 /// Tells a partition's leader to split it. Returns [`SplitResponse`] once the children have replaced it; until then it is
 /// rejected as overloaded and may be retried.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitPartition {
     /// The partition.
     pub partition: PartitionId,
@@ -52,7 +52,7 @@ pub struct SplitPartition {
 }
 
 /// The response to [`SplitPartition`]: the split is chosen and the children exist.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitResponse {
     /// The catalogue rows of the left and right child, as stored items.
     pub rows: [Vec<u8>; 2],
@@ -68,7 +68,7 @@ pub struct AskHeat {
 }
 
 /// The response to [`AskHeat`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Heat {
     /// Capacity units used per second, averaged over the last few seconds.
     pub used: Usage,
@@ -81,7 +81,7 @@ pub struct Heat {
 }
 
 /// The action taken on a hot partition.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
     /// None: it is within its limit.
     NotNeeded,
@@ -96,7 +96,7 @@ pub enum Remedy {
 }
 
 /// A hot key.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HotKey {
     /// The encoded key, possibly truncated.
     pub key: Vec<u8>,
@@ -106,64 +106,12 @@ pub struct HotKey {
     pub permille: u16,
 }
 
-impl From<&ArchivedShardWishes> for ShardWishes {
-    fn from(archived: &ArchivedShardWishes) -> ShardWishes {
-        let split_request = |split_request: &ArchivedSplitRequest| SplitRequest {
-            partition: (&split_request.partition).into(),
-            generation: (&split_request.generation).into(),
-            key: split_request.key.to_vec(),
-            reason: match split_request.reason {
-                ArchivedSplitReason::Traffic => SplitReason::Traffic,
-                ArchivedSplitReason::Size => SplitReason::Size,
-            },
-        };
-        ShardWishes {
-            place: (&archived.place).into(),
-            requests: archived.requests.iter().map(split_request).collect(),
-        }
-    }
-}
-
-impl From<&ArchivedSplitPartition> for SplitPartition {
-    fn from(archived: &ArchivedSplitPartition) -> SplitPartition {
-        SplitPartition {
-            partition: (&archived.partition).into(),
-            generation: (&archived.generation).into(),
-            key: archived.key.to_vec(),
-            left: (&archived.left).into(),
-            right: (&archived.right).into(),
-        }
-    }
-}
-
-impl From<&ArchivedSplitResponse> for SplitResponse {
-    fn from(archived: &ArchivedSplitResponse) -> SplitResponse {
-        let [left, right] = &archived.rows;
-        SplitResponse { rows: [left.to_vec(), right.to_vec()] }
-    }
-}
-
-impl From<&ArchivedHeat> for Heat {
-    fn from(archived: &ArchivedHeat) -> Heat {
-        let key = |key: &ArchivedHotKey| HotKey {
-            key: key.key.to_vec(),
-            is_whole: key.is_whole,
-            permille: key.permille.into(),
-        };
-        Heat {
-            used: (&archived.used).into(),
-            refused_permille: archived.refused_permille.into(),
-            remedy: match archived.remedy {
-                ArchivedRemedy::NotNeeded => Remedy::NotNeeded,
-                ArchivedRemedy::Watched => Remedy::Watched,
-                ArchivedRemedy::Split => Remedy::Split,
-                ArchivedRemedy::OneKey => Remedy::OneKey,
-                ArchivedRemedy::Moves => Remedy::Moves,
-            },
-            keys: archived.keys.iter().map(key).collect(),
-        }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedShardWishes as ShardWishes,
+    ArchivedSplitPartition as SplitPartition,
+    ArchivedSplitResponse as SplitResponse,
+    ArchivedHeat as Heat
+);
 
 #[cfg(test)]
 mod tests {

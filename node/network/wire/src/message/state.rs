@@ -1,7 +1,7 @@
 //! Status requests about a shard and its replicas, and redirects.
 
-use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, Slot};
-use rkyv::{Archive, Serialize};
+use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, ShardAddr, Slot};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// A liveness probe. The transport's acknowledgement is the only response.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
@@ -129,10 +129,16 @@ pub struct MemberDifference {
 }
 
 /// A range of encoded keys.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
     /// Inclusive lower bound.
     pub lower: Vec<u8>,
     /// Exclusive upper bound; `None` if unbounded.
     pub upper: Option<Vec<u8>>,
+}
+
+/// The shard of the leader that a redirect names.
+pub fn named_leader(redirect: &ArchivedRedirect) -> Option<ShardAddr> {
+    let leader = redirect.leader.as_ref()?;
+    redirect.members.descriptors.iter().find(|one| one.member.0 == *leader).map(|one| (&one.place).into())
 }

@@ -4,7 +4,7 @@
 //! rejects this kind as unknown, the request is resent unwrapped.
 
 use rkyv::with::InlineAsBox;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// A traced item request. The response is that of the inner request.
 #[derive(Archive, Serialize, Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct Traced<'a> {
 }
 
 /// One process's part of a trace.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct TracePart {
     /// A human-readable process name.
     pub place: String,
@@ -31,7 +31,7 @@ pub struct TracePart {
 }
 
 /// An event in a trace.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct TraceStep {
     /// Nanoseconds since its part began.
     pub after_ns: u64,
@@ -77,7 +77,7 @@ pub struct Slowest {
 }
 
 /// The summary of a traced request.
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SlowRequest {
     /// Its id, for [`FindTrace`].
     pub id: String,
@@ -91,32 +91,7 @@ pub struct SlowRequest {
     pub what: String,
 }
 
-impl From<&ArchivedSlowRequest> for SlowRequest {
-    fn from(archived: &ArchivedSlowRequest) -> SlowRequest {
-        SlowRequest {
-            id: archived.id.as_str().to_owned(),
-            place: archived.place.as_str().to_owned(),
-            began_us: archived.began_us.into(),
-            took_ns: archived.took_ns.into(),
-            what: archived.what.as_str().to_owned(),
-        }
-    }
-}
-
-impl From<&ArchivedTracePart> for TracePart {
-    fn from(archived: &ArchivedTracePart) -> TracePart {
-        let step = |step: &ArchivedTraceStep| TraceStep {
-            after_ns: step.after_ns.into(),
-            what: step.what.as_str().to_owned(),
-        };
-        TracePart {
-            place: archived.place.as_str().to_owned(),
-            is_origin: archived.is_origin,
-            began_us: archived.began_us.into(),
-            steps: archived.steps.iter().map(step).collect(),
-        }
-    }
-}
+evenkeel_model::from_archived!(ArchivedSlowRequest as SlowRequest, ArchivedTracePart as TracePart);
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,7 @@
 
 use evenkeel_model::{Generation, PartitionId};
 use rkyv::with::{InlineAsBox, Map};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Asks a partition to validate a transaction's actions and hold their results until the decision. Returns
 /// [`Prepared`].
@@ -27,7 +27,7 @@ pub struct Prepare<'a> {
 }
 
 /// Identifies a transaction request across retries.
-#[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestName {
     /// The client's idempotency token.
     pub token: u128,
@@ -58,7 +58,7 @@ pub struct TransactAction<'a> {
 }
 
 /// What an action does.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ActionKind {
     /// It only has a condition.
@@ -83,7 +83,7 @@ pub struct Prepared<'a> {
 }
 
 /// The outcome of a prepare in one partition.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum PreparedState {
     /// Prepared, awaiting the decision.
@@ -120,7 +120,7 @@ pub struct Reason<'a> {
 }
 
 /// An action's cancellation code.
-#[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ReasonCode {
     /// Nothing is wrong with it.
@@ -199,50 +199,12 @@ impl<'a> From<&'a ArchivedFinish<'_>> for Finish<'a> {
     }
 }
 
-impl From<&ArchivedRequestName> for RequestName {
-    fn from(archived: &ArchivedRequestName) -> RequestName {
-        RequestName { token: archived.token.into(), hash: archived.hash.into() }
-    }
-}
-
-impl From<&ArchivedActionKind> for ActionKind {
-    fn from(archived: &ArchivedActionKind) -> ActionKind {
-        match archived {
-            ArchivedActionKind::Check => ActionKind::Check,
-            ArchivedActionKind::Put => ActionKind::Put,
-            ArchivedActionKind::Delete => ActionKind::Delete,
-            ArchivedActionKind::Update => ActionKind::Update,
-        }
-    }
-}
-
-impl From<&ArchivedPreparedState> for PreparedState {
-    fn from(archived: &ArchivedPreparedState) -> PreparedState {
-        match archived {
-            ArchivedPreparedState::Ready => PreparedState::Ready,
-            ArchivedPreparedState::Done => PreparedState::Done,
-            ArchivedPreparedState::Before => PreparedState::Before,
-            ArchivedPreparedState::OtherRequest => PreparedState::OtherRequest,
-            ArchivedPreparedState::InProgress => PreparedState::InProgress,
-            ArchivedPreparedState::Refused => PreparedState::Refused,
-            ArchivedPreparedState::OtherTime => PreparedState::OtherTime,
-            ArchivedPreparedState::Apart => PreparedState::Apart,
-        }
-    }
-}
-
-impl From<&ArchivedReasonCode> for ReasonCode {
-    fn from(archived: &ArchivedReasonCode) -> ReasonCode {
-        match archived {
-            ArchivedReasonCode::None => ReasonCode::None,
-            ArchivedReasonCode::ConditionFailed => ReasonCode::ConditionFailed,
-            ArchivedReasonCode::Conflict => ReasonCode::Conflict,
-            ArchivedReasonCode::Invalid => ReasonCode::Invalid,
-            ArchivedReasonCode::CollectionFull => ReasonCode::CollectionFull,
-            ArchivedReasonCode::EmptyIndexKey => ReasonCode::EmptyIndexKey,
-        }
-    }
-}
+evenkeel_model::from_archived!(
+    ArchivedRequestName as RequestName,
+    ArchivedActionKind as ActionKind,
+    ArchivedPreparedState as PreparedState,
+    ArchivedReasonCode as ReasonCode
+);
 
 #[cfg(test)]
 mod tests {

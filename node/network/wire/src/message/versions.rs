@@ -1,14 +1,14 @@
 //! A node's software version and supported format versions.
 
 use crate::frame::{LINKS, REQUESTS, VersionSupport};
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Deserialize, Serialize};
 
 /// Requests a node's versions. Releases that predate this request reject it.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskVersions {}
 
 /// The response to [`AskVersions`].
-#[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
     /// The version of the program, with its commit as build metadata if known: `0.2.0+0123456789ab`.
     pub program: String,
@@ -32,16 +32,7 @@ impl Versions {
     }
 }
 
-impl From<&ArchivedVersions> for Versions {
-    fn from(archived: &ArchivedVersions) -> Versions {
-        Versions {
-            program: archived.program.to_string(),
-            requests: (&archived.requests).into(),
-            links: (&archived.links).into(),
-            log: archived.log.into(),
-        }
-    }
-}
+evenkeel_model::from_archived!(ArchivedVersions as Versions);
 
 #[cfg(test)]
 mod tests {

@@ -1,13 +1,12 @@
 //! The table features in effect on a leader, from the newest table row in its log, applied or not. Every entry of a
 //! term thus derives its rows by the same rules, regardless of the previous leader.
 
-use super::FeedReport;
 use super::lag::Lag;
 use crate::format::features::KnownTable;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, Role};
 use evenkeel_model::catalogue::streams::remnant_of;
-use evenkeel_model::changes::{FeedPosition, Head};
+use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
 use evenkeel_model::index::{Projection, projected};
 use evenkeel_model::{KeyAttribute, Slot, TableId};
 use std::cell::{Cell, RefCell};
@@ -202,6 +201,19 @@ impl ActiveFeatures {
     pub(crate) fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
         self.feed.borrow().as_ref().and_then(|feed| feed.lag.behind(now_ns))
     }
+}
+
+/// A leader's report on its feed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FeedReport {
+    /// The feed.
+    pub feed: u64,
+    /// The slot of its last change.
+    pub end: Slot,
+    /// Each global index's cursor, and whether its backfill is complete.
+    pub sent: Vec<(TableId, Slot, bool)>,
+    /// The shards of the stream.
+    pub shards: Vec<StreamShard>,
 }
 
 #[cfg(test)]

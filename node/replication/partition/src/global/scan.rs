@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             last = tombstone_key(&key);
         } else if let Some(item_key) = item_of_token(&key).filter(|_| deleted_key(&key, &image).is_none()) {
             last = tombstone_key(item_key);
-            let stored = self.engine().get(self.id(), &last).await;
+            let stored = self.engine().reader().get(self.id(), &last).await;
             let stored = stored.map_err(|error| self.partition.repair().cannot_read(error))?;
             page.items.extend(stored.map(|image| (Rc::from(&last[..]), image)));
         }

@@ -118,6 +118,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.shows_content() || self.engine.generation(id) != Some(self.row.generation) {
             return Err(TooManyFrozen { max: 0 });
         }
-        Ok((self.engine.pin(id)?, self.engine.applied(id), self.last_timestamp()))
+        Ok((self.engine.reader().pin(id)?, self.engine.applied(id), self.last_timestamp()))
     }
 }

@@ -1,7 +1,8 @@
 //! Encodes and validates the item that results from a change.
 
-use super::{Change, Image};
+use super::Image;
 use crate::error::WriteError;
+use evenkeel_expression::UpdateView;
 use evenkeel_model::item::{is_system_row, packed::is_packed};
 use evenkeel_model::{ItemError, ItemView, StoredHeader, encode_item};
 use std::borrow::Cow;
@@ -35,4 +36,20 @@ pub(crate) fn apply_change<'a>(
             Ok(Some((Cow::Owned(made), header)))
         }
     }
+}
+
+/// The operation of a write.
+#[derive(Clone, Copy)]
+pub enum Change<'a> {
+    /// Replaces the item with one encoded by `model::encode_item`.
+    Put(&'a [u8]),
+    /// The item is removed; there need not be one.
+    Delete,
+    /// Updates the item, or creates it from its key attributes.
+    Update {
+        /// What is changed.
+        program: UpdateView<'a>,
+        /// The key attributes, encoded by `model::encode_item`.
+        key_item: &'a [u8],
+    },
 }

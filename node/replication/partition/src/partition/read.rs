@@ -174,7 +174,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             false => self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED),
         };
         if may_serve && self.serves_key(key) && self.global().check_readable().is_ok() {
-            self.engine.try_get(self.row.id, key, read)
+            self.engine.reader().try_get(self.row.id, key, read)
         } else {
             None
         }
@@ -185,7 +185,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
-        self.engine.get(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
+        self.engine.reader().get(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
     /// A page of a range, strongly consistent. The range may reach beyond the partition's own. Other partitions answer

@@ -4,8 +4,8 @@
 //! never sees it. A retry can overtake the first attempt, so its rejection is logged before it is reported.
 
 use super::Partition;
-use super::encoding::apply_change;
-use super::write::{Change, Outcome, Proposal, Sizes, WriteOptions, Written};
+use super::encoding::{Change, apply_change};
+use super::write::{Outcome, Proposal, Sizes, WriteOptions, Written};
 use crate::error::WriteError;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::mutants;

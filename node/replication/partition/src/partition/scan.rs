@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                     return Ok(page);
                 }
                 let query = stretch.query(&request, &page, left_out);
-                let read = self.engine.range(self.row.id, query).await;
+                let read = self.engine.reader().range(self.row.id, query).await;
                 let storage::Page { mut items, more } =
                     read.map_err(|error| self.repair().cannot_read(error))?;
                 let end = items.last().map(|(key, _)| key.clone());
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Applied rows of any kind, system rows included.
     pub(crate) async fn read_rows(&self, query: storage::RangeQuery) -> Result<storage::Page, ReadError> {
-        self.engine.range(self.row.id, query).await.map_err(|error| self.repair().cannot_read(error))
+        self.engine.reader().range(self.row.id, query).await.map_err(|error| self.repair().cannot_read(error))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Nothing is awaited between the latched read and the proposal, where leadership is checked again. A response that
 //! reveals an unchosen write waits until it is chosen. This module knows nothing of messages or WAL records.
 
-use super::encoding::apply_change;
+use super::encoding::{Change, apply_change};
 use super::{Image, Partition};
 use crate::changelog::derived_rows::DerivedRows;
 use crate::error::{ReadError, WriteError};
@@ -12,7 +12,7 @@ use crate::global::versions::Versioning;
 use crate::mutants;
 use crate::replication::Group;
 use crate::sessions::{RequestToken, TokenMetadata, size_only};
-use evenkeel_expression::{ConditionView, UpdateView};
+use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
@@ -113,22 +113,6 @@ pub(crate) enum ProposalRejected {
     Engine(storage::Refused),
     /// Consensus rejected it.
     Group(paxos::ProposeError),
-}
-
-/// The operation of a write.
-#[derive(Clone, Copy)]
-pub enum Change<'a> {
-    /// Replaces the item with one encoded by `model::encode_item`.
-    Put(&'a [u8]),
-    /// The item is removed; there need not be one.
-    Delete,
-    /// Updates the item, or creates it from its key attributes.
-    Update {
-        /// What is changed.
-        program: UpdateView<'a>,
-        /// The key attributes, encoded by `model::encode_item`.
-        key_item: &'a [u8],
-    },
 }
 
 /// A write's options: its conditions and return values.
@@ -296,14 +280,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     pub(crate) async fn newest(&self, key: &Rc<[u8]>) -> Result<LatestImage, ReadError> {
         if self.mutant_enabled(mutants::CONDITION_ON_APPLIED) {
-            let image = self.engine.get(self.row.id, key).await?;
+            let image = self.engine.reader().get(self.row.id, key).await?;
             return Ok(LatestImage { image, pending: None });
         }
-        self.engine.newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
+        self.engine.reader().newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
     }
 
     pub(crate) fn try_newest(&self, key: &[u8]) -> Option<LatestImage> {
         self.engine
+            .reader()
             .try_newest(self.row.id, key)
             .filter(|_| !self.mutant_enabled(mutants::CONDITION_ON_APPLIED))
     }

@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         backlog.is_spilling = true;
         let (this, engine) = (self.partition.weak(), self.engine().clone());
         self.partition.spawn(async move {
-            let spilled = engine.spill(&entries).await;
+            let spilled = engine.trees().spill(&entries).await;
             let Some(this) = this.upgrade() else { return };
             let mut backlogs = this.catch_up().backlogs.borrow_mut();
             let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == id) else { return };

@@ -6,13 +6,13 @@
 //!
 //! A log replica is served from the WAL only during a membership change.
 
-use super::{Group, Replication, anchor, kind_of, payload_bytes};
+use super::{Group, Replication, anchor, kind_of};
 use crate::hub::{Hub, semaphore::Semaphore};
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_paxos::{Input, MemberId, Output, Vote};
-use evenkeel_storage::{Entry, Position, ReadBack};
+use evenkeel_storage::{Entry, Operation, Position, ReadBack};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
@@ -99,7 +99,7 @@ impl LogReadState {
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Whether the entries after a slot are served from the WAL. If not, the member needs a snapshot.
     pub(super) fn may_read_back(self, group: &Group, to: MemberId, after: Slot) -> bool {
-        self.engine().may_read_back(self.id(), after, self.always_read_bytes(group, to))
+        self.engine().wal().may_read_back(self.id(), after, self.always_read_bytes(group, to))
     }
 
     /// This much WAL is read for a member even if a snapshot would be smaller.
@@ -252,7 +252,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         let always_bytes = this.replication().always_read_bytes(&this.group.borrow(), self.to);
         let (engine, id) = (this.engine.clone(), this.row.id);
         drop(this);
-        engine.read_back(id, self.after, always_bytes).await
+        engine.wal().read_back(id, self.after, always_bytes).await
     }
 
     /// Waits until the member acknowledges or rejects a message, becomes unreachable, or times out.
@@ -286,4 +286,13 @@ fn message_bytes(entries: &[(Entry, u128)]) -> usize {
 /// An entry's consensus vote; `None` if no replica can have produced it.
 pub(super) fn vote_for(entry: &Entry, checksum: u128) -> Option<Vote> {
     Some(Vote { ballot: entry.ballot, checksum, kind: kind_of(entry)? })
+}
+
+/// Approximate size of an entry in a message.
+pub(crate) fn payload_bytes(entry: &Entry) -> usize {
+    let each = |operation: &Operation| match operation {
+        Operation::Put { key, image } => key.len() + image.len(),
+        Operation::Delete { key } => key.len(),
+    };
+    64 + entry.note.len() + entry.operations.iter().map(each).sum::<usize>()
 }

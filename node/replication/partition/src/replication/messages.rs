@@ -3,14 +3,14 @@
 //! Consensus knows entries only by checksum, so payloads are attached here. Incoming entries must chain to the
 //! message's anchor, and the engine must have space for them.
 
-use super::log_reader::vote_for;
+use super::log_reader::{payload_bytes, vote_for};
 use super::parking::Append;
 use super::{Group, Replication, anchor, kind_of};
 use crate::message::{Body, GroupMessage, SnapshotPiece};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, Slot};
 use evenkeel_paxos::{Anchor, Input, MemberId, MemberKind, Message, Output, Vote};
-use evenkeel_storage::{Entry, Operation, Position};
+use evenkeel_storage::{Entry, Position};
 
 /// Approximate payload bytes in one message; more are sent in several.
 const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -268,15 +268,6 @@ pub(super) fn subsumes(message: &Message, earlier: &Message) -> bool {
         ) => ballot == same && upto >= before && epoch >= bound,
         _ => false,
     }
-}
-
-/// Approximate size of an entry in a message.
-pub(crate) fn payload_bytes(entry: &Entry) -> usize {
-    let each = |operation: &Operation| match operation {
-        Operation::Put { key, image } => key.len() + image.len(),
-        Operation::Delete { key } => key.len(),
-    };
-    64 + entry.note.len() + entry.operations.iter().map(each).sum::<usize>()
 }
 
 pub(super) fn plain(message: Message) -> Body {

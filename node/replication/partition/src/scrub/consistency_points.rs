@@ -111,12 +111,12 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         let is_swap =
             |(entry, _): (Entry, u128)| entry.lasting && matches!(kind_of(&entry), Some(EntryKind::Swap(_)));
         if behind.any(|slot| self.engine().entry(self.id(), slot).is_some_and(is_swap)) {
-            self.engine().pass_mark();
+            self.engine().trees().pass_mark();
             return;
         }
         let state = group.state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_CHECKPOINT));
         // The engine counts the points that it must skip.
-        if self.engine().mark(self.id(), &state).is_ok() && group.leads() {
+        if self.engine().trees().mark(self.id(), &state).is_ok() && group.leads() {
             self.compare_at(group, mark);
         }
     }

@@ -55,7 +55,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// flag is set on completion.
     fn put_away(self) -> Rc<Cell<bool>> {
         let verifier = self.hub().config.verifier.clone();
-        let differs = self.engine().damage(self.id()) == Some(Damage::Differs);
+        let differs = self.engine().damage().damage(self.id()) == Some(Damage::Differs);
         let Some(verifier) = verifier.filter(|_| differs) else { return Rc::new(Cell::new(true)) };
         let (row, runtime, is_over) =
             (self.partition.row.clone(), self.hub().runtime.clone(), Rc::new(Cell::new(false)));
@@ -139,7 +139,8 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
             // Its children have the requested data.
             return self.partition.redirect().into();
         }
-        if !matches!(error, storage::ReadError::Tree(_)) || self.engine().damage(self.id()).is_none() {
+        if !matches!(error, storage::ReadError::Tree(_)) || self.engine().damage().damage(self.id()).is_none()
+        {
             return error.into();
         }
         self.begin_to_repair();
@@ -169,7 +170,7 @@ pub(crate) async fn keep_whole<D: Disk, R: Runtime>(
     engine: Engine<D, R>,
     partition: impl Fn(PartitionId) -> Option<Rc<Partition<D, R>>>,
 ) {
-    while let Some(damaged) = engine.damaged().await {
+    while let Some(damaged) = engine.damage().damaged().await {
         damaged.into_iter().filter_map(&partition).for_each(|partition| partition.repair().begin_to_repair());
     }
 }

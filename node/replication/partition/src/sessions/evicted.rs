@@ -6,8 +6,8 @@
 //! ```
 
 use super::outcome_queue::CompactOutcome;
+use super::token::{Marker, OUTCOMES_KEPT_NS, RequestToken};
 use super::token_filter::{self, TokenFilter};
-use super::{Marker, OUTCOMES_KEPT_NS, RequestToken};
 use crate::format::bytes::{Reader, Writer};
 use std::collections::BTreeMap;
 

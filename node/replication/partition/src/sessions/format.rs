@@ -16,7 +16,8 @@
 
 use super::evicted::EvictedTokens;
 use super::outcome_queue::{CompactOutcome, ItemSummary};
-use super::{Images, RequestToken, Sessions, TokenMetadata};
+use super::token::RequestToken;
+use super::{Images, Sessions, TokenMetadata};
 use crate::format::bytes::{Reader, Writer};
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::{LogTime, Slot, Timestamp};

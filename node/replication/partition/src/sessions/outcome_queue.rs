@@ -1,6 +1,6 @@
 //! Outcomes by age, found by their tokens, in at most 64 bytes each.
 
-use super::RequestToken;
+use super::token::RequestToken;
 use evenkeel_model::Slot;
 use evenkeel_model::item::{HEADER_BYTES, outline, stored_item_bytes};
 use hashbrown::HashTable;

@@ -59,7 +59,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                     meta.sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
                 }
                 // No memtable was frozen there.
-                Some(EntryMetadata::Mark) => self.engine.pass_mark(),
+                Some(EntryMetadata::Mark) => self.engine.trees().pass_mark(),
                 Some(EntryMetadata::Token(_)) | None => {}
             }
         }

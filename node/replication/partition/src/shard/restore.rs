@@ -96,7 +96,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             return Err(CreateError::Forgotten { partition: id, member: member.id });
         }
         let in_flight = self.core.begin_founding(id, member.id)?;
-        let loading = self.core.engine.load_content(id, next);
+        let loading = self.core.engine.trees().load_content(id, next);
         let Some(content) = self.core.unless_given_up(id, loading).await else {
             return Err(PartitionError::Unknown { id, generation }.into());
         };
@@ -188,13 +188,17 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let promised = Ballot::default();
         let new =
             NewPartition { id, generation, meta: &meta, state: &state, base, timestamp: time, promised };
-        let mut made = self.engine.create_loaded(new, content).await;
+        let mut made = self.engine.trees().create_loaded(new, content).await;
         while let Err(LoadError::NotDurable { .. }) = made
             && self.engine.log_failure().is_none()
         {
             self.hub.runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
-            made =
-                self.engine.commit_checkpoint().await.map_err(|reason| LoadError::NotDurable { id, reason });
+            made = self
+                .engine
+                .committer()
+                .commit_checkpoint()
+                .await
+                .map_err(|reason| LoadError::NotDurable { id, reason });
         }
         made?;
         let found = RecoveredPartition {

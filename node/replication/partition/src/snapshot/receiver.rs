@@ -129,9 +129,9 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         let is_incremental = may_reuse
             && sender.is_some_and(|sender| self.hub().config.outbox.reads_deltas(sender))
             && self.engine().applied(self.id()).slot > Slot(0)
-            && self.engine().damage(self.id()).is_none()
+            && self.engine().damage().damage(self.id()).is_none()
             && !self.partition.is_damaged();
-        let pinned = is_incremental.then(|| self.engine().pin(self.id()).ok()).flatten();
+        let pinned = is_incremental.then(|| self.engine().reader().pin(self.id()).ok()).flatten();
         self.fetching.replace(Some(Fetch {
             from,
             since: pinned.as_ref().map(Pinned::slot),
@@ -494,7 +494,7 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
     let mut may_reuse = true;
     let (content, copied) = loop {
         let mut source = partition.upgrade()?.receiver().start(may_reuse)?;
-        let loaded = engine.load_content(id, async || source.next().await).await;
+        let loaded = engine.trees().load_content(id, async || source.next().await).await;
         let content = loaded.inspect_err(|fault| note_fault(partition, fault)).ok()?;
         match source.fault {
             None => break (content, source.copied?),
@@ -506,7 +506,7 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
         }
         may_reuse = false;
     };
-    let prepared = engine.prepare(id, content, &copied.end.state).await.map_err(LoadError::from);
+    let prepared = engine.trees().prepare(id, content, &copied.end.state).await.map_err(LoadError::from);
     let prepared = prepared.inspect_err(|fault| note_fault(partition, fault)).ok()?;
     let installed = partition.upgrade()?.receiver().put_in_place(&copied, prepared)?;
     while let Err(error) = installed.until_durable().await {

@@ -268,7 +268,7 @@ impl<D: Disk, R: Runtime> SnapshotSender<'_, D, R> {
         if !has_state || pins.len() >= PINS_MAX || pins.iter().any(|pin| pin.to == to) {
             return;
         }
-        let Ok(pinned) = self.engine().pin(self.id()) else { return };
+        let Ok(pinned) = self.engine().reader().pin(self.id()) else { return };
         let state = group.state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_SNAPSHOT));
         pins.push(Pin {
             to,

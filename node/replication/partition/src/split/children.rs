@@ -251,7 +251,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &
     let (mut tried, mut failed) = (Vec::new(), false);
     loop {
         // The children may have split again while other trees were being split.
-        let next = engine.uncut().into_iter().find(|uncut| !tried.contains(&uncut.parent));
+        let next = engine.trees().uncut().into_iter().find(|uncut| !tried.contains(&uncut.parent));
         let (Some(PendingTreeSplit { parent, parts }), Some(core)) = (next, core.upgrade()) else {
             return failed;
         };
@@ -262,7 +262,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &
         drop(core);
         failed |= match states {
             Some(states) => {
-                let result = engine.cut(parent, &states).await;
+                let result = engine.trees().cut(parent, &states).await;
                 health.record(Job::Split, parent, &result);
                 result.is_err()
             }

@@ -55,7 +55,11 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
 
     /// The median key by item bytes; `None` if there is none inside the range.
     pub async fn middle(self) -> Result<Option<Vec<u8>>, ReadError> {
-        self.engine().middle(self.id()).await.map_err(|error| self.partition.repair().cannot_read(error))
+        self.engine()
+            .reader()
+            .middle(self.id())
+            .await
+            .map_err(|error| self.partition.repair().cannot_read(error))
     }
 
     /// Checks that the split entry has been or could be proposed, ignoring open transactions.

@@ -1,10 +1,7 @@
 //! The production backend: an io_uring ring with registered files and buffers.
 #![expect(unsafe_code, reason = "io_uring's submission queue takes raw memory")]
 
-use super::{
-    Progress,
-    operations::{FileOperation, OpenFile, WriteMode},
-};
+use super::operations::{FileOperation, OpenFile, WriteMode};
 use crate::{
     buffer::BufferPool,
     limits::{RING_COMPLETIONS, RING_ENTRIES, RING_FILES_MAX},
@@ -240,4 +237,15 @@ fn entry(file: &OpenFile, operation: FileOperation) -> squeue::Entry {
         }
         FileOperation::Sync => on_file!(Fsync()).flags(types::FsyncFlags::DATASYNC).build(),
     }
+}
+
+/// The completions of an operation. A linked write has two parts.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    pub outstanding: u8,
+    pub results: [i32; 2],
+}
+
+impl Progress {
+    pub(crate) const SINGLE: Progress = Progress { outstanding: 1, results: [0; 2] };
 }

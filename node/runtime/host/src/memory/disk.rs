@@ -5,6 +5,7 @@
 //! survive. [`MemoryDisk::kill_process`] returns it after a process crash, with cached writes still visible. A
 //! [`MemoryDisk::faulty`] disk makes these choices from a seed and injects [`Faults`].
 
+use super::operations::Append;
 use super::{
     faults::{Damage, DamageKind, FaultCounts, FaultState, Faults, SectorOutcome, WriteOutcome},
     media::{File, SECTOR_BYTES},
@@ -38,22 +39,6 @@ impl DerefMut for MemoryBuffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         &mut self.0
     }
-}
-
-/// An append as it was submitted, or another write that was interrupted by a power cut. Times count the
-/// submissions and completions on this disk.
-#[derive(Clone, Debug)]
-pub struct Append {
-    /// The file.
-    pub file: FileId,
-    /// Offset in the file.
-    pub offset: u64,
-    /// The bytes written.
-    pub bytes: Rc<[u8]>,
-    /// When it was submitted.
-    pub submitted: u64,
-    /// When it completed.
-    pub completed: Option<u64>,
 }
 
 /// An in-memory disk. Clones share state.

@@ -17,11 +17,12 @@ mod tests;
 
 pub use crate::random::Random;
 pub use allocations::{CountingAllocator, allocations, most_bytes};
-pub use disk::{Append, MemoryBuffer, MemoryDisk};
+pub use disk::{MemoryBuffer, MemoryDisk};
 pub use executor::TestRuntime;
 pub use faults::{CERTAIN_PPM, Damage, DamageKind, FaultCounts, Faults};
 pub use media::SECTOR_BYTES;
 pub use objects::{MemoryObjects, StoreCalls, StoreFaults};
+pub use operations::Append;
 
 /// The seeds of a random test: the one in `EVENKEEL_SEED`, the range `a..b` in `EVENKEEL_SEEDS`, or the
 /// first `count`.

@@ -1,10 +1,7 @@
 //! In-flight operations of the in-memory disk, and their effects and faults on completion.
 
-use super::{
-    disk::Append,
-    faults::{Damage, DamageKind, FaultState, PowerLossMode, SectorOutcome, WriteOutcome},
-    media::{File, SECTOR_BYTES, Sectors, land, position},
-};
+use super::faults::{Damage, DamageKind, FaultState, PowerLossMode, SectorOutcome, WriteOutcome};
+use super::media::{File, SECTOR_BYTES, Sectors, land, position};
 use crate::disk::{BLOCK_BYTES, DiskError, FileId};
 use std::{collections::BTreeMap, io, mem, rc::Rc, task::Waker};
 
@@ -368,4 +365,20 @@ fn unfinished(file: FileId, offset: u64, bytes: Rc<[u8]>) -> Append {
 
 pub(super) fn failure(operation: &'static str, file: FileId, offset: u64, kind: io::ErrorKind) -> DiskError {
     DiskError::new(operation, Some(file), offset, &io::Error::from(kind))
+}
+
+/// An append as it was submitted, or another write that was interrupted by a power cut. Times count the
+/// submissions and completions on this disk.
+#[derive(Clone, Debug)]
+pub struct Append {
+    /// The file.
+    pub file: FileId,
+    /// Offset in the file.
+    pub offset: u64,
+    /// The bytes written.
+    pub bytes: Rc<[u8]>,
+    /// When it was submitted.
+    pub submitted: u64,
+    /// When it completed.
+    pub completed: Option<u64>,
 }

@@ -1,14 +1,19 @@
 //! Checkpoint commit: makes flushed trees durable and trims the WAL.
 
-use super::{CheckpointError, Trim};
-use crate::{
-    engine::{Engine, retention::kept_from},
-    history::History,
-    partitions::DroppedPartition,
-    space::{FinishedBatch, Manifest, ManifestRow, detach},
-};
+use super::error::CheckpointError;
+use super::schedule::{Schedule, Trim};
+use crate::engine::scrub::Scrubber;
+use crate::engine::state::EngineState;
+use crate::history::History;
+use crate::pace;
+use crate::partition::Partition;
+use crate::partitions::DroppedPartition;
+use crate::space::wait::Detached;
+use crate::space::{FinishedBatch, Manifest, ManifestRow, detach};
+use crate::wal::log::Log;
 use evenkeel_host::{Disk, Runtime, Slicer};
 use evenkeel_model::PartitionId;
+use std::cell::{Cell, RefCell};
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
@@ -25,26 +30,72 @@ pub(super) struct ManifestCopy {
     durable: Option<(History, Rc<[u8]>)>,
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// Writes manifests.
+pub struct Committer<D: Disk, R: Runtime> {
+    pub(super) state: Rc<EngineState<D, R>>,
+    pub(super) schedule: Rc<Schedule<D, R>>,
+    pub(super) scrubber: Rc<Scrubber<D, R>>,
+    /// The pages of flushes that await a commit.
+    finished: RefCell<Vec<FinishedBatch<D, R>>>,
+    /// The commit in progress takes it.
+    manifest: Cell<ManifestCopy>,
+    /// The newest segment for which a commit was started.
+    pub(super) newest_segment: Cell<u32>,
+    /// The commit in progress. Commits are serialised, or an older manifest could replace a newer one.
+    committing: RefCell<Option<Detached<Result<(), CheckpointError>>>>,
+}
+
+impl<D: Disk, R: Runtime> Committer<D, R> {
+    pub(crate) fn new(
+        state: Rc<EngineState<D, R>>,
+        schedule: Rc<Schedule<D, R>>,
+        scrubber: Rc<Scrubber<D, R>>,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            state,
+            schedule,
+            scrubber,
+            finished: RefCell::default(),
+            manifest: Cell::default(),
+            newest_segment: Cell::default(),
+            committing: RefCell::default(),
+        })
+    }
+
+    /// Queues a batch for the next checkpoint commit.
+    pub(crate) fn add_finished(&self, finished: FinishedBatch<D, R>) {
+        self.finished.borrow_mut().push(finished);
+    }
+
+    /// Whether flushes since the last commit have released enough pages that the next should reuse them rather than
+    /// grow the file. A commit is cheap compared with such flushes.
+    pub(crate) fn gives_up_much(&self) -> bool {
+        let finished = self.finished.borrow();
+        let given_up: u64 = finished.iter().map(FinishedBatch::released_blocks).sum();
+        let used = self.state.pages.used();
+        given_up >= self.state.pages.step_blocks()
+            && given_up >= used.used_blocks / GIVEN_UP_PART
+            && given_up > used.free_blocks
+    }
+
     /// Makes all completed flushes durable and releases the WAL records they cover. Dropping the future does not cancel
     /// the commit.
     ///
     /// # Errors
     /// Nothing changed. The call may be retried, except after [`SpaceError::Failed`](crate::space::SpaceError::Failed)
     /// or a WAL failure.
-    pub async fn commit_checkpoint(&self) -> Result<(), CheckpointError> {
+    pub async fn commit_checkpoint(self: &Rc<Self>) -> Result<(), CheckpointError> {
         self.commit_unless(|| false).await
     }
 
     /// Commits a checkpoint, unless `is_done` holds after the commits in progress finish. This lets many callers share
     /// one commit.
-    pub(in crate::engine) async fn commit_unless(
-        &self,
+    pub(crate) async fn commit_unless(
+        self: &Rc<Self>,
         is_done: impl Fn() -> bool,
     ) -> Result<(), CheckpointError> {
-        let upkeep = &self.inner.upkeep;
         while !is_done() {
-            let before = upkeep.committing.borrow().clone();
+            let before = self.committing.borrow().clone();
             let Some(before) = before else { return self.begin_checkpoint().await };
             // That commit's result matters only to its own caller.
             let _ = before.done().await;
@@ -52,59 +103,61 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         Ok(())
     }
 
-    async fn begin_checkpoint(&self) -> Result<(), CheckpointError> {
-        let upkeep = &self.inner.upkeep;
-        let engine = self.clone();
-        let committing = detach(&self.inner.runtime, async move {
-            engine.inner.runtime.set_task_name("checkpoint");
-            let checkpointed = engine.commit_now().await;
-            engine.count_failure(&checkpointed);
-            *engine.inner.upkeep.committing.borrow_mut() = None;
+    async fn begin_checkpoint(self: &Rc<Self>) -> Result<(), CheckpointError> {
+        let committer = self.clone();
+        let committing = detach(&self.state.runtime, async move {
+            committer.state.runtime.set_task_name("checkpoint");
+            let checkpointed = committer.commit_now().await;
+            committer.state.count_failure(&checkpointed);
+            *committer.committing.borrow_mut() = None;
             checkpointed
         });
-        *upkeep.committing.borrow_mut() = Some(committing.clone());
+        *self.committing.borrow_mut() = Some(committing.clone());
         committing.done().await
     }
 
     async fn commit_now(&self) -> Result<(), CheckpointError> {
-        let upkeep = &self.inner.upkeep;
-        let slicer = self.inner.pages.slicer();
+        let slicer = self.state.pages.slicer();
         loop {
             self.release_gone().await?;
             self.update_rows(&slicer).await;
-            if self.inner.partitions.borrow().next_unreleased().is_none() {
+            if self.state.partitions.borrow().next_unreleased().is_none() {
                 break;
             }
         }
         // Capture the rest of a consistent state before the next await.
-        let was_wanted = upkeep.is_checkpoint_wanted.take();
-        let (mut manifest, lives, gone) = self.inner.partitions.borrow_mut().begin_manifest();
-        let (trims, mut finished) = (upkeep.trims.take(), upkeep.finished.take());
+        let was_wanted = self.schedule.is_checkpoint_wanted.take();
+        let (mut manifest, lives, gone) = self.state.partitions.borrow_mut().begin_manifest();
+        let (trims, mut finished) = (self.schedule.trims.take(), self.finished.take());
         let (bookmarks, frame) = self.bookmarks(&finished).unzip();
         let frame = gone.iter().map(|gone| gone.frame).fold(frame.unwrap_or(0), u64::max);
         let frame = trims.iter().map(|trim| trim.moved_frame).fold(frame, u64::max);
         manifest.bookmarks.clone_from(&bookmarks);
-        let mut copy = upkeep.manifest.take();
+        let mut copy = self.manifest.take();
         let checkpointed = self.write_manifest(&mut copy, manifest, frame, &mut finished).await;
-        upkeep.manifest.set(copy);
+        self.manifest.set(copy);
         match checkpointed {
             Ok(sequence) => {
                 self.let_go(sequence, &trims, &gone, &slicer).await;
-                self.inner.partitions.borrow_mut().set_listed(&lives);
+                self.state.partitions.borrow_mut().set_listed(&lives);
                 if let Some(bookmarks) = bookmarks {
-                    upkeep.replay_segment.set(bookmarks.segments.last().map_or(0, |start| start.sequence));
-                    self.scrub_position_saved(bookmarks.scrub);
-                    self.inner.pages.return_space();
+                    self.schedule
+                        .replay_segment
+                        .set(bookmarks.segments.last().map_or(0, |start| start.sequence));
+                    self.scrubber.scrub_position_saved(bookmarks.scrub);
+                    self.state.pages.return_space();
                 }
                 Ok(())
             }
             Err(error) => {
                 // Keep batches added meanwhile after the older ones.
-                finished.append(&mut upkeep.finished.borrow_mut());
-                *upkeep.finished.borrow_mut() = finished;
-                upkeep.trims.borrow_mut().extend(trims);
-                upkeep.is_checkpoint_wanted.set(was_wanted || upkeep.is_checkpoint_wanted.get());
-                self.inner.partitions.borrow_mut().gone.extend(gone);
+                finished.append(&mut self.finished.borrow_mut());
+                *self.finished.borrow_mut() = finished;
+                self.schedule.trims.borrow_mut().extend(trims);
+                self.schedule
+                    .is_checkpoint_wanted
+                    .set(was_wanted || self.schedule.is_checkpoint_wanted.get());
+                self.state.partitions.borrow_mut().gone.extend(gone);
                 Err(error)
             }
         }
@@ -112,13 +165,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Updates the copy of the partitions' rows. It is current on return, whatever has changed meanwhile.
     async fn update_rows(&self, slicer: &Slicer<R>) {
-        let mut copy = self.inner.upkeep.manifest.take();
+        let mut copy = self.manifest.take();
         loop {
-            let Some(id) = self.inner.partitions.borrow_mut().update_row(&mut copy.rows) else { break };
+            let Some(id) = self.state.partitions.borrow_mut().update_row(&mut copy.rows) else { break };
             copy.changed.insert(id);
             slicer.yield_if_due().await;
         }
-        self.inner.upkeep.manifest.set(copy);
+        self.manifest.set(copy);
     }
 
     /// Commits `copy` and `manifest`, which has the rows of split parents, as a delta if possible. Waits until `frame` and
@@ -130,7 +183,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         mut frame: u64,
         finished: &mut Vec<FinishedBatch<D, R>>,
     ) -> Result<u64, CheckpointError> {
-        let (pages, slicer) = (&self.inner.pages, self.inner.pages.slicer());
+        let (pages, slicer) = (&self.state.pages, self.state.pages.slicer());
         let parents = std::mem::take(&mut manifest.partitions);
         // Changes of these rows are not tracked, so they are part of this delta and the next.
         let parent_ids: BTreeSet<_> = parents.iter().map(|parent| parent.id).collect();
@@ -150,9 +203,9 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             slicer.yield_if_due().await;
         }
-        let durable = self.inner.log.borrow().commits.wait(frame);
+        let durable = self.state.log.borrow().commits.wait(frame);
         durable.await?;
-        manifest.log_frame = self.inner.log.borrow().commits.durable();
+        manifest.log_frame = self.state.log.borrow().commits.durable();
         changes.log_frame = manifest.log_frame;
         let delta = match &copy.durable {
             // A delta can neither change the history nor clear the memo.
@@ -184,20 +237,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Releases the pages of dropped partitions.
     async fn release_gone(&self) -> Result<(), CheckpointError> {
         loop {
-            let next = self.inner.partitions.borrow_mut().next_unreleased();
+            let next = self.state.partitions.borrow_mut().next_unreleased();
             let Some(checkpoint) = next else { return Ok(()) };
-            let mut batch = self.inner.pages.batch();
+            let mut batch = self.state.pages.batch();
             batch.set_owner(checkpoint.id);
             if let Some(root) = &checkpoint.root {
                 batch.set_dropped_owner(checkpoint.id);
-                self.release_tree(&mut batch, root).await;
+                self.state.release_tree(&mut batch, root).await;
             }
             if let Some(state) = checkpoint.state {
-                self.release_state(&mut batch, state);
+                self.state.release_state(&mut batch, state);
             }
             let finished = batch.finish().await?;
-            self.inner.upkeep.finished.borrow_mut().push(finished);
-            self.inner.partitions.borrow_mut().set_released(&checkpoint);
+            self.finished.borrow_mut().push(finished);
+            self.state.partitions.borrow_mut().set_released(&checkpoint);
         }
     }
 
@@ -205,10 +258,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     async fn let_go(&self, sequence: u64, trims: &[Trim], gone: &[DroppedPartition], slicer: &Slicer<R>) {
         for &Trim { id, life, segment, logged_bytes, .. } in trims {
             slicer.yield_if_due().await;
-            let mut log = self.inner.log.borrow_mut();
+            let mut log = self.state.log.borrow_mut();
             // A frame that announces released segments must also name the checkpoint that replaces them.
             log.checkpointed(sequence);
-            self.inner.partitions.borrow_mut().counted(id, |partition| {
+            self.state.partitions.borrow_mut().counted(id, |partition| {
                 if partition.standing.life() != life {
                     return;
                 }
@@ -219,12 +272,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
                 before.for_each(|segment| log.ring.unpin(segment));
             });
         }
-        let mut partitions = self.inner.partitions.borrow_mut();
-        let mut log = self.inner.log.borrow_mut();
+        let mut partitions = self.state.partitions.borrow_mut();
+        let mut log = self.state.log.borrow_mut();
         gone.iter().flat_map(|gone| &gone.segments).for_each(|&segment| log.ring.unpin(segment));
         log.checkpointed(sequence);
         log.ring.index().first().into_iter().for_each(|frame| partitions.forget_trails(frame));
-        self.inner.upkeep.count(|counts| counts.checkpoints += 1);
+        self.state.count(|counts| counts.checkpoints += 1);
     }
 }
 
@@ -244,3 +297,16 @@ async fn all_rows<R: Runtime>(
     all.extend(parents);
     all
 }
+
+/// The oldest segment to retain for a partition that itself needs `segment` onwards. Nothing is retained for other
+/// replicas once flushes are due, or they would speed up without freeing space. A ring that retains segments keeps as much
+/// without pins, which would lengthen the replay.
+pub(super) fn kept_from<D: Disk>(log: &Log<D>, partition: &Partition, segment: u32) -> u32 {
+    let is_due = log.ring.live_count() as u64 > pace::due(log.ring.files_max() as u64);
+    let held = partition.tail.held_segment().filter(|_| !is_due && !log.ring.is_retaining());
+    held.map_or(segment, |held| held.min(segment))
+}
+
+/// Flushes trigger a checkpoint commit once they have released 1/N of the pages in use and the file would otherwise
+/// grow.
+pub(crate) const GIVEN_UP_PART: u64 = 8;

@@ -7,14 +7,16 @@
 //! Ordinary flushes and commits do the work; this module only makes them due. References carry the oldest key of their
 //! subtree, so a restart repeats no rewriting.
 
-use super::schedule::may_flush;
+use super::schedule::{Schedule, may_flush};
+use crate::engine::damage::DamageTracker;
+use crate::engine::state::EngineState;
 use crate::{
     encryption::Cipher,
-    engine::Engine,
     limits::{ROTATION_INTERVAL, ROTATION_STEP_BYTES, ROTATION_STEP_PARTITIONS},
 };
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// On a full disk, a step takes at most 1/N of the free pages.
@@ -30,44 +32,60 @@ struct Rotation {
     rewritten_at: Option<u64>,
 }
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// Follows an encrypted shard's data keys.
+pub struct KeyRotation<D: Disk, R: Runtime> {
+    state: Rc<EngineState<D, R>>,
+    schedule: Rc<Schedule<D, R>>,
+    damage: Rc<DamageTracker<D, R>>,
+    rotation_frame: Cell<u64>,
+}
+
+impl<D: Disk, R: Runtime> KeyRotation<D, R> {
+    pub(crate) fn new(
+        state: Rc<EngineState<D, R>>,
+        schedule: Rc<Schedule<D, R>>,
+        damage: Rc<DamageTracker<D, R>>,
+    ) -> Rc<Self> {
+        Rc::new(Self { state, schedule, damage, rotation_frame: Cell::default() })
+    }
+
     /// The oldest data key that the shard needs, now or after a crash; `None` if it is not encrypted.
     pub fn oldest_key_id(&self) -> Option<u32> {
-        self.inner.pages.cipher().map(|cipher| cipher.oldest_key_id.get())
+        self.state.pages.cipher().map(|cipher| cipher.oldest_key_id.get())
     }
 
     /// A key rotation waits while a tailing reader holds a frame before this one.
     pub fn rotation_frame(&self) -> Option<u64> {
-        Some(self.inner.upkeep.rotation_frame.get()).filter(|frame| *frame > 0)
+        Some(self.rotation_frame.get()).filter(|frame| *frame > 0)
     }
 
     /// Watches an encrypted shard's keys until the engine is closed.
-    pub(in crate::engine) fn start_key_rotation(&self) {
-        let Some(cipher) = self.inner.pages.cipher().cloned() else { return };
-        let (inner, runtime) = (Rc::downgrade(&self.inner), self.inner.runtime.clone());
-        self.inner.runtime.spawn(async move {
+    pub(crate) fn start_key_rotation(self: &Rc<Self>) {
+        let Some(cipher) = self.state.pages.cipher().cloned() else { return };
+        let (weak, runtime) = (Rc::downgrade(self), self.state.runtime.clone());
+        self.state.runtime.spawn(async move {
             let mut rotation = Rotation::default();
             loop {
                 runtime.sleep(ROTATION_INTERVAL).await;
-                let Some(inner) = inner.upgrade().filter(|inner| !inner.upkeep.is_closed()) else { return };
-                Engine { inner }.advance_rotation(&cipher, &mut rotation);
+                let Some(this) = weak.upgrade().filter(|this| !this.schedule.is_closed()) else { return };
+                this.advance_rotation(&cipher, &mut rotation);
             }
         });
     }
 
     fn advance_rotation(&self, cipher: &Cipher, rotation: &mut Rotation) {
-        let (pages, key_id) = (&self.inner.pages, cipher.keys.current_id());
-        if cipher.oldest_key_id.get() == key_id || self.log_failure().is_some() {
+        let (pages, key_id) = (&self.state.pages, cipher.keys.current_id());
+        if cipher.oldest_key_id.get() == key_id || self.state.log.borrow().stopped().is_some() {
             return;
         }
         if rotation.key_id != key_id {
             *rotation =
-                Rotation { key_id, segment: self.inner.log.borrow().ring.current(), rewritten_at: None };
+                Rotation { key_id, segment: self.state.log.borrow().ring.current(), rewritten_at: None };
         }
         if rotation.rewritten_at.is_none() {
             let is_rewritten = self.release_segments(rotation.segment)
                 && !cipher.is_leased_below(key_id)
-                && !self.inner.partitions.borrow().rows().any(|row| row.uses_key_below(key_id));
+                && !self.state.partitions.borrow().rows().any(|row| row.uses_key_below(key_id));
             if !is_rewritten {
                 return self.request_rewrites(rotation);
             }
@@ -80,12 +98,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             }
             cipher.next_oldest_key_id.set(key_id);
         }
-        self.request_checkpoint();
+        self.schedule.request_checkpoint();
     }
 
     /// Works towards releasing the segments up to `last`. Returns whether they are released.
     fn release_segments(&self, last: u32) -> bool {
-        let mut log = self.inner.log.borrow_mut();
+        let mut log = self.state.log.borrow_mut();
         if log.ring.current() == last {
             // Without a free file, the next step tries again.
             let _ = log.start_segment();
@@ -95,33 +113,32 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let is_released = log.ring.oldest() > Some(last);
         let next = log.ring.live().find(|segment| segment.sequence > last).filter(|_| !is_released);
-        self.inner.upkeep.rotation_frame.set(next.map_or(0, |segment| segment.first_frame));
+        self.rotation_frame.set(next.map_or(0, |segment| segment.first_frame));
         is_released
     }
 
     /// Makes one step's flushes due.
     fn request_rewrites(&self, rotation: &Rotation) {
-        let upkeep = &self.inner.upkeep;
-        let bytes = ROTATION_STEP_BYTES.min(self.inner.pages.available_bytes() / FREE_PART);
+        let bytes = ROTATION_STEP_BYTES.min(self.state.pages.available_bytes() / FREE_PART);
         // Writes are about to be rejected at full pressure, so flushes get no extra work then.
-        upkeep.rewrite_bytes.set(if self.pressure() < 1.0 { bytes } else { 0 });
+        self.schedule.rewrite_bytes.set(if self.state.pressure() < 1.0 { bytes } else { 0 });
         let due = self.partitions_to_rewrite(rotation);
         if !due.is_empty() {
-            upkeep.rotated.replace(due);
-            self.request_checkpoint();
+            self.schedule.rotated.replace(due);
+            self.schedule.request_checkpoint();
         }
     }
 
     /// Some partitions that pin old segments, and about one step's worth of those with old pages.
     fn partitions_to_rewrite(&self, rotation: &Rotation) -> Vec<PartitionId> {
-        let (partitions, now_ns) = (self.inner.partitions.borrow(), self.inner.runtime.now_ns());
+        let (partitions, now_ns) = (self.state.partitions.borrow(), self.state.runtime.now_ns());
         let in_wal = partitions.mergeable(None).filter(|(_, partition)| {
-            self.freed_segment(partition).is_some_and(|segment| segment <= rotation.segment)
+            self.schedule.freed_segment(partition).is_some_and(|segment| segment <= rotation.segment)
                 && may_flush(partition, now_ns)
         });
         let rows = partitions.iter().filter_map(|partition| {
             let row = partition.content.checkpoint().filter(|row| row.uses_key_below(rotation.key_id))?;
-            let is_readable = self.damage(row.id).is_none() && !self.is_quarantined(row.id);
+            let is_readable = self.damage.damage(row.id).is_none() && !self.state.is_quarantined(row.id);
             (is_readable && may_flush(partition, now_ns)).then_some(row)
         });
         let mut bytes = 0u64;

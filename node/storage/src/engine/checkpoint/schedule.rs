@@ -1,61 +1,149 @@
 //! Decides which checkpoints are due and notifies the partition layer.
 
-use crate::{
-    engine::{
-        Engine,
-        append::{blocks_wal, can_move, can_move_stalled},
-    },
-    limits::STALLED_PART,
-    pace,
-    partition::Partition,
-};
+use crate::engine::records::{blocks_wal, can_move, can_move_stalled};
+use crate::engine::state::EngineState;
+use crate::limits::STALLED_PART;
+use crate::pace;
+use crate::partition::Partition;
+use crate::wal::frame::BOOKMARKS_FROM;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::task::Waker;
 use std::{collections::BTreeSet, future::poll_fn, task::Poll};
 
 /// Partitions examined between two chances to yield.
 const PARTITIONS_PER_STEP: usize = 64;
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+/// The flushes and commits that are due, and the task that waits for them.
+pub struct Schedule<D: Disk, R: Runtime> {
+    state: Rc<EngineState<D, R>>,
+    /// Partitions with a consistency point waiting to be flushed.
+    marked: RefCell<VecDeque<PartitionId>>,
+    /// Partitions whose reads have requested a flush to remove tombstones.
+    requested: RefCell<Vec<PartitionId>>,
+    /// Partitions that a key rotation wants flushed, and the bytes of leaves that its current step may still rewrite.
+    pub(super) rotated: RefCell<Vec<PartitionId>>,
+    pub(super) rewrite_bytes: Cell<u64>,
+    /// WAL ranges to release once the next checkpoint is durable.
+    pub(super) trims: RefCell<Vec<Trim>>,
+    /// The segment at which the last checkpoint lets replay start; 0 before the first of this run.
+    pub(super) replay_segment: Cell<u32>,
+    pub(super) is_checkpoint_wanted: Cell<bool>,
+    /// The last flush ran out of page file space.
+    pub(super) is_out_of_space: Cell<bool>,
+    is_closed: Cell<bool>,
+    owner: RefCell<Option<Waker>>,
+}
+
+impl<D: Disk, R: Runtime> Schedule<D, R> {
+    pub(crate) fn new(state: Rc<EngineState<D, R>>) -> Rc<Self> {
+        Rc::new(Self {
+            state,
+            marked: RefCell::default(),
+            requested: RefCell::default(),
+            rotated: RefCell::default(),
+            rewrite_bytes: Cell::default(),
+            trims: RefCell::default(),
+            replay_segment: Cell::default(),
+            is_checkpoint_wanted: Cell::default(),
+            is_out_of_space: Cell::default(),
+            is_closed: Cell::default(),
+            owner: RefCell::default(),
+        })
+    }
+
+    /// Whether the engine is closed, so no more work will arrive.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.get()
+    }
+
+    /// Whether the page file is too full to flush.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.is_out_of_space.get()
+    }
+
+    /// Schedules a WAL trim for after the next checkpoint commit.
+    pub(crate) fn add_trim(&self, trim: Trim) {
+        self.trims.borrow_mut().push(trim);
+    }
+
+    /// Requests a checkpoint commit.
+    pub(crate) fn want_checkpoint(&self) {
+        self.is_checkpoint_wanted.set(true);
+    }
+
+    /// Queues a partition whose consistency point needs flushing.
+    pub(crate) fn add_marked(&self, id: PartitionId) {
+        self.marked.borrow_mut().push_back(id);
+    }
+
+    /// Whether a commit would let a start skip more segments.
+    pub(super) fn is_bookmark_stale(&self) -> bool {
+        let log = self.state.log.borrow();
+        let start = match self.replay_segment.get() {
+            0 => log.ring.oldest().unwrap_or(0),
+            // If it is released, a start reads every file.
+            bookmarked => bookmarked,
+        };
+        log.ring.is_retaining() && log.version() >= BOOKMARKS_FROM && log.ring.first_needed() > start
+    }
+
+    /// Whether a replay from `segment` would read more than twice the memtable budget.
+    pub(super) fn is_replay_long(&self, segment: u32) -> bool {
+        let (log, partitions) = (self.state.log.borrow(), self.state.partitions.borrow());
+        // Without the relocations, flushes could keep each other due on an idle shard.
+        let unflushed = partitions.bytes_max().max(partitions.bytes() + partitions.relocation_bytes());
+        let allowed = unflushed.saturating_mul(2).saturating_add(log.config().segment_bytes / SLACK_PART);
+        log.ring.is_retaining() && log.ring.closed_bytes_from(segment) > allowed
+    }
+
     /// Resolves with the partitions whose flush would relieve memtables, WAL or reads, most effective first. The list
-    /// is empty if only a commit is due, or if physical splits ([cut](Self::cut)), which take priority, are pending.
+    /// is empty if only a commit is due, or if physical splits ([cut](crate::TreeWriter::cut)), which take priority, are pending.
     /// `None` once the engine is closed.
     pub async fn checkpoints_due(&self) -> Option<Vec<PartitionId>> {
-        let upkeep = &self.inner.upkeep;
-        while !upkeep.is_closed() {
+        while !self.is_closed() {
             // Registered first: the choice yields, and an event during it takes the waker.
-            upkeep.owner.replace(Some(poll_fn(|context| Poll::Ready(context.waker().clone())).await));
+            self.owner.replace(Some(poll_fn(|context| Poll::Ready(context.waker().clone())).await));
             let due = self.due_flushes().await;
-            if !upkeep.is_closed() && (!due.is_empty() || self.is_commit_due()) {
-                upkeep.owner.take();
+            if !self.is_closed() && (!due.is_empty() || self.is_commit_due()) {
+                self.owner.take();
                 return Some(due);
             }
-            let mut is_woken = upkeep.owner.borrow().is_none();
+            let mut is_woken = self.owner.borrow().is_none();
             poll_fn(|_| if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })
                 .await;
         }
         None
     }
 
+    /// Ends all waits.
+    pub(crate) fn close(&self) {
+        self.is_closed.set(true);
+        self.owner.take().into_iter().for_each(Waker::wake);
+    }
+
     /// Makes a checkpoint commit due.
-    pub(in crate::engine) fn request_checkpoint(&self) {
-        self.inner.upkeep.want_checkpoint();
+    pub(crate) fn request_checkpoint(&self) {
+        self.want_checkpoint();
         self.wake_upkeep();
     }
 
     /// Records that a read has skipped tombstones, and requests a flush of the partition once that pays off.
-    pub(in crate::engine) fn count_skips(&self, id: PartitionId, partition: &Partition, count: u64) {
+    pub(crate) fn count_skips(&self, id: PartitionId, partition: &Partition, count: u64) {
         if count == 0 || partition.content.is_merging() {
             return;
         }
-        let (memtable, upkeep) = (partition.content.memtable(), &self.inner.upkeep);
+        let memtable = partition.content.memtable();
         memtable.skips().add(count);
         if memtable.slows_reads()
-            && memtable.skips().admit_request(self.inner.runtime.now_ns())
-            && !upkeep.requested.borrow().contains(&id)
+            && memtable.skips().admit_request(self.state.runtime.now_ns())
+            && !self.requested.borrow().contains(&id)
         {
-            upkeep.requested.borrow_mut().push(id);
-            if let Some(owner) = upkeep.owner.take() {
+            self.requested.borrow_mut().push(id);
+            if let Some(owner) = self.owner.take() {
                 owner.wake();
             }
         }
@@ -63,18 +151,18 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Whether the memtables and the WAL are each more than half full.
     fn pressed(&self) -> (bool, bool) {
-        let partitions = self.inner.partitions.borrow();
-        let log = self.inner.log.borrow();
+        let partitions = self.state.partitions.borrow();
+        let log = self.state.log.borrow();
         let (bytes, budget) = partitions.mergeable_bytes();
         (bytes > pace::due(budget), log.ring.live_count() > pace::due(log.ring.files_max() as u64) as usize)
     }
 
     async fn due_flushes(&self) -> Vec<PartitionId> {
-        let (upkeep, now_ns) = (&self.inner.upkeep, self.inner.runtime.now_ns());
+        let now_ns = self.state.runtime.now_ns();
         let (memtables, segments) = self.pressed();
         let (mut excess, current, needed, oldest) = {
             let ((bytes, budget), log) =
-                (self.inner.partitions.borrow().mergeable_bytes(), self.inner.log.borrow());
+                (self.state.partitions.borrow().mergeable_bytes(), self.state.log.borrow());
             (bytes.saturating_sub(budget / 4), log.ring.current(), log.ring.first_needed(), log.ring.oldest())
         };
         let size =
@@ -96,16 +184,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             None => BTreeSet::new(),
         };
         let is =
-            |id, test: &dyn Fn(&Partition) -> bool| self.inner.partitions.borrow().get(id).is_some_and(test);
+            |id, test: &dyn Fn(&Partition) -> bool| self.state.partitions.borrow().get(id).is_some_and(test);
         // Each request is reported once. If the flush does not happen, later reads request it again.
-        let requested = upkeep.requested.take().into_iter();
+        let requested = self.requested.take().into_iter();
         let requested =
             requested.filter(|&id| is(id, &|partition| partition.content.memtable().slows_reads()));
-        upkeep.marked.borrow_mut().retain(|&id| is(id, &|partition| partition.content.is_marked()));
-        let marked = upkeep.marked.borrow().clone();
+        self.marked.borrow_mut().retain(|&id| is(id, &|partition| partition.content.is_marked()));
+        let marked = self.marked.borrow().clone();
         let candidates = largest.chain(by_age.into_iter().map(|(_, id)| id)).chain(requested).chain(marked);
-        let candidates = candidates.chain(upkeep.rotated.take());
-        let (slicer, mut due, mut listed) = (self.inner.pages.slicer(), Vec::new(), BTreeSet::new());
+        let candidates = candidates.chain(self.rotated.take());
+        let (slicer, mut due, mut listed) = (self.state.pages.slicer(), Vec::new(), BTreeSet::new());
         for (index, id) in candidates.enumerate() {
             if is(id, &|partition| may_flush(partition, now_ns)) && listed.insert(id) {
                 due.push(id);
@@ -119,7 +207,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// The oldest segment that a partition pins, if a flush would unpin it.
     pub(super) fn freed_segment(&self, partition: &Partition) -> Option<u32> {
-        let (log, pending) = (self.inner.log.borrow(), self.inner.partitions.borrow().pending_bytes());
+        let (log, pending) = (self.state.log.borrow(), self.state.partitions.borrow().pending_bytes());
         // With more pending, relocations could keep each other due.
         let is_little = pending <= log.config().wal_bytes_max / STALLED_PART;
         let moves = can_move(partition)
@@ -136,10 +224,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         now_ns: u64,
         rank: impl Fn(&Partition) -> Option<K>,
     ) -> BTreeSet<(K, PartitionId)> {
-        let (slicer, mut ranked, mut last) = (self.inner.pages.slicer(), BTreeSet::new(), None);
+        let (slicer, mut ranked, mut last) = (self.state.pages.slicer(), BTreeSet::new(), None);
         loop {
             let mut count = 0;
-            for (id, partition) in self.inner.partitions.borrow().mergeable(last).take(PARTITIONS_PER_STEP) {
+            for (id, partition) in self.state.partitions.borrow().mergeable(last).take(PARTITIONS_PER_STEP) {
                 ranked
                     .extend(rank(partition).filter(|_| may_flush(partition, now_ns)).map(|rank| (rank, id)));
                 (count, last) = (count + 1, Some(id));
@@ -153,42 +241,31 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Whether there is work other than flushes.
     fn is_commit_due(&self) -> bool {
-        let (upkeep, partitions) = (&self.inner.upkeep, self.inner.partitions.borrow());
+        let partitions = self.state.partitions.borrow();
         !partitions.gone.is_empty()
-            || !upkeep.trims.borrow().is_empty()
-            || upkeep.is_checkpoint_wanted.get()
-            || partitions.may_cut(|| self.inner.runtime.now_ns())
+            || !self.trims.borrow().is_empty()
+            || self.is_checkpoint_wanted.get()
+            || partitions.may_cut(|| self.state.runtime.now_ns())
             || self.is_bookmark_stale()
     }
 
     /// Wakes the task waiting for [checkpoints to be due](Self::checkpoints_due), if any may be.
-    pub(in crate::engine) fn wake_upkeep(&self) {
-        let mut owner = self.inner.upkeep.owner.borrow_mut();
+    pub(crate) fn wake_upkeep(&self) {
+        let mut owner = self.owner.borrow_mut();
         if owner.is_none() {
             return;
         }
         let ended = {
-            let partitions = self.inner.partitions.borrow();
-            !partitions.gone.is_empty() || partitions.may_cut(|| self.inner.runtime.now_ns())
+            let partitions = self.state.partitions.borrow();
+            !partitions.gone.is_empty() || partitions.may_cut(|| self.state.runtime.now_ns())
         };
-        let marked = !self.inner.upkeep.marked.borrow().is_empty();
-        let wanted = self.inner.upkeep.is_checkpoint_wanted.get();
-        let is_pressed = || {
-            self.pressed() != (false, false) || self.is_replay_long(self.inner.upkeep.replay_segment.get())
-        };
+        let marked = !self.marked.borrow().is_empty();
+        let wanted = self.is_checkpoint_wanted.get();
+        let is_pressed =
+            || self.pressed() != (false, false) || self.is_replay_long(self.replay_segment.get());
         if (ended || marked || wanted || is_pressed())
             && let Some(waker) = owner.take()
         {
-            waker.wake();
-        }
-    }
-
-    /// Cancels all waits for [checkpoints to be due](Self::checkpoints_due) and for [damage](Self::damaged). Work in
-    /// progress continues.
-    pub fn stop_checkpoints(&self) {
-        self.inner.upkeep.is_closed.set(true);
-        self.wake_repairer();
-        if let Some(waker) = self.inner.upkeep.owner.take() {
             waker.wake();
         }
     }
@@ -197,3 +274,20 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 pub(super) fn may_flush(partition: &Partition, now_ns: u64) -> bool {
     !partition.content.is_held_back(now_ns) && partition.standing.part_of().is_none()
 }
+
+/// Part of a partition's log that is no longer needed.
+#[derive(Clone, Copy)]
+pub(crate) struct Trim {
+    pub(crate) id: PartitionId,
+    pub(crate) life: u64,
+    /// The oldest segment that is still needed.
+    pub(crate) segment: u32,
+    /// The trim is allowed once this frame is durable.
+    pub(crate) moved_frame: u64,
+    /// Bytes of the log entries that the checkpoint replaces.
+    pub(crate) logged_bytes: u64,
+}
+
+/// The closed segments to replay may exceed twice the memtable budget by 1/N of a segment. With the current segment and the
+/// probes of free files, a start then reads less than two segments beyond that.
+pub(crate) const SLACK_PART: u64 = 4;

@@ -18,9 +18,10 @@
 //! | entry up to the applied slot | entry metadata that the caller needs at startup |
 //! | later entry | an accepted entry that is not known to be chosen, with its ballot |
 
-use crate::engine::{
-    Entry, Operation, RecoveredPartition, checkpoint::write_state, control_record, open::read_blocks,
-};
+use crate::engine::records::control_record;
+use crate::engine::state::write_state;
+use crate::engine::{Entry, Operation, RecoveredPartition};
+use crate::space::PageError;
 use crate::{
     bytes::{u32_at, u64_at},
     error::OpenError,
@@ -158,4 +159,24 @@ fn restore(partition: &mut Partition, row: &ManifestRow, mut records: &[u8]) -> 
 fn unsupported(row: &ManifestRow, RecordFault { what, found }: RecordFault) -> OpenError {
     let offset = row.state.map_or(0, |state| state.page.extent.offset());
     OpenError::Unsupported { file: FileId::Pages, offset, what, found }
+}
+
+/// Reads the state of a checkpoint, or a chunk of its spill.
+pub(crate) async fn read_blocks<D: Disk, R: Runtime>(
+    pages: &Pages<D, R>,
+    checkpoint: &ManifestRow,
+    state: StateReference,
+) -> Result<Vec<u8>, OpenError> {
+    let offset = state.page.extent.offset();
+    match pages.read_from_device(state.page).await {
+        Ok(page) => Ok(page[..state.bytes as usize].to_vec()),
+        Err(PageError::Disk(error)) => Err(error.into()),
+        Err(PageError::Key { fault, .. }) => Err(OpenError::Key { file: FileId::Pages, offset, fault }),
+        Err(corrupt) => Err(OpenError::Corrupt {
+            file: FileId::Pages,
+            offset,
+            expected: format!("the state of partition {} at slot {}", checkpoint.id, checkpoint.applied),
+            found: corrupt.to_string(),
+        }),
+    }
 }

@@ -2,8 +2,9 @@
 //!
 //! Each frame is scanned once for all partitions. That also yields waypoints for entries that recovery did not replay.
 
+use crate::engine::frames::WalReader;
 use crate::{
-    engine::{Engine, Position, frames::Frames},
+    engine::{Position, frames::Frames},
     limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES},
     partition::{IndexPoint, OldRecord, Predecessor},
     partitions::read_entry,
@@ -16,10 +17,10 @@ use crate::{
 use evenkeel_host::{Disk, Runtime};
 use std::collections::BTreeMap;
 
-impl<D: Disk, R: Runtime> Engine<D, R> {
+impl<D: Disk, R: Runtime> WalReader<D, R> {
     /// The first of the frames to index next, and the frame after them. They are in one segment.
     pub(super) fn next_old_frames(&self) -> Option<(FrameLocation, u64)> {
-        let log = self.inner.log.borrow();
+        let log = self.state.log.borrow();
         let end = log.records.is_open().then(|| log.records.first_frame())?;
         Some((self.noted_place(end.checked_sub(1)?)?, end))
     }
@@ -28,18 +29,18 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     pub(super) async fn index_old_frames(&self) {
         let Some((start, end)) = self.next_old_frames() else { return };
         let Some((index, records)) = self.scan_old_frames(start, end).await else {
-            return self.inner.log.borrow_mut().records.close();
+            return self.state.log.borrow_mut().records.close();
         };
-        let slicer = self.inner.pages.slicer();
+        let slicer = self.state.pages.slicer();
         for record in records.into_iter().rev() {
-            self.inner
+            self.state
                 .partitions
                 .borrow_mut()
                 .counted(record.partition, |partition| partition.tail.extend_trail(record));
             slicer.yield_if_due().await;
         }
         if self.next_old_frames() == Some((start, end)) {
-            self.inner.log.borrow_mut().records.prepend(index);
+            self.state.log.borrow_mut().records.prepend(index);
         }
     }
 
@@ -52,14 +53,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let mut frames =
             Frames::before(self, at.frame, (bytes as usize).clamp(SCRUB_READ_BYTES, FOLLOW_READ_BYTES))?;
         let (mut index, mut found, mut last_checksums) =
-            (RecordIndex::new(self.inner.pages.layout()), Vec::new(), BTreeMap::new());
-        let slicer = self.inner.pages.slicer();
+            (RecordIndex::new(self.state.pages.layout()), Vec::new(), BTreeMap::new());
+        let slicer = self.state.pages.slicer();
         while at.frame < end {
-            if self.inner.log.borrow().closing() {
+            if self.state.log.borrow().closing() {
                 return None;
             }
             let (frame_bytes, records) = frames.pass().await?;
-            self.inner.log.borrow_mut().count_read_back(0, frame_bytes);
+            self.state.log.borrow_mut().count_read_back(0, frame_bytes);
             index.add_frame(at, records.0);
             for record in records.flatten().filter(|record| self.precedes_trail(&record.header)) {
                 let (RecordHeader { partition, generation, slot, .. }, checksum) =
@@ -87,7 +88,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Whether a record is an entry up to its partition's first waypoint.
     fn precedes_trail(&self, record: &RecordHeader) -> bool {
-        self.inner.partitions.borrow().get(record.partition).is_some_and(|partition| {
+        self.state.partitions.borrow().get(record.partition).is_some_and(|partition| {
             (record.kind, record.generation) == (RecordKind::Entry, partition.standing.generation())
                 && record.slot <= partition.tail.trail().begin()
         })

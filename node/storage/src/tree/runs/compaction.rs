@@ -4,14 +4,15 @@
 //! it would change the partition's sums.
 
 use super::{Flush, Run, RunState, Stack};
-use crate::{
-    memtable, mutants,
-    space::{DecodeError, Extent},
-    tree::{
-        TreeError, TreeLayout, change::Change, compare::KeyRange, cursor::Cursor, read::RangeHint,
-        remove::remove,
-    },
-};
+use crate::space::{DecodeError, Extent};
+use crate::tree::TreeLayout;
+use crate::tree::change::Change;
+use crate::tree::compare::KeyRange;
+use crate::tree::cursor::Cursor;
+use crate::tree::pages::TreeError;
+use crate::tree::read::RangeHint;
+use crate::tree::remove::remove;
+use crate::{memtable, mutants};
 use evenkeel_host::{Disk, Runtime};
 use std::{ops::Range, rc::Rc};
 

@@ -7,16 +7,18 @@ use super::{
     Run, RunState, Stack,
     lookup::{Candidate, Locator, stored_bytes},
 };
-use crate::{
-    memtable::{self, MemtableEntry},
-    mutants,
-    pace::Pacer,
-    space::{Batch, Pages, RootReference},
-    tree::{
-        LeafPage, TreeError, TreeLayout, change::Change, compare::KeyRange, filter::Probe, get::get_in,
-        inner::Sums, merge, read_ahead::ReadAhead,
-    },
-};
+use crate::memtable::MemtableEntry;
+use crate::pace::Pacer;
+use crate::space::{Batch, Pages, RootReference};
+use crate::tree::change::Change;
+use crate::tree::compare::KeyRange;
+use crate::tree::filter::Probe;
+use crate::tree::get::get_in;
+use crate::tree::inner::Sums;
+use crate::tree::pages::{LeafPage, TreeError};
+use crate::tree::read_ahead::ReadAhead;
+use crate::tree::{TreeLayout, merge};
+use crate::{memtable, mutants};
 use evenkeel_host::{Disk, Runtime};
 use std::{cell::Cell, rc::Rc};
 

@@ -1,9 +1,10 @@
 //! Finds out, from inner pages, where a flush's keys are stored and how large a base is.
 
-use crate::{
-    space::{PageReference, Pages, RootReference},
-    tree::{InnerPage, TreeError, filter::Probe, read::RangeHint, routing_page, subtree::Subtree},
-};
+use crate::space::{PageReference, Pages, RootReference};
+use crate::tree::filter::Probe;
+use crate::tree::pages::{InnerPage, TreeError, routing_page};
+use crate::tree::read::RangeHint;
+use crate::tree::subtree::Subtree;
 use evenkeel_host::{Disk, Runtime};
 
 /// Parents of leaves from which a tree's size is extrapolated.

@@ -3,12 +3,12 @@
 //! No partition pinned an earlier segment when the bookmark was taken, so the result is the same as if those had been
 //! released. If anything does not fit, the caller falls back to a full recovery.
 
-use super::{Head, Position, RecoveredWal, Recovery, Replay, make_durable};
-use crate::{
-    error::OpenError,
-    limits::{FRAME_BYTES, RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX},
-    wal::{frame, index::FrameLocation, log::Identity, segment::LiveSegment},
-};
+use super::{Head, Identity, Position, RecoveredWal, Recovery, Replay, make_durable};
+use crate::error::OpenError;
+use crate::limits::{FRAME_BYTES, RECOVERY_READ_BYTES, STORED_FRAME_BYTES_MAX};
+use crate::wal::frame;
+use crate::wal::index::FrameLocation;
+use crate::wal::segment::LiveSegment;
 use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
 
 /// The probes of all free files together read about 1/N of a segment.

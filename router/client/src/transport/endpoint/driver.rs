@@ -4,7 +4,6 @@
 //! delivers responses, writes frames and builds datagrams, which are sent together. The task yields between turns,
 //! however much work remains.
 
-use super::CLOSED;
 use super::commands::{Command, CommandQueue, Dial};
 use super::handle::SharedConnection;
 use super::outlet::{Outlet, SendBatch, on_the_wire};
@@ -292,3 +291,6 @@ impl Drop for Driver {
         self.end_all("the client's runtime has shut down");
     }
 }
+
+/// The close reason when the client shuts down.
+pub(crate) const CLOSED: &str = "the client was closed";

@@ -5,7 +5,8 @@
 
 use super::splitter::{Separator, Split, Splitter};
 use crate::convert::cells::CellType;
-use crate::records::{CsvDialect, Unreadable};
+use crate::records::CsvDialect;
+use crate::records::record::Unreadable;
 
 /// The common delimiters.
 const DELIMITERS: [u8; 4] = *b",;\t|";

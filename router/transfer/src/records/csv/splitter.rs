@@ -3,7 +3,7 @@
 //! Quoting is strict: only blanks may follow a closing quote. Lenient parsers guess there, and so garble text or swallow
 //! rows. A quote within a cell that does not begin with one is text, as in `5" disk`.
 
-use crate::records::Unreadable;
+use crate::records::record::Unreadable;
 use evenkeel_model::limits::ITEM_BYTES_MAX;
 
 /// Cells per row. An attribute takes at least one byte of an item.

@@ -4,7 +4,7 @@ use super::scanner::DEPTH_MAX;
 use crate::convert::ion::{BINARY_MARKER, Parser};
 use crate::input::Text;
 use crate::records::json::VALUE_BYTES_MAX;
-use crate::records::{Record, Unreadable};
+use crate::records::record::{Record, Unreadable};
 use evenkeel_model::KeySchema;
 use std::io;
 

@@ -1,6 +1,6 @@
 //! Finds where a value of text Ion ends, and whether it is safe to parse. Allocates nothing.
 
-use crate::records::Unreadable;
+use crate::records::record::Unreadable;
 use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
 
 /// The containers in an item, the three around it, and a set.

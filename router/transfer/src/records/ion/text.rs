@@ -7,7 +7,7 @@ use super::workarounds::prepare;
 use crate::convert::ion::Parser;
 use crate::input::Text;
 use crate::records::json::VALUE_BYTES_MAX;
-use crate::records::{Record, Unreadable};
+use crate::records::record::{Record, Unreadable};
 use evenkeel_model::KeySchema;
 use std::io;
 

@@ -4,7 +4,7 @@
 //! like `$1st` for a symbol id.
 
 use super::scanner::{blank_bytes, token_bytes};
-use crate::records::Unreadable;
+use crate::records::record::Unreadable;
 use std::borrow::Cow;
 
 /// A scanned value in a form that the library can parse.

@@ -23,7 +23,7 @@ fn a_key_rotation_does_not_wait_for_the_upload_interval() {
     world.write_all("under the old key");
     keys.add(DataKey::new(2, &[2; 32]));
     world.until("the old key is retired", |world| {
-        (0..3).all(|core| world.core(core).engine.oldest_key_id() == Some(2))
+        (0..3).all(|core| world.core(core).engine.key_rotation().oldest_key_id() == Some(2))
     });
     keys.remove_below(2);
     world.until_archived();
@@ -206,7 +206,7 @@ fn every_partition_is_restorable_to_a_given_second_even_if_idle() {
     let follower = world.core((core + 1) % 3);
     let row = partition.row();
     let order = ArchiveUpTo { partition: row.id, generation: row.generation, time: world.now() };
-    let refused = world.run(follower.archiver.archive_up_to(&order));
+    let refused = world.run(follower.archiver.waiters.archive_up_to(&order));
     assert!(matches!(refused, Err(ArchiverError::NotLeader(_))), "{refused:?}");
 }
 
@@ -237,7 +237,7 @@ fn a_partition_begins_with_what_others_held_at_a_second() {
     let partition = world.archive_up_to(30, time);
     let source = Source { cluster: CLUSTER, table: TABLE, partition, time };
     let (stored, archiver) = (new_row(), world.core(1).archiver.clone());
-    world.until("that it is there", |_| match archiver.begin_with_content(&stored, &source) {
+    world.until("that it is there", |_| match archiver.loads.begin_with_content(&stored, &source) {
         Ok(()) => true,
         Err(ArchiverError::InProgress(_)) => false,
         Err(error) => panic!("{error}"),
@@ -287,7 +287,7 @@ fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
     assert!(cut(world.now(), true).is_ok());
     // A restore to that time fails without waiting for data that will never arrive.
     let source = Source { cluster: CLUSTER, table: TABLE, partition: ID, time: early };
-    let begin = || archiver.begin_with_content(&new_row(), &source);
+    let begin = || archiver.loads.begin_with_content(&new_row(), &source);
     world.until("that it is given up", |_| matches!(begin(), Err(ArchiverError::Failed(_))));
 }
 
@@ -305,7 +305,7 @@ fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
         for name in world.store.names().iter().filter(|name| name.starts_with(&folder(ID).logs())) {
             assert!(if is_lost { world.store.lose(name) } else { world.store.damage(name, 900) });
         }
-        let begin = || world.core(1).archiver.begin_with_content(&new_row(), &source);
+        let begin = || world.core(1).archiver.loads.begin_with_content(&new_row(), &source);
         assert!(matches!(begin(), Err(ArchiverError::InProgress(_))));
         world.pass(15 * SECOND);
         let ended = begin();

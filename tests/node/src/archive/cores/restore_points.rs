@@ -60,7 +60,7 @@ fn a_cut_waits_for_the_transactions_that_are_open_at_its_time() {
         }
         let (core, partition) = world.owner(12);
         let order = ArchiveUpTo { partition: ID, generation: GENERATION, time };
-        let early = world.run(world.core(core).archiver.archive_up_to(&order));
+        let early = world.run(world.core(core).archiver.waiters.archive_up_to(&order));
         assert!(matches!(early, Err(ArchiverError::InProgress(_))), "{early:?}");
         world.run(partition.transactions().finish(12, true, time)).unwrap();
         world.archive_up_to(12, time);

@@ -166,7 +166,7 @@ impl World {
             reference_bytes_per_second: Box::new(|| 1 << 30),
         };
         // One core reads everything from its disk, and one has little memory.
-        engine.keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
+        engine.wal().keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
         let archiver = Archiver::new(
             CLUSTER,
             shard.clone(),
@@ -266,7 +266,7 @@ impl World {
             let (core, partition) = self.owner(key);
             let row = partition.row();
             let order = ArchiveUpTo { partition: row.id, generation: row.generation, time };
-            match self.run(self.core(core).archiver.archive_up_to(&order)) {
+            match self.run(self.core(core).archiver.waiters.archive_up_to(&order)) {
                 Ok(()) => return row.id,
                 Err(ArchiverError::Failed(reason)) => panic!("{reason}"),
                 Err(_) => self.pass(SECOND / 10),

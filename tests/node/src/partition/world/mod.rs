@@ -403,8 +403,8 @@ impl World {
         let base = engine.position(ID, self.partition(core).applied()).unwrap();
         let falsified = async move {
             let mut items = items.into_iter().map(|(key, image)| (Rc::from(key), Rc::from(image)));
-            let content = engine.load_content(ID, async || items.next()).await.unwrap();
-            let prepared = engine.prepare(ID, content, &[]).await.unwrap();
+            let content = engine.trees().load_content(ID, async || items.next()).await.unwrap();
+            let prepared = engine.trees().prepare(ID, content, &[]).await.unwrap();
             prepared.install(base, Timestamp(0)).unwrap().until_durable().await.unwrap();
         };
         self.run(Duration::from_secs(5), falsified).unwrap();

@@ -92,7 +92,7 @@ pub fn rows(world: &mut World, core: usize) -> Items {
         items_max: usize::MAX,
         bytes_max: usize::MAX,
     };
-    let read = async move { engine.range(ID, query).await.expect("it can be read") };
+    let read = async move { engine.reader().range(ID, query).await.expect("it can be read") };
     let page = world.run(TIMEOUT, read).expect("it is answered");
     assert!(!page.more, "one page holds it");
     page.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())).collect()

@@ -1,10 +1,11 @@
 //! Admits and charges item requests. Requests from nodes and for the catalogue are internal and free. Routers have
 //! already charged the table's throughput; for native clients that happens here.
 
-use crate::meters::{Charge, Share, Throttled};
+use crate::context::ShardContext;
+use crate::meters::{Charge, Meters, Share, Throttled};
 use crate::mutants::TABLE_QUOTA_IGNORED;
+use crate::pacing::queues::Pacing;
 use crate::response::Rejection;
-use crate::service::Service;
 use crate::session::Session;
 use evenkeel_admission::AccessKind;
 use evenkeel_host::{Disk, Runtime};
@@ -12,12 +13,13 @@ use evenkeel_model::units::write_units;
 use evenkeel_model::{PartitionId, Units};
 use evenkeel_partition::{Partition, Sizes};
 use evenkeel_wire::RefusalCode;
+use std::rc::Rc;
 
 /// An admitted request's reservation, or `None` if it is free.
-type Admission = Result<Option<RequestCharge>, Rejection>;
+type Admitted = Result<Option<RequestCharge>, Rejection>;
 
 /// Capacity reserved for a request: from its partition and, for a native client, from its table.
-pub(super) struct RequestCharge {
+pub(crate) struct RequestCharge {
     charge: Charge,
     share: Option<Share>,
 }
@@ -25,40 +27,56 @@ pub(super) struct RequestCharge {
 impl RequestCharge {
     /// Settles the request's actual cost for this key.
     #[inline]
-    pub(super) fn pay(self, key: &[u8], units: Units) {
+    pub(crate) fn pay(self, key: &[u8], units: Units) {
+        assert!(units >= Units::ZERO, "a request never earns capacity");
         self.charge.count(self.share.is_some());
         self.charge.pay(key, units);
         self.share.into_iter().for_each(|share| share.pay(units));
     }
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// A shard's admission control.
+pub struct Admission<D: Disk, R: Runtime> {
+    pub(crate) context: Rc<ShardContext<D, R>>,
+    /// The load of its partitions.
+    pub meters: Meters<R>,
+    /// The writes that wait for room.
+    pub pacing: Pacing,
+}
+
+impl<D: Disk, R: Runtime> Admission<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
+        let (node, core) = (&context.node, context.identity.place.shard.0.into());
+        let meters = Meters::new(context.runtime.clone(), node.settings.clone(), node.headroom.clone(), core);
+        Self { meters, pacing: Pacing::default(), context }
+    }
+
     /// Admits a request with this estimated cost.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         session: &Session,
         partition: &Partition<D, R>,
         access: AccessKind,
         units: Units,
-    ) -> Admission {
+    ) -> Admitted {
         let share = self.reserve_share(session, partition, access, units)?;
         if let Some(share) = share.as_ref().filter(|share| !share.turn.is_zero()) {
             let _waiting = self.meters.natives.wait();
             // Boxed, because few requests need it.
-            Box::pin(self.runtime.sleep(share.turn)).await;
+            Box::pin(self.context.runtime.sleep(share.turn)).await;
         }
         self.charge(session, partition, access, units, share)
     }
 
     /// The same, unless the request would have to wait for its table's tokens. Nothing stays reserved then.
     #[inline]
-    pub(super) fn try_admit(
+    pub(crate) fn try_admit(
         &self,
         session: &Session,
         partition: &Partition<D, R>,
         access: AccessKind,
         units: Units,
-    ) -> Option<Admission> {
+    ) -> Option<Admitted> {
         match self.reserve_share(session, partition, access, units) {
             Ok(Some(share)) if !share.turn.is_zero() => None,
             share => Some(share.and_then(|share| self.charge(session, partition, access, units, share))),
@@ -75,7 +93,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Result<Option<Share>, Rejection> {
         let needs_share = session.is_native()
             && !is_free(session, partition.row().id)
-            && !self.runtime.mutant_enabled(TABLE_QUOTA_IGNORED);
+            && !self.context.runtime.mutant_enabled(TABLE_QUOTA_IGNORED);
         let share = needs_share.then(|| self.meters.take_share(partition, access, units));
         share.transpose().map_err(|refusal| self.throttled(session, partition, access, refusal))
     }
@@ -88,13 +106,13 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         access: AccessKind,
         units: Units,
         share: Option<Share>,
-    ) -> Admission {
+    ) -> Admitted {
         if is_free(session, partition.row().id) {
             return Ok(None);
         }
         // A slow follower leaves even eventually consistent reads to the leader.
-        if self.shard.is_slow() && partition.term().is_none() && partition.is_led() {
-            return Err(self.name_owner(
+        if self.context.shard.is_slow() && partition.term().is_none() && partition.is_led() {
+            return Err(self.context.name_owner(
                 session,
                 partition,
                 Rejection::Elsewhere(Box::new(partition.redirect())),
@@ -114,6 +132,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         access: AccessKind,
         refusal: Throttled,
     ) -> Rejection {
+        assert!(!is_free(session, partition.row().id), "nodes and the catalogue are never throttled");
         // Routers count their own, after retries.
         if session.is_native() {
             self.meters.count_native_throttle(partition, access);
@@ -121,7 +140,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let id = partition.row().id;
         let (code, message) = match refusal {
             Throttled::KeyRange => {
-                let units = self.node.settings.partition_units();
+                let units = self.context.node.settings.partition_units();
                 let text = format!(
                     "partition {id} has reached its limit of {units} write units per second, or three times \
                      as many read units; spread the load over more keys"
@@ -155,7 +174,7 @@ fn is_free(session: &Session, partition: PartitionId) -> bool {
 
 /// A write's cost; `None` for a duplicate that was already charged.
 #[inline]
-pub(super) fn cost(sizes: Sizes) -> Option<Units> {
+pub(crate) fn cost(sizes: Sizes) -> Option<Units> {
     sizes.old.max(sizes.new).map(write_units)
 }
 

@@ -2,14 +2,15 @@
 //! The servers listed there serve client look-ups, or those of `default_servers.rs` if the list is empty. Every core
 //! advertises these servers.
 
+use crate::context::ShardContext;
 use crate::default_servers::selected;
+use crate::identity::CATALOGUE_GENERATION;
 use crate::lookups;
-use crate::response::{Rejection, malformed, reply};
+use crate::response::{Rejection, Response, reply};
 use crate::rpc::{LocalShard, MapClient};
-use crate::service::{CATALOGUE_GENERATION, Service};
 use crate::session::Session;
 use crate::transport::host_port;
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::stretched::STRETCHED_SETTING;
@@ -17,6 +18,7 @@ use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{AskLed, AskMetadata, MetadataServer, MetadataState};
 use evenkeel_wire::{Frame, RefusalCode, decode, encode_with_hint};
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 
@@ -26,20 +28,33 @@ fn catalogue<D: Disk, R: Runtime>(shard: &Shard<D, R>) -> Option<Rc<Partition<D,
     here.filter(|member| !member.is_removed())
 }
 
-impl<D: Disk, R: Runtime> Service<D, R> {
+/// A shard's role as a metadata server.
+pub struct MapServer<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    map_updater: RefCell<Option<Rc<MapUpdater<R>>>>,
+    answers_lookups: Cell<bool>,
+}
+
+impl<D: Disk, R: Runtime> MapServer<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
+        Self { map_updater: RefCell::default(), answers_lookups: Cell::default(), context }
+    }
+
     /// Starts or stops maintaining a partition map, depending on whether this core must serve one.
-    pub fn start_keeper(&self) {
-        let (holds, listed) = (catalogue(&self.shard).is_some(), self.node.settings.metadata());
+    pub fn reconcile(&self) {
+        let (holds, listed) =
+            (catalogue(&self.context.shard).is_some(), self.context.node.settings.metadata());
         let own = self
+            .context
             .identity
             .nodes
-            .get(self.identity.place.node)
+            .get(self.context.identity.place.node)
             .map(|node| host_port(&node.host, node.port_base));
-        let is_first = self.identity.place.shard == ShardId(0);
+        let is_first = self.context.identity.place.shard == ShardId(0);
         let is_listed = is_first && own.is_some_and(|own| listed.contains(&own));
         let is_selected = || {
-            let map = self.identity.nodes.map();
-            is_first && selected(&map).iter().any(|node| node.address.id == self.identity.place.node)
+            let map = self.context.identity.nodes.map();
+            is_first && selected(&map).iter().any(|node| node.address.id == self.context.identity.place.node)
         };
         self.answers_lookups.set(if listed.is_empty() { holds || is_selected() } else { is_listed });
         let is_needed = holds || self.answers_lookups();
@@ -47,22 +62,27 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             return;
         }
         if !is_needed {
-            return self.close_keeper();
+            return self.close();
         }
-        let (nodes, shard) = (self.identity.nodes.clone(), self.shard.clone());
-        let here = LocalShard { own: self.identity.place, shard: shard.clone(), led: self.node.led.clone() };
-        let others = MapClient::new(self.transport.clone(), nodes.clone(), Some(here));
-        let map_updater = Rc::new(MapUpdater::new(self.runtime.clone(), Rc::new(others), nodes));
-        self.map_updater.replace(Some(map_updater.clone()));
-        let keeping = self.keeping.clone();
-        self.runtime.spawn(async move {
+        let (nodes, shard) = (self.context.identity.nodes.clone(), self.context.shard.clone());
+        let here = LocalShard {
+            own: self.context.identity.place,
+            shard: shard.clone(),
+            led: self.context.node.led.clone(),
+        };
+        let others = MapClient::new(self.context.transport.clone(), nodes.clone(), Some(here));
+        let map_updater = Rc::new(MapUpdater::new(self.context.runtime.clone(), Rc::new(others), nodes));
+        let former = self.map_updater.replace(Some(map_updater.clone()));
+        assert!(former.is_none(), "one task maintains a shard's map");
+        let keeping = self.context.tasks.clone();
+        self.context.runtime.spawn(async move {
             map_updater.run(|| catalogue(&shard)).await;
             drop(keeping);
         });
     }
 
     /// Stops serving look-ups.
-    pub fn close_keeper(&self) {
+    pub fn close(&self) {
         self.answers_lookups.set(false);
         if let Some(map_updater) = self.map_updater.take() {
             map_updater.close();
@@ -85,20 +105,20 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// The map in which this peer may look up.
-    pub(super) fn map_for(&self, session: &Session) -> Option<Rc<MapUpdater<R>>> {
+    pub(crate) fn map_for(&self, session: &Session) -> Option<Rc<MapUpdater<R>>> {
         // Nodes send few look-ups, and any catalogue replica can serve them.
         self.map_updater().filter(|_| self.answers_lookups() || session.principal.is_node)
     }
 
-    pub(super) async fn look_ups(&self, session: &Session, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(crate) async fn look_ups(&self, session: &Session, frame: &Frame) -> Response {
         let map_updater = self.map_for(session).ok_or_else(|| {
             let message = "this core is not a metadata server; use another server";
             Rejection::new(RefusalCode::Unsupported, message)
         })?;
-        lookups::look_up(&self.runtime, &map_updater, frame, &self.counts.look_ups).await
+        lookups::look_up(&self.context.runtime, &map_updater, frame, &self.context.counts.look_ups).await
     }
 
-    pub(super) async fn compare_maps(&self, frame: &Frame) -> Result<Bytes, Rejection> {
+    pub(crate) async fn compare_maps(&self, frame: &Frame) -> Response {
         let map_updater = self.map_updater().ok_or_else(|| {
             let message = "this core has no partition map; use a catalogue node";
             Rejection::new(RefusalCode::Unsupported, message)
@@ -107,25 +127,28 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     }
 
     /// The groups that all cores of this node lead. Any of them may be asked.
-    pub(super) fn led_groups(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let asked = AskLed::from(decode::<AskLed>(frame).map_err(malformed)?);
-        Ok(reply(&frame.header, &self.node.led.answer(asked, |mutant| self.runtime.mutant_enabled(mutant))))
+    pub(crate) fn led_groups(&self, frame: &Frame) -> Response {
+        let asked = AskLed::from(decode::<AskLed>(frame)?);
+        Ok(reply(
+            &frame.header,
+            &self.context.node.led.answer(asked, |mutant| self.context.runtime.mutant_enabled(mutant)),
+        ))
     }
 
-    pub(super) fn metadata_state(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        decode::<AskMetadata>(frame).map_err(malformed)?;
+    pub(crate) fn metadata_state(&self, frame: &Frame) -> Response {
+        decode::<AskMetadata>(frame)?;
         let map = self
             .map_updater()
             .map_or_else(MetadataState::default, |map_updater| lookups::describe(&map_updater));
         let state = MetadataState {
             servers: self.metadata_servers(),
             is_whole: map.is_whole && self.answers_lookups(),
-            look_ups: self.counts.look_ups.get(),
-            requests: self.counts.items(),
+            look_ups: self.context.counts.look_ups.get(),
+            requests: self.context.counts.items(),
             ..map
         };
         let is_stretched =
-            self.directory.get().is_some_and(|known| known.security.get(STRETCHED_SETTING).is_some());
+            self.context.directory.get().is_some_and(|known| known.security.get(STRETCHED_SETTING).is_some());
         let (hint, mut response) =
             (if is_stretched { MetadataState::STRETCHED } else { &[] }, BytesMut::new());
         encode_with_hint(&mut response, hint, &state, frame.header.request_id, 0);
@@ -134,20 +157,21 @@ impl<D: Disk, R: Runtime> Service<D, R> {
 
     /// Whether a server on another node, not known to be slow, could take this one's look-ups.
     pub(crate) fn has_other_metadata_server(&self) -> bool {
-        let is_other =
-            |place: ShardAddr| place.node != self.identity.place.node && !self.shard.is_peer_slow(place);
+        let is_other = |place: ShardAddr| {
+            place.node != self.context.identity.place.node && !self.context.shard.is_peer_slow(place)
+        };
         self.metadata_servers().iter().any(|server| server.place.is_none_or(is_other))
     }
 
     /// The servers that clients should use for look-ups.
     fn metadata_servers(&self) -> Vec<MetadataServer> {
-        let (listed, nodes) = (self.node.settings.metadata(), &self.identity.nodes);
+        let (listed, nodes) = (self.context.node.settings.metadata(), &self.context.identity.nodes);
         if listed.is_empty() {
             let server = |place: ShardAddr| {
                 let (host, port) = nodes.address(place)?;
                 Some(MetadataServer { address: host_port(&host, port), place: Some(place) })
             };
-            let (holders, mut others) = (self.catalogue(), self.node.servers.lock().clone());
+            let (holders, mut others) = (self.context.catalogue(), self.context.node.servers.lock().clone());
             others.retain(|place| !holders.contains(place));
             return holders.into_iter().chain(others).filter_map(server).collect();
         }

@@ -1,28 +1,43 @@
 //! Table throughput quotas. Global admission control runs on the catalogue's leader, which every caller can locate. A
 //! new leader starts with empty state.
 
-use crate::response::{Rejection, malformed, reply};
-use crate::service::{CATALOGUE_GENERATION, Service};
-use bytes::Bytes;
+use crate::context::ShardContext;
+use crate::identity::CATALOGUE_GENERATION;
+use crate::map_server::MapServer;
+use crate::response::{Rejection, Response, reply};
 use evenkeel_admission::GlobalAdmission;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_wire::message::{TableUse, TakeShares};
 use evenkeel_wire::{Frame, decode};
+use std::cell::RefCell;
+use std::rc::Rc;
 
-impl<D: Disk, R: Runtime> Service<D, R> {
-    pub(super) fn take_shares(&self, frame: &Frame) -> Result<Bytes, Rejection> {
-        let asked = TakeShares::from(decode::<TakeShares>(frame).map_err(malformed)?);
-        let catalogue = self.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
+/// Divides each table's throughput among routers and shards.
+pub(crate) struct QuotaServer<D: Disk, R: Runtime> {
+    context: Rc<ShardContext<D, R>>,
+    maps: Rc<MapServer<D, R>>,
+    /// With the catalogue leader's term that it belongs to.
+    global_admission: RefCell<(Option<u64>, GlobalAdmission)>,
+}
+
+impl<D: Disk, R: Runtime> QuotaServer<D, R> {
+    pub(crate) fn new(context: Rc<ShardContext<D, R>>, maps: Rc<MapServer<D, R>>) -> Self {
+        Self { global_admission: RefCell::new((None, GlobalAdmission::new(0))), context, maps }
+    }
+
+    pub(crate) fn take_shares(&self, frame: &Frame) -> Response {
+        let asked = TakeShares::from(decode::<TakeShares>(frame)?);
+        let catalogue = self.context.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
         let Some(term) = catalogue.term().filter(|_| catalogue.serves()) else {
             return Err(Rejection::Elsewhere(Box::new(catalogue.redirect())));
         };
-        let now_us = self.runtime.now_ns() / 1000;
+        let now_us = self.context.runtime.now_ns() / 1000;
         let (known, global_admission) = &mut *self.global_admission.borrow_mut();
         if *known != Some(term) {
             (*known, *global_admission) = (Some(term), GlobalAdmission::new(now_us));
         }
-        let (map_updater, now_ms) = (self.map_updater.borrow(), self.runtime.wall_ns() / 1_000_000);
+        let (map_updater, now_ms) = (self.maps.map_updater(), self.context.runtime.wall_ns() / 1_000_000);
         let limited_us = |told: &TableUse| {
             let made_ms =
                 map_updater.as_ref().and_then(|map_updater| map_updater.read(|map| map.made_ms(told.table)));

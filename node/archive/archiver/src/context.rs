@@ -1,0 +1,139 @@
+//! What the components of a core's archiver share.
+
+use crate::collector::{Buffering, Collector, PartitionInfo};
+use crate::counts::{Counts, add};
+use crate::limits::LOOK_EVERY;
+use crate::names::Folder;
+use crate::pacer::Pacer;
+use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
+use crate::shutdown::Shutdown;
+use crate::store_proxy::StoreProxy;
+use bytes::Bytes;
+use evenkeel_host::join::unless;
+use evenkeel_host::{Disk, ObjectError, Runtime};
+use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::{ClusterId, Generation, MemberKind, PartitionId, TableId};
+use evenkeel_partition::{Partition, Redirect, Shard};
+use evenkeel_storage::Engine;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Archiver settings.
+pub struct Settings {
+    /// Maximum delay between a write and its upload.
+    pub every: Duration,
+    /// Memory for records awaiting upload.
+    pub kept_bytes: usize,
+    /// Read rate limit for comparisons with the archive. A closure, because it can change at runtime.
+    pub reference_bytes_per_second: Box<dyn Fn() -> u64>,
+}
+
+/// Why an archive command did not complete.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ArchiverError {
+    /// The partition is not on this shard.
+    #[error("the partition is not on this shard")]
+    NotHere,
+    /// Another member leads its group.
+    #[error("this replica is not the leader: {0}")]
+    NotLeader(Box<Redirect>),
+    /// In progress. The command may be repeated.
+    #[error("{0}")]
+    InProgress(String),
+    /// It failed permanently.
+    #[error("{0}")]
+    Failed(String),
+}
+
+pub(crate) struct ArchiveContext<D: Disk, R: Runtime> {
+    pub cluster: ClusterId,
+    pub shard: Rc<Shard<D, R>>,
+    pub engine: Engine<D, R>,
+    pub runtime: R,
+    pub store_proxy: StoreProxy,
+    pub settings: Settings,
+    pub counts: Counts,
+    /// WAL entries that may not be archived yet.
+    pub log: RefCell<Collector<R>>,
+    /// When the store last failed, and whether no request has succeeded since.
+    pub failed_ns: Cell<Option<u64>>,
+    pub is_away: Cell<bool>,
+    pub pacer: Pacer<R>,
+    pub closing: Shutdown,
+}
+
+impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
+    /// Runs a task that ends with this archiver.
+    #[track_caller]
+    pub(crate) fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+        let context = Rc::clone(self);
+        self.runtime.spawn(async move {
+            unless(context.closing.closed(), task).await;
+        });
+    }
+
+    /// Maximum upload delay.
+    pub(crate) fn every_ns(&self) -> u64 {
+        self.settings.every.as_nanos() as u64
+    }
+
+    /// Polling interval.
+    pub(crate) fn pause_ns(&self) -> u64 {
+        self.every_ns().min(LOOK_EVERY.as_nanos() as u64)
+    }
+
+    /// The collector's information on a partition with new WAL records.
+    pub(crate) fn about(&self, id: PartitionId, generation: Generation) -> PartitionInfo {
+        let Some(partition) = self.shard.serving(id, generation) else {
+            return PartitionInfo { keeps: Buffering::Places, table: None };
+        };
+        let keeps = match partition.kind() {
+            MemberKind::Log => Buffering::Nothing,
+            MemberKind::Storage if partition.term().is_some() => Buffering::Records,
+            MemberKind::Storage => Buffering::Places,
+        };
+        PartitionInfo { keeps, table: Some(partition.row().table) }
+    }
+
+    /// A partition, if it is led here.
+    pub(crate) fn led(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
+        self.shard.serving(id, generation).filter(|partition| partition.term().is_some())
+    }
+
+    pub(crate) fn folder(&self, table: TableId, partition: PartitionId) -> Folder {
+        Folder { cluster: self.cluster, table, partition }
+    }
+
+    /// The restore target for a partition's key range. Child partitions may share objects with others.
+    pub(crate) fn wanted(&self, row: &PartitionRow, until: RebuildLimit) -> RebuildRequest {
+        let (lower, upper) = (row.lower.clone(), row.upper.clone());
+        RebuildRequest { lower, upper, ..RebuildRequest::all(self.folder(row.table, row.id), until) }
+    }
+
+    /// Stores an object, and counts it.
+    pub(crate) async fn put(&self, name: String, object: Bytes) -> Result<(), ObjectError> {
+        let bytes = object.len() as u64;
+        self.store_proxy.put(name, object).await?;
+        self.succeeded();
+        add(&self.counts.objects, 1);
+        add(&self.counts.sent_bytes, bytes);
+        Ok(())
+    }
+
+    /// Records a successful store request.
+    pub(crate) fn succeeded(&self) {
+        self.is_away.set(false);
+    }
+
+    /// Records a store error.
+    pub(crate) fn failed(&self, error: &RebuildError) {
+        add(&self.counts.failures, 1);
+        if let RebuildError::Store(_) = error {
+            self.failed_ns.set(Some(self.runtime.now_ns()));
+            self.is_away.set(true);
+        } else {
+            tracing::warn!("the archive cannot be used: {error}");
+        }
+    }
+}

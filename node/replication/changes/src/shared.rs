@@ -1,0 +1,59 @@
+//! What a core's workers share.
+
+use crate::index_lag::SlowestIndex;
+use crate::rate_limit::{PagePermits, RateLimiter};
+use crate::routes::Routes;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// State shared by all workers on a core.
+pub(crate) struct Shared<R, W> {
+    pub routes: Routes<W>,
+    pub runtime: R,
+    pub pace: Rc<RateLimits>,
+    pub counts: Rc<Counts>,
+    /// The index with the greatest lag.
+    pub last: SlowestIndex,
+    /// In-flight pages of changes.
+    pub pages: PagePermits,
+    /// Rate limiter for index backfills.
+    pub fills: RateLimiter,
+    /// Rate limiter for TTL deletes.
+    pub expiries: RateLimiter,
+}
+
+impl<R, W> Shared<R, W> {
+    /// Creates the idle state.
+    pub fn new(routes: Routes<W>, runtime: R, pace: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
+        let (last, pages, fills, expiries) = Default::default();
+        Shared { routes, runtime, pace, counts, last, pages, fills, expiries }
+    }
+}
+
+/// Rate limits. Read on each use, because they can change.
+pub struct RateLimits {
+    /// Item bytes per second that this core reads for index backfills.
+    pub refill_bytes_per_second: Box<dyn Fn() -> u64>,
+    /// Items per second that this core expires.
+    pub expired_per_second: Box<dyn Fn() -> u32>,
+    /// Delay between an item's expiry time and its deletion.
+    pub expiry_delay: Box<dyn Fn() -> Duration>,
+}
+
+/// A core's worker counters since startup, and its current lag.
+#[derive(Debug, Default)]
+pub struct Counts {
+    /// Changes acknowledged by global indexes.
+    pub sent: Cell<u64>,
+    /// Age of the oldest change not yet in an index, in milliseconds.
+    pub lag_ms: Cell<u64>,
+    /// Bytes of changes retained for lagging indexes.
+    pub unsent_bytes: Cell<u64>,
+    /// Items that have expired.
+    pub expired: Cell<u64>,
+    /// Items read by index backfills.
+    pub refilled: Cell<u64>,
+    /// Abandoned transactions recovered.
+    pub recovered: Cell<u64>,
+}

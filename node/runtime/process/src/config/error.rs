@@ -1,0 +1,38 @@
+//! Why a configuration is invalid.
+
+use crate::aliases::both_names;
+use std::path::PathBuf;
+
+/// What is wrong with a configuration, and where.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The file cannot be read.
+    #[error("configuration {}: {source}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The OS error.
+        source: std::io::Error,
+    },
+    /// The file is not the TOML expected.
+    #[error("configuration {}: {reason}", path.display())]
+    Parse {
+        /// The file.
+        path: PathBuf,
+        /// The parser's error, with line and column.
+        reason: String,
+    },
+    /// A value contradicts a limit or another value.
+    #[error("configuration: {}: {reason}", both_names(key))]
+    Value {
+        /// The key, as a dotted path.
+        key: String,
+        /// What is wrong with it, and what to do.
+        reason: String,
+    },
+}
+
+/// A value that cannot be used.
+pub fn fault(key: impl Into<String>, reason: impl Into<String>) -> ConfigError {
+    ConfigError::Value { key: key.into(), reason: reason.into() }
+}

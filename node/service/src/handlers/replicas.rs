@@ -1,0 +1,63 @@
+//! Requests for the state of a local replica.
+
+use crate::admission::Admission;
+use crate::context::ShardContext;
+use crate::limits::WATCH_TIMEOUT_MAX;
+use crate::response::{Rejection, Response, redirect_of, reply};
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
+use evenkeel_wire::message::{
+    AskHeat, Changed, PartitionCounts, PartitionState, PartitionStatistics, ReplicaState, Watch,
+};
+use evenkeel_wire::{Frame, decode};
+use std::time::Duration;
+
+pub(crate) fn heat<D: Disk, R: Runtime>(admission: &Admission<D, R>, frame: &Frame) -> Response {
+    let asked = decode::<AskHeat>(frame)?;
+    let partition = admission.context.leader((&asked.partition).into(), (&asked.generation).into())?;
+    Ok(reply(&frame.header, &admission.meters.heat(&partition)))
+}
+
+pub(crate) async fn watch<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let watch = decode::<Watch>(frame)?;
+    let partition = context.partition((&watch.partition).into(), (&watch.generation).into())?;
+    if partition.is_removed() {
+        // This replica no longer receives changes.
+        return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
+    }
+    let given = Duration::from_micros(frame.header.timeout_us) / 2;
+    let applied = partition.changed(Slot::from(&watch.after), given.min(WATCH_TIMEOUT_MAX)).await;
+    Ok(reply(&frame.header, &Changed { applied }))
+}
+
+pub(crate) fn partition_statistics<D: Disk, R: Runtime>(
+    context: &ShardContext<D, R>,
+    frame: &Frame,
+) -> Response {
+    let asked = decode::<PartitionStatistics>(frame)?;
+    let partition = context.partition((&asked.partition).into(), (&asked.generation).into())?;
+    let counts = partition.counts();
+    Ok(reply(&frame.header, &PartitionCounts { items: counts.items, bytes: counts.bytes }))
+}
+
+pub(crate) fn partition_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let asked = decode::<PartitionState>(frame)?;
+    let partition = context.partition((&asked.partition).into(), (&asked.generation).into())?;
+    let (state, counts) = (partition.report(), partition.counts());
+    let answer = ReplicaState {
+        member: state.member.0,
+        leads: state.leads,
+        leased: state.leased,
+        removed: partition.is_removed(),
+        ballot: state.ballot,
+        applied: state.applied,
+        end: state.end,
+        timestamp_ns: state.timestamp.0,
+        marked: state.mark.map_or(Slot(0), |mark| mark.slot),
+        content_hash: state.mark.map_or(0, |mark| mark.content_hash),
+        items: counts.items,
+        bytes: counts.bytes,
+        redirect: redirect_of(&partition.redirect()),
+    };
+    Ok(reply(&frame.header, &answer))
+}

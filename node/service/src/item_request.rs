@@ -1,0 +1,224 @@
+//! Item requests, read in place from their frames.
+
+use crate::limits::LEADER_TIMEOUT_MAX;
+use crate::response::{Rejection, bad_program, reply};
+use crate::session::Session;
+use bytes::Bytes;
+use evenkeel_expression::{ConditionView, UpdateView};
+use evenkeel_model::item::{HEADER_BYTES, ReturnContent, outline, stored_item_bytes};
+use evenkeel_model::units::write_units;
+use evenkeel_model::{Generation, PartitionId, Units};
+use evenkeel_partition::{Change, Outcome, RequestToken, WriteOptions};
+use evenkeel_wire::frame::SIZES_SINCE_VERSION;
+use evenkeel_wire::message::{
+    ArchivedAttempt, ArchivedWriteOptions, ConditionFailed, Delete, Put, Update, Written,
+};
+use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
+use std::time::Duration;
+
+/// How long this request may wait for a leader, leaving the client time to contact it.
+#[inline]
+pub(crate) fn leader_timeout(header: &FrameHeader) -> Duration {
+    let given = Duration::from_micros(header.timeout_us);
+    if given.is_zero() { LEADER_TIMEOUT_MAX } else { (given / 2).min(LEADER_TIMEOUT_MAX) }
+}
+
+/// A request for one key, or for several that are routed by the first.
+pub(crate) struct KeyRequest<'a> {
+    pub(crate) header: &'a FrameHeader,
+    /// The partition that owns the key, as the sender knows it.
+    pub id: PartitionId,
+    pub(crate) generation: Generation,
+    pub key: &'a [u8],
+    /// Whether only the leader may answer.
+    pub(crate) of_leader: bool,
+}
+
+impl<'a> KeyRequest<'a> {
+    /// A request that only the leader may answer.
+    pub(crate) fn new(
+        header: &'a FrameHeader,
+        id: impl Into<PartitionId>,
+        generation: impl Into<Generation>,
+        key: &'a [u8],
+    ) -> KeyRequest<'a> {
+        KeyRequest { header, id: id.into(), generation: generation.into(), key, of_leader: true }
+    }
+}
+
+/// A put, delete or update, read in place.
+pub(crate) struct WriteRequest<'a> {
+    pub target: KeyRequest<'a>,
+    pub change: Change<'a>,
+    pub(crate) options: &'a ArchivedWriteOptions<'a>,
+}
+
+impl<'a> WriteRequest<'a> {
+    pub(crate) fn decode(frame: &'a Frame) -> Result<WriteRequest<'a>, Rejection> {
+        let (partition, generation, key, options, change) = match Kind::from_number(frame.header.kind) {
+            Some(Kind::Put) => {
+                let put = decode::<Put>(frame)?;
+                (&put.partition, &put.generation, &put.key, &put.terms, Change::Put(&put.item))
+            }
+            Some(Kind::Delete) => {
+                let delete = decode::<Delete>(frame)?;
+                (&delete.partition, &delete.generation, &delete.key, &delete.terms, Change::Delete)
+            }
+            _ => {
+                let update = decode::<Update>(frame)?;
+                let program = UpdateView::check(&update.program).map_err(bad_program)?;
+                let change = Change::Update { program, key_item: &update.key_item };
+                (&update.partition, &update.generation, &update.key, &update.terms, change)
+            }
+        };
+        if PartitionId::from(partition) == PartitionId::CATALOGUE {
+            return Err(Rejection::new(
+                RefusalCode::Forbidden,
+                "only the control plane writes the catalogue",
+            ));
+        }
+        Ok(WriteRequest {
+            target: KeyRequest::new(&frame.header, partition, generation, key),
+            change,
+            options,
+        })
+    }
+
+    /// What it costs at least, which admission reserves.
+    #[inline]
+    pub(crate) fn units_min(&self) -> Units {
+        write_units(match self.change {
+            Change::Put(item) => stored_item_bytes(item).min(item.len() as u64),
+            Change::Delete | Change::Update { .. } => 0,
+        })
+    }
+
+    #[inline]
+    pub(crate) fn options(&self) -> Result<WriteOptions<'a>, Rejection> {
+        let condition = self.options.condition.as_ref().map(|condition| ConditionView::check(condition));
+        let (token, is_repeated) = match &self.options.attempt {
+            ArchivedAttempt::Unnamed => (None, false),
+            ArchivedAttempt::First(token) => (Some(token), false),
+            ArchivedAttempt::Again(token) => (Some(token), true),
+        };
+        let token = token.map(|token| RequestToken {
+            session: token.session.into(),
+            sequence: token.sequence.into(),
+            lowest: token.lowest.into(),
+        });
+        Ok(WriteOptions {
+            condition: condition.transpose().map_err(bad_program)?,
+            return_old: self.options.return_old.into(),
+            return_new: self.options.return_new.into(),
+            return_old_on_failure: self.options.return_old_on_failure,
+            token,
+            is_repeated,
+            term: None,
+        })
+    }
+}
+
+/// Where a write's response carries an item's size, if it is known, because the item was not requested. A missing item
+/// has size 0.
+#[derive(Clone, Copy)]
+pub(crate) struct SizesWanted {
+    old: bool,
+    new: bool,
+    on_failure: bool,
+}
+
+impl SizesWanted {
+    #[inline]
+    pub fn new(session: &Session, options: &WriteOptions<'_>) -> SizesWanted {
+        let is_supported = session.version.get() >= SIZES_SINCE_VERSION;
+        SizesWanted {
+            old: is_supported && options.return_old == ReturnContent::Nothing,
+            new: is_supported && options.return_new == ReturnContent::Nothing,
+            on_failure: is_supported && !options.return_old_on_failure,
+        }
+    }
+
+    /// Passes the response to a durable write to `send`.
+    #[inline]
+    pub fn with_response<T>(
+        self,
+        done: &evenkeel_partition::Written,
+        send: impl FnOnce(&Written<'_>) -> T,
+    ) -> T {
+        let (old, new) = (size_only(self.old, done.sizes.old), size_only(self.new, done.sizes.new));
+        send(&Written {
+            slot: done.slot,
+            old: done.old.as_deref().or(old.as_ref().map(|size| &size[..])),
+            new: done.new.as_deref().or(new.as_ref().map(|size| &size[..])),
+        })
+    }
+
+    /// Encodes a write's response.
+    pub fn reply(self, header: &FrameHeader, outcome: &Outcome) -> Bytes {
+        match outcome {
+            Outcome::Written(done) => self.with_response(done, |written| reply(header, written)),
+            Outcome::ConditionFailed { old, sizes } => {
+                let size = size_only(self.on_failure, sizes.old);
+                reply(
+                    header,
+                    &ConditionFailed { old: old.as_deref().or(size.as_ref().map(|size| &size[..])) },
+                )
+            }
+        }
+    }
+}
+
+#[inline]
+fn size_only(is_wanted: bool, bytes: Option<u64>) -> Option<[u8; HEADER_BYTES]> {
+    bytes.filter(|_| is_wanted).map(|bytes| outline(u32::try_from(bytes).unwrap_or(u32::MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::Slot;
+    use evenkeel_model::item::stored_item_bytes;
+    use evenkeel_partition::Sizes;
+    use evenkeel_wire::{decode, frame};
+    use std::rc::Rc;
+
+    const HEADER: FrameHeader =
+        FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
+
+    /// The old and new item sizes in a response. Full items in this test have one byte.
+    fn told(outcome: &Outcome, terms: &WriteOptions<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
+        let session = Session::new(Default::default());
+        session.version.set(SIZES_SINCE_VERSION - u16::from(!tells_sizes));
+        let frame = frame::open(SizesWanted::new(&session, terms).reply(&HEADER, outcome)).unwrap();
+        match decode::<Written>(&frame) {
+            Ok(written) => {
+                [&written.old, &written.new].map(|item| item.as_ref().map(|item| stored_item_bytes(item)))
+            }
+            Err(_) => {
+                let failed = decode::<ConditionFailed>(&frame).unwrap();
+                [failed.old.as_ref().map(|item| stored_item_bytes(item)), None]
+            }
+        }
+    }
+
+    #[test]
+    fn sizes_stand_where_no_item_was_asked_for_if_the_client_knows_them() {
+        let sizes = Sizes { old: Some(0), new: Some(700) };
+        let written = |old: Option<&[u8]>| {
+            let done =
+                evenkeel_partition::Written { slot: Slot(3), old: old.map(Rc::from), new: None, sizes };
+            Outcome::Written(done)
+        };
+        let plain = WriteOptions::default();
+        assert_eq!(told(&written(None), &plain, true), [Some(0), Some(700)]);
+        assert_eq!(told(&written(None), &plain, false), [None, None], "it would take them for items");
+        let asks = WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() };
+        assert_eq!(told(&written(Some(b"x")), &asks, true), [Some(1), Some(700)]);
+        assert_eq!(told(&written(None), &asks, true), [None, Some(700)], "there was none");
+
+        let failed = Outcome::ConditionFailed { old: None, sizes: Sizes { old: Some(9), new: None } };
+        assert_eq!(told(&failed, &plain, true), [Some(9), None]);
+        let asks = WriteOptions { return_old_on_failure: true, ..WriteOptions::default() };
+        assert_eq!(told(&failed, &asks, true), [None, None]);
+    }
+}

@@ -1,0 +1,77 @@
+//! What all shards of a node share.
+
+use crate::access::directory::Directory;
+use crate::headroom::NodeHeadroom;
+use crate::keys::KeyManager;
+use crate::relay::inbox::Inbox;
+use crate::settings::{LiveSettings, Settings};
+use crate::traces::Traces;
+use evenkeel_control::metadata::LedGroups;
+use evenkeel_model::ShardAddr;
+use evenkeel_trust::{Registry, Trust};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// What all shards of a node share. A clone refers to the same state.
+#[derive(Clone)]
+pub struct NodeState {
+    /// Chosen at random when the node starts.
+    pub incarnation: u64,
+    /// The commit of the running binary, if known.
+    pub commit: Option<&'static str>,
+    /// The node's name, if it has one.
+    pub name: Option<String>,
+    /// The initial members that `evenkeel bootstrap` chose, if this node is one.
+    pub initial_members: Vec<evenkeel_wire::message::NamedNode>,
+    /// The reloadable settings.
+    pub settings: Arc<LiveSettings>,
+    /// Users, table names and security settings.
+    pub directory: Arc<Directory>,
+    /// The keys of an encrypted node.
+    pub keys: Option<Arc<dyn KeyManager>>,
+    /// The node's revocation list.
+    pub trust: Arc<Trust>,
+    pub(crate) reports: Arc<Registry>,
+    pub(crate) headroom: Arc<NodeHeadroom>,
+    pub(crate) traces: Arc<Traces>,
+    pub(crate) led: Arc<LedGroups>,
+    pub(crate) inboxes: Arc<[Inbox]>,
+    pub(crate) servers: Arc<ConfirmedServers>,
+}
+
+impl NodeState {
+    /// The state of a node that starts with this many shards.
+    pub fn new(incarnation: u64, shards: u16, settings: &Settings) -> NodeState {
+        NodeState {
+            incarnation,
+            commit: None,
+            name: None,
+            initial_members: Vec::new(),
+            settings: Arc::new(LiveSettings::new(settings)),
+            trust: Trust::new(None),
+            reports: Arc::default(),
+            keys: None,
+            headroom: Arc::new(NodeHeadroom::new(shards)),
+            traces: Arc::default(),
+            directory: Arc::default(),
+            led: Arc::new(LedGroups::new(incarnation)),
+            inboxes: (0..shards).map(|_| Inbox::default()).collect(),
+            servers: Arc::default(),
+        }
+    }
+
+    /// For simulations: the node loads no users and no security settings, as if there were none.
+    #[must_use]
+    pub fn without_users(self) -> NodeState {
+        NodeState { directory: Arc::new(Directory::empty()), ..self }
+    }
+}
+
+/// The confirmed servers, shared by a node's shards.
+#[derive(Default)]
+pub(crate) struct ConfirmedServers(Mutex<Vec<ShardAddr>>);
+
+impl ConfirmedServers {
+    pub fn lock(&self) -> MutexGuard<'_, Vec<ShardAddr>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
