@@ -18,7 +18,7 @@ mod layers;
 
 use crate::error::BenchError;
 use crate::harness::{DataDirectory, multi_process, temporary_directory, with_cluster};
-use crate::report::Aim;
+use crate::report::Goal;
 use crate::target::{AccessArguments, Address};
 use clap::Args;
 use evenkeel_load::Kind;
@@ -82,7 +82,7 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
     println!("double echo: the two requests of a get whose core serves no metadata: item and route lookup");
     println!("own p99: what a layer adds to the p99 of the layers below it");
     println!("client, servers: CPU time per operation");
-    aims(&puts, &gets).iter().for_each(|aim| println!("{aim}"));
+    goals(&puts, &gets).iter().for_each(|aim| println!("{aim}"));
     Ok(())
 }
 
@@ -165,23 +165,23 @@ impl fmt::Display for Budget {
 }
 
 /// The native client's performance goals, where measured.
-fn aims(puts: &Budget, gets: &Budget) -> Vec<Aim> {
-    let mut aims = Vec::new();
+fn goals(puts: &Budget, gets: &Budget) -> Vec<Goal> {
+    let mut goals = Vec::new();
     if let Some(put) = puts.client_layers.first()
         && let Some((client, servers)) = put.client_us.zip(put.servers_us)
     {
         let name = format!("{}, put: CPU time / that of the servers, at most", put.name);
-        aims.push(Aim::at_most(name, client / servers, CLIENT_TO_SERVERS_MAX));
+        goals.push(Goal::at_most(name, client / servers, CLIENT_TO_SERVERS_MAX));
     }
     // A get includes a route lookup, so its baseline is the double echo.
-    let Some((get, echo)) = gets.client_layers.first().zip(gets.cores.last()) else { return aims };
+    let Some((get, echo)) = gets.client_layers.first().zip(gets.cores.last()) else { return goals };
     let name = format!("{}, get: p99.9 / that of the double echo, at most", get.name);
-    aims.push(Aim::at_most(name, get.p999_us / echo.p999_us, GETS_TO_ECHO_MAX));
+    goals.push(Goal::at_most(name, get.p999_us / echo.p999_us, GETS_TO_ECHO_MAX));
     if let Some((client, echoing)) = get.client_us.zip(echo.client_us) {
         let name = format!("{}, get: CPU time / that of the double echo's client, at most", get.name);
-        aims.push(Aim::at_most(name, client / echoing, 1.0));
+        goals.push(Goal::at_most(name, client / echoing, 1.0));
     }
-    aims
+    goals
 }
 
 #[cfg(test)]
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn each_depth_is_charged_with_what_it_adds() {
+    fn each_layer_is_charged_its_own_latency() {
         let own = |kind| budget(kind).rows().iter().map(|(_, own)| *own).collect::<Vec<f64>>();
         assert_eq!(own(Kind::Put), [100.0, 20.0, 80.0, 300.0, 150.0]);
         assert_eq!(own(Kind::Get), [100.0, 120.0, 80.0, 20.0, 300.0, 150.0]);
@@ -215,9 +215,9 @@ mod tests {
     }
 
     #[test]
-    fn aims_are_about_the_native_client_and_the_double_echo() {
+    fn goals_cover_the_native_client_and_the_double_echo() {
         let measured: Vec<f64> =
-            aims(&budget(Kind::Put), &budget(Kind::Get)).iter().map(|aim| aim.measured).collect();
+            goals(&budget(Kind::Put), &budget(Kind::Get)).iter().map(|aim| aim.measured).collect();
         assert_eq!(measured, [0.25, 5.0, 5.0]);
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 const SMALL_BYTES: usize = 4 << 10;
 const LARGE_BYTES: usize = 64 << 10;
 /// Size of the file to read; larger than a device's cache.
-const READ_FROM_BYTES: u64 = 256 << 20;
+const READ_FILE_BYTES: u64 = 256 << 20;
 const READERS: u64 = 32;
 const MIB: f64 = 1024.0 * 1024.0;
 /// 1 KiB puts per large WAL frame, including headers.
@@ -44,7 +44,7 @@ pub fn run(arguments: &DiskArguments) -> Result<(), BenchError> {
     arguments.json.iter().try_for_each(|file| results::check(file))?;
     let directory = arguments.data.create()?;
     let lasts = Duration::from_secs_f64(arguments.seconds);
-    let report = Report::measure(directory.path(), lasts, READ_FROM_BYTES)?;
+    let report = Report::measure(directory.path(), lasts, READ_FILE_BYTES)?;
     print!("{report}");
     arguments.json.iter().try_for_each(|file| results::write_json(file, &report))
 }
@@ -98,7 +98,7 @@ impl Report {
         let (small, strategy) = baseline::measure(log(), SMALL_BYTES, UNPACED, lasts, None)?;
         let (large, _) = baseline::measure(log(), LARGE_BYTES, UNPACED, lasts, Some(strategy))?;
         let (write, flush) = baseline::measure_parts(log(), lasts)?;
-        let blocks = Blocks::make(&directory.join("blocks"), read_from_bytes)?;
+        let blocks = Blocks::create(&directory.join("blocks"), read_from_bytes)?;
         Ok(Report {
             sync_strategy: format!("{strategy:?}"),
             small_append: Row::of("durable append", Some(SMALL_BYTES), small)?,
@@ -163,7 +163,7 @@ mod tests {
     use crate::harness::temporary_directory;
 
     #[test]
-    fn a_disk_is_measured_and_the_report_says_what_follows() {
+    fn a_disk_is_measured_and_reported() {
         let directory = temporary_directory(None).unwrap();
         let mut report = Report::measure(directory.path(), Duration::from_millis(50), 1 << 20).unwrap();
         for row in report.rows() {

@@ -27,7 +27,7 @@ const PHASE: &str = "echo";
 /// Bytes of a request's body, about the size of a get.
 pub const REQUEST_BYTES: usize = 128;
 /// Response body size, about that of an item.
-pub const ANSWER_BYTES: usize = 1024;
+pub const RESPONSE_BYTES: usize = 1024;
 /// Size of a lookup response: a table row, a partition and three node addresses.
 pub const LOOKUP_RESPONSE_BYTES: usize = 640;
 /// The same as in the native client.
@@ -53,29 +53,29 @@ impl Pem {
 /// An echo server on one core, and its client configuration.
 pub struct Echo {
     address: SocketAddr,
-    answer_bytes: usize,
+    reply_bytes: usize,
     stop: oneshot::Sender<()>,
     core: CoreHandle<Result<(), String>>,
     client: quinn::ClientConfig,
 }
 
 impl Echo {
-    /// Starts the core, with response bodies of `answer_bytes`. Creates certificates in `directory`.
+    /// Starts the core, with response bodies of `reply_bytes`. Creates certificates in `directory`.
     ///
     /// # Errors
     /// The core could not be started.
-    pub fn start(directory: &Path, answer_bytes: usize) -> Result<Echo, BenchError> {
-        certificates::make(directory, 1)?;
+    pub fn start(directory: &Path, reply_bytes: usize) -> Result<Echo, BenchError> {
+        certificates::create(directory, 1)?;
         let server = endpoint_config(&Pem::load(certificates::files(directory, &certificates::node(1)))?)?;
         let client = client_config(&Pem::load(certificates::files(directory, "client"))?)?;
         let (stop, stopped) = oneshot::channel();
         let (bound, address) = mpsc::channel();
         let config = CoreConfig::new("bench-echo");
-        let handler = EchoHandler { body_bytes: answer_bytes };
+        let handler = EchoHandler { body_bytes: reply_bytes };
         let run = move |core: Core| serve(core, server, handler, bound, stopped);
         let core = run_core(config, run).phase(PHASE)?;
         match address.recv() {
-            Ok(address) => Ok(Echo { address, answer_bytes, stop, core, client }),
+            Ok(address) => Ok(Echo { address, reply_bytes, stop, core, client }),
             // The sender is gone because the core ended; its result says why.
             Err(_) => {
                 let ended = core.join().phase(PHASE)?;
@@ -87,7 +87,7 @@ impl Echo {
 
     /// The core as the target of a load.
     pub fn target(&self) -> Echoes {
-        Echoes { address: self.address, answer_bytes: self.answer_bytes, client: self.client.clone() }
+        Echoes { address: self.address, reply_bytes: self.reply_bytes, client: self.client.clone() }
     }
 
     /// Measures echoes, this many in flight.
@@ -98,7 +98,7 @@ impl Echo {
         block_on(async {
             let endpoint = client_endpoint().phase(PHASE)?;
             let (connection, send, receive) = self.target().open_stream(&endpoint).await.phase(PHASE)?;
-            let measured = Requester::new(send, receive, self.answer_bytes).run(in_flight, lasts).await;
+            let measured = Requester::new(send, receive, self.reply_bytes).run(in_flight, lasts).await;
             connection.close(VarInt::from_u32(0), b"");
             endpoint.wait_idle().await;
             Ok(measured)
@@ -161,7 +161,7 @@ async fn serve(
 struct Requester {
     send: SendStream,
     receive: RecvStream,
-    answer_bytes: usize,
+    reply_bytes: usize,
     tally: Tally,
     /// The ids of the requests in flight, and when they were sent.
     sent: VecDeque<(u64, Instant)>,
@@ -169,8 +169,8 @@ struct Requester {
 }
 
 impl Requester {
-    fn new(send: SendStream, receive: RecvStream, answer_bytes: usize) -> Requester {
-        Requester { send, receive, answer_bytes, tally: Tally::default(), sent: VecDeque::new(), next_id: 1 }
+    fn new(send: SendStream, receive: RecvStream, reply_bytes: usize) -> Requester {
+        Requester { send, receive, reply_bytes, tally: Tally::default(), sent: VecDeque::new(), next_id: 1 }
     }
 
     async fn run(mut self, in_flight: u64, lasts: Duration) -> PhaseResult {
@@ -188,7 +188,7 @@ impl Requester {
         let mut decoder = FrameDecoder::default();
         let mut chunks: [Bytes; CHUNKS_PER_READ] = std::array::from_fn(|_| Bytes::new());
         let mut frames = Vec::new();
-        self.ask(in_flight).await?;
+        self.send_request(in_flight).await?;
         while !self.sent.is_empty() {
             let read = self.receive.read_chunks(&mut chunks).await.map_err(|error| error.to_string())?;
             let count = read.ok_or("the stream ended")?;
@@ -196,18 +196,18 @@ impl Requester {
                 let cut = decoder.push(std::mem::take(chunk), |frame| frames.push(frame));
                 cut.map_err(|error| error.to_string())?;
             }
-            let answered = frames.len() as u64;
+            let on_response = frames.len() as u64;
             for frame in frames.drain(..) {
-                self.answered(frame)?;
+                self.on_response(frame)?;
             }
             if Instant::now() < until {
-                self.ask(answered).await?;
+                self.send_request(on_response).await?;
             }
         }
         Ok(())
     }
 
-    async fn ask(&mut self, count: u64) -> Result<(), String> {
+    async fn send_request(&mut self, count: u64) -> Result<(), String> {
         if count == 0 {
             return Ok(());
         }
@@ -224,10 +224,10 @@ impl Requester {
         self.send.write_all(&requests).await.map_err(|error| error.to_string())
     }
 
-    fn answered(&mut self, bytes: Bytes) -> Result<(), String> {
+    fn on_response(&mut self, bytes: Bytes) -> Result<(), String> {
         let frame = frame::open(bytes).map_err(|error| error.to_string())?;
         let (id, began) = self.sent.pop_front().ok_or("response without a request")?;
-        if frame.header.request_id == id && frame.body.len() == self.answer_bytes {
+        if frame.header.request_id == id && frame.body.len() == self.reply_bytes {
             self.tally.success(began);
         } else {
             self.tally.wrong(format_args!("request {id}: {:?}", frame.header));

@@ -30,7 +30,7 @@ const WRITERS: usize = 8;
 const BEFORE: Duration = Duration::from_secs(3);
 const AFTER: Duration = Duration::from_secs(7);
 /// Writes are counted in intervals of this length.
-const TURN: Duration = Duration::from_millis(100);
+const BUCKET: Duration = Duration::from_millis(100);
 
 /// Runs the benchmark, prints the gap, and writes the plot if requested.
 pub fn run(arguments: &FailoverArguments) -> Result<(), BenchError> {
@@ -118,7 +118,7 @@ pub(crate) async fn until_healthy(client: &Client) -> Result<PartitionDescriptio
 }
 
 fn draw(file: &Path, signal: Signal, successes: &[Success], gap: Gap) -> Result<(), BenchError> {
-    let steps = pace::steps(successes, TURN, BEFORE + AFTER);
+    let steps = pace::steps(successes, BUCKET, BEFORE + AFTER);
     let series = |name: &str, points| [Series { name: name.to_owned(), points }];
     let (rates, slowest) = (series("writes", steps.rates), series("slowest", steps.slowest));
     let marks =

@@ -69,9 +69,9 @@ pub(crate) fn temporary_directory(parent: Option<&Path>) -> Result<TempDir, Benc
             .filter(|system| !evenkeel_node::is_memory_backed(system))
             .unwrap_or_else(|| PathBuf::from(".")),
     };
-    let made = fs::create_dir_all(&parent)
+    let created = fs::create_dir_all(&parent)
         .and_then(|()| tempfile::Builder::new().prefix("evenkeel-bench-").tempdir_in(&parent));
-    made.map_err(|source| BenchError::Directory { path: parent, source })
+    created.map_err(|source| BenchError::Directory { path: parent, source })
 }
 
 /// A cluster whose nodes and routers are separate processes.

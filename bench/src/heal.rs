@@ -41,7 +41,7 @@ const ITEMS_PER_PARTITION_MIN: f64 = 50.0;
 /// Observation time after the last replica is rebuilt.
 const AFTER: Duration = Duration::from_secs(5);
 /// Time limit of a run.
-const LASTS_MAX: Duration = Duration::from_secs(29 * 60);
+const DURATION_MAX: Duration = Duration::from_secs(29 * 60);
 
 const QUICK_PARTITIONS: u32 = 30;
 const QUICK_GIGABYTES: f64 = 0.05;
@@ -143,7 +143,7 @@ impl Plan {
 async fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchError> {
     let config = native::config(&cluster.client_file())?;
     let began = Instant::now();
-    let ends = began + LASTS_MAX;
+    let ends = began + DURATION_MAX;
     let prepared = Traffic::prepare(config.clone(), plan.partitions, plan.items);
     let traffic = timeout_at(ends.into(), prepared).await.phase("putting all items")??;
     println!("{} items put in {:.0} s", plan.items, began.elapsed().as_secs_f64());
@@ -169,7 +169,7 @@ async fn measure(cluster: &LocalCluster, plan: &Plan) -> Result<Report, BenchErr
     let began = Instant::now();
     let mut run = watched(began)?;
     let (losses, recording) =
-        traffic.experiment().at_rate(per_second, began, run.lose_nodes()).await.phase(PHASE)?;
+        traffic.experiment().at_rate(per_second, began, run.kill_nodes()).await.phase(PHASE)?;
     traffic.close().await;
     let (healthy, losses) = losses?;
     let seen = Observations {
@@ -192,14 +192,14 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Returns when the cluster was first healthy, and the losses that followed.
-    async fn lose_nodes(&mut self) -> Result<(Duration, Vec<Loss>), BenchError> {
+    async fn kill_nodes(&mut self) -> Result<(Duration, Vec<Loss>), BenchError> {
         self.until_healthy().await?;
         self.keep_polling(self.plan.settling).await?;
         let healthy = self.began.elapsed();
         self.keep_polling(self.plan.before).await?;
         let mut losses = Vec::new();
         for &node in self.plan.lost {
-            let loss = self.lose(node).await?;
+            let loss = self.kill_node(node).await?;
             losses.push(loss);
             if loss.copies_after_seconds.is_none() {
                 // Another loss would leave some partitions with one replica and no quorum.
@@ -225,14 +225,14 @@ impl Run<'_> {
     }
 
     /// Kills a node permanently and waits for the cluster to heal.
-    async fn lose(&mut self, node: u32) -> Result<Loss, BenchError> {
+    async fn kill_node(&mut self, node: u32) -> Result<Loss, BenchError> {
         let (at, max_wait) = (self.began.elapsed(), self.plan.max_wait);
-        self.cluster.keep_away(node);
+        self.cluster.keep_down(node);
         let pid_file = self.cluster.pid_file(node);
         // On another thread, to avoid stalling the load.
         spawn_blocking(move || send("KILL", &pid_file)).await.phase(PHASE)??;
-        let (killed_at, until) = (self.began + at, self.moment(at + max_wait));
-        let recovery = self.samples.follow(NodeLoss { node: NodeId(node), at: killed_at, until }).await?;
+        let (killed_at, until) = (self.began + at, self.instant(at + max_wait));
+        let recovery = self.samples.track(NodeLoss { node: NodeId(node), at: killed_at, until }).await?;
         let copies = self.until(at, max_wait, Groups::are_healthy).await?;
         Ok(Loss {
             node,
@@ -244,7 +244,7 @@ impl Run<'_> {
     }
 
     /// The instant `after` the start, capped at the run's deadline.
-    fn moment(&self, after: Duration) -> Instant {
+    fn instant(&self, after: Duration) -> Instant {
         (self.began + after).min(self.ends)
     }
 
@@ -255,7 +255,7 @@ impl Run<'_> {
         max_wait: Duration,
         is_wanted: impl Fn(&Groups) -> bool,
     ) -> Result<Option<Duration>, BenchError> {
-        while let Some(sample) = self.samples.next(self.moment(since + max_wait)).await? {
+        while let Some(sample) = self.samples.next(self.instant(since + max_wait)).await? {
             if sample.begun >= since && is_wanted(&sample.groups) {
                 return Ok(Some(sample.ended));
             }

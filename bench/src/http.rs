@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 
 const PHASE: &str = "http";
 /// Response buffer capacity.
-const ANSWER_BYTES: usize = 4096;
+const RESPONSE_BYTES: usize = 4096;
 const STATUS_OK: &[u8] = b"HTTP/1.1 200 ";
 const HEAD_END: &[u8] = b"\r\n\r\n";
 
@@ -50,8 +50,8 @@ pub async fn slots(
             operation,
             numbers: Numbers::of(slot, connections),
             request: request(address, operation),
-            expected: Template::new(items::got_body().into_bytes()),
-            answer: Vec::with_capacity(ANSWER_BYTES),
+            expected: Template::new(items::get_response().into_bytes()),
+            answer: Vec::with_capacity(RESPONSE_BYTES),
             versions: Arc::clone(versions),
         });
     }
@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_cut_by_their_length() {
+    fn responses_are_framed_by_content_length() {
         let whole = b"HTTP/1.1 200 OK\r\nA: b\r\nContent-Length: 2\r\n\r\n{}";
         let body_at = whole.len() - 2;
         assert_eq!(parse(whole).unwrap(), Some((Answer { is_ok: true, body_at }, whole.len())));

@@ -10,7 +10,7 @@ use crate::error::{BenchError, InPhase};
 use crate::harness::{block_on, check_span, multi_process, with_cluster};
 use crate::native;
 use crate::program::processor_time;
-use crate::report::Aim;
+use crate::report::Goal;
 use crate::tables;
 use evenkeel_client::Client;
 use evenkeel_local::{LocalCluster, LocalConfig};
@@ -23,10 +23,10 @@ const NODES: u16 = 3;
 /// Table name prefix.
 const TABLES: &str = "idle";
 /// Settling time before a measurement.
-const CALM: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// Goals for 10,000 groups, in percent of a core and MiB; scaled for other group counts.
-const AIMED_AT_GROUPS: f64 = 10_000.0;
+const GOAL_GROUPS: f64 = 10_000.0;
 const CORE_PERCENT_MAX: f64 = 1.0;
 const MEMORY_MIB_MAX: f64 = 10.0;
 
@@ -34,7 +34,7 @@ const MEMORY_MIB_MAX: f64 = 10.0;
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct IdleCounters {
     /// Mean CPU time per node, in seconds.
-    processor_s: f64,
+    cpu_s: f64,
     /// Anonymous memory per node, in MiB; never a rate.
     memory_mib: f64,
     /// Datagrams sent on this machine.
@@ -70,7 +70,7 @@ fn measure(
         let before = watch(&pids, arguments.seconds).await?;
         let count = arguments.groups.div_ceil(each);
         let began = Instant::now();
-        tables::make(&client, TABLES, 1..count + 1).await?;
+        tables::create(&client, TABLES, 1..count + 1).await?;
         println!("{} groups created in {:.1} s", count * each, began.elapsed().as_secs_f64());
         client.close().await;
         Ok((count * each, before, watch(&pids, arguments.seconds).await?))
@@ -79,12 +79,12 @@ fn measure(
 
 /// Samples the cluster over `seconds` and returns per-second rates.
 async fn watch(pids: &[PathBuf], seconds: f64) -> Result<IdleCounters, BenchError> {
-    tokio::time::sleep(CALM).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let (began, before) = (Instant::now(), sample(pids)?);
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
     let (lasted, after) = (began.elapsed().as_secs_f64(), sample(pids)?);
     Ok(IdleCounters {
-        processor_s: (after.processor_s - before.processor_s) / lasted,
+        cpu_s: (after.cpu_s - before.cpu_s) / lasted,
         memory_mib: after.memory_mib,
         datagrams: (after.datagrams - before.datagrams) / lasted,
         bytes: (after.bytes - before.bytes) / lasted,
@@ -92,14 +92,14 @@ async fn watch(pids: &[PathBuf], seconds: f64) -> Result<IdleCounters, BenchErro
 }
 
 fn sample(pids: &[PathBuf]) -> Result<IdleCounters, BenchError> {
-    let (processor_s, mut memory_mib) = (processor_time(pids).ok_or_else(unknown)?.as_secs_f64(), 0.0);
+    let (cpu_s, mut memory_mib) = (processor_time(pids).ok_or_else(unknown)?.as_secs_f64(), 0.0);
     for pid_file in pids {
         let process = Path::new("/proc").join(read(pid_file)?.trim());
         memory_mib += anonymous_mib(&read(&process.join("status"))?).ok_or_else(unknown)?;
     }
     let nodes = pids.len() as f64;
     Ok(IdleCounters {
-        processor_s: processor_s / nodes,
+        cpu_s: cpu_s / nodes,
         memory_mib: memory_mib / nodes,
         datagrams: datagrams(&read(Path::new("/proc/net/snmp"))?).ok_or_else(unknown)?,
         bytes: loopback_bytes(&read(Path::new("/proc/net/dev"))?).ok_or_else(unknown)?,
@@ -137,15 +137,15 @@ fn loopback_bytes(dev: &str) -> Option<f64> {
 fn print(groups: u32, before: IdleCounters, after: IdleCounters) {
     println!("{:<34} {:>12} {:>12} {:>12} {:>12}", "", "% of a core", "memory MiB", "messages/s", "KiB/s");
     for (name, seen) in [("per node, baseline", before), ("per node, with groups", after)] {
-        let (percent, nodes) = (100.0 * seen.processor_s, f64::from(NODES));
+        let (percent, nodes) = (100.0 * seen.cpu_s, f64::from(NODES));
         let (messages, kib) = (seen.datagrams / nodes, seen.bytes / nodes / 1024.0);
         println!("{name:<34} {percent:>12.2} {:>12.1} {messages:>12.1} {kib:>12.1}", seen.memory_mib);
     }
-    let scale = f64::from(groups) / AIMED_AT_GROUPS;
+    let scale = f64::from(groups) / GOAL_GROUPS;
     let cost = |name: &str, measured: f64, aim: f64| {
-        Aim::at_most(format!("{groups} idle groups, {name} of a node, at most"), measured, aim * scale)
+        Goal::at_most(format!("{groups} idle groups, {name} of a node, at most"), measured, aim * scale)
     };
-    let percent = 100.0 * (after.processor_s - before.processor_s);
+    let percent = 100.0 * (after.cpu_s - before.cpu_s);
     let mib = after.memory_mib - before.memory_mib;
     for aim in [cost("% of a core", percent, CORE_PERCENT_MAX), cost("MiB", mib, MEMORY_MIB_MAX)] {
         println!("{aim}");

@@ -53,7 +53,7 @@ pub fn get_body(table: &str) -> String {
 }
 
 /// A GetItem response body with placeholders.
-pub fn got_body() -> String {
+pub fn get_response() -> String {
     format!(r#"{{"Item":{}}}"#, json_item())
 }
 
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(view.header().item_bytes as usize, ITEM_BYTES);
         let larger = encoded_item_of(4_000).fill(42, 7).to_vec();
         assert_eq!(ItemView::check(&larger).unwrap().header().item_bytes, 4_000);
-        for body in [put_body(), got_body(), get_body(TABLE)] {
+        for body in [put_body(), get_response(), get_body(TABLE)] {
             let mut template = Template::new(body.into_bytes());
             let text = String::from_utf8(template.fill(1, 2).to_vec()).unwrap();
             assert!(text.contains("0000000001") && !text.contains(NUMBER_MARK), "{text}");

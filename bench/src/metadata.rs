@@ -57,7 +57,7 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
     let MetadataArguments { data, quick, .. } = arguments;
     let directory = data.create()?;
     let maps = map::measure(*quick);
-    let (quic, news) = beside_servers(&directory.path().join("servers"), *quick)?;
+    let (quic, news) = with_servers(&directory.path().join("servers"), *quick)?;
     let flush = flush::measure(&directory.path().join("flush"), *quick)?;
     let against = arguments.against.as_deref();
     let price = against.map(|against| overhead::measure(against, data)).transpose()?;
@@ -71,7 +71,7 @@ pub fn run(arguments: &MetadataArguments) -> Result<(), BenchError> {
 }
 
 /// Measurements on a cluster with dedicated metadata server processes.
-fn beside_servers(
+fn with_servers(
     data: &Path,
     is_quick: bool,
 ) -> Result<(quic::Figures, propagation::PropagationTimes), BenchError> {

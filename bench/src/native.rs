@@ -21,7 +21,7 @@ use std::time::Duration;
 
 const PHASE: &str = "native client";
 /// Timeout of the index backfill.
-const INDEXED_WITHIN: Duration = Duration::from_secs(120);
+const BACKFILL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The operation to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,16 +123,16 @@ pub fn add_index(config: &ClientConfig) -> Result<(), BenchError> {
         projection: Projection::All,
     };
     let index = Some(IndexChange::Create(index.encode()));
-    let duties = FeaturesChange { index, ..FeaturesChange::default() };
+    let features = FeaturesChange { index, ..FeaturesChange::default() };
     let (table, settings) = (TableChange::default(), SettingsChange::default());
     with_client(config, async |client| {
-        let changed = client.update_full_table(items::TABLE, table, settings, duties).await;
+        let changed = client.update_full_table(items::TABLE, table, settings, features).await;
         changed.phase(PHASE)?;
         let is_whole = |row: &TableRow| {
             let mut indexes = row.duties.global.iter();
             indexes.next().is_some_and(|index| index.status == IndexStatus::Active)
         };
-        tables::wait_until(client, items::TABLE, INDEXED_WITHIN, is_whole).await
+        tables::wait_until(client, items::TABLE, BACKFILL_TIMEOUT, is_whole).await
     })
 }
 

@@ -81,8 +81,8 @@ impl Output {
     }
 
     /// Whether any result has been recorded.
-    pub fn has_begun(&self) -> bool {
-        self.summary.has_begun()
+    pub fn has_started(&self) -> bool {
+        self.summary.has_started()
     }
 
     /// Records an interval. Must be called as soon as it ends.
@@ -118,7 +118,7 @@ impl Output {
         let OutputArguments { json, html, plot, .. } = &self.arguments;
         let json = json.iter().try_for_each(|file| results.write(file));
         let html = html.iter().try_for_each(|file| results::write(file, &html::page(&results)?));
-        let plot = plot.iter().try_for_each(|file| results::write(file, &html::picture(&results)?));
+        let plot = plot.iter().try_for_each(|file| results::write(file, &html::latency_plot(&results)?));
         // After the files, because printing panics if stdout goes to a full disk.
         print!("{results}");
         json.and(html).and(plot)?;
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_told_to_all_files_and_its_warm_up_is_not_in_the_log() {
+    fn a_run_writes_all_files_and_the_log_omits_the_warm_up() {
         let directory = tempfile::tempdir().unwrap();
         let file = |name: &str| Some(directory.path().join(name));
         let arguments = OutputArguments {

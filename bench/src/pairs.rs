@@ -18,7 +18,7 @@ const PHASE: &str = "pairs";
 pub const PAIRS: usize = 15;
 /// Ratios trimmed from each end. The rest span a 96 % confidence interval of the median, by the sign test (at most
 /// three heads in 15 tosses).
-const LEFT_OUT: usize = 3;
+const TRIMMED: usize = 3;
 /// The turns that each side has in a pair, and how long one lasts.
 const TURNS: usize = 20;
 const TURN: Duration = Duration::from_millis(150);
@@ -152,7 +152,7 @@ impl Comparison {
     pub fn of(figures: &[(f64, f64)]) -> Comparison {
         let mut ratios: Vec<f64> = figures.iter().map(|(before, now)| now / before).collect();
         ratios.sort_by(f64::total_cmp);
-        let (low, high) = (ratios[LEFT_OUT], ratios[ratios.len() - 1 - LEFT_OUT]);
+        let (low, high) = (ratios[TRIMMED], ratios[ratios.len() - 1 - TRIMMED]);
         let middle = |figures: Vec<f64>| median(figures).unwrap_or_default();
         let (before, now): (Vec<f64>, Vec<f64>) = figures.iter().copied().unzip();
         Comparison { before: middle(before), now: middle(now), ratio: middle(ratios), low, high }
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_is_certain_but_for_three_pairs_at_either_end() {
+    fn confidence_bounds_trim_three_pairs_at_each_end() {
         // Ratios from 0.93 to 1.07.
         let figures: Vec<(f64, f64)> = (0..PAIRS).map(|pair| (100.0, 93.0 + pair as f64)).collect();
         let expected = Comparison { before: 100.0, now: 100.0, ratio: 1.0, low: 0.96, high: 1.04 };

@@ -16,7 +16,7 @@ const PHASE: &str = "program";
 /// The ready line's prefix, followed by the address.
 const READY: &str = "ready: http://";
 /// Graceful shutdown timeout, and its poll interval.
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, stopped on drop.
@@ -62,8 +62,8 @@ impl Cluster {
             Some(address) => Ok(Cluster { address, data: data.to_owned(), _running: running }),
             None => {
                 drop(running);
-                let said = fs::read_to_string(&log).unwrap_or_default();
-                let reason = format!("{} dev did not start: {line}{}", program.display(), said.trim());
+                let stderr = fs::read_to_string(&log).unwrap_or_default();
+                let reason = format!("{} dev did not start: {line}{}", program.display(), stderr.trim());
                 Err(BenchError::Phase { phase: PHASE, reason })
             }
         }
@@ -111,7 +111,7 @@ impl Drop for RunningProcess {
         let _ = Command::new("kill").arg(self.0.id().to_string()).stderr(Stdio::null()).status();
         let began = Instant::now();
         while matches!(self.0.try_wait(), Ok(None)) {
-            if began.elapsed() > STOPPED_WITHIN {
+            if began.elapsed() > STOP_TIMEOUT {
                 let _ = self.0.kill();
             }
             sleep(POLL_INTERVAL);
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_runs_no_cluster_is_named_with_what_it_said() {
+    fn a_failed_start_reports_the_program_and_its_output() {
         let directory = tempfile::tempdir().unwrap();
         let start = |program: &str| {
             let started = Cluster::start(Path::new(program), &directory.path().join("a"), &[]);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn processor_time_is_that_of_the_processes() {
+    fn cpu_time_covers_the_processes() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), format!("{}\n", std::process::id())).unwrap();
         assert!(processor_time(&[file.path().to_owned()]).is_some());

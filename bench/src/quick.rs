@@ -5,7 +5,7 @@
 
 use crate::arguments::QuickArguments;
 use crate::baseline::UNPACED;
-use crate::echo::{ANSWER_BYTES, Echo};
+use crate::echo::{Echo, RESPONSE_BYTES};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{check_span, temporary_directory, with_cluster};
 use crate::load::RunLength;
@@ -112,7 +112,7 @@ fn measure(
 ) -> Result<(Vec<Vec<PhaseResult>>, SyncStrategy), BenchError> {
     let table = Preloaded::create(&cluster.client_file())?;
     let after_pause = Preloaded { pause: PAUSE, ..table.clone() };
-    let echo = Echo::start(&directory.join("echo"), ANSWER_BYTES)?;
+    let echo = Echo::start(&directory.join("echo"), RESPONSE_BYTES)?;
     // The self-test of the first phase chooses the strategy for all others.
     let mut strategy = None;
     let mut append = |frame_bytes, per_second| {
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn aims_are_about_the_rows_they_name() {
+    fn goals_use_the_rows_they_name() {
         let rows = PHASES.map(|phase| Row::new(phase.name, phase.in_flight, &[]));
         assert_eq!(aims(&rows).len(), 6);
     }

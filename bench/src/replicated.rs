@@ -15,7 +15,7 @@ use crate::harness::{check_span, multi_process, with_client, with_cluster};
 use crate::load::RunLength;
 use crate::native::{Access, Preloaded};
 use crate::pace;
-use crate::report::{Aim, Row, median};
+use crate::report::{Goal, Row, median};
 use crate::tally::PhaseResult;
 use evenkeel_client::ClientConfig;
 use evenkeel_load::exchange::{self, Load, System};
@@ -108,20 +108,20 @@ struct Ratio {
     other: Work,
     figure: fn(&PhaseResult) -> f64,
     /// The goal's direction and bound.
-    aim: fn(String, f64, f64) -> Aim,
+    goal: fn(String, f64, f64) -> Goal,
     bound: f64,
 }
 
 const fn p50_ratio(name: &'static str, in_flight: u32, other: Work, bound: f64) -> Ratio {
-    Ratio { name, in_flight, other, figure: |measured| measured.p50_us, aim: Aim::at_most, bound }
+    Ratio { name, in_flight, other, figure: |measured| measured.p50_us, goal: Goal::at_most, bound }
 }
 
 const fn p99_ratio(name: &'static str, in_flight: u32, other: Work, bound: f64) -> Ratio {
-    Ratio { name, in_flight, other, figure: |measured| measured.p99_us, aim: Aim::at_most, bound }
+    Ratio { name, in_flight, other, figure: |measured| measured.p99_us, goal: Goal::at_most, bound }
 }
 
 const fn throughput_ratio(name: &'static str, in_flight: u32, other: Work, bound: f64) -> Ratio {
-    Ratio { name, in_flight, other, figure: |measured| measured.per_second, aim: Aim::at_least, bound }
+    Ratio { name, in_flight, other, figure: |measured| measured.per_second, goal: Goal::at_least, bound }
 }
 
 const RATIOS: [Ratio; 8] = [
@@ -138,13 +138,13 @@ const RATIOS: [Ratio; 8] = [
 impl Ratio {
     /// The median of the per-round ratios; `None` if the other configuration was not measured.
     fn of(&self, measured: &[Vec<PhaseResult>]) -> Option<f64> {
-        let rounds = |work| measured[place(work, self.in_flight)].iter().map(self.figure);
+        let rounds = |work| measured[index(work, self.in_flight)].iter().map(self.figure);
         median(rounds(THREE_PUT).zip(rounds(self.other)).map(|(ours, theirs)| ours / theirs).collect())
     }
 }
 
 /// The index of this phase.
-fn place(work: Work, in_flight: u32) -> usize {
+fn index(work: Work, in_flight: u32) -> usize {
     let found = PHASES.iter().position(|phase| phase.work == work && phase.in_flight == in_flight);
     found.expect("ratios are of phases there are")
 }
@@ -287,7 +287,7 @@ fn print(Figures { measured, others, gaps }: &Figures) {
     print_gaps(gaps);
     for ratio in RATIOS {
         match ratio.of(measured) {
-            Some(found) => println!("{}", (ratio.aim)(ratio.name.to_owned(), found, ratio.bound)),
+            Some(found) => println!("{}", (ratio.goal)(ratio.name.to_owned(), found, ratio.bound)),
             None => println!("{}: {:.2}, NOT RUN", ratio.name, ratio.bound),
         }
     }
@@ -313,7 +313,7 @@ fn print_gaps(gaps: &Gaps) {
         let all: Vec<String> = gaps.iter().map(|gap| format!("{gap:.0}")).collect();
         println!("gap after {name} of a leader, ms: median {median:.0} ({})", all.join(" "));
         let worst = gaps.iter().copied().fold(0.0, f64::max);
-        println!("{}", Aim::at_most(format!("longest gap after {name}, ms, at most"), worst, bound));
+        println!("{}", Goal::at_most(format!("longest gap after {name}, ms, at most"), worst, bound));
     }
 }
 
@@ -331,14 +331,14 @@ mod tests {
     }
 
     #[test]
-    fn every_ratio_is_of_phases_there_are_and_its_name_tells_them() {
+    fn every_ratio_names_existing_phases() {
         for ratio in &RATIOS {
             for work in [THREE_PUT, ratio.other] {
-                let phase = &PHASES[place(work, ratio.in_flight)];
+                let phase = &PHASES[index(work, ratio.in_flight)];
                 assert!(phase.name.ends_with("put, 1 KiB"), "{}", phase.name);
             }
             assert!(ratio.name.contains(&format!("at {} in flight", ratio.in_flight)), "{}", ratio.name);
-            let is_met = |measured| (ratio.aim)(ratio.name.to_owned(), measured, ratio.bound).met;
+            let is_met = |measured| (ratio.goal)(ratio.name.to_owned(), measured, ratio.bound).met;
             assert_eq!(is_met(ratio.bound + 1.0), ratio.name.ends_with("at least"));
             assert_eq!(is_met(ratio.bound - 0.1), ratio.name.ends_with("at most"));
         }
@@ -349,9 +349,9 @@ mod tests {
         let round =
             |p50_us: f64| PhaseResult { p50_us, ..Tally::default().measure(Duration::from_secs(1), None) };
         let mut measured: Vec<Vec<PhaseResult>> = PHASES.iter().map(|_| Vec::new()).collect();
-        measured[place(THREE_PUT, 1)] = [10.0, 90.0, 20.0].map(round).into();
+        measured[index(THREE_PUT, 1)] = [10.0, 90.0, 20.0].map(round).into();
         assert_eq!(RATIOS[1].of(&measured), None);
-        measured[place(ETCD, 1)] = [20.0, 100.0, 100.0].map(round).into();
+        measured[index(ETCD, 1)] = [20.0, 100.0, 100.0].map(round).into();
         assert_eq!(RATIOS[1].of(&measured), Some(0.5));
     }
 }

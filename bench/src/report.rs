@@ -71,7 +71,7 @@ pub(crate) fn median(mut figures: Vec<f64>) -> Option<f64> {
 
 /// A performance goal and its measured value.
 #[derive(Clone, Debug, Serialize)]
-pub struct Aim {
+pub struct Goal {
     /// The goal's description.
     pub name: String,
     /// What was measured.
@@ -82,19 +82,19 @@ pub struct Aim {
     pub met: bool,
 }
 
-impl Aim {
+impl Goal {
     /// A goal with an inclusive upper bound.
-    pub fn at_most(name: impl Into<String>, measured: f64, aim: f64) -> Aim {
-        Aim { name: name.into(), measured, aim, met: measured <= aim }
+    pub fn at_most(name: impl Into<String>, measured: f64, aim: f64) -> Goal {
+        Goal { name: name.into(), measured, aim, met: measured <= aim }
     }
 
     /// A goal with an inclusive lower bound.
-    pub fn at_least(name: impl Into<String>, measured: f64, aim: f64) -> Aim {
-        Aim { name: name.into(), measured, aim, met: measured >= aim }
+    pub fn at_least(name: impl Into<String>, measured: f64, aim: f64) -> Goal {
+        Goal { name: name.into(), measured, aim, met: measured >= aim }
     }
 }
 
-impl fmt::Display for Aim {
+impl fmt::Display for Goal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = if self.met { "met" } else { "missed" };
         write!(f, "{}: {}, measured {} ({verdict})", self.name, figure(self.aim), figure(self.measured))
@@ -115,11 +115,11 @@ pub struct Report {
     /// One row per phase.
     pub rows: Vec<Row>,
     /// The performance goals.
-    pub aims: Vec<Aim>,
+    pub aims: Vec<Goal>,
 }
 
 /// Evaluates the goals.
-pub fn aims(rows: &[Row]) -> Vec<Aim> {
+pub fn aims(rows: &[Row]) -> Vec<Goal> {
     let row = |name: &str, in_flight| {
         let found = rows.iter().find(|row| row.name == name && row.in_flight == in_flight);
         found.expect("goals refer to measured phases")
@@ -132,17 +132,17 @@ pub fn aims(rows: &[Row]) -> Vec<Aim> {
     let scale = (frames / SCALE_FRAMES).min(1.0);
     let (puts, gets) = (per_second("native put, 1 KiB"), per_second("HTTP GetItem, 1 KiB"));
     vec![
-        Aim::at_most(
+        Goal::at_most(
             format!("put p50 at 1 in flight / (echo p50 + 4 KiB floor p50 = {small:.0} us), at most"),
             p50_us("native put, 1 KiB") / small,
             PUT_TO_FLOORS_MAX,
         ),
-        Aim::at_most(
+        Goal::at_most(
             format!("the same after a pause / (echo p50 + 4 KiB p50 after a pause = {lone:.0} us), at most"),
             p50_us("native put after a pause") / lone,
             PUT_TO_FLOORS_MAX,
         ),
-        Aim::at_least(
+        Goal::at_least(
             format!(
                 "put/s at 64 in flight, at least {PUTS_PER_SECOND:.0} x {scale:.2} \
                  ({frames:.0} of {SCALE_FRAMES:.0} frames of 64 KiB a second)"
@@ -150,13 +150,13 @@ pub fn aims(rows: &[Row]) -> Vec<Aim> {
             puts,
             PUTS_PER_SECOND * scale,
         ),
-        Aim::at_least("GetItem over HTTP/s at 64 in flight, at least", gets, HTTP_GETS_PER_SECOND),
-        Aim::at_least(
+        Goal::at_least("GetItem over HTTP/s at 64 in flight, at least", gets, HTTP_GETS_PER_SECOND),
+        Goal::at_least(
             "native gets / echoes at 64 in flight, at least",
             per_second("native get, 1 KiB") / echoes,
             GETS_TO_ECHOES_MIN,
         ),
-        Aim::at_least(
+        Goal::at_least(
             "GetItem over HTTP / echoes at 64 in flight, at least",
             gets / echoes,
             HTTP_GETS_TO_ECHOES_MIN,
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_aim_for_puts_follows_a_slower_disk_but_not_a_faster_one() {
+    fn the_put_goal_scales_only_for_slower_disks() {
         for (frames, aim) in [(3_500.0, 20_000.0), (7_000.0, 40_000.0), (70_000.0, 40_000.0)] {
             let puts = &aims(&rows(frames))[2];
             assert_eq!((puts.aim, puts.met), (aim, frames == 3_500.0));
@@ -241,10 +241,10 @@ mod tests {
 
     #[test]
     fn figures_are_compared_with_the_floors_that_belong_to_them() {
-        let judged = aims(&rows(3_500.0));
-        let judged: Vec<(f64, bool)> = judged.iter().map(|aim| (aim.measured, aim.met)).collect();
+        let result = aims(&rows(3_500.0));
+        let result: Vec<(f64, bool)> = result.iter().map(|aim| (aim.measured, aim.met)).collect();
         let expected =
             [(1.6, true), (2.0, false), (20_000.0, true), (19_999.0, false), (0.7, true), (0.19999, false)];
-        assert_eq!(judged, expected);
+        assert_eq!(result, expected);
     }
 }

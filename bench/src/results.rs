@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_has_rates_percentiles_and_the_price_of_the_load() {
+    fn a_step_has_rates_percentiles_and_generator_cost() {
         let mut total = Interval::new(1, Duration::from_secs(2));
         total.until = Duration::from_secs(4);
         total.processor_time = Duration::from_millis(10);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_the_same_after_a_way_through_json() {
+    fn results_round_trip_through_json() {
         let mut total = Interval::new(0, Duration::ZERO);
         total.until = Duration::from_secs(1);
         total.end(Kind::Put, Duration::from_micros(90), Duration::from_micros(80), Ok(()));

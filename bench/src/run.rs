@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Advice for a preload that exhausts its retries.
 const ADVICE: &str = "if the target is busy, retry later; if it is full, use fewer or smaller items";
 
@@ -48,7 +48,7 @@ pub fn run(arguments: &RunArguments, program: &str) -> Result<(), BenchError> {
     let mut output = Output::begin(output, subject.setup(load, &plan, program))?;
     if may_begin && let Err(error) = subject.measure(&plan, |interval| output.take(interval)) {
         // Report partial results: a full disk must not lose a run of days.
-        return if output.has_begun() { output.end(true).and(Err(error)) } else { Err(error) };
+        return if output.has_started() { output.end(true).and(Err(error)) } else { Err(error) };
     }
     let is_interrupted = subject.is_stopped();
     let results = output.end(is_interrupted)?;
@@ -73,7 +73,7 @@ fn describe((code, faults): (&String, &Faults)) -> String {
 }
 
 /// The preload error, with advice if it is retryable.
-fn not_put(first: (&String, &Faults)) -> String {
+fn preload_error(first: (&String, &Faults)) -> String {
     let reason = format!("cannot load the items: {}", describe(first));
     if first.1.kind == FaultKind::Final { reason } else { format!("{reason}; {ADVICE}") }
 }
@@ -118,27 +118,27 @@ impl Subject {
     /// # Errors
     /// If an item cannot be put.
     pub fn fill(&self, load: &LoadArguments, plan: &Plan) -> Result<bool, BenchError> {
-        load.filling(plan).map_or(Ok(!self.is_stopped()), |filling| self.put_all(&filling))
+        load.preload(plan).map_or(Ok(!self.is_stopped()), |preload| self.put_all(&preload))
     }
 
     /// Executes a preload plan. Returns false if interrupted.
     ///
     /// # Errors
     /// If an item cannot be put.
-    pub fn put_all(&self, filling: &Plan) -> Result<bool, BenchError> {
-        let (items, began) = (filling.dataset.items, Instant::now());
-        eprintln!("{}: loading {items} items into {}", self.address, filling.dataset.table);
-        let (mut there, mut next) = (0, PROGRESS_EVERY);
-        self.measure(filling, |interval| match interval.faults.iter().next() {
+    pub fn put_all(&self, preload: &Plan) -> Result<bool, BenchError> {
+        let (items, began) = (preload.dataset.items, Instant::now());
+        eprintln!("{}: loading {items} items into {}", self.address, preload.dataset.table);
+        let (mut there, mut next) = (0, PROGRESS_INTERVAL);
+        self.measure(preload, |interval| match interval.faults.iter().next() {
             // An interrupt fails the operations in flight.
             Some(first) if !self.is_stopped() => {
-                Err(BenchError::Phase { phase: "items", reason: not_put(first) })
+                Err(BenchError::Phase { phase: "items", reason: preload_error(first) })
             }
             _ => {
                 there += interval.latencies.values().map(|all| all.service_ns.len()).sum::<u64>();
                 if interval.until >= next && there < items {
                     eprintln!("{}: {there} items loaded", self.address);
-                    next = interval.until + PROGRESS_EVERY;
+                    next = interval.until + PROGRESS_INTERVAL;
                 }
                 Ok(())
             }
@@ -179,16 +179,17 @@ mod tests {
     use crate::results::Summary;
 
     #[test]
-    fn a_run_in_which_nothing_was_due_is_not_said_to_have_failed() {
+    fn a_run_without_arrivals_is_not_a_failure() {
         let nothing = Summary::new(Setup::default()).end(false);
-        let told = no_success(&nothing).to_string();
-        assert!(told.contains("no operation was scheduled; give a higher --rate"), "{told}");
+        let shown = no_success(&nothing).to_string();
+        assert!(shown.contains("no operation was scheduled; give a higher --rate"), "{shown}");
     }
 
     #[test]
-    fn nobody_is_told_to_wait_for_what_no_time_repairs() {
-        let told = |kind| not_put((&"code".to_owned(), &Faults { kind, count: 1, first: "why".to_owned() }));
-        assert_eq!(told(FaultKind::Final), "cannot load the items: code: why");
-        assert_eq!(told(FaultKind::Refused), format!("cannot load the items: code: why; {ADVICE}"));
+    fn permanent_errors_get_no_retry_advice() {
+        let shown =
+            |kind| preload_error((&"code".to_owned(), &Faults { kind, count: 1, first: "why".to_owned() }));
+        assert_eq!(shown(FaultKind::Final), "cannot load the items: code: why");
+        assert_eq!(shown(FaultKind::Refused), format!("cannot load the items: code: why; {ADVICE}"));
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 const PHASE: &str = "creating tables";
 const CREATE_CONCURRENCY: usize = 16;
-pub const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
+pub const ACTIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The name of a table.
@@ -20,7 +20,7 @@ pub fn name(prefix: &str, number: u32) -> String {
 
 /// Creates the first table and returns the partition count per table.
 pub async fn create_first(client: &Client, prefix: &'static str) -> Result<u32, BenchError> {
-    make(client, prefix, 0..1).await?;
+    create(client, prefix, 0..1).await?;
     let partitions = client.partitions().await.phase(PHASE)?;
     let of_table = partitions.iter().filter(|partition| partition.table == name(prefix, 0)).count();
     Ok(u32::try_from(of_table).expect("a table has few partitions").max(1))
@@ -30,7 +30,7 @@ pub async fn create_first(client: &Client, prefix: &'static str) -> Result<u32, 
 ///
 /// # Errors
 /// On a failed request or a timeout.
-pub async fn make(client: &Client, prefix: &'static str, numbers: Range<u32>) -> Result<(), BenchError> {
+pub async fn create(client: &Client, prefix: &'static str, numbers: Range<u32>) -> Result<(), BenchError> {
     let create = |number| create_one(client, CreateTable::new(name(prefix, number), items::schema()));
     stream::iter(numbers.map(Ok)).try_for_each_concurrent(CREATE_CONCURRENCY, create).await
 }
@@ -42,7 +42,7 @@ pub async fn create_partitions(
     partitions: u32,
 ) -> Result<u32, BenchError> {
     let count = partitions.div_ceil(create_first(client, prefix).await?);
-    make(client, prefix, 1..count).await?;
+    create(client, prefix, 1..count).await?;
     Ok(count)
 }
 
@@ -53,7 +53,7 @@ pub async fn create_partitions(
 pub async fn create_one(client: &Client, table: CreateTable) -> Result<(), BenchError> {
     let name = table.name.clone();
     client.create_table(table).await.phase(PHASE)?;
-    wait_until(client, &name, ACTIVE_WITHIN, |row| row.status == TableStatus::Active).await
+    wait_until(client, &name, ACTIVE_TIMEOUT, |row| row.status == TableStatus::Active).await
 }
 
 /// Waits until a table's row satisfies a predicate.

@@ -194,7 +194,7 @@ impl Testbed {
     }
 
     /// Creates a provisioned table, or an on-demand one for `None`.
-    async fn make(&self, table: &str, write_units: Option<u64>) -> Result<(), BenchError> {
+    async fn create(&self, table: &str, write_units: Option<u64>) -> Result<(), BenchError> {
         let throughput = write_units.map(|write_units| Throughput { read_units: 1, write_units });
         let table = CreateTable { throughput, ..CreateTable::new(table, items::schema()) };
         // The scenarios need several partitions, whatever the limit.
@@ -202,7 +202,7 @@ impl Testbed {
         settings.warm.write_units = Some(3000);
         let name = table.name.clone();
         self.client.create_table_with(table, settings).await.phase(PHASE)?;
-        tables::wait_until(&self.client, &name, tables::ACTIVE_WITHIN, |row| {
+        tables::wait_until(&self.client, &name, tables::ACTIVE_TIMEOUT, |row| {
             row.status == TableStatus::Active
         })
         .await
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_picture_has_a_panel_for_each_scenario() {
+    fn the_plot_has_a_panel_per_scenario() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("throughput.svg");
         let result = |title: &str| ScenarioResult {

@@ -126,10 +126,10 @@ fn check_history(history: &History) -> Result<(), BenchError> {
     if !history.operations().iter().any(|operation| has_succeeded(operation.outcome())) {
         return refuse("no operation succeeded, so nothing was verified");
     }
-    if let Some(read) = reads::unchosen(history).first() {
+    if let Some(read) = reads::unwritten(history).first() {
         return refuse(&read.to_string());
     }
-    if let Some(read) = reads::went_back(history).first() {
+    if let Some(read) = reads::non_monotonic(history).first() {
         return refuse(&read.to_string());
     }
     match check(history, Limits::default()) {
@@ -168,13 +168,13 @@ mod tests {
     /// A map that optionally loses every n-th acknowledged write.
     struct Store {
         images: RefCell<HashMap<String, Image>>,
-        forgets_every: Option<u32>,
+        loses_every: Option<u32>,
         writes: Cell<u32>,
         stop: Arc<AtomicBool>,
     }
 
     impl Transport for Store {
-        async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
+        async fn send(&self, key: &str, request: Request) -> Result<Outcome, String> {
             // Meanwhile other clients begin.
             yield_now().await;
             let before = self.images.borrow().get(key).copied().unwrap_or(Image::Absent);
@@ -196,7 +196,7 @@ mod tests {
             let writes = self.writes.get() + 1;
             self.writes.set(writes);
             self.stop.store(writes >= WRITES, Ordering::Relaxed);
-            if !self.forgets_every.is_some_and(|every| writes.is_multiple_of(every)) {
+            if !self.loses_every.is_some_and(|every| writes.is_multiple_of(every)) {
                 self.images.borrow_mut().insert(key.to_owned(), after);
             }
             Ok(Outcome::Ok { returned })
@@ -208,10 +208,10 @@ mod tests {
     /// Writes of a test without a cluster.
     const WRITES: u32 = 300;
 
-    fn check_store(forgets_every: Option<u32>) -> Result<(), BenchError> {
+    fn check_store(loses_every: Option<u32>) -> Result<(), BenchError> {
         let stop: Arc<AtomicBool> = Arc::default();
         let (images, writes) = Default::default();
-        let store = Store { images, forgets_every, writes, stop: Arc::clone(&stop) };
+        let store = Store { images, loses_every, writes, stop: Arc::clone(&stop) };
         let plan = Plan { clients: 4, keys: 2, lasts: Duration::from_secs(3600) };
         let clients = clients::run(store, plan, stop);
         let seen = load::runtime().unwrap().block_on(clients);
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_forgets_writes_is_found_out() {
+    fn lost_writes_are_detected() {
         check_store(None).unwrap();
         let refused = check_store(Some(5)).unwrap_err();
         assert!(matches!(refused, BenchError::Check { .. }), "{refused}");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_answers_rightly_by_both_protocols() {
+    fn a_cluster_passes_over_both_protocols() {
         let directory = temporary_directory(None).unwrap();
         let cluster = LocalCluster::start(LocalConfig::measured(directory.path().join("cluster"))).unwrap();
         let client_file = cluster.client_file().display().to_string();

@@ -13,8 +13,8 @@ mod replacement;
 pub use replacement::{has_role, overwrite};
 
 use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
-use crate::certificates::{AUTHORITY, IdentityFiles, files};
-use evenkeel_driver::{make_directory, write_file};
+use crate::certificates::{CA_FILE, IdentityFiles, files};
+use evenkeel_driver::{create_dir, write_file};
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
 use std::fs;
@@ -22,7 +22,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
-const AUTHORITY_KEY: &str = "ca.key";
+const CA_KEY_FILE: &str = "ca.key";
 
 /// Why certificates cannot be issued, renewed or listed.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub enum BundleError {
     },
     /// The directory has no CA.
     #[error("{} contains no CA; create one with `evenkeel certs init`", directory.display())]
-    NoAuthority {
+    NoCa {
         /// The directory.
         directory: PathBuf,
     },
@@ -82,13 +82,13 @@ impl Bundles {
     ///
     /// # Errors
     /// See [`BundleError`]; an existing CA is not overwritten.
-    pub fn make(directory: &Path, term: Validity) -> Result<Bundles, BundleError> {
-        let (certificates, key) = (directory.join(AUTHORITY), directory.join(AUTHORITY_KEY));
-        refuse_present(&[&certificates, &key])?;
-        make_directory(directory).map_err(file_error(directory))?;
+    pub fn create(directory: &Path, term: Validity) -> Result<Bundles, BundleError> {
+        let (certificates, key) = (directory.join(CA_FILE), directory.join(CA_KEY_FILE));
+        check_absent(&[&certificates, &key])?;
+        create_dir(directory).map_err(file_error(directory))?;
         let owned = fs::Permissions::from_mode(0o700);
         fs::set_permissions(directory, owned).map_err(file_error(directory))?;
-        let authority = CertificateAuthority::make(term).map_err(authority_error(directory))?;
+        let authority = CertificateAuthority::create(term).map_err(ca_error(directory))?;
         write(&key, &authority.key(), 0o600)?;
         write(&certificates, authority.certificates(), 0o644)?;
         Ok(Bundles { directory: directory.to_owned(), authority })
@@ -99,12 +99,12 @@ impl Bundles {
         let read = |name| {
             let path = directory.join(name);
             fs::read_to_string(&path).map_err(|source| match source.kind() {
-                io::ErrorKind::NotFound => BundleError::NoAuthority { directory: directory.to_owned() },
+                io::ErrorKind::NotFound => BundleError::NoCa { directory: directory.to_owned() },
                 _ => BundleError::File { path, source },
             })
         };
-        let authority = CertificateAuthority::open(read(AUTHORITY)?, &read(AUTHORITY_KEY)?);
-        let authority = authority.map_err(authority_error(directory))?;
+        let authority = CertificateAuthority::open(read(CA_FILE)?, &read(CA_KEY_FILE)?);
+        let authority = authority.map_err(ca_error(directory))?;
         Ok(Bundles { directory: directory.to_owned(), authority })
     }
 
@@ -139,15 +139,15 @@ impl Bundles {
     /// See [`BundleError`]; existing files are not overwritten.
     pub fn add(&self, machine: &str, owner: &Owner, term: Validity) -> Result<IdentityFiles, BundleError> {
         let bundle = self.bundle(machine)?;
-        let made = files(&bundle, owner.file());
-        refuse_present(&[&made.certificate, &made.key])?;
-        let identity = self.authority.issue(owner, term).map_err(authority_error(&self.directory))?;
+        let issued = files(&bundle, owner.file());
+        check_absent(&[&issued.certificate, &issued.key])?;
+        let identity = self.authority.issue(owner, term).map_err(ca_error(&self.directory))?;
         let Identity { certificate, key } = identity;
-        make_directory(&bundle).map_err(file_error(&bundle))?;
-        write(&made.ca, self.authority.certificates(), 0o644)?;
-        write(&made.key, &key, 0o600)?;
-        write(&made.certificate, &self.chained(certificate), 0o644)?;
-        Ok(made)
+        create_dir(&bundle).map_err(file_error(&bundle))?;
+        write(&issued.ca, self.authority.certificates(), 0o644)?;
+        write(&issued.key, &key, 0o600)?;
+        write(&issued.certificate, &self.chained(certificate), 0o644)?;
+        Ok(issued)
     }
 
     /// The machines that have certificates from this CA.
@@ -165,11 +165,11 @@ impl Bundles {
     /// other CAs.
     pub fn renew(&self, machine: &str, term: Validity) -> Result<Vec<PathBuf>, BundleError> {
         let bundle = self.bundle(machine)?;
-        let ca = bundle.join(AUTHORITY);
+        let ca = bundle.join(CA_FILE);
         let mut renewed = Vec::new();
         for (path, certificate) in self.signed(&bundle)? {
             let certificate = self.authority.renew(&certificate, term);
-            write(&path, &self.chained(certificate.map_err(authority_error(&self.directory))?), 0o644)?;
+            write(&path, &self.chained(certificate.map_err(ca_error(&self.directory))?), 0o644)?;
             renewed.push(path);
         }
         write(&ca, self.authority.certificates(), 0o644)?;
@@ -230,7 +230,7 @@ fn entries(directory: &Path) -> Result<Vec<PathBuf>, BundleError> {
     Ok(paths)
 }
 
-fn refuse_present(paths: &[&PathBuf]) -> Result<(), BundleError> {
+fn check_absent(paths: &[&PathBuf]) -> Result<(), BundleError> {
     match paths.iter().find(|path| path.exists()) {
         Some(path) => Err(BundleError::Exists { path: path.to_path_buf() }),
         None => Ok(()),
@@ -246,7 +246,7 @@ fn file_error(path: &Path) -> impl FnOnce(io::Error) -> BundleError {
     move |source| BundleError::File { path, source }
 }
 
-fn authority_error(directory: &Path) -> impl FnOnce(AuthorityError) -> BundleError {
+fn ca_error(directory: &Path) -> impl FnOnce(AuthorityError) -> BundleError {
     let directory = directory.to_owned();
     move |source| BundleError::Authority { directory, source }
 }
@@ -260,18 +260,18 @@ mod tests {
         fs::metadata(path).unwrap().permissions().mode() & 0o777
     }
 
-    fn says(path: &Path) -> Certificate {
+    fn read_cert(path: &Path) -> Certificate {
         read(path).unwrap().remove(0)
     }
 
     #[test]
-    fn each_machine_gets_a_directory_of_its_own_and_nothing_is_overwritten() {
+    fn each_machine_gets_its_own_directory_without_overwriting() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("certs");
-        assert!(matches!(Bundles::open(&directory), Err(BundleError::NoAuthority { .. })));
-        let made = Bundles::make(&directory, Validity::Days(1000)).unwrap();
+        assert!(matches!(Bundles::open(&directory), Err(BundleError::NoCa { .. })));
+        let made = Bundles::create(&directory, Validity::Days(1000)).unwrap();
         assert_eq!((mode(&directory), mode(&directory.join("ca.key"))), (0o700, 0o600));
-        assert!(matches!(Bundles::make(&directory, Validity::Days(1000)), Err(BundleError::Exists { .. })));
+        assert!(matches!(Bundles::create(&directory, Validity::Days(1000)), Err(BundleError::Exists { .. })));
         let node = Owner::Node(NodeId(1));
         let files = made.add("alpha", &node, Validity::Days(10)).unwrap();
         assert_eq!((mode(&files.key), mode(&files.certificate)), (0o600, 0o644));
@@ -290,18 +290,19 @@ mod tests {
     #[test]
     fn renewing_needs_no_keys_and_leaves_others_alone() {
         let directory = tempfile::tempdir().unwrap();
-        let bundles = Bundles::make(directory.path().join("certs").as_path(), Validity::Days(1000)).unwrap();
+        let bundles =
+            Bundles::create(directory.path().join("certs").as_path(), Validity::Days(1000)).unwrap();
         let node = bundles.add("alpha", &Owner::Node(NodeId(1)), Validity::Days(10)).unwrap();
         fs::remove_file(&node.key).unwrap();
-        let bought = bundles.bundle("alpha").unwrap().join("http.pem");
+        let external = bundles.bundle("alpha").unwrap().join("http.pem");
         let of_others = rcgen::generate_simple_self_signed(vec!["db.example.com".to_owned()]).unwrap();
-        fs::write(&bought, of_others.cert.pem()).unwrap();
-        let former = says(&node.certificate);
+        fs::write(&external, of_others.cert.pem()).unwrap();
+        let old = read_cert(&node.certificate);
         let renewed = bundles.renew("alpha", Validity::Days(20)).unwrap();
         assert_eq!(renewed, [node.ca.clone(), node.certificate.clone()]);
-        assert!(says(&node.certificate).ends_s > former.ends_s);
-        assert_eq!(says(&node.certificate).public_key, former.public_key);
-        assert_eq!(fs::read_to_string(&bought).unwrap(), of_others.cert.pem());
+        assert!(read_cert(&node.certificate).ends_s > old.ends_s);
+        assert_eq!(read_cert(&node.certificate).public_key, old.public_key);
+        assert_eq!(fs::read_to_string(&external).unwrap(), of_others.cert.pem());
         assert!(matches!(bundles.renew("gamma", Validity::Days(20)), Err(BundleError::File { .. })));
     }
 
@@ -309,7 +310,7 @@ mod tests {
     fn all_certificates_of_a_directory_are_found() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("certs");
-        let bundles = Bundles::make(&directory, Validity::Always).unwrap();
+        let bundles = Bundles::create(&directory, Validity::Always).unwrap();
         bundles.add("alpha", &Owner::Client, Validity::Days(10)).unwrap();
         fs::write(directory.join("key.pem"), bundles.authority.key()).unwrap();
         let found = find(&directory).unwrap();

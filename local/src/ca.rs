@@ -16,7 +16,7 @@ use std::net::IpAddr;
 use time::{Duration, OffsetDateTime};
 
 /// Default CA validity. It should outlast the cluster.
-pub const AUTHORITY_DAYS: u32 = 7300;
+pub const CA_DAYS: u32 = 7300;
 /// Default validity of other certificates. Some systems reject API certificates valid for more than 825 days.
 pub const CERTIFICATE_DAYS: u32 = 730;
 /// Suffix of the names that denote a cluster role.
@@ -112,7 +112,7 @@ pub enum AuthorityError {
     Certificate(#[from] UnusableCertificate),
     /// The key belongs to none of the certificates.
     #[error("the CA key does not match the CA certificate")]
-    Strangers,
+    KeyMismatch,
     /// The host name is invalid or would allow impersonation.
     #[error("{host:?} is not a valid host name or address for a router")]
     Host {
@@ -134,9 +134,9 @@ impl CertificateAuthority {
     ///
     /// # Errors
     /// If there is no randomness.
-    pub fn make(term: Validity) -> Result<CertificateAuthority, AuthorityError> {
+    pub fn create(term: Validity) -> Result<CertificateAuthority, AuthorityError> {
         let key = KeyPair::generate()?;
-        let params = authority_params("evenkeel authority", term)?;
+        let params = ca_params("evenkeel authority", term)?;
         CertificateAuthority::open(params.self_signed(&key)?.pem(), &key.serialize_pem())
     }
 
@@ -144,7 +144,7 @@ impl CertificateAuthority {
     /// trust only this CA accept the new one's certificates.
     pub fn successor(&self, term: Validity) -> Result<(CertificateAuthority, String), AuthorityError> {
         let key = KeyPair::generate()?;
-        let params = authority_params(&format!("evenkeel authority {:016x}", random_u64()), term)?;
+        let params = ca_params(&format!("evenkeel authority {:016x}", random_u64()), term)?;
         let trusted = params.self_signed(&key)?.pem() + &self.certificates;
         let cross = params.signed_by(&key, &self.issuer)?.pem();
         Ok((CertificateAuthority::open(trusted, &key.serialize_pem())?, cross))
@@ -169,8 +169,8 @@ impl CertificateAuthority {
         let key = KeyPair::from_pem(key)?;
         let public_key = key.subject_public_key_info();
         let all = Certificate::read_all(certificates.as_bytes())?;
-        let own = all.into_iter().find(|one| one.is_authority && one.public_key == public_key);
-        let own = own.ok_or(AuthorityError::Strangers)?;
+        let own = all.into_iter().find(|one| one.is_ca && one.public_key == public_key);
+        let own = own.ok_or(AuthorityError::KeyMismatch)?;
         let ends = OffsetDateTime::from_unix_timestamp(own.ends_s).map_err(|_| rcgen::Error::Time)?;
         let issuer = Issuer::from_ca_cert_der(&own.der.as_slice().into(), key)?;
         Ok(CertificateAuthority { certificates, own, ends, issuer })
@@ -200,7 +200,7 @@ impl CertificateAuthority {
 
     /// Whether this CA issued the certificate. False for its own.
     pub fn has_signed(&self, certificate: &Certificate) -> bool {
-        !certificate.is_authority && certificate.is_signed_by(&self.own)
+        !certificate.is_ca && certificate.is_signed_by(&self.own)
     }
 
     /// Issues a PEM certificate for the same names and public key, so renewal needs no private key and the owner keeps
@@ -230,7 +230,7 @@ impl CertificateAuthority {
     }
 }
 
-fn authority_params(subject: &str, term: Validity) -> Result<CertificateParams, rcgen::Error> {
+fn ca_params(subject: &str, term: Validity) -> Result<CertificateParams, rcgen::Error> {
     let mut params = params(subject, Vec::new(), term)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
@@ -262,8 +262,8 @@ mod tests {
     }
 
     #[test]
-    fn everybody_gets_the_names_of_their_role_and_others_believe_them() {
-        let authority = CertificateAuthority::make(Validity::Days(1000)).unwrap();
+    fn certificates_carry_their_role_names_and_are_trusted() {
+        let authority = CertificateAuthority::create(Validity::Days(1000)).unwrap();
         let cases = [
             (Owner::Node(NodeId(3)), Role::Node, Some(NodeId(3))),
             (Owner::Router, Role::Router, None),
@@ -274,23 +274,23 @@ mod tests {
             (Owner::User("Bob".to_owned()), Role::Client, None),
         ];
         for (owner, role, node) in cases {
-            let made = authority.issue(&owner, Validity::Days(10)).unwrap();
-            let found = certificate_identity(made.certificate.as_bytes()).unwrap();
+            let issued = authority.issue(&owner, Validity::Days(10)).unwrap();
+            let found = certificate_identity(issued.certificate.as_bytes()).unwrap();
             assert_eq!(found, ([role].into_iter().collect(), node), "{owner:?}");
-            let (ca, own) = (authority.certificates().as_bytes(), made.certificate.as_bytes());
+            let (ca, own) = (authority.certificates().as_bytes(), issued.certificate.as_bytes());
             check(ca, own, now_s()).unwrap();
             check(ca, own, now_s() + 11 * 86_400).unwrap_err();
         }
     }
 
     #[test]
-    fn the_certificate_of_an_api_proves_nothing_to_nodes() {
-        let authority = CertificateAuthority::make(Validity::Always).unwrap();
+    fn an_api_certificate_grants_no_cluster_role() {
+        let authority = CertificateAuthority::create(Validity::Always).unwrap();
         let front = |host: &str| authority.issue(&Owner::Front(vec![host.to_owned()]), Validity::Days(10));
         for host in ["db.example.com", "*.example.com", "10.0.0.1", "fd00::1", "evenkeel"] {
-            let made = front(host).unwrap();
-            assert_eq!(read(&made.certificate).names, [host]);
-            check(authority.certificates().as_bytes(), made.certificate.as_bytes(), now_s()).unwrap_err();
+            let issued = front(host).unwrap();
+            assert_eq!(read(&issued.certificate).names, [host]);
+            check(authority.certificates().as_bytes(), issued.certificate.as_bytes(), now_s()).unwrap_err();
         }
         for host in ["", "a b", "db.example.com:8000", "node.evenkeel", "1.NODE.Evenkeel", "*.evenkeel"] {
             assert!(matches!(front(host), Err(AuthorityError::Host { .. })), "{host}");
@@ -299,38 +299,35 @@ mod tests {
 
     #[test]
     fn a_renewed_certificate_is_for_the_same_names_and_the_same_key() {
-        let authority = CertificateAuthority::make(Validity::Days(1000)).unwrap();
+        let authority = CertificateAuthority::create(Validity::Days(1000)).unwrap();
         let opened =
             CertificateAuthority::open(authority.certificates().to_owned(), &authority.key()).unwrap();
-        let former = read(&authority.issue(&Owner::Node(NodeId(7)), Validity::Days(10)).unwrap().certificate);
-        assert!(opened.has_signed(&former));
-        let other = CertificateAuthority::make(Validity::Always).unwrap();
-        assert!(
-            !other.has_signed(&former),
-            "it has the same name, and may be there because a key was stolen"
-        );
-        let renewed = read(&opened.renew(&former, Validity::Days(5000)).unwrap());
-        assert_eq!((&renewed.names, &renewed.public_key), (&former.names, &former.public_key));
+        let old = read(&authority.issue(&Owner::Node(NodeId(7)), Validity::Days(10)).unwrap().certificate);
+        assert!(opened.has_signed(&old));
+        let other = CertificateAuthority::create(Validity::Always).unwrap();
+        assert!(!other.has_signed(&old), "it has the same name, and may be there because a key was stolen");
+        let renewed = read(&opened.renew(&old, Validity::Days(5000)).unwrap());
+        assert_eq!((&renewed.names, &renewed.public_key), (&old.names, &old.public_key));
         assert_eq!(
             renewed.ends_s,
             read(authority.certificates()).ends_s,
             "it does not outlive the authority"
         );
-        assert_ne!(renewed.der, former.der);
+        assert_ne!(renewed.der, old.der);
     }
 
     #[test]
     fn a_key_opens_only_its_own_authority_even_among_others() {
         let (one, other) = (
-            CertificateAuthority::make(Validity::Always).unwrap(),
-            CertificateAuthority::make(Validity::Always).unwrap(),
+            CertificateAuthority::create(Validity::Always).unwrap(),
+            CertificateAuthority::create(Validity::Always).unwrap(),
         );
-        let strangers = CertificateAuthority::open(other.certificates().to_owned(), &one.key());
-        assert!(matches!(strangers, Err(AuthorityError::Strangers)));
+        let mismatched = CertificateAuthority::open(other.certificates().to_owned(), &one.key());
+        assert!(matches!(mismatched, Err(AuthorityError::KeyMismatch)));
         let both = format!("{}{}", other.certificates(), one.certificates());
         let opened = CertificateAuthority::open(both.clone(), &one.key()).unwrap();
-        let made = opened.issue(&Owner::Router, Validity::Days(10)).unwrap();
-        check(one.certificates().as_bytes(), made.certificate.as_bytes(), now_s()).unwrap();
+        let issued = opened.issue(&Owner::Router, Validity::Days(10)).unwrap();
+        check(one.certificates().as_bytes(), issued.certificate.as_bytes(), now_s()).unwrap();
         assert_eq!(opened.certificates(), both, "everybody is to trust both");
     }
 }

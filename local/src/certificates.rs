@@ -4,7 +4,7 @@
 //! `evenkeel certs` can issue certificates for users.
 
 use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
-use evenkeel_driver::{make_directory, write_file};
+use evenkeel_driver::{create_dir, write_file};
 use evenkeel_model::NodeId;
 use std::fs;
 use std::io;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 /// `node-<number>.key`.
 pub const NODES: u32 = 16;
 /// File name of the CA certificate.
-pub const AUTHORITY: &str = "ca.pem";
+pub const CA_FILE: &str = "ca.pem";
 
 /// Why the identities could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ pub struct IdentityFiles {
 /// The files of an identity under a directory: that of a role, or of a node by [`node`].
 pub fn files(directory: &Path, role: &str) -> IdentityFiles {
     IdentityFiles {
-        ca: directory.join(AUTHORITY),
+        ca: directory.join(CA_FILE),
         certificate: directory.join(format!("{role}.pem")),
         key: directory.join(format!("{role}.key")),
     }
@@ -58,31 +58,29 @@ pub fn node(id: u32) -> String {
     format!("node-{id}")
 }
 
-/// Whether a directory holds the identities that [`make`] creates for [`NODES`] nodes. Earlier versions did not create
+/// Whether a directory holds the identities that [`create`] creates for [`NODES`] nodes. Earlier versions did not create
 /// the metadata server identity, which few clusters need.
-pub fn are_made(directory: &Path, needs_metadata: bool) -> bool {
+pub fn exist(directory: &Path, needs_metadata: bool) -> bool {
     let has = |name: &str| files(directory, name).key.exists();
     // The CA certificate is written last.
-    directory.join(AUTHORITY).exists()
-        && has(&node(NODES))
-        && (!needs_metadata || has(Owner::Metadata.file()))
+    directory.join(CA_FILE).exists() && has(&node(NODES)) && (!needs_metadata || has(Owner::Metadata.file()))
 }
 
 /// Creates a CA and an identity for each role and for `nodes` nodes, readable by the owner only. Replaces existing
 /// identities.
-pub fn make(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
+pub fn create(directory: &Path, nodes: u32) -> Result<(), CertificateError> {
     let fault = |path: &Path| {
         let path = path.to_owned();
         move |source| CertificateError::Write { path, source }
     };
-    make_directory(directory).map_err(fault(directory))?;
+    create_dir(directory).map_err(fault(directory))?;
     fs::set_permissions(directory, fs::Permissions::from_mode(0o700)).map_err(fault(directory))?;
-    let of_authority = directory.join(AUTHORITY);
+    let of_authority = directory.join(CA_FILE);
     match fs::remove_file(&of_authority) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(fault(&of_authority)(error)),
         _ => {}
     }
-    let authority = CertificateAuthority::make(Validity::Always)?;
+    let authority = CertificateAuthority::create(Validity::Always)?;
     let roles = [Owner::Router, Owner::Metadata, Owner::Operator, Owner::Admin];
     let roles = roles.map(|owner| (owner.file().to_owned(), owner));
     let nodes = (1..=nodes).map(|id| (node(id), Owner::Node(NodeId(id))));
@@ -106,14 +104,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_metadata_servers_make_a_directory_of_an_earlier_version_get_new_identities() {
+    fn old_directories_get_new_identities_only_for_metadata_servers() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        make(directory, NODES).unwrap();
-        assert!(are_made(directory, true));
+        create(directory, NODES).unwrap();
+        assert!(exist(directory, true));
         fs::remove_file(files(directory, Owner::Metadata.file()).key).unwrap();
-        assert!(are_made(directory, false) && !are_made(directory, true));
-        fs::remove_file(directory.join(AUTHORITY)).unwrap();
-        assert!(!are_made(directory, false), "making them was interrupted");
+        assert!(exist(directory, false) && !exist(directory, true));
+        fs::remove_file(directory.join(CA_FILE)).unwrap();
+        assert!(!exist(directory, false), "making them was interrupted");
     }
 }

@@ -24,8 +24,8 @@ pub fn create(config: &LocalConfig) -> Result<Option<EncryptionSection>, LocalEr
 }
 
 /// The root key of an existing directory, checked against the first node before any file is written.
-pub fn reopen(config: &LocalConfig, made: &StoredSettings) -> Result<Option<EncryptionSection>, LocalError> {
-    let section = match (&made.encryption, &config.encryption) {
+pub fn reopen(config: &LocalConfig, saved: &StoredSettings) -> Result<Option<EncryptionSection>, LocalError> {
+    let section = match (&saved.encryption, &config.encryption) {
         (None, None) => return Ok(None),
         (None, Some(_)) => return Err(LocalError::Plaintext { data: config.data.clone() }),
         (Some(_), Some(given)) if *given != EncryptionSection::default() => given,

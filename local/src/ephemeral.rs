@@ -7,7 +7,7 @@
 //! | is killed together with that shell, or the machine crashes | the next ephemeral cluster in the same place |
 
 use crate::error::LocalError;
-use crate::{layout, tell};
+use crate::{layout, warn};
 use rustix::io::{FdFlags, fcntl_setfd};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -99,7 +99,7 @@ fn remove_abandoned(parent: &Path) {
 fn remove(directory: &Path) {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tell(format_args!("cannot delete {}: {error}", directory.display()));
+            warn(format_args!("cannot delete {}: {error}", directory.display()));
         }
         _ => {}
     }

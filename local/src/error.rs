@@ -29,24 +29,24 @@ pub enum LocalError {
         last: String,
     },
     /// The shards need more memory.
-    #[error("--memory-mib {mib}: this many shards need at least {least_mib}")]
+    #[error("--memory-mib {mib}: this many shards need at least {min_mib}")]
     Memory {
         /// The given value.
         mib: u32,
         /// The minimum.
-        least_mib: u64,
+        min_mib: u64,
     },
     /// A flag conflicts with the directory's creation settings.
-    #[error("{} was created with {flag} {made}, not {asked}; omit the flag, or choose another directory", data.display())]
-    Made {
+    #[error("{} was created with {flag} {saved}, not {given}; omit the flag, or choose another directory", data.display())]
+    Conflict {
         /// The directory.
         data: PathBuf,
         /// The flag.
         flag: &'static str,
         /// The value at creation.
-        made: u16,
+        saved: u16,
         /// The requested value.
-        asked: u16,
+        given: u16,
     },
     /// The regions differ from the directory's creation settings.
     #[error("{} was created {flags}; start it that way, or choose another directory", data.display())]
@@ -135,7 +135,7 @@ pub enum LocalError {
     },
     /// A process from an earlier run is still alive.
     #[error("{name} from an earlier run (process {pid}) is still running; stop it first")]
-    Former {
+    StillAlive {
         /// Its name.
         name: String,
         /// Its id.
@@ -151,7 +151,7 @@ pub enum LocalError {
     },
     /// Startup was cancelled.
     #[error("stopped during startup")]
-    GivenUp,
+    Cancelled,
     /// A node did not start, or stopped unexpectedly.
     #[error(transparent)]
     Node(#[from] NodeError),

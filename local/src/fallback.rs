@@ -1,6 +1,6 @@
 //! The fallback from io_uring and direct I/O, decided and reported once for all nodes.
 
-use crate::tell;
+use crate::warn;
 use evenkeel_driver::{IoBackend, has_direct_io, io_uring_unavailable, raise_limits};
 use std::path::Path;
 use std::sync::Once;
@@ -20,7 +20,7 @@ pub fn choose_backend(requested: IoBackend, data: &Path) -> IoBackend {
         .then(|| format!("{} has no direct I/O: falling back to buffered I/O", data.display()));
     let fallbacks: Vec<String> = portable.chain(buffered).collect();
     if !fallbacks.is_empty() {
-        REPORTED.call_once(|| tell(fallbacks.join("; ")));
+        REPORTED.call_once(|| warn(fallbacks.join("; ")));
     }
     if unavailable.is_some() { IoBackend::Portable } else { IoBackend::Auto }
 }

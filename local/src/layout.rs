@@ -8,7 +8,7 @@ use crate::ports::reserve_port;
 use crate::routers::{self, Addresses};
 use crate::{LocalConfig, metadata};
 use evenkeel_client::{ClientFile, TlsFiles};
-use evenkeel_driver::{Requirements, make_directory, write_file};
+use evenkeel_driver::{Requirements, create_dir, write_file};
 use evenkeel_keys::EncryptionSection;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::config::{
@@ -24,9 +24,9 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-const MADE_FILE: &str = "local.toml";
+const SETTINGS_FILE: &str = "local.toml";
 /// The file that remains if writing it is interrupted.
-const MADE_TEMPORARY_FILE: &str = "local.tmp";
+const SETTINGS_TEMP_FILE: &str = "local.tmp";
 /// Locked for as long as the cluster runs.
 const LOCK_FILE: &str = "lock";
 pub const CLIENT_FILE: &str = "client.toml";
@@ -46,13 +46,13 @@ const WAL_SEGMENT_BYTES: u64 = 8 << 20;
 /// WAL space per shard.
 const WAL_BYTES_MAX: u64 = 512 << 20;
 /// Replicas of partition 0, given enough zones.
-const CATALOGUE_COPIES: usize = 3;
+const CATALOGUE_REPLICAS: usize = 3;
 /// The directory of the archive.
 const ARCHIVE: &str = "archive";
 /// The directory with the buckets of exports and imports.
 const BUCKETS: &str = "buckets";
 /// Maximum delay before writes are archived. Short, to suit tutorials.
-const ARCHIVED_EVERY_SECONDS: u32 = 5;
+const ARCHIVE_DELAY_SECONDS: u32 = 5;
 
 /// The settings a directory was created with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ impl LocalConfig {
             memory_bytes: u64::from(self.memory_mib) << 20,
             memory_settings: "--memory-mib",
             backend: self.io_backend,
-            ..Requirements::of_cores(cores, WAL_BYTES_MAX / WAL_SEGMENT_BYTES)
+            ..Requirements::for_cores(cores, WAL_BYTES_MAX / WAL_SEGMENT_BYTES)
         }
     }
 }
@@ -133,25 +133,25 @@ fn zone(index: u16) -> String {
 }
 
 /// Rejects a router zone that has no node.
-pub fn check_zone(asked: Option<&str>, zones: u16) -> Result<(), LocalError> {
-    match asked {
-        Some(asked) if !(0..zones).any(|index| zone(index) == asked) => {
-            Err(LocalError::Zone { zone: asked.to_owned(), last: zone(zones - 1) })
+pub fn check_zone(given: Option<&str>, zones: u16) -> Result<(), LocalError> {
+    match given {
+        Some(given) if !(0..zones).any(|index| zone(index) == given) => {
+            Err(LocalError::Zone { zone: given.to_owned(), last: zone(zones - 1) })
         }
         _ => Ok(()),
     }
 }
 
 /// Creates the directory. Rejects one that holds unrelated files, without writing to it.
-pub fn refuse_foreign(data: &Path) -> Result<(), LocalError> {
+pub fn reject_foreign(data: &Path) -> Result<(), LocalError> {
     let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
-    make_directory(data).map_err(unusable)?;
-    if data.join(MADE_FILE).exists() {
+    create_dir(data).map_err(unusable)?;
+    if data.join(SETTINGS_FILE).exists() {
         return Ok(());
     }
     // Files that a crash may leave before the file with the directory's settings is written, and the key file of a
     // cluster that is to be restored here.
-    let ours = [LOCK_FILE, CERTIFICATES, MADE_TEMPORARY_FILE, KEY_FILE, ROOT_KEY_FILE];
+    let ours = [LOCK_FILE, CERTIFICATES, SETTINGS_TEMP_FILE, KEY_FILE, ROOT_KEY_FILE];
     let mut entries = fs::read_dir(data).map_err(unusable)?;
     if entries.any(|entry| entry.is_ok_and(|entry| !ours.iter().any(|ours| entry.file_name() == *ours))) {
         return Err(LocalError::Foreign { data: data.to_owned() });
@@ -173,40 +173,40 @@ pub fn lock(data: &Path) -> Result<fs::File, LocalError> {
 /// Creates the directory, or checks the configuration against its creation settings.
 pub fn prepare(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
     let certs = config.data.join(CERTIFICATES);
-    if !certificates::are_made(&certs, config.metadata_servers > 0) {
-        certificates::make(&certs, certificates::NODES)?;
+    if !certificates::exist(&certs, config.metadata_servers > 0) {
+        certificates::create(&certs, certificates::NODES)?;
     }
-    let file = config.data.join(MADE_FILE);
+    let file = config.data.join(SETTINGS_FILE);
     if !file.exists() {
-        return make(config);
+        return create(config);
     }
-    let mut made: StoredSettings = read_toml(&file)?;
-    if made.regions != config.regions() {
-        let flags = match made.regions.is_empty() {
+    let mut saved: StoredSettings = read_toml(&file)?;
+    if saved.regions != config.regions() {
+        let flags = match saved.regions.is_empty() {
             true => "without --stretched".to_owned(),
-            false => format!("with --regions {} --stretched", made.regions.join(",")),
+            false => format!("with --regions {} --stretched", saved.regions.join(",")),
         };
         return Err(LocalError::Regions { data: config.data.clone(), flags });
     }
-    for (flag, asked, made) in [
-        ("--nodes", config.nodes, made.nodes),
-        ("--zones", config.zones, made.zones.unwrap_or(made.nodes)),
-        ("--cores-per-node", config.cores_per_node, made.cores_per_node),
+    for (flag, given, saved) in [
+        ("--nodes", config.nodes, saved.nodes),
+        ("--zones", config.zones, saved.zones.unwrap_or(saved.nodes)),
+        ("--cores-per-node", config.cores_per_node, saved.cores_per_node),
     ] {
-        if let Some(asked) = asked.filter(|asked| *asked != made) {
-            return Err(LocalError::Made { data: config.data.clone(), flag, made, asked });
+        if let Some(given) = given.filter(|given| *given != saved) {
+            return Err(LocalError::Conflict { data: config.data.clone(), flag, saved, given });
         }
     }
-    let encryption = encryption::reopen(config, &made)?;
-    if encryption != made.encryption {
-        made.encryption = encryption;
-        write_toml(&file, &made)?;
+    let encryption = encryption::reopen(config, &saved)?;
+    if encryption != saved.encryption {
+        saved.encryption = encryption;
+        write_toml(&file, &saved)?;
     }
-    Ok(made)
+    Ok(saved)
 }
 
-fn make(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
-    let made = StoredSettings {
+fn create(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
+    let saved = StoredSettings {
         cluster: new_cluster_id(),
         nodes: config.nodes.unwrap_or(NODES_DEFAULT),
         zones: config.zones,
@@ -215,8 +215,8 @@ fn make(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
         formed: false,
         encryption: encryption::create(config)?,
     };
-    write_toml(&config.data.join(MADE_FILE), &made)?;
-    Ok(made)
+    write_toml(&config.data.join(SETTINGS_FILE), &saved)?;
+    Ok(saved)
 }
 
 /// A unique cluster id.
@@ -232,34 +232,34 @@ pub fn random_u64() -> u64 {
 /// Records that all nodes are ready, and disables bootstrap in their configurations.
 pub fn formed(
     config: &LocalConfig,
-    made: &mut StoredSettings,
+    saved: &mut StoredSettings,
     entries: &[NodeEntry],
     storage: &StorageSection,
 ) -> Result<(), LocalError> {
-    if !made.formed {
-        made.formed = true;
-        write_toml(&config.data.join(MADE_FILE), made)?;
-        write_nodes(config, made, entries, storage)?;
+    if !saved.formed {
+        saved.formed = true;
+        write_toml(&config.data.join(SETTINGS_FILE), saved)?;
+        write_nodes(config, saved, entries, storage)?;
     }
     Ok(())
 }
 
 /// The nodes' previous addresses, if those ports and the metadata server ports after them are free.
-pub fn former_entries(config: &LocalConfig, made: &StoredSettings) -> Option<Vec<NodeEntry>> {
-    let former: NodeConfig = read_toml(&node_file(&config.data, 1)).ok()?;
-    let nodes = former.cluster.nodes;
+pub fn old_entries(config: &LocalConfig, saved: &StoredSettings) -> Option<Vec<NodeEntry>> {
+    let old: NodeConfig = read_toml(&node_file(&config.data, 1)).ok()?;
+    let nodes = old.cluster.nodes;
     let is_free = |node: &NodeEntry| {
         node.port
             .checked_add(node.shards)
             .is_some_and(|end| (node.port..end).all(|port| UdpSocket::bind((HOST, port)).is_ok()))
     };
-    let are_free = nodes.iter().all(is_free) && metadata::have_ports(config.metadata_servers, &nodes);
-    (nodes.len() == usize::from(made.nodes) && are_free).then_some(nodes)
+    let are_free = nodes.iter().all(is_free) && metadata::ports_free(config.metadata_servers, &nodes);
+    (nodes.len() == usize::from(saved.nodes) && are_free).then_some(nodes)
 }
 
 /// Chooses free ports for the nodes, followed by free ports for the metadata servers.
-pub fn choose_entries(made: &StoredSettings, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
-    let ports = made.nodes * made.cores_per_node + metadata_servers;
+pub fn choose_entries(saved: &StoredSettings, metadata_servers: u16) -> Result<Vec<NodeEntry>, LocalError> {
+    let ports = saved.nodes * saved.cores_per_node + metadata_servers;
     let span = PORTS.end - PORTS.start - ports;
     let free = |base: u16| {
         (base..base + ports).all(|port| reserve_port(port) && UdpSocket::bind((HOST, port)).is_ok())
@@ -272,12 +272,12 @@ pub fn choose_entries(made: &StoredSettings, metadata_servers: u16) -> Result<Ve
     })?;
     let entry = |index: u16| NodeEntry {
         id: u32::from(index) + 1,
-        zone: made.zone_of(index),
+        zone: saved.zone_of(index),
         host: HOST.to_string(),
-        port: base + index * made.cores_per_node,
-        shards: made.cores_per_node,
+        port: base + index * saved.cores_per_node,
+        shards: saved.cores_per_node,
     };
-    Ok((0..made.nodes).map(entry).collect())
+    Ok((0..saved.nodes).map(entry).collect())
 }
 
 /// The configuration file of a node.
@@ -288,13 +288,13 @@ pub fn node_file(data: &Path, id: u32) -> PathBuf {
 /// Writes the configuration of each node.
 pub fn write_nodes(
     config: &LocalConfig,
-    made: &StoredSettings,
+    saved: &StoredSettings,
     entries: &[NodeEntry],
     storage: &StorageSection,
 ) -> Result<(), LocalError> {
     let metadata = metadata::addresses(config.metadata_servers, entries);
     entries.iter().try_for_each(|entry| {
-        let mut node = node_config(config, made, entries, entry.id, storage);
+        let mut node = node_config(config, saved, entries, entry.id, storage);
         node.cluster.metadata = metadata.iter().map(SocketAddr::to_string).collect();
         node.admission.throttle = config.throttle;
         node.node.listen = config.address_of(&entry.zone);
@@ -306,19 +306,19 @@ pub fn write_nodes(
 }
 
 /// How many nodes hold the catalogue: the first ones. No two of them are in one zone.
-pub fn catalogue_copies(entries: &[NodeEntry]) -> usize {
+pub fn catalogue_size(entries: &[NodeEntry]) -> usize {
     let zones: HashSet<&str> = entries.iter().map(|entry| entry.zone.as_str()).collect();
-    if zones.len() < CATALOGUE_COPIES { 1 } else { CATALOGUE_COPIES }
+    if zones.len() < CATALOGUE_REPLICAS { 1 } else { CATALOGUE_REPLICAS }
 }
 
 fn node_config(
     config: &LocalConfig,
-    made: &StoredSettings,
+    saved: &StoredSettings,
     entries: &[NodeEntry],
     id: u32,
     storage: &StorageSection,
 ) -> NodeConfig {
-    let copies = catalogue_copies(entries);
+    let copies = catalogue_size(entries);
     NodeConfig {
         commit: None,
         log: LogFormat::Text,
@@ -339,9 +339,9 @@ fn node_config(
             replaces: None,
         },
         cluster: ClusterSection {
-            id: made.cluster.clone(),
+            id: saved.cluster.clone(),
             catalogue_nodes: entries[..copies].iter().map(|entry| entry.id).collect(),
-            form: !made.formed,
+            form: !saved.formed,
             replace_after_seconds: config.replace_after_seconds.unwrap_or_else(replace_after_default),
             metadata: Vec::new(),
             seeds: Vec::new(),
@@ -354,10 +354,10 @@ fn node_config(
         regions: None,
         archive: config.archives.then(|| ArchiveSection {
             when: ArchiveMode::Asked,
-            every_seconds: ARCHIVED_EVERY_SECONDS,
+            every_seconds: ARCHIVE_DELAY_SECONDS,
             ..ArchiveSection::new(directory_url(&config.data.join(ARCHIVE)))
         }),
-        encryption: made.encryption.as_ref().map(|section| encryption::located(section, Path::new(".."))),
+        encryption: saved.encryption.as_ref().map(|section| encryption::located(section, Path::new(".."))),
         admin: None,
     }
 }
@@ -372,9 +372,9 @@ fn directory_url(path: &Path) -> String {
 /// The budgets of each shard.
 pub fn storage_section(config: &LocalConfig) -> Result<StorageSection, LocalError> {
     let memory = config.memory();
-    let (mib, least_mib) = (config.memory_mib, memory.total_bytes_min >> 20);
-    if u64::from(mib) < least_mib {
-        return Err(LocalError::Memory { mib, least_mib });
+    let (mib, min_mib) = (config.memory_mib, memory.total_bytes_min >> 20);
+    if u64::from(mib) < min_mib {
+        return Err(LocalError::Memory { mib, min_mib });
     }
     Ok(StorageSection {
         wal_segment_bytes: WAL_SEGMENT_BYTES,
@@ -404,14 +404,14 @@ pub fn router_file(data: &Path, number: u16) -> PathBuf {
 /// Writes the configurations of native clients and of the routers at these addresses. Returns the router files.
 pub fn write_clients(
     config: &LocalConfig,
-    made: &StoredSettings,
+    saved: &StoredSettings,
     entries: &[NodeEntry],
     routers: &[Addresses],
 ) -> Result<Vec<PathBuf>, LocalError> {
     let IdentityFiles { ca, certificate, key } = certificates::files(Path::new(CERTIFICATES), "admin");
     let client = ClientFile {
         seeds: seeds(entries),
-        cluster: Some(made.cluster.clone()),
+        cluster: Some(saved.cluster.clone()),
         key_file: Some(KEY_FILE.into()),
         tells_as: None,
         tls: TlsFiles { ca, certificate, key },
@@ -420,7 +420,7 @@ pub fn write_clients(
     let write_router =
         |(number, &Addresses { http, admin }): (u16, &Addresses)| -> Result<PathBuf, LocalError> {
             let file = router_file(&config.data, number);
-            let mut router = router_config(&LocalConfig { http, admin, ..config.clone() }, made, entries);
+            let mut router = router_config(&LocalConfig { http, admin, ..config.clone() }, saved, entries);
             router.admission.throttle = config.throttle;
             if let Some(region) = config.regions().get(usize::from(number) - 1) {
                 (router.http.region, router.cluster.zone) = (region.clone(), Some(region.clone()));
@@ -432,7 +432,7 @@ pub fn write_clients(
     (1..).zip(routers).map(write_router).collect()
 }
 
-fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEntry]) -> RouterConfig {
+fn router_config(config: &LocalConfig, saved: &StoredSettings, entries: &[NodeEntry]) -> RouterConfig {
     RouterConfig {
         commit: None,
         log: LogFormat::Text,
@@ -458,7 +458,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             legacy_metrics: (!config.legacy_metrics).then_some(false),
         },
         cluster: router::ClusterSection {
-            id: made.cluster.clone(),
+            id: saved.cluster.clone(),
             seeds: seeds(entries),
             zone: config.zone.clone(),
             source_address: None,
@@ -471,7 +471,7 @@ fn router_config(config: &LocalConfig, made: &StoredSettings, entries: &[NodeEnt
             instance_credentials: false,
             buckets: Some(format!("{}/{{bucket}}", directory_url(&config.data.join(BUCKETS)))),
         }),
-        encryption: made.encryption.clone(),
+        encryption: saved.encryption.clone(),
         authentication: router::AuthenticationSection {
             issuers: Vec::new(),
             mode: config.authentication,
@@ -506,7 +506,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), LocalError> {
         return Ok(());
     }
     if let Some(parent) = path.parent() {
-        make_directory(parent).map_err(file_error(parent))?;
+        create_dir(parent).map_err(file_error(parent))?;
     }
     write_file(path, text.as_bytes(), 0o644).map_err(file_error(path))
 }
@@ -523,7 +523,7 @@ mod tests {
     #[test]
     fn nodes_are_spread_over_the_zones_or_have_one_each() {
         let zones = |nodes, zones| {
-            let made = StoredSettings {
+            let saved = StoredSettings {
                 regions: Vec::new(),
                 cluster: String::new(),
                 nodes,
@@ -532,7 +532,7 @@ mod tests {
                 formed: false,
                 encryption: None,
             };
-            (0..nodes).map(|index| made.zone_of(index)).collect::<String>()
+            (0..nodes).map(|index| saved.zone_of(index)).collect::<String>()
         };
         assert_eq!(zones(6, Some(3)), "abcabc");
         assert_eq!(zones(4, None), "abcd");
@@ -555,7 +555,7 @@ mod tests {
     #[test]
     fn no_two_nodes_of_one_zone_hold_the_catalogue() {
         let copies = |nodes, zones| {
-            let made = StoredSettings {
+            let saved = StoredSettings {
                 regions: Vec::new(),
                 cluster: String::new(),
                 nodes,
@@ -564,7 +564,7 @@ mod tests {
                 formed: false,
                 encryption: None,
             };
-            catalogue_copies(&choose_entries(&made, 0).unwrap())
+            catalogue_size(&choose_entries(&saved, 0).unwrap())
         };
         assert_eq!((copies(4, Some(2)), copies(2, None)), (1, 1));
         assert_eq!((copies(6, Some(3)), copies(4, None)), (3, 3));

@@ -127,7 +127,7 @@ pub struct LocalConfig {
     /// Called once native clients are served. The routers open their ports when it returns.
     pub before_routers: Arc<dyn Fn() -> Result<(), LocalError> + Send + Sync>,
     /// Set to cancel startup.
-    pub given_up: Arc<AtomicBool>,
+    pub cancel: Arc<AtomicBool>,
 }
 
 /// The region of a single local cluster.
@@ -174,7 +174,7 @@ impl LocalConfig {
             metrics: Arc::new(String::new),
             commit: None,
             before_routers: Arc::new(|| Ok(())),
-            given_up: Arc::default(),
+            cancel: Arc::default(),
         }
     }
 }
@@ -205,27 +205,27 @@ impl LocalCluster {
     /// See [`LocalError`]; what had been started is stopped again.
     pub fn start(mut config: LocalConfig) -> Result<LocalCluster, LocalError> {
         layout::check_flags(&config)?;
-        layout::refuse_foreign(&config.data)?;
+        layout::reject_foreign(&config.data)?;
         let lock = layout::lock(&config.data)?;
-        let made = layout::prepare(&config)?;
-        layout::check_zone(config.zone.as_deref(), made.zone_count())?;
+        let saved = layout::prepare(&config)?;
+        layout::check_zone(config.zone.as_deref(), saved.zone_count())?;
         let key_file = config.data.join(KEY_FILE);
         if !key_file.exists() {
             SealingKey::create(&key_file)?;
         }
-        (config.nodes, config.cores_per_node) = (Some(made.nodes), Some(made.cores_per_node));
+        (config.nodes, config.cores_per_node) = (Some(saved.nodes), Some(saved.cores_per_node));
         let storage = layout::storage_section(&config)?;
         config.io_backend = fallback::choose_backend(config.io_backend, &config.data);
         let needs = config.needs();
         let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
         if let Some(finding) = memory_bytes().map(memory).filter(Finding::is_fatal) {
-            tell(finding);
+            warn(finding);
         }
-        programs(&config, made.nodes).iter().try_for_each(Program::await_former)?;
+        programs(&config, saved.nodes).iter().try_for_each(Program::await_previous)?;
         let (routers, parts) = match config.processes {
-            true => start_processes(&config, made, &storage)?,
+            true => start_processes(&config, saved, &storage)?,
             false => {
-                let threads = Threads::start(&config, made, &storage)?;
+                let threads = Threads::start(&config, saved, &storage)?;
                 (threads.addresses(), Components::Threads(threads))
             }
         };
@@ -267,9 +267,9 @@ impl LocalCluster {
     }
 
     /// Disables restarts of a node process, to simulate a lost machine.
-    pub fn keep_away(&self, node: u32) {
+    pub fn keep_down(&self, node: u32) {
         if let Components::Processes { nodes, .. } = &self.parts {
-            processes::keep_away(nodes, &self.pid_file(node));
+            processes::keep_down(nodes, &self.pid_file(node));
         }
     }
 
@@ -287,7 +287,7 @@ impl LocalCluster {
 
     /// Resolves when an in-process node or metadata server stops unexpectedly; [`LocalCluster::stop`] then returns the
     /// cause. Nodes removed from the cluster do not count. Separate processes are restarted instead.
-    pub async fn node_ended(&mut self) {
+    pub async fn node_exited(&mut self) {
         match &mut self.parts {
             Components::Threads(threads) => threads.ended().await,
             Components::Processes { .. } => std::future::pending().await,
@@ -313,30 +313,30 @@ impl LocalCluster {
 /// Starts everything as processes. Also returns the routers' addresses.
 fn start_processes(
     config: &LocalConfig,
-    mut made: StoredSettings,
+    mut saved: StoredSettings,
     storage: &StorageSection,
 ) -> Result<(Vec<Addresses>, Components), LocalError> {
-    let former = layout::former_entries(config, &made);
-    let entries = former.map_or_else(|| layout::choose_entries(&made, config.metadata_servers), Ok)?;
-    layout::write_nodes(config, &made, &entries, storage)?;
+    let old = layout::old_entries(config, &saved);
+    let entries = old.map_or_else(|| layout::choose_entries(&saved, config.metadata_servers), Ok)?;
+    layout::write_nodes(config, &saved, &entries, storage)?;
     config.start_relays(&entries)?;
-    let mut programs = programs(config, made.nodes);
+    let mut programs = programs(config, saved.nodes);
     let mut servers = programs.split_off(entries.len());
     let router_programs = servers.split_off(config.metadata_servers.into());
     let waiting = StartupNotice::until("the nodes have replayed their WALs");
-    let goes_on = |missing: &[usize]| made.formed && have_catalogue(&entries, missing);
-    let nodes = processes::start(programs, goes_on, &config.given_up)?;
+    let can_run = |missing: &[usize]| saved.formed && has_quorum(&entries, missing);
+    let nodes = processes::start(programs, can_run, &config.cancel)?;
     drop(waiting);
     let mut others = Vec::new();
-    let starting = layout::formed(config, &mut made, &entries, storage).and_then(|()| {
+    let starting = layout::formed(config, &mut saved, &entries, storage).and_then(|()| {
         // A restarted router must keep its address.
         let addresses = routers::addresses(config)?;
-        layout::write_clients(config, &made, &entries, &addresses)?;
-        metadata::write(config, &made, &entries)?;
+        layout::write_clients(config, &saved, &entries, &addresses)?;
+        metadata::write(config, &saved, &entries)?;
         await_catalogue(config, &entries, std::future::pending())?;
-        others = processes::start(servers, |_| false, &config.given_up)?;
+        others = processes::start(servers, |_| false, &config.cancel)?;
         (config.before_routers)()?;
-        others.extend(processes::start(router_programs, |_| false, &config.given_up)?);
+        others.extend(processes::start(router_programs, |_| false, &config.cancel)?);
         Ok(addresses)
     });
     match starting {
@@ -362,17 +362,17 @@ fn programs(config: &LocalConfig, nodes: u16) -> Vec<Program> {
 }
 
 /// Whether the catalogue has a majority without the nodes at these indexes.
-fn have_catalogue(entries: &[NodeEntry], missing: &[usize]) -> bool {
-    let copies = layout::catalogue_copies(entries);
+fn has_quorum(entries: &[NodeEntry], missing: &[usize]) -> bool {
+    let copies = layout::catalogue_size(entries);
     missing.iter().filter(|&&index| index < copies).count() * 2 < copies
 }
 
 /// Reports why a node is missing; the others run without it.
-fn say_missing(fault: &impl std::fmt::Display) {
-    tell(format_args!("{fault}; the other nodes run without it"));
+fn warn_missing(fault: &impl std::fmt::Display) {
+    warn(format_args!("{fault}; the other nodes run without it"));
 }
 
 /// Prints a message to standard error, ignoring write errors.
-fn tell(text: impl std::fmt::Display) {
+fn warn(text: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }

@@ -31,7 +31,7 @@ pub fn addresses(servers: u16, nodes: &[NodeEntry]) -> Vec<SocketAddr> {
 }
 
 /// Whether all their ports are free.
-pub fn have_ports(servers: u16, nodes: &[NodeEntry]) -> bool {
+pub fn ports_free(servers: u16, nodes: &[NodeEntry]) -> bool {
     let addresses = addresses(servers, nodes);
     addresses.len() == usize::from(servers)
         && addresses.iter().all(|address| UdpSocket::bind(address).is_ok())
@@ -43,14 +43,14 @@ pub fn have_ports(servers: u16, nodes: &[NodeEntry]) -> bool {
 /// A file cannot be written.
 pub fn write(
     config: &LocalConfig,
-    made: &StoredSettings,
+    saved: &StoredSettings,
     nodes: &[NodeEntry],
 ) -> Result<Vec<PathBuf>, LocalError> {
     let write_one = |(number, listen): (u16, SocketAddr)| -> Result<PathBuf, LocalError> {
         let server = MetadataConfig {
             log: LogFormat::Text,
             metadata: MetadataSection { listen, pin: false, io_backend: config.written_backend() },
-            cluster: ClusterSection { id: made.cluster.clone(), nodes: nodes.to_vec() },
+            cluster: ClusterSection { id: saved.cluster.clone(), nodes: nodes.to_vec() },
             tls: layout::tls_section(Path::new(layout::CERTIFICATES), ROLE),
             admin: None,
         };
@@ -84,8 +84,8 @@ pub fn start(config: &LocalConfig, files: &[PathBuf]) -> Result<Vec<MetadataHand
 
 fn start_one(config: &LocalConfig, file: &Path) -> Result<MetadataHandle, LocalError> {
     let server = MetadataConfig::load_with(file, &config.overrides(ROLE)).map_err(NodeError::from)?;
-    start_server(server, &config.given_up).map_err(|error| match error {
-        NodeError::Stopped { .. } => LocalError::GivenUp,
+    start_server(server, &config.cancel).map_err(|error| match error {
+        NodeError::Stopped { .. } => LocalError::Cancelled,
         error => error.into(),
     })
 }
@@ -95,13 +95,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_listen_behind_all_shards_as_far_as_there_are_ports() {
+    fn servers_use_the_remaining_ports_after_all_shards() {
         let node = |id, port| NodeEntry { id, zone: "a".to_owned(), host: HOST.to_string(), port, shards: 2 };
         let ports = |servers, nodes: &[NodeEntry]| -> Vec<u16> {
             addresses(servers, nodes).iter().map(SocketAddr::port).collect()
         };
         assert_eq!(ports(2, &[node(1, 7103), node(2, 7101)]), [7105, 7106]);
         assert!(ports(0, &[node(1, 7101)]).is_empty());
-        assert!(!have_ports(3, &[node(1, u16::MAX - 3)]));
+        assert!(!ports_free(3, &[node(1, u16::MAX - 3)]));
     }
 }

@@ -5,7 +5,7 @@
 //! input closes: on a stop request, or when this process exits for any reason.
 
 use crate::error::LocalError;
-use crate::{LocalConfig, layout, say_missing, tell};
+use crate::{LocalConfig, layout, warn, warn_missing};
 use evenkeel_node::REMOVED_STATUS;
 use evenkeel_process::overrides::is_override;
 use std::ffi::OsString;
@@ -23,11 +23,11 @@ use std::time::{Duration, Instant};
 /// Delay before an exited process is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for the processes of an earlier run to exit.
-const FORMER_TIMEOUT: Duration = Duration::from_secs(15);
+const PREVIOUS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a process may take to stop before a message says which one is being waited for.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while a process ends.
-const STOP_LOOK_PAUSE: Duration = Duration::from_millis(5);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A process to be run.
 pub struct Program {
@@ -69,19 +69,19 @@ impl Program {
     }
 
     /// Waits for any process left from an earlier run to exit.
-    pub fn await_former(&self) -> Result<(), LocalError> {
-        let began = Instant::now();
-        while let Some(pid) = self.former() {
-            if began.elapsed() > FORMER_TIMEOUT {
-                return Err(LocalError::Former { name: self.name.clone(), pid });
+    pub fn await_previous(&self) -> Result<(), LocalError> {
+        let started = Instant::now();
+        while let Some(pid) = self.old_pid() {
+            if started.elapsed() > PREVIOUS_TIMEOUT {
+                return Err(LocalError::StillAlive { name: self.name.clone(), pid });
             }
-            thread::sleep(STOP_LOOK_PAUSE);
+            thread::sleep(STOP_POLL_INTERVAL);
         }
         Ok(())
     }
 
     /// The id in the file, if a process of that id runs this program.
-    fn former(&self) -> Option<u32> {
+    fn old_pid(&self) -> Option<u32> {
         let pid: u32 = fs::read_to_string(&self.pid_file).ok()?.trim().parse().ok()?;
         let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         let config = self.config.to_str()?.as_bytes();
@@ -108,7 +108,7 @@ struct Input {
     restarting: bool,
 }
 
-/// Starts processes and waits until all are ready. If some exit first, `goes_on` gets their indexes and decides whether
+/// Starts processes and waits until all are ready. If some exit first, `can_run` gets their indexes and decides whether
 /// to continue without them.
 ///
 /// # Errors
@@ -116,8 +116,8 @@ struct Input {
 /// stopped.
 pub fn start(
     programs: Vec<Program>,
-    goes_on: impl Fn(&[usize]) -> bool,
-    given_up: &AtomicBool,
+    can_run: impl Fn(&[usize]) -> bool,
+    cancel: &AtomicBool,
 ) -> Result<Vec<SupervisedProcess>, LocalError> {
     let mut watched = Vec::new();
     let mut waiting = Vec::new();
@@ -128,13 +128,13 @@ pub fn start(
     }
     let mut missing = Vec::new();
     for (index, is_ready) in waiting.into_iter().enumerate() {
-        let Err(error) = await_ready(&is_ready, given_up) else { continue };
+        let Err(error) = await_ready(&is_ready, cancel) else { continue };
         missing.push(index);
-        if matches!(error, LocalError::GivenUp) || !goes_on(&missing) {
+        if matches!(error, LocalError::Cancelled) || !can_run(&missing) {
             stop(watched);
             return Err(error);
         }
-        say_missing(&error);
+        warn_missing(&error);
     }
     // Missing processes are not supervised.
     let mut index = 0..;
@@ -144,14 +144,14 @@ pub fn start(
 
 fn await_ready(
     is_ready: &mpsc::Receiver<Result<(), LocalError>>,
-    given_up: &AtomicBool,
+    cancel: &AtomicBool,
 ) -> Result<(), LocalError> {
     loop {
-        match is_ready.recv_timeout(STOP_LOOK_PAUSE) {
+        match is_ready.recv_timeout(STOP_POLL_INTERVAL) {
             Ok(ready) => return ready,
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
-            Err(RecvTimeoutError::Timeout) if given_up.load(Ordering::Relaxed) => {
-                return Err(LocalError::GivenUp);
+            Err(RecvTimeoutError::Timeout) if cancel.load(Ordering::Relaxed) => {
+                return Err(LocalError::Cancelled);
             }
             Err(RecvTimeoutError::Timeout) => {}
         }
@@ -159,7 +159,7 @@ fn await_ready(
 }
 
 /// Disables restarts of the process with this pid file.
-pub fn keep_away(watched: &[SupervisedProcess], pid_file: &Path) {
+pub fn keep_down(watched: &[SupervisedProcess], pid_file: &Path) {
     for process in watched.iter().filter(|process| process.pid_file == pid_file) {
         lock(&process.input).stopping = true;
     }
@@ -184,13 +184,13 @@ pub fn stop(watched: Vec<SupervisedProcess>) {
     for process in watched {
         let SupervisedProcess { name, pid_file, stop, thread, .. } = process;
         drop(stop);
-        let began = Instant::now();
-        while !thread.is_finished() && began.elapsed() < STOP_TIMEOUT {
-            thread::sleep(STOP_LOOK_PAUSE);
+        let started = Instant::now();
+        while !thread.is_finished() && started.elapsed() < STOP_TIMEOUT {
+            thread::sleep(STOP_POLL_INTERVAL);
         }
         if !thread.is_finished() {
             let pid = fs::read_to_string(&pid_file).unwrap_or_default();
-            tell(format_args!(
+            warn(format_args!(
                 "{name} (process {}) has not stopped yet; use `kill -9` to force it",
                 pid.trim()
             ));
@@ -238,10 +238,10 @@ fn run_until_stopped(
             return;
         }
         if is_removed {
-            say_missing(&format_args!("{} was removed from the cluster", program.name));
+            warn_missing(&format_args!("{} was removed from the cluster", program.name));
             return;
         }
-        tell(format_args!("{} exited unexpectedly ({reason}); restarting it", program.name));
+        warn(format_args!("{} exited unexpectedly ({reason}); restarting it", program.name));
         if stopped.recv_timeout(RESTART_PAUSE) != Err(RecvTimeoutError::Timeout) {
             return;
         }
@@ -256,7 +256,7 @@ fn run_once(
 ) -> std::io::Result<ExitStatus> {
     let mut child = program.spawn()?;
     if let Err(error) = layout::write(&program.pid_file, &format!("{}\n", child.id())) {
-        tell(format_args!("{}: {error}", program.name));
+        warn(format_args!("{}: {error}", program.name));
     }
     {
         let mut input = lock(input);

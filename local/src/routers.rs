@@ -32,12 +32,13 @@ pub fn name(number: u16) -> String {
 /// There are no such ports.
 pub fn addresses(config: &LocalConfig) -> Result<Vec<Addresses>, LocalError> {
     assert!(config.routers > 0, "a cluster has a router");
-    let (http, admin) = (row(config.http, config.routers)?, row(config.admin, config.routers)?);
+    let (http, admin) =
+        (consecutive(config.http, config.routers)?, consecutive(config.admin, config.routers)?);
     Ok(http.into_iter().zip(admin).map(|(http, admin)| Addresses { http, admin }).collect())
 }
 
 /// `count` addresses with consecutive ports.
-fn row(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, LocalError> {
+fn consecutive(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, LocalError> {
     let from = |port: u16| -> Option<Vec<SocketAddr>> {
         (0..count).map(|at| Some(SocketAddr::new(first.ip(), port.checked_add(at)?))).collect()
     };
@@ -50,8 +51,8 @@ fn row(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, LocalError> {
         // Any outgoing connection could take an ephemeral port before the router binds it.
         let port = PORTS.start + (random_u64() % PORTS.len() as u64) as u16;
         let is_free = |address: &SocketAddr| TcpListener::bind(address).is_ok();
-        if let Some(row) = from(port).filter(|row| row.iter().all(is_free)) {
-            return Ok(row);
+        if let Some(consecutive) = from(port).filter(|consecutive| consecutive.iter().all(is_free)) {
+            return Ok(consecutive);
         }
     }
     Err(fault(io::ErrorKind::AddrInUse.into()))
@@ -88,13 +89,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routers_listen_on_ports_behind_each_other() {
+    fn routers_listen_on_consecutive_ports() {
         let first = SocketAddr::from(([127, 0, 0, 1], 8000));
-        let ports = |row: Vec<SocketAddr>| row.iter().map(SocketAddr::port).collect::<Vec<_>>();
-        assert_eq!(ports(row(first, 3).unwrap()), [8000, 8001, 8002]);
-        let found = ports(row(SocketAddr::new(first.ip(), 0), 2).unwrap());
+        let ports =
+            |consecutive: Vec<SocketAddr>| consecutive.iter().map(SocketAddr::port).collect::<Vec<_>>();
+        assert_eq!(ports(consecutive(first, 3).unwrap()), [8000, 8001, 8002]);
+        let found = ports(consecutive(SocketAddr::new(first.ip(), 0), 2).unwrap());
         assert_eq!((found.len(), found[0] + 1), (2, found[1]));
-        let refused = row(SocketAddr::new(first.ip(), u16::MAX), 2).unwrap_err().to_string();
+        let refused = consecutive(SocketAddr::new(first.ip(), u16::MAX), 2).unwrap_err().to_string();
         assert!(refused.starts_with("127.0.0.1:65535: "), "{refused}");
     }
 

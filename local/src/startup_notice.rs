@@ -2,7 +2,7 @@
 
 use crate::error::LocalError;
 use crate::layout::CLIENT_FILE;
-use crate::{LocalConfig, tell};
+use crate::{LocalConfig, warn};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_model::NodeStatus;
 use evenkeel_node::config::NodeEntry;
@@ -14,14 +14,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long a start may take before the first message, and the pause between messages.
-const SILENCE: Duration = Duration::from_secs(3);
+const FIRST_NOTICE: Duration = Duration::from_secs(3);
 const REMINDER: Duration = Duration::from_secs(10);
 /// Timeout for switching the WALs to the latest format. Startup does not block on it.
 const ADOPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the nodes to register changed ports. A node that failed to start never does.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Polling interval for cancellation.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reports on standard error what a slow startup is waiting for, until dropped.
 pub struct StartupNotice {
@@ -33,9 +33,9 @@ impl StartupNotice {
     pub fn until(what: &'static str) -> StartupNotice {
         let (over, is_over) = mpsc::channel();
         thread::spawn(move || {
-            let (began, mut pause) = (Instant::now(), SILENCE);
+            let (started, mut pause) = (Instant::now(), FIRST_NOTICE);
             while is_over.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-                tell(format_args!("waiting for {} s until {what}", began.elapsed().as_secs()));
+                warn(format_args!("waiting for {} s until {what}", started.elapsed().as_secs()));
                 pause = REMINDER;
             }
         });
@@ -64,13 +64,13 @@ pub fn await_catalogue(
                     let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, await_ports(&client, entries)).await;
                     return client;
                 }
-                Err(_) => tokio::time::sleep(LOOK_PAUSE).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     };
-    let given_up = async {
-        while !config.given_up.load(Ordering::Relaxed) {
-            tokio::time::sleep(LOOK_PAUSE).await;
+    let cancel = async {
+        while !config.cancel.load(Ordering::Relaxed) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let connected = runtime.block_on(async {
@@ -78,7 +78,7 @@ pub fn await_catalogue(
         tokio::select! {
             client = connected => Ok(Some(client)),
             () = ended => Ok(None),
-            () = given_up => Err(LocalError::GivenUp),
+            () = cancel => Err(LocalError::Cancelled),
         }
     })?;
     if let Some(client) = connected {
@@ -95,7 +95,7 @@ async fn await_ports(client: &Client, entries: &[NodeEntry]) {
         if !members.any(|node| is_stale(node.address.id.0, node.address.port_base)) {
             return;
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -4,7 +4,7 @@ use crate::error::LocalError;
 use crate::layout::{self, StoredSettings, node_file};
 use crate::routers::{self, Addresses};
 use crate::startup_notice::{StartupNotice, await_catalogue};
-use crate::{LocalConfig, have_catalogue, metadata, say_missing};
+use crate::{LocalConfig, has_quorum, metadata, warn_missing};
 use evenkeel_node::config::{NodeEntry, StorageSection};
 use evenkeel_node::metadata::MetadataHandle;
 use evenkeel_node::{NodeConfig, NodeError, NodeHandle};
@@ -31,26 +31,26 @@ impl Threads {
     /// See [`LocalError`]; what had been started is stopped again.
     pub fn start(
         config: &LocalConfig,
-        made: StoredSettings,
+        saved: StoredSettings,
         storage: &StorageSection,
     ) -> Result<Threads, LocalError> {
         let mut tries = 0;
-        let mut former = layout::former_entries(config, &made);
+        let mut old = layout::old_entries(config, &saved);
         let (entries, nodes) = loop {
-            let choose = || layout::choose_entries(&made, config.metadata_servers);
-            let entries = former.take().map_or_else(choose, Ok)?;
-            layout::write_nodes(config, &made, &entries, storage)?;
+            let choose = || layout::choose_entries(&saved, config.metadata_servers);
+            let entries = old.take().map_or_else(choose, Ok)?;
+            layout::write_nodes(config, &saved, &entries, storage)?;
             config.start_relays(&entries)?;
             tries += 1;
-            match start_nodes(config, &entries, made.formed) {
+            match start_nodes(config, &entries, saved.formed) {
                 Ok(nodes) => break (entries, nodes),
-                Err(NodeError::Stopped { .. }) => return Err(LocalError::GivenUp),
+                Err(NodeError::Stopped { .. }) => return Err(LocalError::Cancelled),
                 Err(error) if tries < PORT_TRIES && error.is_address_in_use() => {}
                 Err(error) => return Err(error.into()),
             }
         };
         let mut threads = Threads { nodes, metadata: Vec::new(), routers: Vec::new() };
-        match threads.start_others(config, made, &entries, storage) {
+        match threads.start_others(config, saved, &entries, storage) {
             Ok(()) => Ok(threads),
             Err(error) => {
                 threads.stop()?;
@@ -63,19 +63,19 @@ impl Threads {
     fn start_others(
         &mut self,
         config: &LocalConfig,
-        mut made: StoredSettings,
+        mut saved: StoredSettings,
         entries: &[NodeEntry],
         storage: &StorageSection,
     ) -> Result<(), LocalError> {
-        layout::formed(config, &mut made, entries, storage)?;
+        layout::formed(config, &mut saved, entries, storage)?;
         let addresses = match config.routers {
             // A single router binds free ports itself, which avoids the race.
             1 => vec![Addresses { http: config.http, admin: config.admin }],
             _ => routers::addresses(config)?,
         };
-        let files = layout::write_clients(config, &made, entries, &addresses)?;
-        await_catalogue(config, entries, any_ended(&mut self.nodes))?;
-        self.metadata = metadata::start(config, &metadata::write(config, &made, entries)?)?;
+        let files = layout::write_clients(config, &saved, entries, &addresses)?;
+        await_catalogue(config, entries, any_exited(&mut self.nodes))?;
+        self.metadata = metadata::start(config, &metadata::write(config, &saved, entries)?)?;
         (config.before_routers)()?;
         self.routers = routers::start(config, &files)?;
         Ok(())
@@ -97,7 +97,7 @@ impl Threads {
     pub async fn ended(&mut self) {
         let ending = self.metadata.iter_mut().map(|server| Box::pin(server.ended())).collect();
         tokio::select! {
-            () = any_ended(&mut self.nodes) => {}
+            () = any_exited(&mut self.nodes) => {}
             _ = first(ending) => {}
         }
     }
@@ -114,7 +114,7 @@ impl Threads {
 }
 
 /// Resolves when a node stops unexpectedly. A node that the cluster rejects does not count.
-async fn any_ended(nodes: &mut Vec<NodeHandle>) {
+async fn any_exited(nodes: &mut Vec<NodeHandle>) {
     loop {
         let ending = nodes.iter_mut().map(|node| Box::pin(node.ended())).collect();
         let (at, is_refused) = first(ending).await;
@@ -122,7 +122,7 @@ async fn any_ended(nodes: &mut Vec<NodeHandle>) {
             return;
         }
         if let Err(fault) = nodes.remove(at).stop() {
-            say_missing(&fault);
+            warn_missing(&fault);
         }
     }
 }
@@ -156,14 +156,14 @@ fn start_nodes(
     entries: &[NodeEntry],
     formed: bool,
 ) -> Result<Vec<NodeHandle>, NodeError> {
-    let LocalConfig { data, given_up, .. } = config;
+    let LocalConfig { data, cancel, .. } = config;
     let _waiting = StartupNotice::until("the nodes have replayed their WALs");
     let files: Vec<PathBuf> = entries.iter().map(|entry| node_file(data, entry.id)).collect();
     let started: Vec<Result<NodeHandle, NodeError>> = std::thread::scope(|scope| {
         let start = |file| {
             move || {
                 let loaded = NodeConfig::load_with(file, &config.overrides("node"))?;
-                evenkeel_node::start(NodeConfig { commit: config.commit, ..loaded }, given_up)
+                evenkeel_node::start(NodeConfig { commit: config.commit, ..loaded }, cancel)
             }
         };
         let starting: Vec<_> = files.iter().map(|file| scope.spawn(start(file))).collect();
@@ -183,8 +183,8 @@ fn start_nodes(
     }
     let is_passing =
         |fault: &NodeError| fault.is_address_in_use() || matches!(fault, NodeError::Stopped { .. });
-    if !faults.iter().any(is_passing) && formed && have_catalogue(entries, &missing) {
-        faults.iter().for_each(say_missing);
+    if !faults.iter().any(is_passing) && formed && has_quorum(entries, &missing) {
+        faults.iter().for_each(warn_missing);
         return Ok(nodes);
     }
     match faults.into_iter().next() {

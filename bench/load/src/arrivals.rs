@@ -44,7 +44,7 @@ impl ArrivalTimes {
     }
 
     /// The time at which the integral of the rate, `per_second + rise * time`, reaches `count`.
-    fn moment(&self, count: f64) -> Duration {
+    fn time_at(&self, count: f64) -> Duration {
         // A falling rate eventually reaches 0; after that, times only need to keep increasing.
         let root = (self.per_second.powi(2) + 2.0 * self.rise * count).max(0.0).sqrt();
         Duration::from_secs_f64(2.0 * count / (self.per_second + root))
@@ -58,9 +58,9 @@ impl Iterator for ArrivalTimes {
         let threads = f64::from(self.threads);
         if let Some(random) = &mut self.random {
             self.count += exponential(random) * threads;
-            return Some(self.moment(self.count));
+            return Some(self.time_at(self.count));
         }
-        let due = self.moment(self.count);
+        let due = self.time_at(self.count);
         self.count += threads;
         Some(due)
     }
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn random_starts_rise_keep_the_rate_and_are_those_of_their_seed() {
+    fn random_arrivals_are_ordered_on_rate_and_seeded() {
         let starts = |seed| ArrivalTimes::new(Arrivals::Poisson, seed, 1_000.0).take(100_000);
         let times: Vec<Duration> = starts(7).collect();
         assert!(times.is_sorted());

@@ -11,7 +11,7 @@ const WINDOW: Duration = Duration::from_secs(5);
 const LAST_WINDOW_PART: f64 = 0.8;
 /// The target is overloaded if a window leaves more operations over than are scheduled in this time, so high latency
 /// alone is not overload.
-const LEFT_OVER: Duration = Duration::from_millis(100);
+const BACKLOG_MAX: Duration = Duration::from_millis(100);
 
 /// Tracks the number of unfinished operations.
 #[derive(Debug)]
@@ -23,8 +23,8 @@ pub struct Backlog {
     /// Operations scheduled in the current window.
     due: u64,
     /// Minimum backlog of the current and the previous window.
-    least: usize,
-    least_before: usize,
+    min: usize,
+    previous_min: usize,
     overloaded_since: Option<Duration>,
 }
 
@@ -33,23 +33,16 @@ impl Backlog {
     /// detection needs two.
     pub fn new(from: Duration, outstanding: usize, lasts: Duration) -> Backlog {
         let window = WINDOW.min(lasts / 2);
-        Backlog {
-            window,
-            from,
-            due: 0,
-            least: outstanding,
-            least_before: outstanding,
-            overloaded_since: None,
-        }
+        Backlog { window, from, due: 0, min: outstanding, previous_min: outstanding, overloaded_since: None }
     }
 
     /// Records a scheduled operation and the backlog at that time.
-    pub fn note(&mut self, due: Duration, outstanding: usize) {
+    pub fn record(&mut self, due: Duration, outstanding: usize) {
         if due >= self.from + self.window {
             self.end_window(due);
         }
         self.due += 1;
-        self.least = self.least.min(outstanding);
+        self.min = self.min.min(outstanding);
     }
 
     /// Records an operation dropped at the in-flight limit.
@@ -71,13 +64,13 @@ impl Backlog {
 
     /// Evaluates the current window and starts the next.
     fn end_window(&mut self, at: Duration) {
-        let left_over = self.least.saturating_sub(self.least_before) as f64;
+        let left_over = self.min.saturating_sub(self.previous_min) as f64;
         let per_second = self.due as f64 / (at - self.from).as_secs_f64();
-        if left_over > (per_second * LEFT_OVER.as_secs_f64()).ceil() {
+        if left_over > (per_second * BACKLOG_MAX.as_secs_f64()).ceil() {
             self.overloaded_since.get_or_insert(self.from);
         }
         (self.from, self.due) = (at, 0);
-        (self.least_before, self.least) = (self.least, usize::MAX);
+        (self.previous_min, self.min) = (self.min, usize::MAX);
     }
 }
 
@@ -89,7 +82,7 @@ mod tests {
     fn overloaded_since(seconds: u64, done_per_ms: impl Fn(u64) -> f64) -> Option<u64> {
         let (mut backlog, mut outstanding) = (Backlog::new(Duration::ZERO, 0, Duration::MAX), 0.0f64);
         for ms in 0..seconds * 1_000 {
-            backlog.note(Duration::from_millis(ms), outstanding as usize);
+            backlog.record(Duration::from_millis(ms), outstanding as usize);
             outstanding = (outstanding + 1.0 - done_per_ms(ms)).max(0.0);
         }
         backlog.end(Duration::from_millis(seconds * 1_000 - 1));
@@ -104,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_stands_still_for_a_moment_is_not() {
+    fn a_brief_stall_is_not_overload() {
         for still_from in (0..20_000u64).step_by(500) {
             let still = still_from..still_from + 2_500;
             let done = |ms: u64| if still.contains(&ms) { 0.0 } else { 3.0 };
@@ -113,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_for_which_there_is_no_room_are_an_overload() {
+    fn dropped_operations_mean_overload() {
         let mut backlog = Backlog::new(Duration::ZERO, 0, Duration::MAX);
         backlog.overflow(Duration::from_secs(2));
         backlog.overflow(Duration::from_secs(3));
@@ -127,7 +120,7 @@ mod tests {
             let (from, mut outstanding) = (Duration::from_secs(7), before as f64);
             let mut backlog = Backlog::new(from, before, Duration::from_secs(1));
             for ms in 0..1_000 {
-                backlog.note(from + Duration::from_millis(ms), outstanding as usize);
+                backlog.record(from + Duration::from_millis(ms), outstanding as usize);
                 outstanding = (outstanding + 1.0 - done_per_ms).max(0.0);
             }
             backlog.end(from + Duration::from_secs(1));
@@ -140,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_takes_a_while_for_each_operation_is_not_overloaded() {
+    fn high_latency_alone_is_not_overload() {
         let mut backlog = Backlog::new(Duration::ZERO, 0, Duration::from_secs(1));
         // After 90 ms, completions match arrivals.
-        (0..1_000).for_each(|ms| backlog.note(Duration::from_millis(ms), ms.min(90) as usize));
+        (0..1_000).for_each(|ms| backlog.record(Duration::from_millis(ms), ms.min(90) as usize));
         backlog.end(Duration::from_secs(1));
         assert_eq!(backlog.overloaded_since(), None);
     }

@@ -3,7 +3,7 @@
 use crate::random::Random;
 
 /// Terms that [`zeta`] sums directly. The rest is approximated, so billions of items cost no more.
-const ADDED_RANKS: u64 = 1_000;
+const EXACT_TERMS: u64 = 1_000;
 
 /// A uniform sample from `0.0..1.0`.
 pub fn share(random: &mut Random) -> f64 {
@@ -76,12 +76,12 @@ impl Zipfian {
 /// The sum of `rank^-exponent` over all ranks from 1 on.
 fn zeta(ranks: u64, exponent: f64) -> f64 {
     let term = |rank: f64| rank.powf(-exponent);
-    let added: f64 = (1..=ranks.min(ADDED_RANKS)).map(|rank| term(rank as f64)).sum();
-    if ranks <= ADDED_RANKS {
+    let added: f64 = (1..=ranks.min(EXACT_TERMS)).map(|rank| term(rank as f64)).sum();
+    if ranks <= EXACT_TERMS {
         return added;
     }
     // Euler-Maclaurin formula: the integral and two correction terms.
-    let (from, to, rest) = (ADDED_RANKS as f64, ranks as f64, 1.0 - exponent);
+    let (from, to, rest) = (EXACT_TERMS as f64, ranks as f64, 1.0 - exponent);
     let integral = (to.powf(rest) - from.powf(rest)) / rest;
     let slope = |rank: f64| -exponent * rank.powf(-exponent - 1.0);
     added + integral + (term(to) - term(from)) / 2.0 + (slope(to) - slope(from)) / 12.0
@@ -94,7 +94,7 @@ mod tests {
     const DRAWS: u32 = 200_000;
 
     #[test]
-    fn the_sum_of_many_ranks_is_that_of_their_terms() {
+    fn approximate_zeta_matches_the_exact_sum() {
         for exponent in [0.01, 0.5, 0.9, 0.99] {
             let added: f64 = (1..=50_000).map(|rank| f64::from(rank).powf(-exponent)).sum();
             let found = zeta(50_000, exponent);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn so_few_ranks_are_drawn_too() {
+    fn tiny_rank_counts_can_be_sampled() {
         for ranks in 1..5 {
             let (zipfian, mut random) = (Zipfian::new(ranks, 0.99), Random(32));
             let drawn: Vec<u64> = (0..1_000).map(|_| zipfian.draw(&mut random)).collect();

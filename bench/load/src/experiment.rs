@@ -96,7 +96,7 @@ impl<S: Session> Session for Shared<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::{Answer, Memory};
+    use crate::memory::{Memory, Response};
     use tokio::sync::Semaphore;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_due_while_too_many_are_in_flight_is_left_out_and_marks_the_load() {
+    async fn arrivals_over_the_in_flight_limit_are_dropped_as_overload() {
         let recording = blocked(2, 2).await;
         assert_eq!(recording.figures(Kind::Get, Duration::ZERO..SECOND).successes, 2);
         assert!(recording.faults().keys().eq(["not begun"]));
@@ -149,8 +149,11 @@ mod tests {
 
     #[tokio::test]
     async fn failures_are_not_throughput_and_the_session_stays_open() {
-        let experiment =
-            Experiment { session: Rc::new(Memory::new(|_| Answer::Refusal)), kinds: &[Kind::Put], items: 1 };
+        let experiment = Experiment {
+            session: Rc::new(Memory::new(|_| Response::Rejection)),
+            kinds: &[Kind::Put],
+            items: 1,
+        };
         let (per_second, recording) = experiment.saturate(4, Duration::ZERO).await.unwrap();
         let seen = experiment.session.seen();
         assert_eq!((per_second, seen.closed), (0.0, 0));

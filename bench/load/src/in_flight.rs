@@ -1,6 +1,6 @@
 //! One thread's in-flight operations, one task each, and their results.
 //!
-//! There are no per-operation timers: the owner [gives up](InFlightOperations::give_up) on operations that time out.
+//! There are no per-operation timers: the owner [gives up](InFlightOperations::cancel_until) on operations that time out.
 
 use crate::interval::Interval;
 use crate::operation::{Fault, FaultKind, Kind, Operation, Session};
@@ -15,9 +15,9 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::sleep;
 
 /// Backoff after a failure in a closed loop, to avoid spinning on an unreachable target.
-const PAUSE: Duration = Duration::from_millis(10);
+const BACKOFF: Duration = Duration::from_millis(10);
 /// Maximum retry backoff. The backoff grows to relieve a busy target.
-const FURTHER_PAUSE_MAX: Duration = Duration::from_millis(160);
+const BACKOFF_MAX: Duration = Duration::from_millis(160);
 const NO_PANIC: &str = "an operation says what went wrong and does not panic";
 
 /// All times are relative to the start of the load.
@@ -119,14 +119,14 @@ impl<S: Session> InFlightOperations<S> {
     }
 
     /// Whether all loops have exhausted the workload.
-    pub fn have_run_out(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.is_closed.get() && self.loops.get() == 0
     }
 
     /// Records a scheduled operation as dropped.
-    pub fn leave_out(&self) {
+    pub fn record_drop(&self) {
         self.interval.borrow_mut().left_out += 1;
-        self.record(Recording::leave_out);
+        self.record(Recording::record_drop);
     }
 
     /// Updates the recording, if this load is an experiment's.
@@ -142,7 +142,7 @@ impl<S: Session> InFlightOperations<S> {
     }
 
     /// Cancels all operations started at or before `until`.
-    pub fn give_up(self: &Rc<Self>, until: Duration, why: &Fault) {
+    pub fn cancel_until(self: &Rc<Self>, until: Duration, why: &Fault) {
         while let Some(flight) = self.take_first(until) {
             assert!(!flight.task.is_finished(), "{NO_PANIC}");
             flight.task.abort();
@@ -150,7 +150,7 @@ impl<S: Session> InFlightOperations<S> {
             let (intended, service) = (now.saturating_sub(flight.due), now.saturating_sub(flight.began));
             self.interval.borrow_mut().end(flight.kind, intended, service, Err(why.clone()));
             if flight.is_in_loop {
-                self.follow();
+                self.continue_loop();
             }
         }
     }
@@ -179,27 +179,27 @@ impl<S: Session> InFlightOperations<S> {
         self.interval.borrow_mut().end(operation.kind(), intended, service, result);
         if due.is_none() {
             if has_failed {
-                sleep(PAUSE).await;
+                sleep(BACKOFF).await;
             }
-            self.follow();
+            self.continue_loop();
         }
     }
 
     /// Executes an operation, retrying retryable failures if retries are enabled.
     async fn execute_with_retries(&self, operation: &Operation, began: Duration) -> Result<(), Fault> {
         let has_time = || self.began.elapsed().saturating_sub(began) < self.retry_for;
-        let mut pause = PAUSE;
+        let mut pause = BACKOFF;
         loop {
             match self.session.execute(operation).await {
                 Err(fault) if fault.kind != FaultKind::Final && has_time() => sleep(pause).await,
                 settled => return settled,
             }
-            pause = (2 * pause).min(FURTHER_PAUSE_MAX);
+            pause = (2 * pause).min(BACKOFF_MAX);
         }
     }
 
     /// Continues or ends a closed loop.
-    fn follow(self: &Rc<Self>) {
+    fn continue_loop(self: &Rc<Self>) {
         if !(self.is_closed.get() && self.begin(None)) {
             self.loops.set(self.loops.get() - 1);
         }

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_is_counted_by_its_code_and_not_among_latencies() {
+    fn failures_are_counted_by_code_without_latency() {
         let mut interval = Interval::new(0, ms(0));
         interval.begin(ms(1));
         interval.end(Kind::Get, ms(5), ms(4), Ok(()));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_add_up_also_after_a_way_through_json() {
+    fn intervals_merge_after_a_json_round_trip() {
         let mut total = Interval::new(0, ms(1_000));
         total.end(Kind::Get, ms(1), ms(1), Ok(()));
         let mut other = Interval::new(0, ms(0));
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_without_end_do_not_fill_the_memory() {
+    fn distinct_error_codes_are_bounded() {
         let mut interval = Interval::new(0, ms(0));
         for number in 0..1_000 {
             interval.end(Kind::Get, ms(1), ms(1), fault(&number.to_string(), FaultKind::Refused));

@@ -38,7 +38,7 @@ const _: () =
 pub const ITEM_BYTES_MIN: usize = PARTITION.len() + SORT.len() + VERSION.len() + DATA.len() + 3 * DIGITS;
 /// Template cache limit per thread and request kind: enough for every size up to 5 KB. Further templates are rebuilt on
 /// each use, to bound memory.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+const CACHE_BYTES_MAX: usize = 16 << 20;
 const LETTERS: &str = "abcdefghijklmnopqrstuvwxyz";
 
 /// Error code for a missing item.
@@ -80,7 +80,7 @@ pub fn missing(dataset: &Dataset, item: u64) -> Result<(), Fault> {
 #[derive(Debug)]
 pub struct Template {
     bytes: Vec<u8>,
-    places: [Option<usize>; 3],
+    offsets: [Option<usize>; 3],
 }
 
 impl Template {
@@ -89,26 +89,26 @@ impl Template {
         let bytes = bytes.into();
         // Search backwards: most templates start with the padding.
         let find = |mark: &str| bytes.windows(DIGITS).rposition(|window| window == mark.as_bytes());
-        let places = [PARTITION_MARK, SORT_MARK, VERSION_MARK].map(find);
-        Template { bytes, places }
+        let offsets = [PARTITION_MARK, SORT_MARK, VERSION_MARK].map(find);
+        Template { bytes, offsets }
     }
 
     /// Returns a copy with the partition key, sort key and version filled in.
     pub fn filled(&self, (partition, place): (u64, u64), version: u32) -> Vec<u8> {
         let mut bytes = self.bytes.clone();
-        patch(&mut bytes, self.places, [partition, place, version.into()]);
+        patch(&mut bytes, self.offsets, [partition, place, version.into()]);
         bytes
     }
 
     /// Fills in the partition key and the version in place.
     pub fn fill(&mut self, number: u32, version: u32) -> &[u8] {
-        patch(&mut self.bytes, self.places, [number.into(), 0, version.into()]);
+        patch(&mut self.bytes, self.offsets, [number.into(), 0, version.into()]);
         &self.bytes
     }
 }
 
-fn patch(bytes: &mut [u8], places: [Option<usize>; 3], numbers: [u64; 3]) {
-    for (at, number) in places.into_iter().zip(numbers) {
+fn patch(bytes: &mut [u8], offsets: [Option<usize>; 3], numbers: [u64; 3]) {
+    for (at, number) in offsets.into_iter().zip(numbers) {
         if let Some(at) = at {
             write_digits(&mut bytes[at..at + DIGITS], number);
         }
@@ -125,7 +125,7 @@ fn write_digits(place: &mut [u8], mut number: u64) {
 /// Templates of one request kind, by item size.
 pub struct Templates {
     make: Box<dyn Fn(u32) -> Vec<u8>>,
-    made: RefCell<BTreeMap<u32, Rc<Template>>>,
+    cache: RefCell<BTreeMap<u32, Rc<Template>>>,
     /// Remaining cache capacity in bytes.
     capacity: Cell<usize>,
 }
@@ -133,19 +133,19 @@ pub struct Templates {
 impl Templates {
     /// `make` builds the template for an item size.
     pub fn new(make: impl Fn(u32) -> Vec<u8> + 'static) -> Templates {
-        Templates { make: Box::new(make), made: RefCell::default(), capacity: Cell::new(KEPT_BYTES_MAX) }
+        Templates { make: Box::new(make), cache: RefCell::default(), capacity: Cell::new(CACHE_BYTES_MAX) }
     }
 
     /// The template for items of this size.
     pub fn of(&self, item_bytes: u32) -> Rc<Template> {
-        let mut made = self.made.borrow_mut();
-        if let Some(known) = made.get(&item_bytes) {
+        let mut cache = self.cache.borrow_mut();
+        if let Some(known) = cache.get(&item_bytes) {
             return Rc::clone(known);
         }
         let template = Rc::new(Template::new((self.make)(item_bytes)));
         if let Some(left) = self.capacity.get().checked_sub(template.bytes.len()) {
             self.capacity.set(left);
-            made.insert(item_bytes, Rc::clone(&template));
+            cache.insert(item_bytes, Rc::clone(&template));
         }
         template
     }
@@ -157,7 +157,7 @@ mod tests {
     use crate::Sizes;
 
     #[test]
-    fn digits_are_written_where_the_marks_are() {
+    fn digits_replace_placeholders() {
         let template = Template::new(format!("a{SORT_MARK}b{PARTITION_MARK}{VERSION_MARK}"));
         let filled = String::from_utf8(template.filled((12, 3), 45)).unwrap();
         assert_eq!(filled, format!("a{}b{}{}", digits(3), digits(12), digits(45)));
@@ -166,15 +166,15 @@ mod tests {
     }
 
     #[test]
-    fn templates_of_common_sizes_are_kept_and_no_more_than_there_is_room_for() {
+    fn template_cache_is_bounded() {
         let marks = [PARTITION_MARK, SORT_MARK, VERSION_MARK].concat();
         let templates = Templates::new(move |bytes| (letters(bytes) + &marks).into_bytes());
         let is_kept = |bytes| Rc::ptr_eq(&templates.of(bytes), &templates.of(bytes));
         assert!((100..=4096).all(is_kept));
         let large = 400 << 10;
         assert!(!(0..100).all(|more| is_kept(large + more)));
-        let kept: usize = templates.made.borrow().values().map(|template| template.bytes.len()).sum();
-        assert!(kept <= KEPT_BYTES_MAX, "{kept}");
+        let kept: usize = templates.cache.borrow().values().map(|template| template.bytes.len()).sum();
+        assert!(kept <= CACHE_BYTES_MAX, "{kept}");
         assert!(templates.of(large).filled((1, 2), 3).ends_with(b"000000000100000000020000000003"));
         assert_eq!(letters(ITEM_BYTES_MIN as u32 + 28), "abcdefghijklmnopqrstuvwxyzab");
     }

@@ -23,12 +23,12 @@ pub fn plan(pace: Pace, lasts: Duration) -> Plan {
 }
 
 /// A scripted response.
-pub enum Answer {
+pub enum Response {
     Soon,
     After(Duration),
     Never,
-    Refusal,
-    FinalRefusal,
+    Rejection,
+    FinalRejection,
 }
 
 /// What the target has received.
@@ -42,7 +42,7 @@ pub struct Observed {
     pub in_flight_max: u32,
 }
 
-type Responder = dyn Fn(usize) -> Answer + Send + Sync;
+type Responder = dyn Fn(usize) -> Response + Send + Sync;
 
 #[derive(Clone)]
 pub struct Memory {
@@ -54,13 +54,13 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn new(answer: impl Fn(usize) -> Answer + Send + Sync + 'static) -> Memory {
+    pub fn new(answer: impl Fn(usize) -> Response + Send + Sync + 'static) -> Memory {
         Memory { answer: Arc::new(answer), capacity: usize::MAX, seen: Arc::default() }
     }
 
     /// A target that accepts at most `capacity` threads.
     pub fn with_thread_limit(capacity: usize) -> Memory {
-        Memory { capacity, ..Memory::new(|_| Answer::Soon) }
+        Memory { capacity, ..Memory::new(|_| Response::Soon) }
     }
 
     pub fn seen(&self) -> MutexGuard<'_, Observed> {
@@ -100,17 +100,17 @@ impl Session for Memory {
             seen.operations.len() - 1
         };
         let result = match (self.answer)(number) {
-            Answer::Soon => {
+            Response::Soon => {
                 yield_now().await;
                 Ok(())
             }
-            Answer::After(time) => {
+            Response::After(time) => {
                 sleep(time).await;
                 Ok(())
             }
-            Answer::Never => pending().await,
-            Answer::Refusal => Err(refusal(FaultKind::Refused, "refused")),
-            Answer::FinalRefusal => Err(refusal(FaultKind::Final, "forbidden")),
+            Response::Never => pending().await,
+            Response::Rejection => Err(refusal(FaultKind::Refused, "refused")),
+            Response::FinalRejection => Err(refusal(FaultKind::Final, "forbidden")),
         };
         self.seen().in_flight -= 1;
         result

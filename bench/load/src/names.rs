@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_with_its_reason() {
+    fn invalid_input_is_rejected_with_a_reason() {
         let workload = |text: &str| text.parse::<Workload>().unwrap_err();
         let keys = |text: &str| text.parse::<Keys>().unwrap_err();
         let sizes = |text: &str| text.parse::<Sizes>().unwrap_err();

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_final_refusal_is_a_refusal_in_files() {
+    fn final_rejections_serialize_as_rejections() {
         let written = serde_json::to_string(&FaultKind::Final).unwrap();
         assert_eq!(serde_json::from_str::<FaultKind>(&written).unwrap(), FaultKind::Refused);
     }

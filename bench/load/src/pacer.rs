@@ -18,50 +18,50 @@ use tokio::io::unix::AsyncFd;
 use tokio::task::yield_now;
 
 /// Yield after this many consecutive overdue starts, so that other tasks can run and read responses.
-const IN_A_ROW_MAX: u32 = 16;
+const OVERDUE_MAX: u32 = 16;
 /// A deadline closer than this to the previous one has often passed by wake-up, and needs no timer.
 const AHEAD_MIN: Duration = Duration::from_micros(200);
 
 /// The timers of this thread.
 #[derive(Debug)]
 pub struct Pacer {
-    present: Timer,
+    current: Timer,
     /// Armed for the next deadline while the thread waits for the current one.
     ahead: Timer,
     /// Consecutive deadlines that had already passed.
-    in_a_row: u32,
+    overdue: u32,
 }
 
 #[derive(Debug)]
 struct Timer {
-    watched: AsyncFd<OwnedFd>,
+    fd: AsyncFd<OwnedFd>,
     /// The deadline, until its expiry is consumed.
-    set_for: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 impl Pacer {
     /// Creates the timers. Must be called in a runtime.
     pub fn new() -> io::Result<Pacer> {
-        Ok(Pacer { present: Timer::new()?, ahead: Timer::new()?, in_a_row: 0 })
+        Ok(Pacer { current: Timer::new()?, ahead: Timer::new()?, overdue: 0 })
     }
 
     /// Waits until `moment`, with no system call if it has passed. `next` is the likely next deadline, if known.
     pub async fn until(&mut self, moment: Instant, next: Option<Instant>) -> io::Result<()> {
-        if self.ahead.set_for == Some(moment) {
-            mem::swap(&mut self.present, &mut self.ahead);
+        if self.ahead.deadline == Some(moment) {
+            mem::swap(&mut self.current, &mut self.ahead);
         }
         let mut has_waited = false;
         while Instant::now() < moment {
             has_waited = true;
-            self.present.set(moment)?;
+            self.current.set(moment)?;
             if let Some(next) = next.filter(|next| *next >= moment + AHEAD_MIN) {
                 self.ahead.set(next)?;
             }
-            self.present.run_out().await?;
+            self.current.expired().await?;
         }
-        self.in_a_row = if has_waited { 0 } else { self.in_a_row + 1 };
-        if self.in_a_row >= IN_A_ROW_MAX {
-            self.in_a_row = 0;
+        self.overdue = if has_waited { 0 } else { self.overdue + 1 };
+        if self.overdue >= OVERDUE_MAX {
+            self.overdue = 0;
             yield_now().await;
         }
         Ok(())
@@ -73,27 +73,27 @@ impl Timer {
     fn new() -> io::Result<Timer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        Ok(Timer { watched: AsyncFd::with_interest(timer, Interest::READABLE)?, set_for: None })
+        Ok(Timer { fd: AsyncFd::with_interest(timer, Interest::READABLE)?, deadline: None })
     }
 
     fn set(&mut self, moment: Instant) -> io::Result<()> {
-        if self.set_for == Some(moment) {
+        if self.deadline == Some(moment) {
             return Ok(());
         }
         // Clear an unconsumed expiry in the runtime. Rearming clears it in the kernel.
-        let _ = self.watched.try_io(Interest::READABLE, |_| Err::<(), _>(ErrorKind::WouldBlock.into()));
+        let _ = self.fd.try_io(Interest::READABLE, |_| Err::<(), _>(ErrorKind::WouldBlock.into()));
         // A zero duration would disarm the timer.
         let left = moment.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let it_value = Timespec::try_from(left).map_err(io::Error::other)?;
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
-        timerfd_settime(self.watched.get_ref(), TimerfdTimerFlags::empty(), &once)?;
-        self.set_for = Some(moment);
+        timerfd_settime(self.fd.get_ref(), TimerfdTimerFlags::empty(), &once)?;
+        self.deadline = Some(moment);
         Ok(())
     }
 
-    async fn run_out(&mut self) -> io::Result<()> {
-        self.watched.readable().await?.clear_ready();
-        self.set_for = None;
+    async fn expired(&mut self) -> io::Result<()> {
+        self.fd.readable().await?.clear_ready();
+        self.deadline = None;
         Ok(())
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     #[tokio::test]
-    async fn no_wait_ends_before_its_moment() {
+    async fn no_wait_ends_early() {
         let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
         let at = |us| began + Duration::from_micros(us);
         // The next deadline is at, before or after the hinted one.
@@ -119,13 +119,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_timer_of_the_next_moment_is_set_beforehand_and_then_waited_for() {
+    async fn the_next_timer_is_armed_in_advance() {
         let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
         let at = |hours: u64| Some(began + Duration::from_secs(3_600 * hours));
         let mut begin = |due, next| {
             let context = &mut Context::from_waker(Waker::noop());
             assert!(pin!(pacer.until(at(due).unwrap(), at(next))).poll(context).is_pending());
-            (pacer.ahead.watched.as_raw_fd(), [pacer.present.set_for, pacer.ahead.set_for])
+            (pacer.ahead.fd.as_raw_fd(), [pacer.current.deadline, pacer.ahead.deadline])
         };
         let (first, second) = (begin(1, 2), begin(2, 3));
         assert_eq!([first.1, second.1], [[at(1), at(2)], [at(2), at(3)]]);
@@ -133,14 +133,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_timer_that_is_set_for_a_past_moment_runs_out() {
+    async fn a_timer_set_in_the_past_expires() {
         let mut timer = Timer::new().unwrap();
         timer.set(Instant::now()).unwrap();
-        tokio::time::timeout(Duration::from_secs(60), timer.run_out()).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(60), timer.expired()).await.unwrap().unwrap();
     }
 
     #[tokio::test]
-    async fn a_wait_that_was_given_up_does_not_end_the_next_one() {
+    async fn a_cancelled_wait_does_not_end_the_next() {
         let began = Instant::now();
         let (mut pacer, mut other) = (Pacer::new().unwrap(), Pacer::new().unwrap());
         let at = |ms| began + Duration::from_millis(ms);
@@ -152,10 +152,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn others_get_their_turn_although_each_moment_has_come_already() {
+    async fn an_overdue_pacer_still_yields() {
         let (began, mut pacer) = (Instant::now(), Pacer::new().unwrap());
         let other = tokio::spawn(async {});
-        for _ in 0..IN_A_ROW_MAX {
+        for _ in 0..OVERDUE_MAX {
             assert!(!other.is_finished());
             pacer.until(began, None).await.unwrap();
         }

@@ -16,11 +16,11 @@ const TIME_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// Maximum number of load threads.
 const THREADS_MAX: u32 = 1024;
 /// Preload concurrency, unless the load has more threads.
-const FILLERS: u32 = 64;
+const PRELOADERS: u32 = 64;
 /// Minimum timeout of a preload put. Targets are slower after startup and while their tables grow.
 const FILL_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 /// Timeout of the entire preload.
-const FILLED_WITHIN: Duration = Duration::from_secs(24 * 3600);
+const PRELOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The specification of a load.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -46,12 +46,12 @@ pub struct Plan {
 
 impl Plan {
     /// The preload plan, which puts each item once.
-    pub fn filling(&self) -> Plan {
-        let once = Stage { lasts: FILLED_WITHIN, pace: Pace::Closed, is_measured: false };
+    pub fn preload(&self) -> Plan {
+        let once = Stage { lasts: PRELOAD_TIMEOUT, pace: Pace::Closed, is_measured: false };
         Plan {
             workload: Workload::Fill,
             stages: vec![once],
-            in_flight_max: self.threads.max(FILLERS),
+            in_flight_max: self.threads.max(PRELOADERS),
             timeout: self.timeout.max(FILL_TIMEOUT_MIN),
             ..self.clone()
         }
@@ -241,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_the_same_after_a_way_through_json() {
+    fn plans_round_trip_through_json() {
         assert_eq!(plan().check(), Ok(()));
         let json = serde_json::to_string(&plan()).unwrap();
         assert_eq!(serde_json::from_str::<Plan>(&json).unwrap(), plan());
     }
 
     #[test]
-    fn a_plan_that_makes_no_sense_is_refused_with_its_reason() {
+    fn invalid_plans_are_rejected_with_a_reason() {
         let rate = |rate| Pace::Open { from_per_second: 1.0, to_per_second: rate };
         let cases: [(Corruption, &str); 9] = [
             (|plan| plan.threads = 0, "0 threads"),

@@ -16,7 +16,7 @@ const LATENCY_US_MAX: u64 = 3_600_000_000;
 /// Significant digits, for 1 % precision.
 const DIGITS: u8 = 2;
 /// Error code of operations dropped at the in-flight limit.
-const NOT_BEGUN: &str = "not begun";
+const DROPPED: &str = "not begun";
 
 /// Results of all operations, bucketed by scheduled time.
 #[derive(Debug)]
@@ -71,14 +71,14 @@ impl Recording {
 
     /// Start time and statistics of each bucket, for one kind.
     pub fn over_time(&self, kind: Kind) -> impl Iterator<Item = (Duration, Figures)> {
-        self.beginnings()
+        self.starts()
             .map(move |(from, bucket)| (from, bucket.get(&kind).cloned().unwrap_or_default().figures()))
     }
 
     /// Statistics of one kind over the buckets that start in `period`.
     pub fn figures(&self, kind: Kind, period: Range<Duration>) -> Figures {
         let mut all = Latencies::default();
-        let buckets = self.beginnings().filter(|(from, _)| period.contains(from));
+        let buckets = self.starts().filter(|(from, _)| period.contains(from));
         buckets.filter_map(|(_, bucket)| bucket.get(&kind)).for_each(|latencies| all.add(latencies));
         all.figures()
     }
@@ -94,8 +94,8 @@ impl Recording {
     }
 
     /// Records an operation dropped at the in-flight limit.
-    pub(super) fn leave_out(&mut self) {
-        self.fault(NOT_BEGUN, "too many others were in flight");
+    pub(super) fn record_drop(&mut self) {
+        self.fault(DROPPED, "too many others were in flight");
     }
 
     /// Records an operation's scheduling lag.
@@ -123,7 +123,7 @@ impl Recording {
         faults.count += 1;
     }
 
-    fn beginnings(&self) -> impl Iterator<Item = (Duration, &BTreeMap<Kind, Latencies>)> {
+    fn starts(&self) -> impl Iterator<Item = (Duration, &BTreeMap<Kind, Latencies>)> {
         (0u32..).zip(&self.buckets).map(move |(number, bucket)| (self.width * number, bucket))
     }
 
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_belongs_to_its_kind_and_to_the_turn_in_which_it_was_due() {
+    fn operations_are_bucketed_by_kind_and_scheduled_time() {
         let mut recording = Recording::default();
         // It ends in the fourth second.
         recording.end(Kind::Put, ms(900), ms(2_500), &Ok(()));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_load_has_longer_turns_and_loses_no_operation() {
+    fn long_runs_widen_buckets_without_losing_operations() {
         let mut recording = Recording::default();
         let buckets = BUCKETS_MAX as u32;
         (0..3 * buckets).for_each(|second| recording.end(Kind::Get, SECOND * second, ms(1), &Ok(())));

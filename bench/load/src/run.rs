@@ -19,8 +19,8 @@ use tokio::time::timeout;
 mod tests;
 
 /// Timeouts for connecting and for preparing the target.
-const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
-const PREPARED_WITHIN: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a load could not run.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,7 @@ pub fn run<T: Target>(
         } else {
             drop(starts);
         }
-        gather(&receivers, watch);
+        merge_intervals(&receivers, watch);
         handles.into_iter().try_for_each(|thread| match thread.join() {
             Ok(ended) => ended,
             Err(panic) => resume_unwind(panic),
@@ -92,7 +92,7 @@ pub fn run<T: Target>(
 }
 
 /// Merges the threads' intervals until all threads have exited.
-fn gather(receivers: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
+fn merge_intervals(receivers: &[Receiver<Interval>], mut watch: impl FnMut(Interval)) {
     loop {
         let mut parts = receivers.iter().filter_map(|receivers| receivers.recv().ok());
         let Some(mut total) = parts.next() else { return };
@@ -111,13 +111,13 @@ fn run_thread<T: Target>(
     let runtime = runtime()?;
     runtime.block_on(async move {
         let session = target.connect(&part.plan.dataset, part.share);
-        let session = within(CONNECTED_WITHIN, session).await.map_err(LoadError::Connect)?;
+        let session = within(CONNECT_TIMEOUT, session).await.map_err(LoadError::Connect)?;
         let _ = connected.send(());
         drop(connected);
         match started.await {
             Ok(began) => thread::execute(part, session, began, None).await.map_err(LoadError::Thread),
             Err(_) => {
-                let _ = timeout(CONNECTED_WITHIN, Session::close(&session)).await;
+                let _ = timeout(CONNECT_TIMEOUT, Session::close(&session)).await;
                 Ok(())
             }
         }
@@ -125,7 +125,7 @@ fn run_thread<T: Target>(
 }
 
 fn prepare<T: Target>(target: &T, dataset: &Dataset) -> Result<(), LoadError> {
-    let prepared = within(PREPARED_WITHIN, target.prepare(dataset));
+    let prepared = within(PREPARE_TIMEOUT, target.prepare(dataset));
     let runtime = runtime()?;
     runtime.block_on(prepared).map_err(LoadError::Connect)
 }

@@ -56,7 +56,7 @@ fn write(output: &mut impl Write, interval: &Interval) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::{Answer, Memory, plan};
+    use crate::memory::{Memory, Response, plan};
     use crate::plan::Pace;
     use std::io::pipe;
     use std::time::Duration;
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_answered_by_intervals() {
-        let target = Memory::new(|_| Answer::After(Duration::from_millis(1)));
+        let target = Memory::new(|_| Response::After(Duration::from_millis(1)));
         let (input, mut stays_open) = pipe().unwrap();
         stays_open.write_all(line(Duration::from_millis(50)).as_bytes()).unwrap();
         let mut output = Vec::new();
@@ -79,8 +79,8 @@ mod tests {
     }
 
     #[test]
-    fn a_load_ends_when_nobody_gives_or_hears_anything_any_more() {
-        let target = Memory::new(|_| Answer::After(Duration::from_millis(1)));
+    fn a_load_ends_when_its_input_or_output_closes() {
+        let target = Memory::new(|_| Response::After(Duration::from_millis(1)));
         let hour = line(Duration::from_secs(3600));
         serve_on(&target, io::Cursor::new(hour.clone()), Vec::new()).unwrap();
 
@@ -93,8 +93,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_plan_is_refused() {
-        let target = Memory::new(|_| Answer::Soon);
+    fn malformed_plans_are_rejected() {
+        let target = Memory::new(|_| Response::Soon);
         for input in ["", "{}\n", "ycsb-a\n"] {
             let refused = serve_on(&target, input.as_bytes(), Vec::new()).unwrap_err();
             assert!(refused.to_string().contains("no plan was given"), "{refused}");

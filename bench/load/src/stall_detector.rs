@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 /// A target is unresponsive after this long with requests outstanding and no response.
-const GONE_AFTER: Duration = Duration::from_secs(1);
+const STALL_AFTER: Duration = Duration::from_secs(1);
 
 /// A target's response history. Times are relative to the start of the load.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct StallDetector {
     /// Since when requests have been outstanding without any response.
     waiting_since: Cell<Option<Duration>>,
     /// Start and end of the last unresponsive period.
-    gone: Cell<(Duration, Duration)>,
+    stall: Cell<(Duration, Duration)>,
 }
 
 impl StallDetector {
@@ -29,20 +29,20 @@ impl StallDetector {
     pub fn on_response(&self, now: Duration, has_outstanding: bool) {
         self.last.set(now);
         if let Some(since) = self.waiting_since.replace(has_outstanding.then_some(now))
-            && now.saturating_sub(since) >= GONE_AFTER
+            && now.saturating_sub(since) >= STALL_AFTER
         {
-            self.gone.set((since, now));
+            self.stall.set((since, now));
         }
     }
 
     /// Whether the backlog at `at` was due to an unresponsive target; `None` if not yet known.
     pub fn was_gone(&self, at: Duration, now: Duration) -> Option<bool> {
         if self.last.get() > at {
-            let (from, until) = self.gone.get();
+            let (from, until) = self.stall.get();
             return Some((from..until).contains(&at));
         }
         let silent = self.waiting_since.get().map_or(Duration::ZERO, |since| now.saturating_sub(since));
-        (silent >= GONE_AFTER).then_some(true)
+        (silent >= STALL_AFTER).then_some(true)
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_is_gone_if_it_owes_answers_for_a_second_and_overloaded_if_it_goes_on_answering() {
+    fn stalls_are_distinguished_from_overload() {
         let stalls = StallDetector::default();
         stalls.on_request(ms(10));
         stalls.on_response(ms(12), false);

@@ -28,7 +28,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How long after the end of a stage its operations may still start. A generator that lags further drops the rest.
 const LATE_MAX: Duration = Duration::from_millis(100);
 /// Drain timeout of a stopped load, and its poll interval.
-const STOPPED_WITHIN: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// What a thread needs besides its connections.
 pub struct ThreadContext<'a> {
@@ -46,7 +46,7 @@ struct Thread<'a, S> {
     share: ThreadIndex,
     stop: &'a AtomicBool,
     intervals: Sender<Interval>,
-    flights: Rc<InFlightOperations<S>>,
+    pending: Rc<InFlightOperations<S>>,
     /// How long operations in flight may take once the load is stopped.
     drain_max: Duration,
     pacer: Pacer,
@@ -86,8 +86,8 @@ pub async fn execute<S: Session>(
         stop,
         intervals,
         // The end of an experiment is not an interrupt, and must not fail operations.
-        drain_max: if recording.is_some() { plan.timeout } else { STOPPED_WITHIN },
-        flights: InFlightOperations::new(session, operations, began, retry_for, recording),
+        drain_max: if recording.is_some() { plan.timeout } else { DRAIN_TIMEOUT },
+        pending: InFlightOperations::new(session, operations, began, retry_for, recording),
         pacer: Pacer::new()?,
         began,
         now: Duration::ZERO,
@@ -99,9 +99,9 @@ pub async fn execute<S: Session>(
         processor_time: processor_time(),
     };
     thread.execute().await?;
-    thread.flights.record(|recording| recording.overloaded_since = thread.backlog.overloaded_since());
+    thread.pending.record(|recording| recording.overloaded_since = thread.backlog.overloaded_since());
     // An unreachable target never acknowledges the close.
-    let _ = tokio::time::timeout(STOPPED_WITHIN, thread.flights.session().close()).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, thread.pending.session().close()).await;
     Ok(())
 }
 
@@ -114,7 +114,7 @@ impl<S: Session> Thread<'_, S> {
             }
             let from = self.end;
             (self.stage, self.end) = (place, from + stage.lasts);
-            self.backlog = Backlog::new(from, self.flights.count(), stage.lasts);
+            self.backlog = Backlog::new(from, self.pending.count(), stage.lasts);
             let continues = match stage.pace {
                 Pace::Closed => self.closed_loop().await?,
                 Pace::Open { from_per_second, to_per_second } => {
@@ -135,10 +135,10 @@ impl<S: Session> Thread<'_, S> {
 
     /// Keeps operations in flight until the stage ends. Returns whether the load continues.
     async fn closed_loop(&mut self) -> io::Result<bool> {
-        self.flights.begin_loops(self.share.in_flight_max);
+        self.pending.begin_loops(self.share.in_flight_max);
         let continues = self.wait_until(self.end, None).await?;
         // If the next stage is also a closed loop, the loops keep running.
-        self.flights.end_loops();
+        self.pending.end_loops();
         Ok(continues)
     }
 
@@ -150,12 +150,12 @@ impl<S: Session> Thread<'_, S> {
             if !self.wait_until(due, starts.peek().copied()).await? {
                 return Ok(false);
             }
-            let outstanding = self.flights.count();
-            self.backlog.note(due, outstanding);
+            let outstanding = self.pending.count();
+            self.backlog.record(due, outstanding);
             if outstanding >= self.share.in_flight_max as usize || self.now > end + LATE_MAX {
                 self.backlog.overflow(due);
-                self.flights.leave_out();
-            } else if !self.flights.begin(Some(due)) {
+                self.pending.record_drop();
+            } else if !self.pending.begin(Some(due)) {
                 return Ok(false);
             }
         }
@@ -172,7 +172,7 @@ impl<S: Session> Thread<'_, S> {
             if self.now >= self.next_poll {
                 self.poll();
             }
-            if self.stop.load(Ordering::Relaxed) || self.flights.have_run_out() {
+            if self.stop.load(Ordering::Relaxed) || self.pending.is_exhausted() {
                 return Ok(false);
             }
             if self.now >= moment {
@@ -196,14 +196,14 @@ impl<S: Session> Thread<'_, S> {
     fn cancel_timed_out(&self) {
         let timeout = self.plan.timeout;
         if let Some(until) = self.now.checked_sub(timeout) {
-            self.flights.give_up(until, &unanswered("timeout", format!("no answer within {timeout:?}")));
+            self.pending.cancel_until(until, &unanswered("timeout", format!("no answer within {timeout:?}")));
         }
     }
 
     /// Reports the interval ending at `until`. Later completions belong to stage `next`.
     fn report_interval(&mut self, until: Duration, next: usize) {
         let processor_time = processor_time();
-        let mut interval = self.flights.take(Interval::new(next, until));
+        let mut interval = self.pending.take(Interval::new(next, until));
         interval.until = until;
         let was_gone = self.was_gone();
         (interval.is_overloaded, interval.was_gone) = (was_gone == Some(false), was_gone == Some(true));
@@ -218,14 +218,14 @@ impl<S: Session> Thread<'_, S> {
 
     /// If there is a backlog, whether an unresponsive target caused it; `None` if not yet known.
     fn was_gone(&self) -> Option<bool> {
-        self.flights.was_gone(self.backlog.overloaded_since()?)
+        self.pending.was_gone(self.backlog.overloaded_since()?)
     }
 
     /// Drains in-flight operations into the last interval.
     async fn finish(&mut self) -> io::Result<()> {
-        self.flights.end_loops();
+        self.pending.end_loops();
         let (from, ended) = (self.now, self.now.min(self.end));
-        while self.flights.count() > 0 {
+        while self.pending.count() > 0 {
             let is_stopped = self.stop.load(Ordering::Relaxed);
             let max_wait = if is_stopped { self.drain_max } else { self.plan.timeout };
             if self.now >= from + max_wait {
@@ -236,7 +236,7 @@ impl<S: Session> Thread<'_, S> {
             self.cancel_timed_out();
         }
         let left = unanswered("interrupted", "no answer before the load was ended".to_owned());
-        self.flights.give_up(Duration::MAX, &left);
+        self.pending.cancel_until(Duration::MAX, &left);
         // An overloaded target kept working during the drain, so that time counts towards its rate. Otherwise, a few
         // late responses must not lower the rate.
         let is_overloaded = self.was_gone() == Some(false);

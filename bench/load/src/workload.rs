@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_chosen_as_often_as_they_say() {
+    fn keys_follow_their_distribution() {
         let uniform = read("uniform");
         assert!((part(&uniform, |item| item < ITEMS / 4) - 0.25).abs() < 0.01);
         let hot = read("hot:20:80");

@@ -33,7 +33,7 @@ use std::time::Duration;
 pub type Fault = Box<dyn Error + Send + Sync>;
 
 /// Preload concurrency.
-const FILLERS: u32 = 64;
+const PRELOADERS: u32 = 64;
 /// How long a phase may overrun. Without a quorum or a standby, some puts never complete.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// Timeout of `about`.
@@ -109,8 +109,8 @@ fn print_description(about: impl Future<Output = Result<Vec<String>, Fault>>) ->
 /// Runs a system until standard input ends.
 fn serve<P: Peer>(directory: &Path) -> Result<(), Fault> {
     let peer: P = load::runtime()?.block_on(P::start(directory))?;
-    let each = RunLength::Operations(templates::ITEMS / FILLERS);
-    let filled = measure(&peer, FILLERS, Duration::ZERO, |slots| load::run(slots, each))?;
+    let each = RunLength::Operations(templates::ITEMS / PRELOADERS);
+    let filled = measure(&peer, PRELOADERS, Duration::ZERO, |slots| load::run(slots, each))?;
     filled.checked().map_err(|fault| format!("putting all items: {fault}"))?;
     print_json(&Ready { about: peer.about() })?;
     for line in std::io::stdin().lines() {

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn successes_are_counted_in_their_turns() {
+    fn successes_are_counted_per_interval() {
         let success = |at, took| Success { at: ms(at), took: ms(took) };
         let successes = [success(10, 2), success(20, 8), success(990, 4), success(1_200, 1)];
         let steps = steps(&successes, ms(500), ms(1_000));

@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn timelines_stand_before_the_same_spans_which_are_named_once() {
+    fn timelines_share_spans_and_one_legend() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("timelines.svg");
         let example = example();
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_distribution_has_as_much_room_for_each_nine() {
+    fn nines_are_evenly_spaced() {
         let points = vec![(0.0, 50.0), (0.9, 80.0), (0.99, 200.0), (0.9995, 2_000.0)];
         let svg = distribution("gets", "us", &[Series { name: String::new(), points }]).unwrap();
         for label in ["0", "90", "99", "99.9", "99.99", "percentile", "gets"] {
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_draw_is_no_error_and_a_directory_that_is_not_there_is_one() {
+    fn empty_plots_succeed_and_missing_directories_fail() {
         let directory = tempfile::tempdir().unwrap();
         let empty = Timeline { title: "", unit: "", scale: Scale::Linear, series: &[], marks: &[] };
         timelines(&directory.path().join("empty.svg"), std::slice::from_ref(&empty), &[]).unwrap();

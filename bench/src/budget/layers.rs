@@ -1,7 +1,7 @@
 //! The measured layers, and the cost of an operation at each.
 
 use crate::baseline;
-use crate::echo::{ANSWER_BYTES, Echo, LOOKUP_RESPONSE_BYTES};
+use crate::echo::{Echo, LOOKUP_RESPONSE_BYTES, RESPONSE_BYTES};
 use crate::engine::{Blocks, Data, EngineChild, EngineSettings, Latencies, Outcome, Step};
 use crate::error::{BenchError, InPhase};
 use crate::program::processor_time;
@@ -24,7 +24,7 @@ const ITEM_BYTES: u32 = 1024;
 const FRAME_BYTES: usize = 4 << 10;
 /// Memory of the engine: all items fit into either half of it.
 const ENGINE_BYTES: u64 = 64 << 20;
-const READ_FROM_BYTES: u64 = 64 << 20;
+const READ_FILE_BYTES: u64 = 64 << 20;
 const GETS_MAX: u64 = 1 << 32;
 /// How long one layer is measured before switching to the next.
 const TURN_MAX: Duration = Duration::from_secs(1);
@@ -88,7 +88,7 @@ pub struct Layers {
     engine: EngineChild,
     echo: Echo,
     /// Models the route lookup that accompanies a get, when another core serves it.
-    look_ups: Echo,
+    lookups: Echo,
     client_layers: Vec<ClientLayer>,
 }
 
@@ -103,9 +103,9 @@ impl Layers {
         per_second: f64,
         lasts: Duration,
     ) -> Result<Layers, BenchError> {
-        let filling = plan(Workload::Fill, Vec::new()).filling();
+        let preload = plan(Workload::Fill, Vec::new()).preload();
         for ClientLayer { address, access, .. } in &client_layers {
-            Subject::new(address.clone(), access.clone(), Arc::default()).put_all(&filling)?;
+            Subject::new(address.clone(), access.clone(), Arc::default()).put_all(&preload)?;
         }
         let settings = EngineSettings {
             memory_bytes: ENGINE_BYTES,
@@ -119,10 +119,10 @@ impl Layers {
             directory: directory.to_owned(),
             per_second,
             lasts,
-            blocks: Blocks::make(&directory.join("blocks"), READ_FROM_BYTES)?,
+            blocks: Blocks::create(&directory.join("blocks"), READ_FILE_BYTES)?,
             engine,
-            echo: Echo::start(&directory.join("echo"), ANSWER_BYTES)?,
-            look_ups: Echo::start(&directory.join("look-ups"), LOOKUP_RESPONSE_BYTES)?,
+            echo: Echo::start(&directory.join("echo"), RESPONSE_BYTES)?,
+            lookups: Echo::start(&directory.join("look-ups"), LOOKUP_RESPONSE_BYTES)?,
             client_layers,
         })
     }
@@ -165,7 +165,7 @@ impl Layers {
     pub fn remote(&self, kind: Kind) -> Result<(Vec<Cost>, Vec<Cost>), BenchError> {
         let echo = self.echo.target();
         // As for a get of the native client whose core serves no metadata.
-        let pairs = EchoPairs { gets: self.echo.target(), look_ups: self.look_ups.target() };
+        let pairs = EchoPairs { gets: self.echo.target(), lookups: self.lookups.target() };
         let mut all = vec![RemoteLayer::new("core: an echo over QUIC", &[], echoes(&echo))];
         if kind == Kind::Get {
             all.push(RemoteLayer::new("core: a double echo, get and look-up", &[], echoes(&pairs)));
@@ -290,7 +290,7 @@ mod tests {
     use evenkeel_load::{Fault, FaultKind};
 
     #[test]
-    fn failures_make_no_budget() {
+    fn failures_invalidate_the_budget() {
         let mut interval = Interval::new(1, Duration::ZERO);
         assert!(check(&interval).unwrap_err().to_string().contains("no operation completed"));
         let us = Duration::from_micros(1);

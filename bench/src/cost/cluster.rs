@@ -95,7 +95,7 @@ impl Cluster {
     ) -> Result<Cluster, BenchError> {
         let (program, cluster_id, ports) = (program.to_owned(), new_cluster_id(), free_ports(NODES)?);
         let launcher = Launcher { program, directory, probe, cluster_id, ports };
-        certificates::make(&launcher.path("certs"), NODES.into())?;
+        certificates::create(&launcher.path("certs"), NODES.into())?;
         let nodes = launcher.start_nodes(storage)?;
         let client_file =
             launcher.write("client.toml", &format!("{}\n{}", launcher.seeds(), tls("client")))?;
@@ -205,9 +205,9 @@ impl Launcher {
     fn start_secure_router(&self, table: &Preloaded) -> Result<(Server, Endpoint), BenchError> {
         let sealing = SealingKey::create(&self.path("users.key")).phase(PHASE)?;
         let key = with_client(&table.config, async |client| {
-            users::known_or_new_key(client, &sealing, "bench", None).await.phase(PHASE)
+            users::get_or_add_key(client, &sealing, "bench", None).await.phase(PHASE)
         })?;
-        let ca = CertificateAuthority::make(Validity::Always).phase(PHASE)?;
+        let ca = CertificateAuthority::create(Validity::Always).phase(PHASE)?;
         let identity = ca.issue(&Owner::Front(vec![HOST.to_string()]), Validity::Always).phase(PHASE)?;
         let ca = self.write("certs/api-ca.pem", ca.certificates())?;
         self.write("certs/api.pem", &identity.certificate)?;

@@ -99,7 +99,7 @@ impl Table {
             Table::Indexed => table["GlobalSecondaryIndexes"] = json!([index]),
         }
         slot.call("CreateTable", &table, "TableDescription").await.phase(PHASE)?;
-        tables::wait_until(client, &name, tables::ACTIVE_WITHIN, |row| row.status == TableStatus::Active)
+        tables::wait_until(client, &name, tables::ACTIVE_TIMEOUT, |row| row.status == TableStatus::Active)
             .await?;
         for first in (0..ITEMS).step_by(BATCH_WRITE_ITEMS as usize) {
             let puts = (first..first + BATCH_WRITE_ITEMS)

@@ -37,7 +37,7 @@ impl Baselines {
     /// Makes a file to read from, as large as the data.
     pub(super) fn new(directory: PathBuf, settings: Settings) -> Result<Baselines, BenchError> {
         let data_bytes = settings.data.items * settings.data.value_bytes as u64;
-        let blocks = Blocks::make(&directory, data_bytes)?;
+        let blocks = Blocks::create(&directory, data_bytes)?;
         let (appends, reads, many_reads) = Default::default();
         Ok(Baselines { directory, blocks, appends, reads, many_reads, strategy: String::new() })
     }
@@ -68,7 +68,7 @@ impl Blocks {
     ///
     /// # Errors
     /// If it cannot be written or does not support direct I/O.
-    pub(crate) fn make(directory: &Path, bytes: u64) -> Result<Blocks, BenchError> {
+    pub(crate) fn create(directory: &Path, bytes: u64) -> Result<Blocks, BenchError> {
         let path = directory.join(FILE);
         let fault = |source| BenchError::File { path: path.clone(), source };
         std::fs::create_dir_all(directory).map_err(fault)?;

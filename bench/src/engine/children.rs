@@ -10,11 +10,11 @@ use std::process::Command;
 const PHASE: &str = "engine";
 /// The cgroup limit, including page cache, relative to the engine's budget. Allows for allocator overhead, since
 /// exceeding it kills the process.
-const GROUP_TO_MEMORY: u64 = 2;
+const CGROUP_TO_MEMORY: u64 = 2;
 /// Extra allowance for fixed process overhead.
-const GROUP_BASE_BYTES: u64 = 64 << 20;
+const CGROUP_BASE_BYTES: u64 = 64 << 20;
 /// The cgroup v1 memory controller.
-const GROUPS: &str = "/sys/fs/cgroup/memory";
+const CGROUPS: &str = "/sys/fs/cgroup/memory";
 const MEMORY_BYTES_MIN: u64 = 8 << 20;
 
 /// What all steps of an engine have in common.
@@ -76,7 +76,7 @@ pub(crate) struct Child {
     directory: PathBuf,
     settings: Settings,
     epoch: u32,
-    group: Option<Group>,
+    group: Option<Cgroup>,
     /// See [`Request::per_second`]. Only our engine supports it.
     pub(crate) per_second: Option<f64>,
 }
@@ -110,7 +110,7 @@ impl Child {
     }
 
     fn peer(engine: &str, program: PathBuf, directory: PathBuf, settings: Settings) -> Child {
-        let group = Group::make(engine, GROUP_TO_MEMORY * settings.memory_bytes + GROUP_BASE_BYTES);
+        let group = Cgroup::create(engine, CGROUP_TO_MEMORY * settings.memory_bytes + CGROUP_BASE_BYTES);
         Child { group, ..Child::new(engine, program, directory, settings) }
     }
 
@@ -146,28 +146,28 @@ impl Child {
         let fault =
             |reason: String| BenchError::Engine { engine: self.engine.clone(), step: name.clone(), reason };
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(fault(format!("{}: {}", output.status, said.trim())));
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            return Err(fault(format!("{}: {}", output.status, stderr.trim())));
         }
         serde_json::from_slice(&output.stdout).map_err(|error| fault(error.to_string()))
     }
 }
 
 /// A memory cgroup, removed on drop.
-struct Group(PathBuf);
+struct Cgroup(PathBuf);
 
-impl Group {
+impl Cgroup {
     /// Returns `None` without permission to create one.
-    fn make(name: &str, bytes: u64) -> Option<Group> {
-        let path = Path::new(GROUPS).join(format!("evenkeel-bench-{}-{name}", std::process::id()));
+    fn create(name: &str, bytes: u64) -> Option<Cgroup> {
+        let path = Path::new(CGROUPS).join(format!("evenkeel-bench-{}-{name}", std::process::id()));
         fs::create_dir(&path).ok()?;
-        let group = Group(path);
+        let group = Cgroup(path);
         fs::write(group.0.join("memory.limit_in_bytes"), bytes.to_string()).ok()?;
         Some(group)
     }
 }
 
-impl Drop for Group {
+impl Drop for Cgroup {
     fn drop(&mut self) {
         // An empty group that remains does no harm.
         let _ = fs::remove_dir(&self.0);

@@ -38,11 +38,11 @@ const SPACE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const PAGE_FILE_STEP_BYTES: u64 = 16 << 20;
 const PAGE_FILE_BYTES_MAX: u64 = 4 << 40;
 /// How long recovery would retain entry metadata; there is none here.
-const NOTES_NS: u64 = 30_000_000_000;
+const METADATA_NS: u64 = 30_000_000_000;
 /// Backoff after a rejected write.
 const REJECTION_BACKOFF: Duration = Duration::from_millis(1);
 /// Backoff after a failed checkpoint, as in a shard.
-const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const CHECKPOINT_BACKOFF: Duration = Duration::from_millis(100);
 /// Value bytes per entry during the initial load. Few, because each retry of a rejected entry rechecks every item.
 const LOAD_ENTRY_BYTES: usize = 64 << 10;
 const LOAD_ENTRY_ITEMS_MAX: usize = 64;
@@ -50,8 +50,8 @@ const SCAN_PAGE_BYTES: usize = 1 << 20;
 /// Operations served from memory before a task yields.
 const OPERATIONS_PER_TURN: u64 = 32;
 /// Writers and readers during flushes.
-const MERGE_WRITERS: u64 = 2;
-const MERGE_READERS: u64 = 2;
+const FLUSH_WRITERS: u64 = 2;
+const FLUSH_READERS: u64 = 2;
 /// Writers that fill the memtables beforehand.
 const FILL_WRITERS: u64 = 32;
 /// Fraction of the memtable budget that is prefilled, and the maximum when flushing starts. Neither triggers a flush.
@@ -117,7 +117,7 @@ fn config(request: &Request) -> EngineConfig {
             cache_bytes: request.memory_bytes * CACHE_PERCENT / 100,
             limits: Limits { leaf_bytes: request.leaf_bytes, ..Limits::default() },
         },
-        notes_ns: NOTES_NS,
+        notes_ns: METADATA_NS,
         held_log_bytes: 0,
     }
 }
@@ -166,12 +166,12 @@ impl EvenkeelEngine {
             Step::Get { readers, seconds, gets_max, among, .. } => {
                 let (span, each) = (Span::of(seconds), gets_max / readers);
                 let work = (0..readers).map(|at| self.reader(at, among, each, &span));
-                let (tallies, took) = together(&self.core, work.collect()).await;
+                let (tallies, took) = run_all(&self.core, work.collect()).await;
                 outcome.take(tallies, took);
             }
             Step::Scan => self.scan(&mut outcome).await?,
-            Step::Merge { seconds } => self.merge(&mut outcome, seconds).await?,
-            Step::Restart { expected } => self.look_for(&mut outcome, &expected).await?,
+            Step::Merge { seconds } => self.flush(&mut outcome, seconds).await?,
+            Step::Restart { expected } => self.check_writes(&mut outcome, &expected).await?,
         }
         outcome.io = before.0.since();
         outcome.page_reads = Some(self.page_reads() - before.1);
@@ -197,7 +197,7 @@ impl EvenkeelEngine {
                 samples.push(self.used_bytes());
             }
         };
-        let written = evenkeel_host::join::unless(sample, together(&self.core, work.collect())).await;
+        let written = evenkeel_host::join::unless(sample, run_all(&self.core, work.collect())).await;
         let (tallies, took) = written.expect("sampling never ends");
         outcome.take(tallies, took);
         outcome.mean_used_bytes = Some(samples.iter().sum::<u64>() / samples.len() as u64);
@@ -349,7 +349,7 @@ impl EvenkeelEngine {
     async fn load(self: &Rc<Self>, outcome: &mut Outcome) -> Result<(), String> {
         self.core.spawn(run_checkpoints(self.engine.clone(), self.core.runtime()));
         let work = (0..PARTITIONS).map(|id| Box::pin(Rc::clone(self).loader(PartitionId(id))) as Work);
-        let (tallies, took) = together(&self.core, work.collect()).await;
+        let (tallies, took) = run_all(&self.core, work.collect()).await;
         outcome.take(tallies, took);
         // Write stalls do not matter here.
         outcome.refused = 0;
@@ -384,7 +384,7 @@ impl EvenkeelEngine {
                 match self.engine.trees().checkpoint(id, &[]).await {
                     Ok(()) => break,
                     // The background task is already checkpointing.
-                    Err(CheckpointError::InProgress { .. }) => self.core.sleep(CHECKPOINT_AGAIN_AFTER).await,
+                    Err(CheckpointError::InProgress { .. }) => self.core.sleep(CHECKPOINT_BACKOFF).await,
                     Err(error) => return Err(text(error)),
                 }
             }
@@ -412,7 +412,7 @@ impl EvenkeelEngine {
         Ok(())
     }
 
-    async fn look_for(&self, outcome: &mut Outcome, expected: &[(u64, u64)]) -> Result<(), String> {
+    async fn check_writes(&self, outcome: &mut Outcome, expected: &[(u64, u64)]) -> Result<(), String> {
         for &(number, version) in expected {
             let key = steps::key(number);
             let found = self.engine.reader().get(partition(&key), &key).await.map_err(text)?;
@@ -422,12 +422,12 @@ impl EvenkeelEngine {
     }
 
     /// Measures puts and gets without a flush, then while all partitions are flushed.
-    async fn merge(self: &Rc<Self>, outcome: &mut Outcome, seconds: f64) -> Result<(), String> {
+    async fn flush(self: &Rc<Self>, outcome: &mut Outcome, seconds: f64) -> Result<(), String> {
         // Otherwise memtable contents from earlier steps would end the idle phase immediately.
         self.checkpoint_all().await?;
         let fill = Span::endless();
         let work = (0..FILL_WRITERS).map(|at| self.writer(at, FILL_WRITERS, &fill));
-        tokio::join!(together(&self.core, work.collect()), self.end_when_filled(&fill, FILLED_SHARE));
+        tokio::join!(run_all(&self.core, work.collect()), self.end_when_filled(&fill, FILLED_SHARE));
         let idle = Span::of(seconds);
         let ((idle, took), ()) =
             tokio::join!(self.mixed(idle.clone()), self.end_when_filled(&idle, IDLE_SHARE_MAX));
@@ -453,7 +453,7 @@ impl EvenkeelEngine {
     async fn end_when_filled(&self, span: &Span, share: f64) {
         while !span.is_over() {
             let statistics = self.engine.statistics();
-            if statistics.table_bytes as f64 >= share * statistics.table_bytes_max as f64 {
+            if statistics.memtable_bytes as f64 >= share * statistics.table_bytes_max as f64 {
                 span.stop();
             }
             self.core.sleep(POLL_INTERVAL).await;
@@ -462,11 +462,11 @@ impl EvenkeelEngine {
 
     /// A few writers and readers.
     async fn mixed(self: &Rc<Self>, span: Span) -> (Vec<Tally>, Duration) {
-        let of = MERGE_WRITERS;
+        let of = FLUSH_WRITERS;
         let writers = (0..of).map(|at| self.writer(at, of, &span));
         let among = self.request.data.items;
-        let readers = (0..MERGE_READERS).map(|at| self.reader(at, among, u64::MAX, &span));
-        together(&self.core, writers.chain(readers).collect()).await
+        let readers = (0..FLUSH_READERS).map(|at| self.reader(at, among, u64::MAX, &span));
+        run_all(&self.core, writers.chain(readers).collect()).await
     }
 }
 
@@ -479,7 +479,7 @@ async fn run_checkpoints(engine: Engine<CoreDisk, CoreRuntime>, runtime: CoreRun
         }
         failed |= engine.committer().commit_checkpoint().await.is_err();
         if failed {
-            runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
+            runtime.sleep(CHECKPOINT_BACKOFF).await;
         }
     }
 }
@@ -487,7 +487,7 @@ async fn run_checkpoints(engine: Engine<CoreDisk, CoreRuntime>, runtime: CoreRun
 type Work = Pin<Box<dyn Future<Output = Tally>>>;
 
 /// Runs tasks concurrently. Returns their statistics and the elapsed time.
-async fn together(core: &Core, work: Vec<Work>) -> (Vec<Tally>, Duration) {
+async fn run_all(core: &Core, work: Vec<Work>) -> (Vec<Tally>, Duration) {
     let (ended, mut tallies) = mpsc::unbounded_channel();
     let start = Instant::now();
     for task in work {

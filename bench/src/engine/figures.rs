@@ -5,7 +5,7 @@ use super::children::{Child, Settings};
 use super::steps::Outcome;
 use super::{EngineResults, MANY, OWN, Plan, Round};
 use crate::plot::Bars;
-use crate::report::{Aim, figure, median};
+use crate::report::{Goal, figure, median};
 use serde::Serialize;
 use std::fmt;
 
@@ -27,7 +27,7 @@ const SCAN_TO_ROCKSDB_MIN: f64 = 1.0;
 /// Bytes on disk after a load, for each byte of data.
 const DISK_TO_DATA_MAX: f64 = 1.5;
 /// Tail latency during flushes, relative to idle.
-const MERGE_TO_IDLE_MAX: f64 = 1.5;
+const FLUSH_TO_IDLE_MAX: f64 = 1.5;
 /// Process memory, relative to the engine's budget.
 const MEMORY_TO_BUDGET_MAX: f64 = 1.1;
 
@@ -53,7 +53,7 @@ pub(super) struct Report<'a> {
     /// The baseline, then the engines.
     columns: Vec<&'a str>,
     rows: Vec<Row>,
-    aims: Vec<Aim>,
+    aims: Vec<Goal>,
     notes: Vec<String>,
     measured: Vec<(&'a str, &'a EngineResults)>,
 }
@@ -220,12 +220,12 @@ impl<'a> Report<'a> {
     }
 
     /// The goals whose metrics were measured.
-    fn aims(&self) -> Vec<Aim> {
+    fn aims(&self) -> Vec<Goal> {
         let own = |name: &str| self.value(name, OWN);
         let ratio = |name: &str, column: &str| Some(own(name)? / self.value(name, column)?);
         let mut aims = Vec::new();
         let mut at_most = |name: &str, measured: Option<f64>, aim: f64| {
-            aims.extend(measured.map(|measured| Aim::at_most(name.to_owned(), measured, aim)));
+            aims.extend(measured.map(|measured| Goal::at_most(name.to_owned(), measured, aim)));
         };
         let put = "durable put, 1 writer: p50";
         at_most("durable put p50 / append, at most", ratio(put, FLOOR), PUT_TO_FLOOR_MAX);
@@ -233,14 +233,14 @@ impl<'a> Report<'a> {
         at_most("cold get p50 / raw read, at most", ratio(get, FLOOR), COLD_GET_TO_READ_MAX);
         at_most("warm get p50, us, at most", own("warm get: p50"), WARM_GET_US_MAX);
         let (put, get) = ("put beside merges, p99.9 to idle", "get beside merges, p99.9 to idle");
-        at_most("put p99.9 beside merges / idle, at most", own(put), MERGE_TO_IDLE_MAX);
-        at_most("get p99.9 beside merges / idle, at most", own(get), MERGE_TO_IDLE_MAX);
+        at_most("put p99.9 beside merges / idle, at most", own(put), FLUSH_TO_IDLE_MAX);
+        at_most("get p99.9 beside merges / idle, at most", own(get), FLUSH_TO_IDLE_MAX);
         let budget = self.settings.memory_bytes as f64 / MIB;
         let memory = own("memory, greatest").map(|memory| memory / budget);
         at_most("memory / budget, at most", memory, MEMORY_TO_BUDGET_MAX);
         at_most("on disk after load, a byte, at most", own("on disk after load"), DISK_TO_DATA_MAX);
         let mut at_least = |name: String, measured: Option<f64>, aim: f64| {
-            aims.extend(measured.map(|measured| Aim::at_least(name, measured, aim)));
+            aims.extend(measured.map(|measured| Goal::at_least(name, measured, aim)));
         };
         let (gets, scan) = ("cold gets, 32 readers", "scan");
         let reads = ratio(gets, FLOOR);
@@ -345,16 +345,16 @@ impl Round {
 /// How each engine was run.
 fn notes(children: &[Child], measured: &[EngineResults]) -> Vec<String> {
     let note = |(child, measured): (&Child, &EngineResults)| {
-        let said = measured.load.notes.join("; ");
+        let text = measured.load.notes.join("; ");
         match (child.engine == OWN, child.is_bounded()) {
             (true, _) => {
                 format!("{OWN}: 18 % memtables and 54 % page cache, as on a node; direct IO")
             }
             (_, true) => {
-                format!("{}: {said}; a cgroup limits it to twice its memory plus 64 MiB", child.engine)
+                format!("{}: {text}; a cgroup limits it to twice its memory plus 64 MiB", child.engine)
             }
             (_, false) => {
-                format!("{}: {said}; page cache NOT bounded: no cgroup available", child.engine)
+                format!("{}: {text}; page cache NOT bounded: no cgroup available", child.engine)
             }
         }
     };
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn aims_are_about_what_was_measured() {
+    fn goals_cover_only_measured_metrics() {
         assert!(report(&[]).aims().is_empty());
         let known = [
             ("on disk after load", [0.0, 1.6, 1.0]),
@@ -430,14 +430,14 @@ mod tests {
             ("scan", [0.0, 50.0, 200.0]),
             ("durable puts, 32 writers", [0.0, 60.0, 30.0]),
         ];
-        let judged = report(&known).aims();
-        let judged: Vec<_> = judged.iter().map(|aim| (aim.name.as_str(), aim.measured, aim.met)).collect();
+        let result = report(&known).aims();
+        let result: Vec<_> = result.iter().map(|aim| (aim.name.as_str(), aim.measured, aim.met)).collect();
         let expected = [
             ("on disk after load, a byte, at most", 1.6, false),
             ("cold gets of 32 readers / raw reads, at least", 0.85, true),
             ("scan / rocksdb's, at least", 0.25, false),
             ("puts of 32 writers / rocksdb's, at least", 2.0, true),
         ];
-        assert_eq!(judged, expected);
+        assert_eq!(result, expected);
     }
 }

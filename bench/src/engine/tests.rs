@@ -42,7 +42,7 @@ fn arguments() -> EngineArguments {
 }
 
 #[test]
-fn a_value_is_known_as_that_of_its_item_in_any_version() {
+fn values_identify_their_item_in_any_version() {
     let data = request(8).data;
     let value = data.value(7, 9);
     assert_eq!(value.len(), 101);
@@ -88,7 +88,7 @@ fn writers_share_no_item_and_their_newest_writes_are_witnesses() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_before_anything_is_done() {
+fn invalid_arguments_are_rejected_up_front() {
     let flag = |arguments: EngineArguments| match Plan::new(&arguments) {
         Err(BenchError::Argument { flag, .. }) => flag,
         Err(other) => panic!("{other}"),
@@ -123,8 +123,8 @@ fn engines_without_a_program_are_named_and_the_others_run() {
         children::start(&plan.engines, &peers, directory.path(), plan.settings).unwrap();
     assert_eq!(children.iter().map(|child| child.engine.as_str()).collect::<Vec<_>>(), [OWN]);
     assert_eq!(missing, ENGINES[1..]);
-    let said = BenchError::PeersMissing { engines: missing, file: peers }.to_string();
-    assert!(said.starts_with("NOT RUN: rocksdb, lmdb") && said.contains("cargo build --release"), "{said}");
+    let text = BenchError::PeersMissing { engines: missing, file: peers }.to_string();
+    assert!(text.starts_with("NOT RUN: rocksdb, lmdb") && text.contains("cargo build --release"), "{text}");
 }
 
 #[test]

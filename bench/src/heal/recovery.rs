@@ -75,7 +75,7 @@ struct StepTimes {
 
 /// Tracks a lost node's groups until each has three voters or the deadline passes. Also returns synthesized
 /// cluster-wide polls for that period. `known` is the state before the loss.
-pub async fn follow(
+pub async fn track(
     client: &Client,
     known: &[PartitionDescription],
     lost: NodeLoss,
@@ -88,7 +88,7 @@ pub async fn follow(
         following.spawn_local(async move {
             // Stagger the polls.
             sleep(POLL_INTERVAL * turn / count).await;
-            group.follow(&client, lost).await
+            group.track(&client, lost).await
         });
     }
     let passed = following.join_all().await;
@@ -106,7 +106,7 @@ impl Group {
         Some(Group { partition: partition.partition, generation, others, was_led: leads })
     }
 
-    async fn follow(self, client: &Client, lost: NodeLoss) -> StepTimes {
+    async fn track(self, client: &Client, lost: NodeLoss) -> StepTimes {
         let mut passed = StepTimes { was_led: self.was_led, ..StepTimes::default() };
         let mut turns = self.others.iter().copied().cycle();
         let mut next = turns.next();
@@ -117,7 +117,7 @@ impl Group {
                 // Only a confirmed leader lists the members.
                 Ok((_, members)) if !members.is_empty() => {
                     passed.led.get_or_insert(now);
-                    if vote_without(&members, lost.node) {
+                    if has_voters_without(&members, lost.node) {
                         passed.voted = Some(now);
                         return passed;
                     }
@@ -141,7 +141,7 @@ impl Group {
 }
 
 /// Whether there are three voters, none of them on the lost node.
-fn vote_without(members: &[ReplicaDescriptor], lost: NodeId) -> bool {
+fn has_voters_without(members: &[ReplicaDescriptor], lost: NodeId) -> bool {
     members.len() == VOTERS && members.iter().all(|descriptor| descriptor.place.node != lost)
 }
 
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_told_of_the_groups_that_took_them() {
+    fn steps_cover_the_groups_that_completed_them() {
         let led = StepTimes { was_led: true, missed: ms(1_000), led: ms(1_500), voted: ms(2_250) };
         let slow = StepTimes { led: ms(1_750), voted: ms(2_500), ..led };
         // Its leader survives and is found immediately.
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_come_back_in_the_looks_as_groups_get_theirs() {
+    fn samples_show_groups_regaining_voters() {
         let voted = |voted| StepTimes { voted, ..StepTimes::default() };
         let samples = samples(&[voted(ms(250)), voted(ms(500)), voted(None)], 9, Duration::from_secs(60));
         let found: Vec<(u128, usize)> = samples
@@ -256,8 +256,8 @@ mod tests {
             };
             nodes.iter().map(descriptor).collect()
         };
-        let counts =
-            [&[1, 2, 3][..], &[2, 3], &[2, 3, 4]].map(|nodes| vote_without(&descriptors(nodes), NodeId(1)));
+        let counts = [&[1, 2, 3][..], &[2, 3], &[2, 3, 4]]
+            .map(|nodes| has_voters_without(&descriptors(nodes), NodeId(1)));
         assert_eq!(counts, [false, false, true]);
     }
 }

@@ -6,7 +6,7 @@ use crate::error::BenchError;
 use crate::harness::write_plot;
 use crate::plot::{Marker, Scale, Series, Span, Timeline};
 use crate::recording::{Faults, Figures, Recording};
-use crate::report::Aim;
+use crate::report::Goal;
 use evenkeel_load::Kind;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Goals for 1,000 partitions and 4 GB.
 const VOTERS_SECONDS_MAX: f64 = 5.0;
-const COPIES_SECONDS_MAX: f64 = 180.0;
+const REBUILD_SECONDS_MAX: f64 = 180.0;
 /// A failover.
 const PUT_MS_MAX: f64 = 2_500.0;
 /// Client p99 during re-replication, relative to before.
@@ -39,7 +39,7 @@ pub struct Report {
     losses: Vec<Loss>,
     rows: Vec<Row>,
     faults: BTreeMap<String, Faults>,
-    aims: Vec<Aim>,
+    aims: Vec<Goal>,
     clients: Vec<TimeSlice>,
     groups: Vec<GroupsAt>,
 }
@@ -180,7 +180,7 @@ fn periods(seen: &Observations, turn: f64) -> Vec<(String, Range<f64>)> {
         let end = |after: Option<f64>| after.map_or(f64::INFINITY, |after| loss.at_seconds + after);
         let (voters, copies) = (end(loss.voters_after_seconds), end(loss.copies_after_seconds));
         periods.push((format!("node {} lost, until three vote", loss.node), begins(loss)..voters));
-        let copying = copying_begins(seen, voters..copies);
+        let copying = rebuild_start(seen, voters..copies);
         periods.push((format!("node {} lost, it is waited for", loss.node), voters..copying));
         periods.push((format!("node {} lost, copies are made", loss.node), copying..copies));
     }
@@ -188,7 +188,7 @@ fn periods(seen: &Observations, turn: f64) -> Vec<(String, Range<f64>)> {
 }
 
 /// The start of re-replication in this period: the last poll with the fewest replicas.
-fn copying_begins(seen: &Observations, period: Range<f64>) -> f64 {
+fn rebuild_start(seen: &Observations, period: Range<f64>) -> f64 {
     let samples = seen.samples.iter().filter(|sample| period.contains(&sample.begun.as_secs_f64()));
     let fewest = samples.min_by_key(|sample| (sample.groups.with_three_copies, Reverse(sample.begun)));
     fewest.map_or(period.start, |sample| sample.begun.as_secs_f64())
@@ -210,14 +210,14 @@ fn rows(seen: &Observations, recording: &Recording) -> Vec<Row> {
     rows
 }
 
-fn aims(seen: &Observations, recording: &Recording) -> Vec<Aim> {
+fn aims(seen: &Observations, recording: &Recording) -> Vec<Goal> {
     let turn = recording.width().as_secs_f64();
     let mut aims = Vec::new();
-    let mut aim = |name: String, measured: f64, bound: f64| aims.push(Aim::at_most(name, measured, bound));
+    let mut aim = |name: String, measured: f64, bound: f64| aims.push(Goal::at_most(name, measured, bound));
     if let Some(first) = seen.losses.first() {
         for (after, what, bound) in [
             (first.voters_after_seconds, "voters", VOTERS_SECONDS_MAX),
-            (first.copies_after_seconds, "copies", COPIES_SECONDS_MAX),
+            (first.copies_after_seconds, "copies", REBUILD_SECONDS_MAX),
         ] {
             if let Some(after) = after {
                 aim(format!("three {what} everywhere after the first loss, s, at most"), after, bound);
@@ -247,8 +247,8 @@ impl fmt::Display for Report {
         writeln!(f, "{per_second:.0} operations per second, Poisson arrivals, 50 % puts")?;
         for loss in &self.losses {
             let Loss { node, at_seconds, recovery, voters_after_seconds, copies_after_seconds } = loss;
-            let told = |after: &Option<f64>| after.map_or("never".to_owned(), |s| format!("after {s:.1} s"));
-            let (voters, copies) = (told(voters_after_seconds), told(copies_after_seconds));
+            let shown = |after: &Option<f64>| after.map_or("never".to_owned(), |s| format!("after {s:.1} s"));
+            let (voters, copies) = (shown(voters_after_seconds), shown(copies_after_seconds));
             write!(f, "node {node} lost at {at_seconds:.1} s: ")?;
             writeln!(f, "all partitions have three voters {voters}, three replicas {copies}")?;
             write!(f, "{recovery}")?;
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn each_aim_is_measured_in_its_period() {
+    fn each_goal_is_measured_in_its_period() {
         let (seen, recording) = example();
         let report = Report::new(&plan(), &seen, &recording);
         let found: Vec<(f64, bool)> = report.aims.iter().map(|aim| (aim.measured.round(), aim.met)).collect();
@@ -332,8 +332,8 @@ mod tests {
         assert_eq!(longest, (2_600.0, false));
         assert_eq!(report.failures(), Vec::<String>::new());
         let reported = report.to_string();
-        let told = ["node 1 lost at 30.4 s", "the last after 3.20 s", "node 2 lost, copies are made: put"];
-        for text in told.into_iter().chain(["7 partitions"]) {
+        let shown = ["node 1 lost at 30.4 s", "the last after 3.20 s", "node 2 lost, copies are made: put"];
+        for text in shown.into_iter().chain(["7 partitions"]) {
             assert!(reported.contains(text), "{text} is not in {reported}");
         }
     }
@@ -360,15 +360,15 @@ mod tests {
             Fault { kind: FaultKind::Final, code: WRONG.into(), message: "item 5 is gone".to_owned() };
         recording.end(Kind::Get, SECOND, SECOND, &Err(fault));
         let failures = Report::new(&plan(), &seen, &recording).failures();
-        let told = ["node 2 was lost", "1 wrong answers, first: item 5 is gone", "1 partitions had two"];
-        assert_eq!(failures.len(), told.len(), "{failures:?}");
-        for (failure, told) in failures.iter().zip(told) {
-            assert!(failure.starts_with(told), "{failure}");
+        let shown = ["node 2 was lost", "1 wrong answers, first: item 5 is gone", "1 partitions had two"];
+        assert_eq!(failures.len(), shown.len(), "{failures:?}");
+        for (failure, shown) in failures.iter().zip(shown) {
+            assert!(failure.starts_with(shown), "{failure}");
         }
     }
 
     #[test]
-    fn the_picture_shows_partitions_and_clients() {
+    fn the_plot_shows_partitions_and_clients() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("heal.svg");
         let (seen, recording) = example();

@@ -24,7 +24,7 @@ pub const WRONG: &str = "wrong answer";
 
 const PHASE: &str = "items";
 const TABLES: &str = "heal";
-const FILLERS: usize = 128;
+const PRELOADERS: usize = 128;
 /// Retry timeout and backoff for preload puts that overloaded nodes reject.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
@@ -93,7 +93,7 @@ impl Traffic {
         let mut numbers: Vec<u32> = (0..self.items).collect();
         numbers.sort_by_cached_key(turn);
         let put = |number| self.put_with_retries(number);
-        stream::iter(numbers.into_iter().map(Ok)).try_for_each_concurrent(FILLERS, put).await.phase(PHASE)
+        stream::iter(numbers.into_iter().map(Ok)).try_for_each_concurrent(PRELOADERS, put).await.phase(PHASE)
     }
 
     /// Preloads one item. The put is idempotent, so a lost response is harmless.
@@ -194,7 +194,7 @@ mod tests {
     const ITEMS: u32 = 200;
 
     #[test]
-    fn items_are_found_as_they_were_put_and_others_are_noticed() {
+    fn reads_detect_mismatched_items() {
         let directory = temporary_directory(None).unwrap();
         let cluster = LocalCluster::start(LocalConfig::measured(directory.path().to_owned())).unwrap();
         let config = native::config(&cluster.client_file()).unwrap();

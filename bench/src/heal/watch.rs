@@ -6,7 +6,7 @@
 //! Polling pauses while a lost node's groups are [followed](super::recovery) individually. Polls may overlap, because
 //! an unreachable replica delays them. They run on a separate thread to avoid stalling the load.
 
-use super::recovery::{NodeLoss, Recovery, follow};
+use super::recovery::{NodeLoss, Recovery, track};
 use crate::error::{BenchError, InPhase};
 use crate::harness::with_client;
 use evenkeel_client::{
@@ -94,7 +94,7 @@ impl Sampler {
     ///
     /// # Errors
     /// If the poller has exited.
-    pub async fn follow(&mut self, lost: NodeLoss) -> Result<Recovery, BenchError> {
+    pub async fn track(&mut self, lost: NodeLoss) -> Result<Recovery, BenchError> {
         let (answer, answered) = oneshot::channel();
         // If the poller has exited, awaiting the reply fails too.
         let _ = self.losses.send((lost, answer)).await;
@@ -131,7 +131,7 @@ fn watch(
                 () = results.closed() => break,
                 Some((lost, answer)) = losses.recv() => {
                     // A dropped receiver is detected above.
-                    let _ = answer.send(follow(client, &known, lost, began).await);
+                    let _ = answer.send(track(client, &known, lost, began).await);
                 }
                 _ = turns.tick(), if samples.len() < CONCURRENT_POLLS_MAX => {
                     samples.spawn_local(sample(client.clone(), began, known.clone()));
@@ -176,16 +176,16 @@ fn newest(partitions: &[PartitionDescription]) -> HashMap<PartitionId, Slot> {
 async fn poll_staggered(client: &Client, known: Vec<PartitionDescription>) -> Vec<PartitionDescription> {
     let replicas = known.iter().flat_map(|partition| &partition.replicas);
     let zones: Zones = replicas.map(|replica| (replica.node, replica.zone.clone())).collect();
-    let (zones, count, mut asking) = (Rc::new(zones), known.len() as u32, JoinSet::new());
+    let (zones, count, mut polls) = (Rc::new(zones), known.len() as u32, JoinSet::new());
     for (partition, turn) in known.into_iter().zip(0..) {
         let (client, zones) = (client.clone(), Rc::clone(&zones));
-        asking.spawn_local(async move {
+        polls.spawn_local(async move {
             sleep(POLL_INTERVAL * turn / count).await;
             let (id, generation) = (partition.partition, partition.generation);
             poll_partition(partition, &zones, async |at| client.replica(id, generation, at).await).await
         });
     }
-    let mut partitions = asking.join_all().await;
+    let mut partitions = polls.join_all().await;
     partitions.sort_by_key(|partition| partition.partition);
     partitions
 }
@@ -203,8 +203,8 @@ async fn poll_partition(
     let mut wanted: VecDeque<ShardAddr> = members.iter().map(|(at, _)| *at).collect();
     let mut reported = HashMap::new();
     while let Some(at) = wanted.pop_front() {
-        let Entry::Vacant(unasked) = reported.entry(at) else { continue };
-        unasked.insert(replica(at).await.map(|(report, named)| {
+        let Entry::Vacant(vacant) = reported.entry(at) else { continue };
+        vacant.insert(replica(at).await.map(|(report, named)| {
             wanted.extend(named.iter().map(|descriptor| descriptor.place).chain(report.leader));
             if !named.is_empty() {
                 members = named.iter().map(|descriptor| (descriptor.place, descriptor.kind)).collect();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_votes_if_it_answers_and_is_a_copy_if_it_holds_all_items() {
+    fn voters_must_respond_and_full_replicas_must_hold_all_items() {
         let healthy = partition(&[("a", 900, 5), ("b", 800, 5), ("c", 900, 5)]);
         let stand_in = partition(&[("a", 900, 0), ("b", 900, 5), ("c", 900, 5)]);
         let behind = partition(&[("a", 900, 5), ("b", 100, 5), ("c", 900, 5)]);
@@ -308,9 +308,9 @@ mod tests {
         let mut known = partition(&[("a", 900, 5), ("b", 900, 5), ("c", 900, 5)]);
         known.replicas.iter_mut().zip(1..).for_each(|(replica, node)| replica.node = NodeId(node));
         let report = known.replicas[0].state.clone().unwrap();
-        let replica = async |asked: ShardAddr| {
+        let replica = async |peer: ShardAddr| {
             let (_, leader, named) =
-                answers.iter().find(|(node, ..)| at(*node) == asked).ok_or("it is gone")?;
+                answers.iter().find(|(node, ..)| at(*node) == peer).ok_or("it is gone")?;
             let descriptor = |&node: &u32| ReplicaDescriptor {
                 member: MemberId(node),
                 kind: MemberKind::Storage,
@@ -329,7 +329,7 @@ mod tests {
         Groups { all: 1, with_three_voters: 1, with_three_copies: 1, with_crowded_zone: 0 };
 
     #[tokio::test]
-    async fn a_new_member_is_asked_in_the_look_that_hears_of_it() {
+    async fn a_new_member_is_queried_in_the_poll_that_discovers_it() {
         let named = found(&[(2, 2, &[4, 2, 3]), (3, 2, &[]), (4, 2, &[])]).await;
         assert_eq!(named, (vec![4, 2, 3], HEALTHY));
         let leads = found(&[(2, 4, &[]), (3, 4, &[]), (4, 4, &[4, 2, 3])]).await;
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_of_two_moments_are_never_taken_for_one_group() {
+    async fn memberships_from_different_times_are_not_mixed() {
         let handed_over = found(&[(1, 1, &[1, 2, 3]), (2, 3, &[]), (3, 3, &[4, 2, 3]), (4, 3, &[])]).await;
         assert_eq!(handed_over, (vec![4, 2, 3], HEALTHY));
         let unsure = found(&[(1, 4, &[]), (2, 4, &[]), (3, 4, &[]), (4, 4, &[])]).await;

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lookups_are_held_against_the_requests_of_the_same_time() {
+    fn lookup_ratio_uses_requests_of_the_same_period() {
         let count = |at, requests, lookups| Count { at: Duration::from_secs(at), requests, lookups };
         let counts = [count(0, 10, 0), count(1, 110, 100), count(2, 210, 300), count(3, 210, 300)];
         let within = |from, to| ratio(&counts, &(Duration::from_secs(from)..Duration::from_secs(to)));

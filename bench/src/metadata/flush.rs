@@ -26,14 +26,14 @@ use tokio::time::{sleep, sleep_until};
 const TABLES: &str = "flush";
 const PARTITIONS: u32 = 10_000;
 const QUICK_PARTITIONS: u32 = 1_000;
-const PHASE_LASTS: Duration = Duration::from_secs(30);
-const QUICK_PHASE_LASTS: Duration = Duration::from_secs(5);
+const PHASE_TIME: Duration = Duration::from_secs(30);
+const QUICK_PHASE_TIME: Duration = Duration::from_secs(5);
 /// Offered load, as a fraction of peak throughput.
 const SHARE_OF_PEAK: f64 = 0.5;
 /// How long the cache is disabled in order to flush it.
 const FLUSH_TIME: Duration = Duration::from_millis(300);
 /// Router restart timeout.
-const BACK_WITHIN: Duration = Duration::from_secs(30);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 /// The configuration key of the route cache size.
 const CACHED: &str = "cached_routes = ";
 
@@ -94,8 +94,8 @@ pub fn measure(data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError
 
 fn measure_with(cluster: &LocalCluster, data: &Path, is_quick: bool) -> Result<ScenarioResult, BenchError> {
     let (partitions, lasts) = match is_quick {
-        true => (QUICK_PARTITIONS, QUICK_PHASE_LASTS),
-        false => (PARTITIONS, PHASE_LASTS),
+        true => (QUICK_PARTITIONS, QUICK_PHASE_TIME),
+        false => (PARTITIONS, PHASE_TIME),
     };
     // Each request in flight has a connection of its own.
     evenkeel_driver::raise_limits();
@@ -144,10 +144,10 @@ impl Router {
         let pid = || fs::read_to_string(&self.pid_file).unwrap_or_default();
         let former = pid();
         cluster.restart_router();
-        gets.forget_connections();
+        gets.drop_connections();
         let is_back = async || ![former.as_str(), ""].contains(&pid().as_str()) && gets.get(0).await.is_ok();
-        let late = || format!("the router did not restart within {BACK_WITHIN:?}");
-        until(BACK_WITHIN, is_back).await.map(drop).ok_or_else(late).phase(PHASE)
+        let late = || format!("the router did not restart within {RESTART_TIMEOUT:?}");
+        until(RESTART_TIMEOUT, is_back).await.map(drop).ok_or_else(late).phase(PHASE)
     }
 
     /// Sets the route cache size and returns the previous one.
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_router_remembers_is_changed_in_its_file() {
+    fn only_the_cache_size_changes_in_the_router_config() {
         let text = "[http]\nworkers = 2\n[cluster]\n# Most ways.\ncached_routes = 100000\nzone = \"a\"\n";
         let (none, before) = with_cache_size(text, "0").unwrap();
         assert_eq!((before.as_str(), none.contains("\ncached_routes = 0\n")), ("100000", true));

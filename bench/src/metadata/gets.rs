@@ -17,10 +17,10 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrency and duration for measuring peak throughput.
 const SATURATING: u32 = 64;
-const SATURATED_FOR: Duration = Duration::from_secs(5);
+const SATURATION_TIME: Duration = Duration::from_secs(5);
 
 /// Request templates and idle connections.
 pub struct Gets {
@@ -53,7 +53,7 @@ impl Gets {
         let exchange = async {
             if let Some(mut stream) = idle {
                 match http::exchange(&mut stream, &request, &mut answer).await {
-                    Err(error) if was_ended(&error) => {}
+                    Err(error) if was_closed(&error) => {}
                     asked => return asked.map(|answer| (stream, answer.is_ok)),
                 }
             }
@@ -61,19 +61,19 @@ impl Gets {
             let is_ok = http::exchange(&mut stream, &request, &mut answer).await?.is_ok;
             Ok((stream, is_ok))
         };
-        match timeout(ANSWER_WITHIN, exchange).await {
+        match timeout(RESPONSE_TIMEOUT, exchange).await {
             Ok(Ok((stream, is_ok))) => {
                 self.idle.borrow_mut().push(stream);
                 let message = || String::from_utf8_lossy(&answer).into_owned();
                 if is_ok { Ok(()) } else { fault(FaultKind::Refused, "refused", message()) }
             }
             Ok(Err(error)) => fault(FaultKind::Unanswered, "connection", error.to_string()),
-            Err(_) => fault(FaultKind::Unanswered, "no answer", format!("after {ANSWER_WITHIN:?}")),
+            Err(_) => fault(FaultKind::Unanswered, "no answer", format!("after {RESPONSE_TIMEOUT:?}")),
         }
     }
 
     /// Drops all connections after a router restart.
-    pub fn forget_connections(&self) {
+    pub fn drop_connections(&self) {
         self.idle.borrow_mut().clear();
     }
 
@@ -83,7 +83,7 @@ impl Gets {
     /// If one of them fails.
     pub async fn saturate(self: &Rc<Gets>) -> Result<f64, BenchError> {
         let (per_second, recording) =
-            self.experiment().saturate(SATURATING, SATURATED_FOR).await.phase(PHASE)?;
+            self.experiment().saturate(SATURATING, SATURATION_TIME).await.phase(PHASE)?;
         match recording.faults().values().next() {
             Some(faults) => Err(format!("{} errors, first: {}", faults.count, faults.first)).phase(PHASE),
             None => Ok(per_second),
@@ -92,7 +92,7 @@ impl Gets {
 }
 
 /// Whether the router closed an idle connection. The caller then uses another, like any client.
-fn was_ended(error: &io::Error) -> bool {
+fn was_closed(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }
 

@@ -2,7 +2,7 @@
 
 use super::world::{World, name, table_id};
 use crate::random::Random;
-use crate::report::Aim;
+use crate::report::Goal;
 use bytes::Bytes;
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::Slot;
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 const SIZES: [u64; 4] = [10_000, 100_000, 1_000_000, 10_000_000];
 const QUICK_SIZES: usize = 2;
 /// The size that the goals apply to.
-const AIMED_AT: u64 = 1_000_000;
+const GOAL_SIZE: u64 = 1_000_000;
 const BYTES_MAX: f64 = 64.0;
 const OWNER_NS_MAX: f64 = 1_000.0;
 const LOOKUPS_MIN: f64 = 1_000_000.0;
@@ -29,12 +29,12 @@ const FRAMES: usize = 1_024;
 /// Distinct keys to cycle through.
 const KEYS: usize = 16_384;
 const CHANGES: u64 = 10_000;
-const LASTS: Duration = Duration::from_millis(500);
+const DURATION: Duration = Duration::from_millis(500);
 const SEED: u64 = 28;
 /// Initial estimate of bytes per partition.
 const BYTES_EXPECTED: f64 = 500.0;
 /// Fraction of free memory that two maps may use.
-const FREE_PART: f64 = 0.7;
+const FREE_SHARE: f64 = 0.7;
 
 /// Results for one map size.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -58,7 +58,7 @@ pub fn measure(is_quick: bool) -> Vec<Figures> {
     let sizes = if is_quick { &SIZES[..QUICK_SIZES] } else { &SIZES[..] };
     let (mut all, mut bytes_each) = (Vec::new(), BYTES_EXPECTED);
     for &size in sizes {
-        let (needed, free) = (2.0 * bytes_each * size as f64, free_bytes().unwrap_or(f64::MAX) * FREE_PART);
+        let (needed, free) = (2.0 * bytes_each * size as f64, free_bytes().unwrap_or(f64::MAX) * FREE_SHARE);
         if needed > free {
             println!("skipping {size} partitions: two maps would need {:.1} GB", needed / 1e9);
             continue;
@@ -72,14 +72,14 @@ pub fn measure(is_quick: bool) -> Vec<Figures> {
 }
 
 /// The goals, evaluated at a million partitions or else on the largest map.
-pub fn aims(all: &[Figures]) -> Vec<Aim> {
-    let judged = all.iter().find(|figures| figures.partitions == AIMED_AT).or(all.last());
-    let Some(figures) = judged else { return Vec::new() };
+pub fn aims(all: &[Figures]) -> Vec<Goal> {
+    let result = all.iter().find(|figures| figures.partitions == GOAL_SIZE).or(all.last());
+    let Some(figures) = result else { return Vec::new() };
     let of = format!("with {} partitions", figures.partitions);
     vec![
-        Aim::at_most(format!("bytes a partition {of}, at most"), figures.bytes_each, BYTES_MAX),
-        Aim::at_most(format!("ns to find a key's partition {of}, at most"), figures.owner_ns, OWNER_NS_MAX),
-        Aim::at_least(
+        Goal::at_most(format!("bytes a partition {of}, at most"), figures.bytes_each, BYTES_MAX),
+        Goal::at_most(format!("ns to find a key's partition {of}, at most"), figures.owner_ns, OWNER_NS_MAX),
+        Goal::at_least(
             format!("look-ups a second and core {of}, at least"),
             figures.lookups_per_second,
             LOOKUPS_MIN,
@@ -112,7 +112,7 @@ fn measure_one(world: World) -> Figures {
 /// Operations per second, where each call of `work` does `at_once`.
 fn rate(at_once: usize, mut work: impl FnMut()) -> f64 {
     let (began, mut done) = (Instant::now(), 0);
-    while began.elapsed() < LASTS {
+    while began.elapsed() < DURATION {
         work();
         done += at_once;
     }
@@ -121,7 +121,7 @@ fn rate(at_once: usize, mut work: impl FnMut()) -> f64 {
 
 fn lookups_per_second(map: &Map, world: World) -> f64 {
     let mut random = Random(SEED);
-    let frames: Vec<Frame> = (0..FRAMES).map(|_| questions(world, &mut random)).collect();
+    let frames: Vec<Frame> = (0..FRAMES).map(|_| queries(world, &mut random)).collect();
     let mut frames = frames.iter().cycle();
     rate(BATCH, || {
         let frame = frames.next().expect("it has no end");
@@ -131,7 +131,7 @@ fn lookups_per_second(map: &Map, world: World) -> f64 {
 }
 
 /// A lookup frame for random keys.
-fn questions(world: World, random: &mut Random) -> Frame {
+fn queries(world: World, random: &mut Random) -> Frame {
     let keys: Vec<(String, [u8; 8])> = (0..BATCH)
         .map(|_| {
             let (table, key) = world.key(random);
@@ -171,7 +171,7 @@ fn change_ns(map: &mut Map, world: World) -> f64 {
     };
     let location: Vec<PartitionLocation> = (0..changes).map(changed).collect();
     let began = Instant::now();
-    let news = location.iter().filter(|location| map.hear(location)).count();
+    let news = location.iter().filter(|location| map.merge_route(location)).count();
     let took = began.elapsed();
     assert_eq!(news, location.len(), "each of them is news");
     took.as_nanos() as f64 / location.len() as f64
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_million_partitions_are_judged_or_else_the_most_there_are() {
+    fn goals_apply_to_a_million_partitions_or_the_largest_map() {
         let of = |partitions, bytes_each| Figures {
             partitions,
             bytes_each,
@@ -222,10 +222,10 @@ mod tests {
             change_ns: 500.0,
             equal_seconds: 1.0,
         };
-        let judged = aims(&[of(100, 90.0), of(AIMED_AT, 60.0), of(10 * AIMED_AT, 70.0)]);
-        assert!(judged.iter().all(|aim| aim.met), "{judged:?}");
-        let judged = aims(&[of(100, 60.0), of(1_000, 90.0)]);
-        assert_eq!(judged.iter().filter(|aim| !aim.met).count(), 1, "{judged:?}");
+        let result = aims(&[of(100, 90.0), of(GOAL_SIZE, 60.0), of(10 * GOAL_SIZE, 70.0)]);
+        assert!(result.iter().all(|aim| aim.met), "{result:?}");
+        let result = aims(&[of(100, 60.0), of(1_000, 90.0)]);
+        assert_eq!(result.iter().filter(|aim| !aim.met).count(), 1, "{result:?}");
         assert!(aims(&[]).is_empty());
     }
 }

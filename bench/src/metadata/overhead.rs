@@ -5,12 +5,12 @@ use crate::error::BenchError;
 use crate::harness::DataDirectory;
 use crate::native::Access;
 use crate::pairs::{Comparison, SideResult, Sides};
-use crate::report::Aim;
+use crate::report::Goal;
 use std::path::Path;
 
 const CONNECTIONS: u32 = 64;
 /// Minimum throughput relative to the earlier build.
-const LEFT_MIN: f64 = 0.90;
+const RATIO_MIN: f64 = 0.90;
 
 /// Measures both builds alternately.
 pub fn measure(against: &Path, data: &DataDirectory) -> Result<Comparison, BenchError> {
@@ -19,10 +19,10 @@ pub fn measure(against: &Path, data: &DataDirectory) -> Result<Comparison, Bench
 }
 
 /// The performance goal.
-pub fn aim(Comparison { before, now, ratio, low, high }: Comparison) -> Aim {
+pub fn aim(Comparison { before, now, ratio, low, high }: Comparison) -> Goal {
     let name = format!(
         "GetItem over HTTP/s at {CONNECTIONS} in flight: {now:.0}, before {before:.0}, ratio {ratio:.3} ({low:.3} to \
          {high:.3}), at least"
     );
-    Aim::at_least(name, ratio, LEFT_MIN)
+    Goal::at_least(name, ratio, RATIO_MIN)
 }

@@ -28,11 +28,11 @@ const WRITERS: usize = 16;
 const KEYS: usize = 1_000;
 const REJECTION_BACKOFF: Duration = Duration::from_millis(5);
 /// An otherwise idle cluster splits a partition that has been hot for 30 seconds.
-const SPLIT_WITHIN: Duration = Duration::from_secs(120);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for the election, and for each write during it.
-const LED_WITHIN: Duration = Duration::from_secs(30);
-const TRIED_FOR: Duration = Duration::from_millis(200);
-const KNOWN_WITHIN: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(200);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Propagation delays in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -88,9 +88,9 @@ impl WatchedCluster {
             }
             true
         };
-        match until(KNOWN_WITHIN, all_know).await {
+        match until(ROUTE_TIMEOUT, all_know).await {
             Some(took) => Ok(took.as_secs_f64() * 1000.0),
-            None => Err(late("the update has not reached every metadata server", KNOWN_WITHIN)),
+            None => Err(late("the update has not reached every metadata server", ROUTE_TIMEOUT)),
         }
     }
 
@@ -102,7 +102,7 @@ impl WatchedCluster {
 
     /// Writes to one partition until it is split.
     async fn of_split(&self) -> Result<f64, BenchError> {
-        let table = self.make(HOT_TABLE).await?;
+        let table = self.create(HOT_TABLE).await?;
         let parent = self.owner(HOT_TABLE, &items::encoded_key(0)).await?;
         let is_owned = |number: &u32| {
             let key = items::encoded_key(*number);
@@ -131,7 +131,7 @@ impl WatchedCluster {
             Ok(partitions) => partitions.iter().all(|partition| partition.partition != parent.partition),
             Err(_) => false,
         };
-        until(SPLIT_WITHIN, is_split).await.ok_or_else(|| late("no partition was split", SPLIT_WITHIN))?;
+        until(SPLIT_TIMEOUT, is_split).await.ok_or_else(|| late("no partition was split", SPLIT_TIMEOUT))?;
         let is_child = |location: &PartitionLocation| location.word.partition != parent.partition;
         let took_ms = self.until_known(HOT_TABLE, &items::encoded_key(numbers[0]), is_child).await;
         writers.abort();
@@ -140,26 +140,28 @@ impl WatchedCluster {
 
     /// Stops the node that leads a partition, and waits until another one takes writes.
     async fn of_leader(&self, cluster: &LocalCluster) -> Result<f64, BenchError> {
-        let table = self.make(LED_TABLE).await?;
+        let table = self.create(LED_TABLE).await?;
         let (key, item) = (items::encoded_key(0), items::encoded_item().fill(0, 0).to_vec());
-        let client = self.client.within(TRIED_FOR);
+        let client = self.client.within(WRITE_TIMEOUT);
         let is_written = async || client.put_encoded(&table, &key, &item, false).await.is_ok();
-        until(LED_WITHIN, &is_written)
+        until(ELECTION_TIMEOUT, &is_written)
             .await
-            .ok_or_else(|| late("a new table takes no writes", LED_WITHIN))?;
+            .ok_or_else(|| late("a new table takes no writes", ELECTION_TIMEOUT))?;
         let partition = self.owner(LED_TABLE, &key).await?;
-        let former = leader(&partition).ok_or_else(|| late("a partition has no leader", LED_WITHIN))?;
+        let former = leader(&partition).ok_or_else(|| late("a partition has no leader", ELECTION_TIMEOUT))?;
         // After a restart it could lead again before all servers have shown another leader.
-        cluster.keep_away(former.0);
+        cluster.keep_down(former.0);
         // The node transfers leadership immediately and redirects its clients.
         send("TERM", &cluster.pid_file(former.0))?;
-        until(LED_WITHIN, &is_written).await.ok_or_else(|| late("no other node takes writes", LED_WITHIN))?;
+        until(ELECTION_TIMEOUT, &is_written)
+            .await
+            .ok_or_else(|| late("no other node takes writes", ELECTION_TIMEOUT))?;
         let is_elsewhere =
             |location: &PartitionLocation| location.copies.first().is_some_and(|first| first.node != former);
         self.until_known(LED_TABLE, &key, is_elsewhere).await
     }
 
-    async fn make(&self, name: &str) -> Result<Arc<TableRow>, BenchError> {
+    async fn create(&self, name: &str) -> Result<Arc<TableRow>, BenchError> {
         tables::create_one(&self.client, CreateTable::new(name, items::schema())).await?;
         self.client.table(name).await.phase(PHASE)
     }

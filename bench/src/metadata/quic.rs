@@ -10,7 +10,7 @@ use crate::harness::{on_core, with_client};
 use crate::items;
 use crate::native;
 use crate::random::Random;
-use crate::report::Aim;
+use crate::report::Goal;
 use crate::tables;
 use bytes::Bytes;
 use evenkeel_client::ClientFile;
@@ -32,7 +32,7 @@ const TABLES: &str = "looked-up";
 const FRAMES: usize = 1_024;
 const IN_FLIGHT: usize = 64;
 const WARM_UP: Duration = Duration::from_millis(500);
-const LASTS: Duration = Duration::from_secs(3);
+const DURATION: Duration = Duration::from_secs(3);
 const SEED: u64 = 28;
 const LOOKUPS_MIN: f64 = 600_000.0;
 
@@ -56,7 +56,7 @@ pub struct Figures {
 
 /// Measures both at one of the cluster's metadata servers.
 pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
-    let figures = ask_both(cluster)?;
+    let figures = measure_both(cluster)?;
     for (what, answered) in [("one table", figures.of_one_table), ("16 tables", figures.of_many_tables)] {
         let ServerResult { per_second, bytes_each } = answered;
         println!(
@@ -67,19 +67,19 @@ pub fn measure(cluster: &LocalCluster) -> Result<Figures, BenchError> {
 }
 
 /// The performance goal.
-pub fn aim(figures: Figures) -> Aim {
+pub fn aim(figures: Figures) -> Goal {
     let name = format!("look-ups a second over QUIC, {BATCH} a frame, at least");
-    Aim::at_least(name, figures.of_one_table.per_second, LOOKUPS_MIN)
+    Goal::at_least(name, figures.of_one_table.per_second, LOOKUPS_MIN)
 }
 
-fn ask_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
+fn measure_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
     let server = prepare(cluster)?;
     let tls = ClientFile::read(&cluster.client_file()).phase(PHASE)?.tls;
     let pem = Pem::load(IdentityFiles { ca: tls.ca, certificate: tls.certificate, key: tls.key })?;
     let config = EndpointConfig { server_tls: None, ..endpoint_config(&pem)? };
     let of_tables = |tables: usize| -> Result<ServerResult, BenchError> {
         let (config, frames) = (config.clone(), frames(tables));
-        on_core("bench-lookups", move |core| ask(core, config, server, frames))
+        on_core("bench-lookups", move |core| send_next(core, config, server, frames))
     };
     Ok(Figures { of_one_table: of_tables(1)?, of_many_tables: of_tables(BATCH)? })
 }
@@ -88,7 +88,7 @@ fn ask_both(cluster: &LocalCluster) -> Result<Figures, BenchError> {
 fn prepare(cluster: &LocalCluster) -> Result<SocketAddr, BenchError> {
     let config = native::config(&cluster.client_file())?;
     with_client(&config, async |client| {
-        tables::make(client, TABLES, 0..BATCH as u32).await?;
+        tables::create(client, TABLES, 0..BATCH as u32).await?;
         let servers = client.metadata_servers().await.phase(PHASE)?;
         let own = servers.iter().find(|report| report.server.place.is_none());
         let address = own.and_then(|report| report.server.address.parse().ok());
@@ -136,11 +136,11 @@ impl Handler for Requester {
                     0..1
                 }
                 _ => {
-                    let said = match decode::<Refusal>(&frame) {
+                    let text = match decode::<Refusal>(&frame) {
                         Ok(refusal) => refusal.message.as_str().to_owned(),
                         Err(error) => error.to_string(),
                     };
-                    self.responses.fault.replace(Some(said));
+                    self.responses.fault.replace(Some(text));
                     return;
                 }
             };
@@ -156,7 +156,7 @@ impl Handler for Requester {
     fn closed(&self, _: ConnectionId) {}
 }
 
-async fn ask(
+async fn send_next(
     core: Core,
     config: EndpointConfig,
     server: SocketAddr,
@@ -172,7 +172,7 @@ async fn ask(
     lane.send(encode(&hello, 1, 0)).phase(PHASE)?;
     core.sleep(WARM_UP).await;
     let (began, before, bytes_before) = (Instant::now(), responses.frames.get(), responses.bytes.get());
-    core.sleep(LASTS).await;
+    core.sleep(DURATION).await;
     let (took, answered) = (began.elapsed(), responses.frames.get() - before);
     let bytes = responses.bytes.get() - bytes_before;
     endpoint.shutdown().await;

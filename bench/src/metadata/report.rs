@@ -8,12 +8,12 @@ use crate::error::BenchError;
 use crate::harness::write_plot;
 use crate::pairs::Comparison;
 use crate::plot::{Marker, Scale, Series, Timeline};
-use crate::report::Aim;
+use crate::report::Goal;
 use serde::Serialize;
 use std::path::Path;
 
 /// Allowed deviation from one lookup per request.
-const OFF_MAX: f64 = 0.01;
+const DEVIATION_MAX: f64 = 0.01;
 /// p99 after the cache flush, relative to before.
 const P99_RATIO_MAX: f64 = 1.1;
 const WARM: &str = "warm";
@@ -31,7 +31,7 @@ pub struct Report {
     news_ms: PropagationTimes,
     /// Throughput relative to an earlier build.
     price: Option<f64>,
-    aims: Vec<Aim>,
+    aims: Vec<Goal>,
     /// Frames whose look-ups are about one table, and about many.
     quic: quic::Figures,
     flush: ScenarioResult,
@@ -69,9 +69,9 @@ impl Report {
         let lookups = |phase: &str| seen(phase).map_or(f64::NAN, |seen| seen.lookups_per_request);
         let p99 = |phase: &str| seen(phase).map_or(f64::NAN, |seen| seen.figures.p99_ms);
         let p99_ratio = p99(FLUSHED) / p99(WARM);
-        let mut aims: Vec<Aim> = PHASES.iter().map(|phase| near_one(phase, lookups(phase))).collect();
+        let mut aims: Vec<Goal> = PHASES.iter().map(|phase| near_one(phase, lookups(phase))).collect();
         let name = "p99 of requests after everything was forgotten, as a multiple of that before, at most";
-        aims.push(Aim::at_most(name.to_owned(), p99_ratio, P99_RATIO_MAX));
+        aims.push(Goal::at_most(name.to_owned(), p99_ratio, P99_RATIO_MAX));
         aims.extend(map::aims(&maps));
         aims.push(quic::aim(quic));
         aims.extend(price.map(overhead::aim));
@@ -95,13 +95,13 @@ impl Report {
     }
 
     /// The goals with their measured values.
-    pub fn aims(&self) -> &[Aim] {
+    pub fn aims(&self) -> &[Goal] {
         &self.aims
     }
 
     /// Failures that a slow machine does not excuse: failed requests, or other than one lookup per request.
     pub fn failures(&self) -> Vec<String> {
-        let is_wrong = |aim: &&Aim| !aim.met;
+        let is_wrong = |aim: &&Goal| !aim.met;
         let wrong = self.aims[..PHASES.len()].iter().filter(is_wrong).map(ToString::to_string);
         self.flush.faults.iter().cloned().chain(wrong).collect()
     }
@@ -158,9 +158,9 @@ fn described(phase: &str) -> &'static str {
     }
 }
 
-fn near_one(phase: &str, measured: f64) -> Aim {
-    let name = format!("look-ups a request, {phase}, within {OFF_MAX}");
-    Aim { name, measured, aim: 1.0, met: (measured - 1.0).abs() <= OFF_MAX }
+fn near_one(phase: &str, measured: f64) -> Goal {
+    let name = format!("look-ups a request, {phase}, within {DEVIATION_MAX}");
+    Goal { name, measured, aim: 1.0, met: (measured - 1.0).abs() <= DEVIATION_MAX }
 }
 
 #[cfg(test)]
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_asks_twice_is_a_failure_and_a_slow_machine_is_none() {
+    fn duplicate_lookups_fail_the_run_but_slowness_does_not() {
         assert_eq!(report(1.009).failures(), Vec::<String>::new());
         let failures = report(1.5).failures();
         assert!(
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_and_people_find_the_figures_by_their_names() {
+    fn json_and_text_reports_name_their_figures() {
         let (directory, report) = (tempfile::tempdir().unwrap(), report(1.0));
         let json = serde_json::to_value(&report).unwrap();
         assert_eq!(json["lookups_per_request"]["flushed"], 1.0);

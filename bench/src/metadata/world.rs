@@ -10,14 +10,14 @@ use evenkeel_model::{
     TableId, encode_item,
 };
 
-const OF_TABLE: u64 = 100;
+const PER_TABLE: u64 = 100;
 const ZONES: u32 = 3;
-const NODES_OF_ZONE: u32 = 100;
+const NODES_PER_ZONE: u32 = 100;
 const SHARDS: u16 = 8;
 /// Table and partition ids share one sequence.
-const IDS_OF_TABLE: u64 = OF_TABLE + 1;
+const IDS_PER_TABLE: u64 = PER_TABLE + 1;
 /// Distance between the lower bounds of a table's partitions.
-const STEP: u64 = u64::MAX / OF_TABLE + 1;
+const STEP: u64 = u64::MAX / PER_TABLE + 1;
 
 /// A synthetic cluster, defined by its table count.
 #[derive(Clone, Copy, Debug)]
@@ -28,12 +28,12 @@ pub struct World {
 impl World {
     /// Creates a cluster of `partitions` partitions, rounded down to whole tables.
     pub fn of(partitions: u64) -> World {
-        World { tables: (partitions / OF_TABLE).max(1) }
+        World { tables: (partitions / PER_TABLE).max(1) }
     }
 
     /// How many partitions there are.
     pub fn partitions(self) -> u64 {
-        self.tables * OF_TABLE
+        self.tables * PER_TABLE
     }
 
     /// The map of a server that has read the whole catalogue.
@@ -42,13 +42,13 @@ impl World {
         let mut put = |key: &[u8], row: &Attributes| {
             map.put(key, &encode_item(row)).expect("the row is made as the catalogue makes it");
         };
-        for id in 1..=ZONES * NODES_OF_ZONE {
+        for id in 1..=ZONES * NODES_PER_ZONE {
             put(&node_key(NodeId(id)), &node(id).to_attributes());
         }
         for number in 0..self.tables {
             let row = TableRow::new(table_id(number), name(number), items::schema());
             put(&table_key(&row.name), &row.to_attributes());
-            for at in 0..OF_TABLE {
+            for at in 0..PER_TABLE {
                 let row = partition(row.id, at);
                 put(&partition_key(row.id), &row.to_attributes());
             }
@@ -58,7 +58,7 @@ impl World {
 
     /// The table and lower bound of the partition with this global index.
     pub fn partition(self, number: u64) -> (TableId, Vec<u8>) {
-        (table_id(number / OF_TABLE % self.tables), lower(number % OF_TABLE))
+        (table_id(number / PER_TABLE % self.tables), lower(number % PER_TABLE))
     }
 
     /// A random table index and key.
@@ -74,7 +74,7 @@ pub fn name(table: u64) -> String {
 
 /// The id of a table.
 pub fn table_id(table: u64) -> TableId {
-    TableId(1 + table * IDS_OF_TABLE)
+    TableId(1 + table * IDS_PER_TABLE)
 }
 
 fn lower(at: u64) -> Vec<u8> {
@@ -86,14 +86,14 @@ fn partition(table: TableId, at: u64) -> PartitionRow {
     let descriptor = |zone: u32| {
         // Vary the node by partition and by zone.
         let turn = Random(id ^ u64::from(zone) << 60).bits();
-        let node = NodeId(1 + zone * NODES_OF_ZONE + (turn % u64::from(NODES_OF_ZONE)) as u32);
+        let node = NodeId(1 + zone * NODES_PER_ZONE + (turn % u64::from(NODES_PER_ZONE)) as u32);
         let place = ShardAddr { node, shard: ShardId((turn >> 32) as u16 % SHARDS) };
         ReplicaDescriptor { member: MemberId(zone + 1), kind: MemberKind::Storage, place }
     };
     PartitionRow {
         table,
         lower: lower(at),
-        upper: (at + 1 < OF_TABLE).then(|| lower(at + 1)),
+        upper: (at + 1 < PER_TABLE).then(|| lower(at + 1)),
         id: PartitionId(id),
         ..PartitionRow::catalogue((0..ZONES).map(descriptor).collect())
     }
@@ -102,7 +102,7 @@ fn partition(table: TableId, at: u64) -> PartitionRow {
 fn node(id: u32) -> NodeRow {
     NodeRow {
         id: NodeId(id),
-        zone: ((id - 1) / NODES_OF_ZONE).to_string(),
+        zone: ((id - 1) / NODES_PER_ZONE).to_string(),
         host: format!("db{id}"),
         port_base: 7101,
         shards: SHARDS,

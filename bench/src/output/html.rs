@@ -78,7 +78,7 @@ fn distributions(steps: &[Step]) -> Result<String, BenchError> {
 ///
 /// # Errors
 /// It cannot be drawn.
-pub(super) fn picture(results: &Results) -> Result<String, BenchError> {
+pub(super) fn latency_plot(results: &Results) -> Result<String, BenchError> {
     let mut series = Vec::new();
     for step in &results.steps {
         for (kind, curves) in step.curves.iter().filter(|(_, curves)| !curves.intended.is_empty()) {
@@ -145,8 +145,8 @@ mod tests {
     use evenkeel_load::{Fault, FaultKind, Interval, Pace, Stage};
     use std::time::Duration;
 
-    /// A warm-up and `steps` steps of one second each. All text from the target is `said`.
-    fn example(steps: usize, said: &str) -> Results {
+    /// A warm-up and `steps` steps of one second each. All text from the target is `text`.
+    fn example(steps: usize, text: &str) -> Results {
         let second = Duration::from_secs(1);
         let stage = |number: usize| {
             let per_second = 100.0 * number as f64;
@@ -154,9 +154,9 @@ mod tests {
             Stage { lasts: second, pace, is_measured: number > 0 }
         };
         let setup = Setup {
-            target: said.to_owned(),
-            about: vec![said.to_owned()],
-            settings: [("workload".to_owned(), said.to_owned())].into(),
+            target: text.to_owned(),
+            about: vec![text.to_owned()],
+            settings: [("workload".to_owned(), text.to_owned())].into(),
             stages: (0..=steps).map(stage).collect(),
             program: "evenkeel 1".to_owned(),
         };
@@ -168,7 +168,7 @@ mod tests {
                 let took = Duration::from_micros(us);
                 interval.end(Kind::Get, took * 2, took, Ok(()));
             }
-            let fault = Fault { kind: FaultKind::Refused, code: said.to_owned(), message: said.to_owned() };
+            let fault = Fault { kind: FaultKind::Refused, code: text.to_owned(), message: text.to_owned() };
             interval.end(Kind::Put, second, second, Err(fault));
             summary.take(&interval);
         }
@@ -200,23 +200,23 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_shows_all_operations_that_succeeded() {
+    fn a_plot_shows_all_successful_operations() {
         for (steps, names) in [(1, &["get"][..]), (2, &["get, 100 per second", "get, 200 per second"][..])] {
             let mut results = example(steps, "quic://");
             let other = results.steps[0].curves[&Kind::Get].clone();
             results.steps[0].curves.insert(Kind::Scan, other);
-            let picture = picture(&results).unwrap();
+            let latency_plot = latency_plot(&results).unwrap();
             for name in names {
-                assert_eq!(picture.matches(&format!("\n{name}\n")).count(), 1, "{name}: {picture}");
+                assert_eq!(latency_plot.matches(&format!("\n{name}\n")).count(), 1, "{name}: {latency_plot}");
             }
-            assert!(!picture.contains("\nput"), "none succeeded: {picture}");
+            assert!(!latency_plot.contains("\nput"), "none succeeded: {latency_plot}");
         }
         let nothing = Summary::new(Setup::default()).end(true);
-        assert!(picture(&nothing).unwrap().ends_with("</svg>\n") && page(&nothing).is_ok());
+        assert!(latency_plot(&nothing).unwrap().ends_with("</svg>\n") && page(&nothing).is_ok());
     }
 
     #[test]
-    fn several_steps_are_compared_in_one_picture() {
+    fn several_steps_share_one_plot() {
         let page = page(&example(3, "quic://")).unwrap();
         assert_eq!((page.matches("<h2>").count(), page.matches("<svg").count()), (3 + 3, 2));
         for step in ["100 per second", "200 per second", "300 per second"] {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_target_says_never_becomes_part_of_the_page() {
+    fn target_text_is_escaped() {
         let page =
             page(&example(2, "</td></svg><script>alert(1)</script><img src='x' onerror=\"y\">&")).unwrap();
         for part in ["<script", "<img", "</td></svg>", "'x'", "\"y\""] {

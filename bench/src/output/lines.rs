@@ -11,15 +11,15 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     /// Results not yet printed.
-    gathered: Option<Interval>,
+    pending: Option<Interval>,
 }
 
 impl Lines {
     /// Adds an interval and returns the lines to print.
     pub(super) fn next(&mut self, setup: &Setup, interval: &Interval) -> Vec<String> {
         let mut lines = Vec::new();
-        let mut gathered = match self.gathered.take() {
-            Some(gathered) if gathered.stage == interval.stage => gathered,
+        let mut pending = match self.pending.take() {
+            Some(pending) if pending.stage == interval.stage => pending,
             earlier => {
                 lines.extend(
                     earlier.filter(|earlier| earlier.until > earlier.from).map(|earlier| line(&earlier)),
@@ -28,12 +28,12 @@ impl Lines {
                 Interval::new(interval.stage, interval.from)
             }
         };
-        gathered.add(interval);
-        if gathered.until <= MINUTE || gathered.until.saturating_sub(gathered.from) >= MINUTE {
-            lines.push(line(&gathered));
-            gathered = Interval::new(interval.stage, interval.until);
+        pending.add(interval);
+        if pending.until <= MINUTE || pending.until.saturating_sub(pending.from) >= MINUTE {
+            lines.push(line(&pending));
+            pending = Interval::new(interval.stage, interval.until);
         }
-        self.gathered = Some(gathered);
+        self.pending = Some(pending);
         lines
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_line_a_second_and_later_one_a_minute() {
+    fn lines_are_printed_per_second_then_per_minute() {
         let stage = |is_measured| Stage { lasts: SECOND * 100, pace: Pace::Closed, is_measured };
         let setup = Setup { stages: vec![stage(false), stage(true)], ..Setup::default() };
         let mut lines = Lines::default();
@@ -88,9 +88,9 @@ mod tests {
         );
         assert!(first[1].ends_with(" us, 1 failed"), "{first:?}");
         let counts: Vec<usize> = (1..130).map(|at| next(0, at).len()).collect();
-        let told: Vec<usize> =
+        let printed: Vec<usize> =
             (1..130).zip(counts).filter(|(_, count)| *count > 0).map(|(at, _)| at).collect();
-        assert_eq!(told, (1..60).chain([119]).collect::<Vec<_>>());
+        assert_eq!(printed, (1..60).chain([119]).collect::<Vec<_>>());
         // The partial last minute is printed before the next stage.
         let last = next(1, 130);
         assert_eq!(last.len(), 2, "{last:?}");

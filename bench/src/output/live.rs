@@ -81,7 +81,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn the_last_second_stands_above_all_of_them_and_nothing_is_wider_than_a_terminal() {
+    fn the_last_second_precedes_totals_and_lines_fit_the_terminal() {
         let mut so_far = Interval::new(0, Duration::ZERO);
         so_far.until = Duration::from_secs(100);
         for second in 0..100 {

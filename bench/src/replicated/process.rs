@@ -60,8 +60,8 @@ impl Process {
     /// # Errors
     /// As [`Process::receive`].
     pub(crate) fn receive_optional<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
-        if let Some(said) = self.line()? {
-            return Ok(Some(said));
+        if let Some(text) = self.line()? {
+            return Ok(Some(text));
         }
         let errors = self.error_output("the process failed without output");
         let status = self.child.wait().map_err(|error| error.to_string())?;
@@ -73,8 +73,8 @@ impl Process {
         match self.output.read_line(&mut line) {
             Ok(0) => Ok(None),
             Ok(_) => {
-                let said = serde_json::from_str(&line);
-                said.map(Some).map_err(|error| format!("{}: {error}", line.trim_end()))
+                let text = serde_json::from_str(&line);
+                text.map(Some).map_err(|error| format!("{}: {error}", line.trim_end()))
             }
             Err(error) => Err(error.to_string()),
         }
@@ -88,14 +88,14 @@ impl Process {
     /// The process's error output, or else `seen`.
     fn error_output(&mut self, seen: &str) -> String {
         self.input = None;
-        let mut said = String::new();
+        let mut text = String::new();
         if let Some(mut errors) = self.child.stderr.take() {
             // On a read error, use the partial output.
-            let _ = errors.read_to_string(&mut said);
+            let _ = errors.read_to_string(&mut text);
         }
-        match said.trim() {
+        match text.trim() {
             "" => seen.to_owned(),
-            said => said.to_owned(),
+            text => text.to_owned(),
         }
     }
 }

@@ -17,7 +17,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 /// Percentiles are not comparable if bucket widths differ by more than this factor.
-const TURN_RATIO_MAX: f64 = 1.5;
+const WIDTH_RATIO_MAX: f64 = 1.5;
 
 /// Arguments of `evenkeel bench compare`.
 #[derive(Args, Clone, Debug)]
@@ -98,7 +98,7 @@ impl Comparison {
                 [before, after].into_iter().flat_map(|run| run.steps[step].operations.keys().copied());
             for kind in kinds.collect::<BTreeSet<Kind>>() {
                 for measure in &MEASURES {
-                    let figures = [before, after].map(|run| measure.of_turns(run, step, kind));
+                    let figures = [before, after].map(|run| measure.per_bucket(run, step, kind));
                     let name = format!("{kind} {}{at}", measure.name);
                     rows.extend(Row::new(name, measure, figures, threshold));
                 }
@@ -119,7 +119,7 @@ impl Measure {
     }
 
     /// The metric for each bucket of a step.
-    fn of_turns(&self, run: &Results, step: usize, kind: Kind) -> Vec<f64> {
+    fn per_bucket(&self, run: &Results, step: usize, kind: Kind) -> Vec<f64> {
         let turns = run.turns.iter().filter(|turn| turn.step == Some(step));
         turns.filter_map(|turn| self.value(turn.operations.get(&kind))).collect()
     }
@@ -161,16 +161,16 @@ fn differences(before: &Results, after: &Results) -> Vec<String> {
     let environments = facts(&before.environment).into_iter().zip(facts(&after.environment));
     let environments = environments.map(|((name, before), (_, after))| (name, before, after));
     let overloaded = |run: &Results| run.steps.iter().filter(|step| step.is_overloaded).count().to_string();
-    let told = |fact: String| if fact.is_empty() { "nothing".to_owned() } else { fact };
+    let shown = |fact: String| if fact.is_empty() { "nothing".to_owned() } else { fact };
     let mut differences: Vec<String> = settings
         .chain(environments)
         .chain([("overloaded steps", overloaded(before), overloaded(after))])
         .filter(|(_, before, after)| before != after)
-        .map(|(name, before, after)| format!("{name}: {} before, {} after", told(before), told(after)))
+        .map(|(name, before, after)| format!("{name}: {} before, {} after", shown(before), shown(after)))
         .collect();
     let turns = [before, after].map(|run| median(run.turns.iter().map(|turn| turn.seconds).collect()));
     if let [Some(before), Some(after)] = turns
-        && before.max(after) > before.min(after) * TURN_RATIO_MAX
+        && before.max(after) > before.min(after) * WIDTH_RATIO_MAX
     {
         let turns = format!("intervals of {before:.0} s before, of {after:.0} s after");
         differences.push(format!("{turns}; longer intervals have higher tail latencies"));
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slower_run_is_told_from_one_that_is_as_fast() {
+    fn slower_runs_are_distinguished_from_equal_ones() {
         for seed in 0..10 {
             let before = run(seed, 1.0);
             let found = verdicts(&before, &run(seed + 100, 1.0));
@@ -271,10 +271,10 @@ mod tests {
         let before = file("before", &run(1, 1.0));
         let compare = |after| super::run(&CompareArguments { before: before.clone(), after, threshold: 5.0 });
         compare(file("same", &run(2, 1.0))).unwrap();
-        let told = compare(file("slower", &run(2, 1.5))).unwrap_err().to_string();
+        let shown = compare(file("slower", &run(2, 1.5))).unwrap_err().to_string();
         assert!(
-            told.starts_with("check failed: get p50 us +") && told.contains("; get p99.9 us +"),
-            "{told}"
+            shown.starts_with("check failed: get p50 us +") && shown.contains("; get p99.9 us +"),
+            "{shown}"
         );
         let mut empty = run(2, 1.0);
         empty.steps.clear();
@@ -282,14 +282,14 @@ mod tests {
     }
 
     #[test]
-    fn what_else_has_changed_is_told() {
+    fn other_differences_are_reported() {
         let (before, mut after) = (run(1, 1.0), run(1, 1.0));
         assert_eq!(differences(&before, &after), Vec::<String>::new());
         after.settings.insert("rate".to_owned(), "500".to_owned());
         after.environment.processors += 1;
         after.steps[0].is_overloaded = true;
         after.turns.iter_mut().for_each(|turn| turn.seconds = 4.0);
-        let told = Comparison::new(&before, &after, 0.05).to_string();
+        let shown = Comparison::new(&before, &after, 0.05).to_string();
         for text in [
             "not the same: rate: nothing before, 500 after\n",
             "not the same: processors: ",
@@ -297,7 +297,7 @@ mod tests {
             "not the same: intervals of 1 s before, of 4 s after; ",
             "get per second ",
         ] {
-            assert!(told.contains(text), "{text:?} is not in {told}");
+            assert!(shown.contains(text), "{text:?} is not in {shown}");
         }
     }
 

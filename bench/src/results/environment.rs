@@ -40,7 +40,7 @@ pub(super) struct Watch {
     began: Option<CpuSample>,
     last: Option<CpuSample>,
     /// Time of the last sample.
-    looked: Instant,
+    sampled: Instant,
     programs: BTreeMap<u32, Program>,
 }
 
@@ -56,15 +56,15 @@ impl Watch {
     /// Takes the first sample.
     pub(super) fn new() -> Watch {
         let now = machine::now();
-        Watch { began: now, last: now, looked: Instant::now(), programs: programs() }
+        Watch { began: now, last: now, sampled: Instant::now(), programs: programs() }
     }
 
     /// Machine-wide CPU time in the interval that ends now, if available. Prorated if the last call was earlier, as
     /// between rounds.
     pub(super) fn taken(&mut self, lasted: Duration) -> Option<Duration> {
-        let part = (lasted.as_secs_f64() / self.looked.elapsed().as_secs_f64()).min(1.0);
+        let part = (lasted.as_secs_f64() / self.sampled.elapsed().as_secs_f64()).min(1.0);
         let (before, now) = (self.last, machine::now());
-        (self.last, self.looked) = (now, Instant::now());
+        (self.last, self.sampled) = (now, Instant::now());
         Some(now?.since(before?).taken.mul_f64(part))
     }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_says_what_it_is_and_what_it_does() {
+    fn this_machine_reports_its_properties_and_load() {
         let environment = Environment::here("evenkeel 1".to_owned());
         assert!(environment.processors > 0 && environment.memory_mib > 0, "{environment:?}");
         assert!(

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_for_a_file_is_tried_without_leaving_anything() {
+    fn checking_a_path_leaves_no_file() {
         let directory = tempfile::tempdir().unwrap();
         for (name, is_possible) in [("run.json", true), ("none/run.json", false), ("", false)] {
             let file = directory.path().join(name);

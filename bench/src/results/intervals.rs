@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_load_has_longer_turns_and_loses_no_operation() {
+    fn long_runs_widen_buckets_without_losing_operations() {
         let mut turns = TimeSlices::new();
         let seconds = 3 * BUCKETS_MAX as u32;
         (0..seconds)
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn turns_of_different_stretches_stay_apart() {
+    fn buckets_of_different_stages_are_not_merged() {
         let mut turns = TimeSlices::new();
         // The last interval is the remainder of an interrupted run.
         for (stage, from_ms, until_ms) in

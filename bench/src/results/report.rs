@@ -131,7 +131,7 @@ fn row(f: &mut fmt::Formatter<'_>, name: &str, cells: &[impl fmt::Display; 9]) -
 }
 
 pub(crate) fn pace(asked_per_second: Option<f64>) -> String {
-    asked_per_second.map_or("maximum rate".to_owned(), |asked| format!("{} per second", short(asked)))
+    asked_per_second.map_or("maximum rate".to_owned(), |offered| format!("{} per second", short(offered)))
 }
 
 /// A time in microseconds, with a decimal if it is short.
@@ -182,46 +182,46 @@ mod tests {
     }
 
     /// The columns of the line that begins like this.
-    fn columns<'said>(said: &'said str, begin: &str) -> Vec<&'said str> {
-        let line = said.lines().find_map(|line| line.strip_prefix(begin));
-        line.unwrap_or_else(|| panic!("no line of {said} begins with {begin:?}")).split_whitespace().collect()
+    fn columns<'text>(text: &'text str, begin: &str) -> Vec<&'text str> {
+        let line = text.lines().find_map(|line| line.strip_prefix(begin));
+        line.unwrap_or_else(|| panic!("no line of {text} begins with {begin:?}")).split_whitespace().collect()
     }
 
     #[test]
     fn service_times_stand_below_the_intended_ones_and_failures_have_none() {
-        let said = example(Pace::fixed(200.0), true).to_string();
-        assert!(said.contains("settings: rate 200\n") && said.contains("\n200 per second for 1 s"), "{said}");
-        let gets = columns(&said, "get ");
+        let text = example(Pace::fixed(200.0), true).to_string();
+        assert!(text.contains("settings: rate 200\n") && text.contains("\n200 per second for 1 s"), "{text}");
+        let gets = columns(&text, "get ");
         assert_eq!((gets[0], gets[1], gets.len()), ("100", "100.0", 9));
-        assert!(gets[3].starts_with("300"), "the median is 30 ms: {said}");
-        assert!(columns(&said, "  service time")[1].starts_with("200"), "{said}");
-        assert_eq!(columns(&said, "put "), ["0", "0.0", "-", "-", "-", "-", "-", "-", "-"]);
-        assert!(said.contains("\n100 throttled, SlowDown, first: [31mred more\n"), "{said}");
-        assert!(said.contains("\n7 skipped") && said.contains("\nOVERLOADED: "), "{said}");
-        assert!(said.contains("late by 0.0 us (p50)"), "{said}");
+        assert!(gets[3].starts_with("300"), "the median is 30 ms: {text}");
+        assert!(columns(&text, "  service time")[1].starts_with("200"), "{text}");
+        assert_eq!(columns(&text, "put "), ["0", "0.0", "-", "-", "-", "-", "-", "-", "-"]);
+        assert!(text.contains("\n100 throttled, SlowDown, first: [31mred more\n"), "{text}");
+        assert!(text.contains("\n7 skipped") && text.contains("\nOVERLOADED: "), "{text}");
+        assert!(text.contains("late by 0.0 us (p50)"), "{text}");
     }
 
     #[test]
-    fn a_target_that_was_gone_is_not_to_be_asked_for_less() {
+    fn a_stalled_target_gets_no_advice_to_lower_the_rate() {
         let mut interval = Interval::new(0, Duration::ZERO);
         interval.was_gone = true;
-        let said = Step::new(Some(200.0), &interval).to_string();
-        assert!(said.contains("\nNO ANSWERS: ") && !said.contains("lower --rate"), "{said}");
+        let text = Step::new(Some(200.0), &interval).to_string();
+        assert!(text.contains("\nNO ANSWERS: ") && !text.contains("lower --rate"), "{text}");
     }
 
     #[test]
     fn a_closed_loop_has_one_latency() {
-        let said = example(Pace::Closed, false).to_string();
-        assert!(said.contains("\nmaximum rate for 1 s"), "{said}");
+        let text = example(Pace::Closed, false).to_string();
+        assert!(text.contains("\nmaximum rate for 1 s"), "{text}");
         for missing in ["service time", "late by", "OVERLOADED"] {
-            assert!(!said.contains(missing), "{missing} is in {said}");
+            assert!(!text.contains(missing), "{missing} is in {text}");
         }
     }
 
     #[test]
     fn a_run_that_measured_nothing_says_so() {
-        let said = Summary::new(Setup::default()).end(true).to_string();
-        assert!(said.ends_with("Stopped before anything was measured.\n"), "{said}");
+        let text = Summary::new(Setup::default()).end(true).to_string();
+        assert!(text.ends_with("Stopped before anything was measured.\n"), "{text}");
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Setup {
 
     pub(crate) fn title(&self, place: usize) -> String {
         let Some(stage) = self.stages.get(place) else { return String::new() };
-        let what = format!("{} for {} s", pace(asked(stage.pace)), short(stage.lasts.as_secs_f64()));
+        let what = format!("{} for {} s", pace(offered(stage.pace)), short(stage.lasts.as_secs_f64()));
         let measured = self.measured();
         match measured.iter().position(|measured| *measured == place) {
             None => format!("warm-up: {what}"),
@@ -96,7 +96,7 @@ impl Summary {
     }
 
     /// Whether any interval has been recorded.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub(crate) fn has_started(&self) -> bool {
         self.began.is_some()
     }
 
@@ -142,12 +142,12 @@ impl StageTotals {
         let others = self.taken.map(|taken| taken.saturating_sub(self.seen.processor_time));
         let each = self.seen.ended().max(1) as f64;
         let others_processor_us = others.map(|others| others.as_secs_f64() * 1e6 / each);
-        Step { others_processor_us, ..Step::new(asked(pace), &self.seen) }
+        Step { others_processor_us, ..Step::new(offered(pace), &self.seen) }
     }
 }
 
 /// Mean offered operations per second; `None` in a closed loop.
-fn asked(pace: Pace) -> Option<f64> {
+fn offered(pace: Pace) -> Option<f64> {
     match pace {
         Pace::Closed => None,
         Pace::Open { from_per_second, to_per_second } => Some((from_per_second + to_per_second) / 2.0),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_warm_up_is_among_the_turns_and_not_among_the_steps() {
+    fn the_warm_up_has_buckets_but_no_step() {
         let results = after(6).end(false);
         let steps: Vec<_> = results
             .steps
@@ -204,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn what_has_begun_and_not_ended_is_in_flight() {
+    fn unfinished_operations_are_in_flight() {
         let summary = after(3);
         assert_eq!((summary.in_flight(), summary.so_far(0).map(Interval::ended)), (3, Some(3)));
         assert!(summary.so_far(2).is_none());
     }
 
     #[test]
-    fn stretches_have_titles() {
+    fn stages_have_titles() {
         let titles = [0, 1, 2, 3].map(|stage| setup().title(stage));
         let first = ["warm-up: 10 per second for 2 s", "step 1 of 2: 10 per second for 2 s"];
         assert_eq!(titles, [first[0], first[1], "step 2 of 2: 20 per second for 2 s", ""]);

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_answers_nothing_is_worse_and_not_faster() {
+    fn an_unresponsive_side_is_worse_not_faster() {
         let (before, mut after) = (rounds([100; 10]), rounds([100; 10]));
         after.steps.iter_mut().for_each(|step| step.operations.clear());
         assert_eq!(verdicts(&before, &after), [Worse]);

@@ -16,7 +16,7 @@ const RESOLUTION: f64 = 0.05;
 const RATE_MIN: f64 = 1.0;
 const RATE_MAX: f64 = 10_000_000.0;
 /// A rate fails if the error ratio exceeds this, or reaches into the target percentile.
-const FAILED_PART_MAX: f64 = 0.01;
+const ERROR_RATIO_MAX: f64 = 0.01;
 
 /// Arguments of `evenkeel bench knee`.
 #[derive(Args, Clone, Debug)]
@@ -66,15 +66,15 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
         }
         let verdict = tried.verdict(*percentile, *limit);
         println!("{:>12.0} {verdict}", search.rate);
-        if let Some(found) = search.note(verdict.fault.is_none()) {
+        if let Some(found) = search.record(verdict.fault.is_none()) {
             break found;
         }
     };
-    let held = format!("p{percentile} of each operation within {limit:?}");
+    let passed = format!("p{percentile} of each operation within {limit:?}");
     match found {
-        SearchResult::Rate(rate) => println!("\n{rate:.0} operations per second keep the {held}"),
+        SearchResult::Rate(rate) => println!("\n{rate:.0} operations per second keep the {passed}"),
         SearchResult::Nothing => {
-            return Err(BenchError::Check { faults: vec![format!("no rate keeps the {held}")] });
+            return Err(BenchError::Check { faults: vec![format!("no rate keeps the {passed}")] });
         }
     }
     Ok(())
@@ -110,7 +110,7 @@ struct Trial(Option<Interval>);
 struct Verdict {
     /// The percentile of the slowest kind of operation.
     slowest: Duration,
-    failed_part: f64,
+    error_ratio: f64,
     /// The reason for failing.
     fault: Option<String>,
 }
@@ -127,7 +127,7 @@ impl Trial {
         let Some(total) = &self.0 else {
             return Verdict {
                 slowest: Duration::ZERO,
-                failed_part: 1.0,
+                error_ratio: 1.0,
                 fault: Some("nothing completed".to_owned()),
             };
         };
@@ -137,23 +137,23 @@ impl Trial {
         let slowest = Duration::from_nanos(slowest_ns);
         let successes: u64 = total.latencies.values().map(|all| all.service_ns.len()).sum();
         let all = total.ended() + total.left_out;
-        let failed_part = 1.0 - successes as f64 / all.max(1) as f64;
+        let error_ratio = 1.0 - successes as f64 / all.max(1) as f64;
         let fault = if total.is_overloaded {
             Some("OVERLOADED".to_owned())
-        } else if failed_part > FAILED_PART_MAX.min(1.0 - percentile / 100.0) {
+        } else if error_ratio > ERROR_RATIO_MAX.min(1.0 - percentile / 100.0) {
             Some(total.faults.iter().next().map_or("too few succeeded".to_owned(), describe))
         } else if slowest > limit {
             Some(format!("{kind} takes too long"))
         } else {
             None
         };
-        Verdict { slowest, failed_part, fault }
+        Verdict { slowest, error_ratio, fault }
     }
 }
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (us, percent) = (self.slowest.as_secs_f64() * 1e6, self.failed_part * 100.0);
+        let (us, percent) = (self.slowest.as_secs_f64() * 1e6, self.error_ratio * 100.0);
         write!(f, "{us:>12.0} {percent:>7.1} %  {}", self.fault.as_deref().unwrap_or("holds"))
     }
 }
@@ -171,7 +171,7 @@ struct Search {
     /// The rate to be tried next.
     rate: f64,
     /// Passing rates in ascending order, and the lowest failing rate.
-    held: Vec<f64>,
+    passed: Vec<f64>,
     failed: Option<f64>,
     /// Whether this trial confirms a rate that may have passed by chance.
     is_last: bool,
@@ -179,28 +179,28 @@ struct Search {
 
 impl Search {
     fn new(rate: f64) -> Search {
-        Search { rate, held: Vec::new(), failed: None, is_last: false }
+        Search { rate, passed: Vec::new(), failed: None, is_last: false }
     }
 
     /// Records a trial. Returns the result once the search is complete.
-    fn note(&mut self, holds: bool) -> Option<SearchResult> {
+    fn record(&mut self, holds: bool) -> Option<SearchResult> {
         let rate = self.rate;
         if holds && self.is_last {
             return Some(SearchResult::Rate(rate));
         }
         if holds {
-            self.held.push(rate);
+            self.passed.push(rate);
         } else {
-            self.held.retain(|held| *held < rate);
+            self.passed.retain(|passed| *passed < rate);
             self.failed = Some(rate);
         }
         self.is_last = false;
-        self.rate = match (self.held.last().copied(), self.failed) {
-            (Some(held), None) if held < RATE_MAX => (held * 2.0).min(RATE_MAX),
-            (Some(held), Some(failed)) if failed > held * (1.0 + RESOLUTION) => (held + failed) / 2.0,
-            (Some(held), _) => {
+        self.rate = match (self.passed.last().copied(), self.failed) {
+            (Some(passed), None) if passed < RATE_MAX => (passed * 2.0).min(RATE_MAX),
+            (Some(passed), Some(failed)) if failed > passed * (1.0 + RESOLUTION) => (passed + failed) / 2.0,
+            (Some(passed), _) => {
                 self.is_last = true;
-                held
+                passed
             }
             (None, _) => rate / 2.0,
         };
@@ -219,7 +219,7 @@ mod tests {
         for number in 1..100 {
             let rate = search.rate;
             assert!((RATE_MIN..=RATE_MAX).contains(&rate), "{search:?}");
-            if let Some(found) = search.note(holds(number, rate)) {
+            if let Some(found) = search.record(holds(number, rate)) {
                 return (number, found);
             }
         }

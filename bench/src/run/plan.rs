@@ -127,7 +127,7 @@ impl LoadArguments {
         let paces = &self.rate.value.0;
         let lasts = self.duration / rounds / paces.len() as u32;
         let measured = paces.iter().map(|pace| Stage { lasts, pace: *pace, is_measured: true });
-        let warm_up = Stage { lasts: self.warm_up, pace: at_first(paces[0]), is_measured: false };
+        let warm_up = Stage { lasts: self.warm_up, pace: initial_pace(paces[0]), is_measured: false };
         let in_flight_max = self.concurrency.unwrap_or_else(|| {
             let is_closed = paces.contains(&Pace::Closed);
             self.threads.max(if is_closed { IN_FLIGHT_CLOSED } else { IN_FLIGHT_OPEN })
@@ -169,8 +169,8 @@ impl LoadArguments {
     }
 
     /// The preload plan; `None` if the items already exist.
-    pub fn filling(&self, plan: &Plan) -> Option<Plan> {
-        (!self.no_fill).then(|| plan.filling())
+    pub fn preload(&self, plan: &Plan) -> Option<Plan> {
+        (!self.no_fill).then(|| plan.preload())
     }
 
     /// The flags and values that reproduce a plan.
@@ -208,7 +208,7 @@ impl LoadArguments {
 }
 
 /// The pace with which a load begins.
-fn at_first(pace: Pace) -> Pace {
+fn initial_pace(pace: Pace) -> Pace {
     match pace {
         Pace::Closed => Pace::Closed,
         Pace::Open { from_per_second, .. } => Pace::Open { from_per_second, to_per_second: from_per_second },
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_follows_from_the_rest() {
+    fn defaults_follow_from_other_flags() {
         let plan = |arguments: &[&str]| load(arguments).plan(1).unwrap();
         let found = |plan: Plan| (plan.in_flight_max, plan.dataset.group);
         assert_eq!(found(plan(&[])), (4096, 1));
@@ -297,16 +297,16 @@ mod tests {
     }
 
     #[test]
-    fn the_filling_puts_the_items_of_the_plan() {
+    fn preload_puts_the_items_of_the_plan() {
         let load_of = load(&["--items", "7", "--threads", "2"]);
         let plan = load_of.plan(1).unwrap();
-        let filling = load_of.filling(&plan).unwrap();
-        assert_eq!((filling.check(), &filling.dataset), (Ok(()), &plan.dataset));
-        assert_eq!(load(&["--no-fill"]).filling(&plan), None);
+        let preload = load_of.preload(&plan).unwrap();
+        assert_eq!((preload.check(), &preload.dataset), (Ok(()), &plan.dataset));
+        assert_eq!(load(&["--no-fill"]).preload(&plan), None);
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_by_its_flag() {
+    fn invalid_arguments_name_their_flag() {
         for (arguments, reason) in [
             (["--item-bytes", "44"], "--item-bytes: an item needs at least 45 bytes"),
             (["--rate", "1e12"], "--rate, --duration: 1000000000000 operations"),

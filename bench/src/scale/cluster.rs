@@ -80,7 +80,7 @@ impl Cluster {
     pub async fn start(parent: &Path, settings: Settings) -> Result<(Cluster, Client), BenchError> {
         let directory = temporary_directory(Some(parent))?;
         let with_replacement = settings.nodes + 1;
-        certificates::make(&directory.path().join("certs"), with_replacement.into())?;
+        certificates::create(&directory.path().join("certs"), with_replacement.into())?;
         let first_port = servers::free_ports(with_replacement * settings.shards)?.start;
         let (running, id) = (BTreeMap::new(), new_cluster_id());
         let mut cluster = Cluster { settings, running, resident_bytes_max: 0, id, first_port, directory };

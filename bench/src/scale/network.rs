@@ -46,7 +46,7 @@ pub async fn clients(run: Run<'_>) -> Counts {
 /// Counts the connections that are not replication links, as the same nodes get more cores.
 pub async fn control_connections(run: Run<'_>) -> Counts {
     let (cluster, client) = Cluster::start(run.directory, sparse(3, run.factor as u16)).await?;
-    tables::make(&client, items::TABLE, 0..1).await?;
+    tables::create(&client, items::TABLE, 0..1).await?;
     client.close().await;
     let Settings { nodes, shards, .. } = cluster.settings;
     // A stalled shard is bypassed over a temporary connection, so take each core's minimum over a longer time.
@@ -73,7 +73,7 @@ pub async fn batching(run: Run<'_>) -> Counts {
     let table_count = run.size(10, 1);
     let mut tables = Vec::new();
     for number in 0..table_count {
-        tables::make(&client, items::TABLE, number..number + 1).await?;
+        tables::create(&client, items::TABLE, number..number + 1).await?;
         tables
             .push(Table::open(&client, &tables::name(items::TABLE, number), PUTS / table_count, 1024).await?);
     }

@@ -17,7 +17,7 @@ pub struct Echoes {
     /// Where it listens.
     pub address: SocketAddr,
     /// Response body size.
-    pub answer_bytes: usize,
+    pub reply_bytes: usize,
     /// The client's QUIC and TLS configuration.
     pub client: quinn::ClientConfig,
 }
@@ -49,11 +49,11 @@ impl Echoes {
 
     async fn open(&self, endpoint: &Endpoint) -> Result<EchoSession, Fault> {
         let (connection, send, receive) = self.open_stream(endpoint).await?;
-        let (requests, asked) = unbounded_channel();
+        let (requests, queue) = unbounded_channel();
         let (sent, unanswered) = unbounded_channel();
         // Both tasks end with the connection, which fails pending requests.
-        tokio::spawn(write(send, asked, sent));
-        tokio::spawn(read(receive, self.answer_bytes, unanswered));
+        tokio::spawn(write(send, queue, sent));
+        tokio::spawn(read(receive, self.reply_bytes, unanswered));
         Ok(EchoSession { endpoint: endpoint.clone(), connection, requests })
     }
 }
@@ -64,7 +64,7 @@ pub struct EchoPairs {
     /// The core that answers gets.
     pub gets: Echoes,
     /// The core that answers look-ups.
-    pub look_ups: Echoes,
+    pub lookups: Echoes,
 }
 
 impl Target for EchoPairs {
@@ -73,8 +73,8 @@ impl Target for EchoPairs {
     async fn connect(&self, _: &Dataset, _: ThreadIndex) -> Result<PairSession, Fault> {
         // The client has one socket for all connections, too.
         let endpoint = client_endpoint()?;
-        let (get, look_up) = (self.gets.open(&endpoint).await?, self.look_ups.open(&endpoint).await?);
-        Ok(PairSession { get, look_up })
+        let (get, lookup) = (self.gets.open(&endpoint).await?, self.lookups.open(&endpoint).await?);
+        Ok(PairSession { get, lookup })
     }
 }
 
@@ -91,7 +91,7 @@ pub struct EchoSession {
 
 struct Request {
     body_bytes: usize,
-    answer: oneshot::Sender<()>,
+    reply: oneshot::Sender<()>,
 }
 
 /// A pending request's id and reply channel.
@@ -99,9 +99,9 @@ type PendingRequest = (u64, oneshot::Sender<()>);
 
 impl EchoSession {
     /// Sends a request with this body size. The returned receiver completes on the response.
-    fn ask(&self, body_bytes: usize) -> Result<oneshot::Receiver<()>, Fault> {
-        let (answer, answered) = oneshot::channel();
-        self.requests.send(Request { body_bytes, answer }).map_err(lost)?;
+    fn submit(&self, body_bytes: usize) -> Result<oneshot::Receiver<()>, Fault> {
+        let (reply, answered) = oneshot::channel();
+        self.requests.send(Request { body_bytes, reply }).map_err(lost)?;
         Ok(answered)
     }
 }
@@ -113,7 +113,7 @@ impl Session for EchoSession {
             Operation::Put { bytes, .. } => REQUEST_BYTES + bytes as usize,
             _ => REQUEST_BYTES,
         };
-        self.ask(body_bytes)?.await.map_err(lost)
+        self.submit(body_bytes)?.await.map_err(lost)
     }
 
     async fn close(&self) {
@@ -125,18 +125,18 @@ impl Session for EchoSession {
 /// A connection to each of two cores.
 pub struct PairSession {
     get: EchoSession,
-    look_up: EchoSession,
+    lookup: EchoSession,
 }
 
 impl Session for PairSession {
     /// Sends both requests together. Like the client, it does not wait for the lookup.
     async fn execute(&self, operation: &Operation) -> Result<(), Fault> {
-        let _unheard = self.look_up.ask(REQUEST_BYTES)?;
+        let _unheard = self.lookup.submit(REQUEST_BYTES)?;
         self.get.execute(operation).await
     }
 
     async fn close(&self) {
-        self.look_up.connection.close(VarInt::from_u32(0), b"");
+        self.lookup.connection.close(VarInt::from_u32(0), b"");
         self.get.close().await;
     }
 }
@@ -144,22 +144,22 @@ impl Session for PairSession {
 /// Sends queued requests in batches.
 async fn write(
     mut send: SendStream,
-    mut asked: UnboundedReceiver<Request>,
+    mut queue: UnboundedReceiver<Request>,
     sent: UnboundedSender<PendingRequest>,
 ) {
     let mut next_id = 1;
     let mut frames = Vec::new();
-    while let Some(first) = asked.recv().await {
+    while let Some(first) = queue.recv().await {
         let mut next = Some(first);
-        while let Some(Request { body_bytes, answer }) = next {
+        while let Some(Request { body_bytes, reply }) = next {
             let from = frames.len();
             frames.resize(from + HEADER_BYTES + body_bytes, 0);
             frame::seal(&mut frames[from..], Kind::Get as u16, next_id, 0);
-            if sent.send((next_id, answer)).is_err() {
+            if sent.send((next_id, reply)).is_err() {
                 return;
             }
             next_id += 1;
-            next = asked.try_recv().ok();
+            next = queue.try_recv().ok();
         }
         if send.write_all(&frames).await.is_err() {
             return;
@@ -171,7 +171,7 @@ async fn write(
 /// Reads responses until one is invalid or the connection closes.
 async fn read(
     mut receive: RecvStream,
-    answer_bytes: usize,
+    reply_bytes: usize,
     mut unanswered: UnboundedReceiver<PendingRequest>,
 ) {
     let mut decoder = FrameDecoder::default();
@@ -184,12 +184,12 @@ async fn read(
             }
         }
         for bytes in frames.drain(..) {
-            let (Ok(frame), Ok((id, answer))) = (frame::open(bytes), unanswered.try_recv()) else { return };
-            if frame.header.request_id != id || frame.body.len() != answer_bytes {
+            let (Ok(frame), Ok((id, reply))) = (frame::open(bytes), unanswered.try_recv()) else { return };
+            if frame.header.request_id != id || frame.body.len() != reply_bytes {
                 return;
             }
             // The caller may have cancelled.
-            let _ = answer.send(());
+            let _ = reply.send(());
         }
     }
 }
@@ -197,7 +197,7 @@ async fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::echo::{ANSWER_BYTES, Echo, LOOKUP_RESPONSE_BYTES};
+    use crate::echo::{Echo, LOOKUP_RESPONSE_BYTES, RESPONSE_BYTES};
     use crate::load;
     use evenkeel_load::Sizes;
 
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn requests_are_echoed_until_the_core_is_gone() {
         let directory = tempfile::tempdir().unwrap();
-        let echo = Echo::start(directory.path(), ANSWER_BYTES).unwrap();
+        let echo = Echo::start(directory.path(), RESPONSE_BYTES).unwrap();
         load::runtime().unwrap().block_on(async {
             let session = connect(&echo.target()).await;
             let put = Operation::Put { item: 0, version: 1, bytes: 10_000 };
@@ -227,15 +227,15 @@ mod tests {
     fn a_get_and_its_look_up_are_answered_by_two_cores() {
         let directory = tempfile::tempdir().unwrap();
         let start = |name: &str, bytes| Echo::start(&directory.path().join(name), bytes).unwrap();
-        let (gets, look_ups) = (start("gets", ANSWER_BYTES), start("look-ups", LOOKUP_RESPONSE_BYTES));
+        let (gets, lookups) = (start("gets", RESPONSE_BYTES), start("look-ups", LOOKUP_RESPONSE_BYTES));
         load::runtime().unwrap().block_on(async {
-            let pairs = EchoPairs { gets: gets.target(), look_ups: look_ups.target() };
+            let pairs = EchoPairs { gets: gets.target(), lookups: lookups.target() };
             let session = connect(&pairs).await;
             assert_eq!(session.execute(&GET).await, Ok(()));
-            session.look_up.ask(REQUEST_BYTES).unwrap().await.expect("it is answered, too");
+            session.lookup.submit(REQUEST_BYTES).unwrap().await.expect("it is answered, too");
             session.close().await;
         });
         gets.stop().unwrap();
-        look_ups.stop().unwrap();
+        lookups.stop().unwrap();
     }
 }

@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_batch_leaves_undone_is_a_throttle() {
+    fn unprocessed_items_count_as_throttling() {
         assert_eq!(check_batch(br#"{"Responses":{"t":[{"a":{"S":"b"}}]},"UnprocessedKeys":{}}"#), Ok(()));
         assert_eq!(check_batch(b"{}"), Ok(()));
         let left = check_batch(br#"{"UnprocessedItems":{"t":[{}]}}"#).unwrap_err();

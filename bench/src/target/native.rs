@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout of the table lookup, independent of the operation timeout.
-const TABLE_FOUND_WITHIN: Duration = Duration::from_secs(10);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cluster, and how to reach it.
 #[derive(Clone)]
@@ -84,9 +84,9 @@ impl Target for Native {
         let client = self.client().await?;
         let keys = ((items::PARTITION, KeyType::S), Some((items::SORT, KeyType::S)));
         let table = CreateTable::with_keys(&dataset.table, keys.0, keys.1);
-        let made = client.within(CREATE_TIMEOUT).create_table_if_missing(table).await.map_err(fault);
+        let created = client.within(CREATE_TIMEOUT).create_table_if_missing(table).await.map_err(fault);
         client.close().await;
-        made
+        created
     }
 
     async fn connect(&self, dataset: &Dataset, share: ThreadIndex) -> Result<NativeSession, Fault> {
@@ -94,7 +94,7 @@ impl Target for Native {
         for _ in 0..self.clients.map_or(1, |all| part_of(all, share)) {
             clients.push(self.client().await?);
         }
-        let table = clients[0].within(TABLE_FOUND_WITHIN).table(&dataset.table).await.map_err(fault)?;
+        let table = clients[0].within(LOOKUP_TIMEOUT).table(&dataset.table).await.map_err(fault)?;
         Ok(NativeSession {
             clients,
             next: Cell::new(0),
@@ -335,9 +335,9 @@ mod tests {
     use evenkeel_local::certificates::{self, IdentityFiles};
 
     #[test]
-    fn a_load_does_not_tell_the_cluster_that_it_is_the_application_of_its_file() {
+    fn a_load_does_not_report_availability_as_the_application() {
         let directory = tempfile::tempdir().unwrap();
-        certificates::make(directory.path(), 1).unwrap();
+        certificates::create(directory.path(), 1).unwrap();
         let IdentityFiles { ca, certificate, key } = certificates::files(directory.path(), "client");
         let file = ClientFile {
             seeds: vec!["127.0.0.1:7101".to_owned()],
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_repetition_repairs_is_told_from_what_may_pass() {
+    fn permanent_and_transient_errors_are_distinguished() {
         let message = String::new;
         let cases = [
             (Error::Forbidden { message: message() }, FaultKind::Final),

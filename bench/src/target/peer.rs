@@ -55,10 +55,10 @@ fn follow(
 
 /// The system's self-description.
 pub fn about(address: &Address, access: &AccessArguments) -> Vec<String> {
-    let told = command("about", address, access).output();
-    told.map_or_else(
+    let output = command("about", address, access).output();
+    output.map_or_else(
         |_| Vec::new(),
-        |told| String::from_utf8_lossy(&told.stdout).lines().map(str::to_owned).collect(),
+        |output| String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect(),
     )
 }
 
@@ -83,9 +83,9 @@ mod tests {
 
     fn follow_shell(script: &str, stop: bool) -> (u32, Result<(), String>) {
         let process = Process::start(Command::new("sh").args(["-c", script])).unwrap();
-        let mut heard = 0;
-        let followed = follow(process, &plan(), &AtomicBool::new(stop), |_| heard += 1);
-        (heard, followed)
+        let mut received = 0;
+        let followed = follow(process, &plan(), &AtomicBool::new(stop), |_| received += 1);
+        (received, followed)
     }
 
     #[test]
@@ -93,14 +93,14 @@ mod tests {
         let interval = serde_json::to_string(&Interval::new(0, Duration::ZERO)).unwrap();
         let twice = format!("read plan; echo '{interval}'; echo '{interval}'");
         assert_eq!(follow_shell(&twice, false), (2, Ok(())));
-        let until_told = format!("read plan; echo '{interval}'; read end; echo '{interval}'");
-        assert_eq!(follow_shell(&until_told, true), (2, Ok(())));
+        let until_eof = format!("read plan; echo '{interval}'; read end; echo '{interval}'");
+        assert_eq!(follow_shell(&until_eof, true), (2, Ok(())));
         let fails = "read plan; echo there is no server >&2; exit 1";
         assert_eq!(follow_shell(fails, false), (0, Err("there is no server".to_owned())));
     }
 
     #[test]
-    fn without_the_program_it_is_said_how_to_build_it() {
+    fn a_missing_binary_gives_build_instructions() {
         let access = crate::target::smoke_tests::access("nowhere".into());
         let address = "redis://localhost".parse().unwrap();
         let refused = measure(&address, &access, &plan(), &AtomicBool::new(false), |_| {}).unwrap_err();

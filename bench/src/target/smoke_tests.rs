@@ -86,7 +86,7 @@ async fn check_items(client: &Client, dataset: &Dataset) {
 }
 
 #[test]
-fn every_operation_is_carried_out_by_every_protocol() {
+fn every_protocol_executes_every_operation() {
     let directory = temporary_directory(None).unwrap();
     let cluster = LocalCluster::start(LocalConfig::measured(directory.path().to_owned())).unwrap();
     let all = operations(&dataset("any"));

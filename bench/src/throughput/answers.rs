@@ -11,14 +11,14 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The responses to a group of clients, in arrival order.
 #[derive(Default, Debug)]
-pub struct Answers {
+pub struct Responses {
     done: Vec<Success>,
     throttled: u64,
     failed: u64,
     first_failure: Option<String>,
 }
 
-impl Answers {
+impl Responses {
     /// Records a success.
     pub fn add(&mut self, success: Success) {
         self.done.push(success);
@@ -36,7 +36,7 @@ impl Answers {
     }
 
     /// Appends later responses.
-    pub fn followed_by(mut self, later: Answers) -> Answers {
+    pub fn followed_by(mut self, later: Responses) -> Responses {
         self.done.extend(later.done);
         self.throttled += later.throttled;
         self.failed += later.failed;
@@ -102,8 +102,8 @@ pub mod tests {
     }
 
     /// One request every `every_us`. Its latency in microseconds equals its time in milliseconds.
-    pub fn steady(from_ms: u64, until_ms: u64, every_us: usize) -> Answers {
-        let mut answers = Answers::default();
+    pub fn steady(from_ms: u64, until_ms: u64, every_us: usize) -> Responses {
+        let mut answers = Responses::default();
         for at_us in (from_ms * 1_000..until_ms * 1_000).step_by(every_us) {
             answers.add(Success {
                 at: Duration::from_micros(at_us),
@@ -130,7 +130,7 @@ pub mod tests {
     }
 
     #[test]
-    fn only_failures_are_told_and_throttles_are_none() {
+    fn throttles_are_not_reported_as_failures() {
         let mut answers = steady(0, 100, 10_000);
         answers.throttle();
         assert_eq!((answers.throttled(), answers.failures()), (1, String::new()));

@@ -1,6 +1,6 @@
 //! Scenario b: capacity left unused in quiet minutes is available as burst capacity.
 
-use super::answers::Answers;
+use super::answers::Responses;
 use super::clients::{Clients, Pace};
 use super::keys::Keys;
 use super::{Panel, ScenarioResult, Testbed, level, marks};
@@ -17,7 +17,7 @@ const QUIET: f64 = 20.0;
 const LOUD: f64 = 2_000.0;
 const KEYS: u32 = 3_000;
 /// After startup, global admission control collects reports for a second and credits no burst capacity until then.
-const LISTENS_FOR: Duration = Duration::from_secs(2);
+const STARTUP_DELAY: Duration = Duration::from_secs(2);
 /// Consumption during the burst, relative to provisioned plus accrued capacity.
 const BOUND: RangeInclusive<f64> = 0.97..=1.03;
 
@@ -26,12 +26,12 @@ const BOUND: RangeInclusive<f64> = 0.97..=1.03;
 /// # Errors
 /// If a request to the cluster fails.
 pub(super) async fn run_scenario(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
-    sleep(LISTENS_FOR).await;
+    sleep(STARTUP_DELAY).await;
     // Burst capacity accrues from table creation.
     let began = Instant::now();
-    testbed.make(TABLE, Some(UNITS as u64)).await?;
+    testbed.create(TABLE, Some(UNITS as u64)).await?;
     let plan = |rate, clients| {
-        testbed.writers(TABLE, Keys::even((0..KEYS).collect()), Pace::PerSecond(rate), clients)
+        testbed.writers(TABLE, Keys::uniform((0..KEYS).collect()), Pace::PerSecond(rate), clients)
     };
     // A table can spend half its burst capacity in 1.4 s, so even the short burst uses it all.
     let (quiet_lasts, loud_lasts) = testbed.either((300, 60), (20, 12));
@@ -45,7 +45,7 @@ pub(super) async fn run_scenario(testbed: &Testbed) -> Result<ScenarioResult, Be
     Ok(evaluate(quiet.followed_by(clients.end()), change, end))
 }
 
-fn evaluate(answers: Answers, change: Duration, end: Duration) -> ScenarioResult {
+fn evaluate(answers: Responses, change: Duration, end: Duration) -> ScenarioResult {
     let provisioned = |time: Duration| UNITS * time.as_secs_f64();
     let saved = provisioned(change) - answers.count(&(Duration::ZERO..change));
     let (used, loud) = (answers.count(&(change..end)), provisioned(end - change));
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_saved_comes_on_top_of_what_was_promised() {
+    fn burst_capacity_adds_to_provisioned_capacity() {
         // 10 s at 20 per second accrue 1,800 units; the next 10 s provide 2,000.
         let result = |every_us| {
             let answers = steady(0, 10_000, 50_000).followed_by(steady(10_000, 20_000, every_us));

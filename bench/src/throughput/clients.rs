@@ -2,7 +2,7 @@
 //!
 //! They run on a thread of their own, so that clients of different tenants do not wait for each other.
 
-use super::answers::Answers;
+use super::answers::Responses;
 use super::keys::Keys;
 use crate::error::{BenchError, InPhase};
 use crate::harness::Background;
@@ -24,7 +24,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 const PHASE: &str = "clients";
 const SEED: u64 = 27;
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff of an unpaced client after a rejection, similar to an SDK's first.
 const REJECTION_BACKOFF: Duration = Duration::from_millis(20);
 /// Stands for all routers.
@@ -36,7 +36,7 @@ pub enum Pace {
     /// Requests per second across all clients.
     PerSecond(f64),
     /// A closed loop.
-    AtOnce,
+    ClosedLoop,
 }
 
 /// The workload of a group of clients.
@@ -59,7 +59,7 @@ pub struct ClientPlan {
 /// Running clients, stopped on drop.
 pub struct Clients {
     control: Arc<ControlState>,
-    thread: Background<Answers>,
+    thread: Background<Responses>,
 }
 
 /// What is shared with the clients.
@@ -93,7 +93,7 @@ impl Clients {
     }
 
     /// Drains outstanding requests and returns all responses. Every client has sent at least one.
-    pub fn end(self) -> Answers {
+    pub fn end(self) -> Responses {
         self.thread.end()
     }
 }
@@ -103,8 +103,8 @@ async fn work(
     control: Arc<ControlState>,
     stop: Arc<AtomicBool>,
     began: Instant,
-) -> Answers {
-    let (plan, answers) = (Rc::new(plan), Rc::new(RefCell::new(Answers::default())));
+) -> Responses {
+    let (plan, answers) = (Rc::new(plan), Rc::new(RefCell::new(Responses::default())));
     let start = Instant::now();
     let client = |number| Client {
         began,
@@ -140,7 +140,7 @@ impl ClientPlan {
     fn interval(&self) -> Option<Duration> {
         match self.pace {
             Pace::PerSecond(rate) => Some(Duration::from_secs_f64(f64::from(self.clients) / rate)),
-            Pace::AtOnce => None,
+            Pace::ClosedLoop => None,
         }
     }
 }
@@ -158,7 +158,7 @@ struct Client {
     plan: Rc<ClientPlan>,
     control: Arc<ControlState>,
     stop: Arc<AtomicBool>,
-    answers: Rc<RefCell<Answers>>,
+    answers: Rc<RefCell<Responses>>,
 }
 
 impl Slot for Client {
@@ -166,7 +166,7 @@ impl Slot for Client {
         let interval = self.plan.interval();
         let since = if interval.is_some() { when_due(self.due).await } else { Instant::now() };
         self.due += interval.unwrap_or_default();
-        if self.ask().await {
+        if self.send().await {
             self.answers.borrow_mut().add(Success { at: self.began.elapsed(), took: since.elapsed() });
             self.control.done.fetch_add(1, Ordering::Relaxed);
             return Outcome::Right;
@@ -185,7 +185,7 @@ impl Slot for Client {
 
 impl Client {
     /// Sends a request and returns whether it succeeded.
-    async fn ask(&mut self) -> bool {
+    async fn send(&mut self) -> bool {
         let router = match self.control.router.load(Ordering::Relaxed) {
             ALL => self.number as usize % self.connections.len(),
             only => only,
@@ -198,7 +198,7 @@ impl Client {
             };
             http::exchange(connection, self.request.fill(number, 0), &mut self.answer).await
         };
-        let answered = timeout(ANSWER_WITHIN, exchange).await;
+        let answered = timeout(RESPONSE_TIMEOUT, exchange).await;
         let mut answers = self.answers.borrow_mut();
         let reason = match answered {
             Ok(Ok(answer)) if answer.is_ok => return true,
@@ -214,7 +214,7 @@ impl Client {
                 return false;
             }
             Ok(Err(error)) => format!("connection: {error}"),
-            Err(_) => format!("no answer within {ANSWER_WITHIN:?}"),
+            Err(_) => format!("no answer within {RESPONSE_TIMEOUT:?}"),
         };
         // A late response would be mistaken for the next request's.
         self.connections[router] = None;
@@ -235,8 +235,8 @@ async fn when_due(due: Instant) -> Instant {
 
 /// Whether an error body indicates throttling.
 fn is_throttle(body: &[u8]) -> bool {
-    let says = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
-    says(b"ProvisionedThroughputExceededException") || says(b"ThrottlingException")
+    let has = |word: &[u8]| body.windows(word.len()).any(|window| window == word);
+    has(b"ProvisionedThroughputExceededException") || has(b"ThrottlingException")
 }
 
 #[cfg(test)]
@@ -249,14 +249,14 @@ mod tests {
     const CLIENTS: u32 = 4;
 
     fn plan(router: SocketAddr, pace: Pace) -> ClientPlan {
-        let (access, keys) = (Access::Put, Keys::even(vec![7]));
+        let (access, keys) = (Access::Put, Keys::uniform(vec![7]));
         ClientPlan { routers: vec![router], table: "t", access, keys, pace, clients: CLIENTS }
     }
 
     #[test]
-    fn refusals_because_of_a_quota_are_no_failures() {
+    fn quota_rejections_are_not_failures() {
         let port = RejectingPort::open().unwrap();
-        for pace in [Pace::AtOnce, Pace::PerSecond(100.0)] {
+        for pace in [Pace::ClosedLoop, Pace::PerSecond(100.0)] {
             let answers = Clients::start(plan(port.address(), pace), Instant::now()).unwrap().end();
             assert_eq!(answers.failures(), "");
             assert!(answers.throttled() >= u64::from(CLIENTS), "{answers:?}");
@@ -268,13 +268,13 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let router = listener.local_addr().unwrap();
         thread::spawn(move || listener.incoming().for_each(drop));
-        let answers = Clients::start(plan(router, Pace::AtOnce), Instant::now()).unwrap().end();
+        let answers = Clients::start(plan(router, Pace::ClosedLoop), Instant::now()).unwrap().end();
         assert!(answers.failures().contains("first: connection: "), "{answers:?}");
         assert_eq!(answers.throttled(), 0);
     }
 
     #[test]
-    fn a_request_takes_time_from_when_it_was_due_if_its_client_was_busy() {
+    fn latency_includes_waiting_for_a_busy_client() {
         load::runtime().unwrap().block_on(async {
             let now = Instant::now();
             assert_eq!(when_due(now).await, now);
@@ -290,7 +290,7 @@ mod tests {
             (Access::Put, r#"{"TableName":"t","Item":{"pk":{"S":"0000000042"}}}"#),
             (Access::Get, r#"{"TableName":"t","Key":{"pk":{"S":"0000000042"}},"ConsistentRead":true}"#),
         ] {
-            let mut request = ClientPlan { access, ..plan(router, Pace::AtOnce) }.request();
+            let mut request = ClientPlan { access, ..plan(router, Pace::ClosedLoop) }.request();
             let request = String::from_utf8(request.fill(42, 0).to_vec()).unwrap();
             assert!(request.ends_with(expected), "{request}");
         }

@@ -15,7 +15,7 @@ pub struct Keys {
 
 impl Keys {
     /// A uniform distribution.
-    pub fn even(numbers: Vec<u32>) -> Keys {
+    pub fn uniform(numbers: Vec<u32>) -> Keys {
         Keys::weighted(numbers, |_| 1.0)
     }
 
@@ -58,12 +58,12 @@ mod tests {
     }
 
     #[test]
-    fn items_are_named_as_often_as_they_should() {
-        let even = counts(&Keys::even((0..10).collect()), 100_000);
-        assert!(even.iter().all(|count| (9_500..10_500).contains(count)), "{even:?}");
+    fn items_follow_their_distribution() {
+        let uniform = counts(&Keys::uniform((0..10).collect()), 100_000);
+        assert!(uniform.iter().all(|count| (9_500..10_500).contains(count)), "{uniform:?}");
         let skewed = counts(&Keys::zipfian((0..1_000).collect()), 100_000);
         // By the formula 12.9 % and 6.5 %.
         assert!((12_400..13_400).contains(&skewed[0]) && (6_100..6_900).contains(&skewed[1]), "{skewed:?}");
-        assert_eq!(counts(&Keys::even(vec![0]), 10), [10]);
+        assert_eq!(counts(&Keys::uniform(vec![0]), 10), [10]);
     }
 }

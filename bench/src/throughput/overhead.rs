@@ -5,7 +5,7 @@ use crate::error::BenchError;
 use crate::harness::DataDirectory;
 use crate::native::Access;
 use crate::pairs::{Comparison, SideResult, Sides};
-use crate::report::Aim;
+use crate::report::Goal;
 use std::path::Path;
 
 const CONNECTIONS: u32 = 16;
@@ -41,13 +41,13 @@ pub fn run(against: &Path, data: &DataDirectory, has_index: bool) -> Result<(), 
     BenchError::check(faults)
 }
 
-fn evaluate(name: &str, cost: Comparison, overhead_max: f64) -> Aim {
+fn evaluate(name: &str, cost: Comparison, overhead_max: f64) -> Goal {
     let Comparison { before, now, ratio, low, high } = cost;
     let name = format!(
         "CPU time per {name}: {now:.1} us, before {before:.1} us, ratio {ratio:.3} ({low:.3} to {high:.3}); \
          upper bound at most"
     );
-    Aim::at_most(name, high, overhead_max)
+    Goal::at_most(name, high, overhead_max)
 }
 
 #[cfg(test)]

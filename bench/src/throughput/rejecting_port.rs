@@ -49,12 +49,12 @@ async fn serve(listener: std::net::TcpListener) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
     loop {
         let (stream, _) = listener.accept().await?;
-        spawn_local(refuse(stream));
+        spawn_local(reject(stream));
     }
 }
 
 /// Rejects requests until the connection closes.
-async fn refuse(mut stream: TcpStream) -> io::Result<()> {
+async fn reject(mut stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let refusal = format!(
         "HTTP/1.1 400 Bad Request\r\ncontent-type: application/x-amz-json-1.0\r\ncontent-length: {}\r\n\r\n{BODY}",

@@ -4,7 +4,7 @@
 //! The partition's limit is no higher than the table's, so the scenario first waits for a split and drains the burst
 //! capacity.
 
-use super::answers::Answers;
+use super::answers::Responses;
 use super::clients::{Clients, Pace};
 use super::keys::Keys;
 use super::watch::Watch;
@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 const TABLE: &str = "skewed";
 /// Provisioned and offered write units per second.
 const UNITS: f64 = 1_000.0;
-const ASKED: f64 = 3_000.0;
+const OFFERED: f64 = 3_000.0;
 const KEYS: usize = 1_000;
 const CLIENTS: u32 = 64;
 /// Time allowed for the split, for spending the burst capacity accrued meanwhile, and for settling.
-const SPLIT_WITHIN: Duration = Duration::from_secs(60);
-const SPENT_WITHIN: Duration = Duration::from_secs(120);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(60);
+const BURST_TIMEOUT: Duration = Duration::from_secs(120);
 const SETTLED_AFTER: Duration = Duration::from_secs(12);
 /// Allowed throughput, relative to provisioned.
 const BOUND: RangeInclusive<f64> = 0.97..=1.03;
@@ -35,15 +35,15 @@ type Part = (&'static str, Range<Duration>);
 /// # Errors
 /// If a request to the cluster fails.
 pub(super) async fn run_scenario(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
-    testbed.make(TABLE, Some(UNITS as u64)).await?;
+    testbed.create(TABLE, Some(UNITS as u64)).await?;
     let (partitions, numbers) = testbed.neighbours(TABLE, KEYS).await?;
     let began = Instant::now();
-    let plan = testbed.writers(TABLE, Keys::zipfian(numbers), Pace::PerSecond(ASKED), CLIENTS);
+    let plan = testbed.writers(TABLE, Keys::zipfian(numbers), Pace::PerSecond(OFFERED), CLIENTS);
     let clients = Clients::start(plan, began)?;
     let mut watch = Watch::start(&testbed.client, TABLE, began).await?;
-    watch.until(SPLIT_WITHIN, |watch| !watch.splits().is_empty()).await;
+    watch.until(SPLIT_TIMEOUT, |watch| !watch.splits().is_empty()).await;
     let provisioned = || BOUND.start() * UNITS * began.elapsed().as_secs_f64();
-    watch.until(SPENT_WITHIN, |_| clients.done() as f64 >= provisioned()).await;
+    watch.until(BURST_TIMEOUT, |_| clients.done() as f64 >= provisioned()).await;
     watch.poll_for(SETTLED_AFTER).await;
     let mut parts: Vec<Part> = Vec::new();
     for (name, only) in [("both routers", None), ("the first one", Some(0)), ("the second one", Some(1))] {
@@ -57,7 +57,7 @@ pub(super) async fn run_scenario(testbed: &Testbed) -> Result<ScenarioResult, Be
     Ok(evaluate(&clients.end(), &parts, watch.splits(), partitions))
 }
 
-fn evaluate(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: usize) -> ScenarioResult {
+fn evaluate(answers: &Responses, parts: &[Part], splits: &[Duration], partitions: usize) -> ScenarioResult {
     let got: Vec<f64> = parts.iter().map(|(_, period)| answers.per_second(period) / UNITS).collect();
     let summary =
         parts.iter().zip(&got).map(|((name, _), got)| format!("{:.1} % through {name}", got * 100.0));
@@ -77,7 +77,9 @@ fn evaluate(answers: &Answers, parts: &[Part], splits: &[Duration], partitions: 
         bound: "97 to 103 %".to_owned(),
         passed: got.iter().all(|got| BOUND.contains(got)),
         panel: Panel {
-            title: format!("a: {ASKED} writes per second on one partition of a table of {UNITS} write units"),
+            title: format!(
+                "a: {OFFERED} writes per second on one partition of a table of {UNITS} write units"
+            ),
             unit: "writes per second",
             series: vec![
                 answers.rates("writes"),
@@ -95,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_part_is_held_to_the_promise() {
+    fn each_part_is_checked_against_provisioned_throughput() {
         let seconds = |from, until| Duration::from_secs(from)..Duration::from_secs(until);
         let parts = [("both routers", seconds(0, 2)), ("the first one", seconds(2, 4))];
         let result = |later_us| {

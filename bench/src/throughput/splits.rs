@@ -1,6 +1,6 @@
 //! Scenarios d and e: a hot range is split and spread until the machine is the limit; one hot key is not.
 
-use super::answers::Answers;
+use super::answers::Responses;
 use super::clients::{Clients, Pace};
 use super::keys::Keys;
 use super::watch::Watch;
@@ -41,10 +41,11 @@ struct Level {
 /// # Errors
 /// If a request to the cluster fails.
 pub(super) async fn run_hot_range(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
-    testbed.make(RANGE, None).await?;
+    testbed.create(RANGE, None).await?;
     let (_, numbers) = testbed.neighbours(RANGE, KEYS).await?;
     let began = Instant::now();
-    let clients = Clients::start(testbed.writers(RANGE, Keys::even(numbers), Pace::AtOnce, CLIENTS), began)?;
+    let clients =
+        Clients::start(testbed.writers(RANGE, Keys::uniform(numbers), Pace::ClosedLoop, CLIENTS), began)?;
     let mut watch = Watch::start(&testbed.client, RANGE, began).await?;
     let max_wait = testbed.either(Duration::from_secs(240), Duration::from_secs(75));
     watch.until(max_wait, |watch| !watch.splits().is_empty() && is_full(watch.busy())).await;
@@ -58,7 +59,7 @@ fn is_full(busy: &[(Duration, f64)]) -> bool {
 }
 
 /// The times between splits that are long enough.
-fn levels(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)], end: Duration) -> Vec<Level> {
+fn levels(answers: &Responses, splits: &[Duration], busy: &[(Duration, f64)], end: Duration) -> Vec<Level> {
     let bounds: Vec<Duration> =
         [Duration::ZERO].iter().chain(splits).copied().chain([end + AROUND]).collect();
     let periods = bounds.windows(2).map(|pair| pair[0] + AROUND..pair[1].saturating_sub(AROUND));
@@ -73,7 +74,7 @@ fn levels(answers: &Answers, splits: &[Duration], busy: &[(Duration, f64)], end:
 }
 
 fn evaluate_range(
-    answers: &Answers,
+    answers: &Responses,
     splits: &[Duration],
     busy: &[(Duration, f64)],
     end: Duration,
@@ -120,9 +121,10 @@ fn evaluate_range(
 /// # Errors
 /// If a request to the cluster fails.
 pub(super) async fn run_hot_key(testbed: &Testbed) -> Result<ScenarioResult, BenchError> {
-    testbed.make(KEY, None).await?;
+    testbed.create(KEY, None).await?;
     let began = Instant::now();
-    let clients = Clients::start(testbed.writers(KEY, Keys::even(vec![0]), Pace::AtOnce, CLIENTS), began)?;
+    let clients =
+        Clients::start(testbed.writers(KEY, Keys::uniform(vec![0]), Pace::ClosedLoop, CLIENTS), began)?;
     let mut watch = Watch::start(&testbed.client, KEY, began).await?;
     watch.poll_for(testbed.either(Duration::from_secs(90), Duration::from_secs(45))).await;
     let partitions = testbed.client.heat(KEY).await.phase(PHASE)?;
@@ -132,7 +134,7 @@ pub(super) async fn run_hot_key(testbed: &Testbed) -> Result<ScenarioResult, Ben
 }
 
 fn evaluate_key(
-    answers: &Answers,
+    answers: &Responses,
     splits: &[Duration],
     hottest: Option<&Heat>,
     end: Duration,
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn each_split_must_bring_more_until_the_machine_is_busy() {
+    fn each_split_must_raise_throughput_until_saturation() {
         let rising = range(250, 40.0);
         assert!(rising.passed, "{}", rising.found);
         assert!(rising.found.contains("1000 (40 %), 2000 (40 %), 4000 (40 %)"), "{}", rising.found);
@@ -198,15 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn a_hot_key_is_known_and_left_alone() {
+    fn a_hot_key_is_detected_and_not_split() {
         let key = HotKey { key: vec![1], is_whole: true, permille: 996 };
         let heat =
             |remedy| Heat { used: Usage::default(), refused_permille: 0, remedy, keys: vec![key.clone()] };
-        let judged = |splits: &[Duration], remedy| {
+        let result = |splits: &[Duration], remedy| {
             evaluate_key(&steady(0, 2_000, 1_000), splits, Some(&heat(remedy)), SECOND * 2)
         };
-        let known = judged(&[], Remedy::OneKey);
+        let known = result(&[], Remedy::OneKey);
         assert!(known.passed && known.found.contains("one key takes 100 % of"), "{}", known.found);
-        assert!(!judged(&[], Remedy::Split).passed && !judged(&[SECOND], Remedy::OneKey).passed);
+        assert!(!result(&[], Remedy::Split).passed && !result(&[SECOND], Remedy::OneKey).passed);
     }
 }

@@ -4,7 +4,7 @@
 //! clients compete for this machine's CPUs. The baseline therefore sends the table's limit to the cluster and the rest of
 //! the flood to a stub that rejects everything. A third phase sends all of it to the stub, for information.
 
-use super::answers::Answers;
+use super::answers::Responses;
 use super::clients::{ClientPlan, Clients, Pace};
 use super::keys::Keys;
 use super::rejecting_port::RejectingPort;
@@ -29,25 +29,25 @@ const KEYS: u32 = 1_000;
 /// Maximum p99 ratio of the reads, relative to the baseline.
 const RATIO_MAX: f64 = 1.2;
 /// Flood destinations in report order, each with the cluster's load relative to the limit.
-const PLACES: [(&str, f64); 3] = [
+const TARGETS: [(&str, f64); 3] = [
     ("the flood goes to the cluster", FLOOD),
     ("it is refused elsewhere", 0.0),
     ("only its limit goes to the cluster", 1.0),
 ];
 
 /// Measured periods per destination.
-type Periods = [Vec<Range<Duration>>; PLACES.len()];
+type Periods = [Vec<Range<Duration>>; TARGETS.len()];
 
 /// Runs the scenario with a flooded table of `units` write units per second.
 ///
 /// # Errors
 /// If a request to the cluster fails, or the flood is not throttled.
 pub(super) async fn run_scenario(testbed: &Testbed, units: u32) -> Result<ScenarioResult, BenchError> {
-    testbed.make(FLOODED, Some(units.into())).await?;
-    testbed.make(CALM, None).await?;
+    testbed.create(FLOODED, Some(units.into())).await?;
+    testbed.create(CALM, None).await?;
     testbed.fill(CALM, KEYS).await?;
     let elsewhere = RejectingPort::open().phase(PHASE)?;
-    let keys = Keys::even((0..KEYS).collect());
+    let keys = Keys::uniform((0..KEYS).collect());
     let began = Instant::now();
     let plan = testbed.writers(CALM, keys.clone(), Pace::PerSecond(READS), 16);
     let reads = Clients::start(ClientPlan { access: Access::Get, ..plan }, began)?;
@@ -61,8 +61,8 @@ pub(super) async fn run_scenario(testbed: &Testbed, units: u32) -> Result<Scenar
     let mut periods = Periods::default();
     for turn in 0..turns {
         // Rotate which destination goes first.
-        for place in (turn..turn + PLACES.len()).map(|place| place % PLACES.len()) {
-            let (name, to_cluster) = PLACES[place];
+        for place in (turn..turn + TARGETS.len()).map(|place| place % TARGETS.len()) {
+            let (name, to_cluster) = TARGETS[place];
             let parts =
                 [(testbed.routers.clone(), to_cluster), (vec![elsewhere.address()], FLOOD - to_cluster)];
             let floods = parts.map(|(routers, limits)| flood(routers, limits));
@@ -80,15 +80,15 @@ pub(super) async fn run_scenario(testbed: &Testbed, units: u32) -> Result<Scenar
     evaluate(&reads.end(), &periods)
 }
 
-fn evaluate(reads: &Answers, periods: &Periods) -> Result<ScenarioResult, BenchError> {
+fn evaluate(reads: &Responses, periods: &Periods) -> Result<ScenarioResult, BenchError> {
     let series = |place: usize| {
         let turn = |period: &Range<Duration>| Some((period.end.as_secs_f64(), reads.p99_ms(period)?));
-        Series { name: PLACES[place].0.to_owned(), points: periods[place].iter().filter_map(turn).collect() }
+        Series { name: TARGETS[place].0.to_owned(), points: periods[place].iter().filter_map(turn).collect() }
     };
-    let series: Vec<Series> = (0..PLACES.len()).map(series).collect();
+    let series: Vec<Series> = (0..TARGETS.len()).map(series).collect();
     let p99_ms = |place: usize| {
         let figures = series[place].points.iter().map(|(_, p99_ms)| *p99_ms).collect();
-        let none = || format!("no read was answered while {}{}", PLACES[place].0, reads.failures());
+        let none = || format!("no read was answered while {}{}", TARGETS[place].0, reads.failures());
         median(figures).ok_or_else(|| BenchError::Phase { phase: PHASE, reason: none() })
     };
     let (flooded, elsewhere, entitled) = (p99_ms(0)?, p99_ms(1)?, p99_ms(2)?);
@@ -121,16 +121,16 @@ mod tests {
         // A read's latency in microseconds equals its time in milliseconds.
         let reads = steady(0, 60_000, 1_000);
         let turn = |second| Duration::from_secs(second)..Duration::from_secs(second + 1);
-        let judged = |flooded: [u64; 3], elsewhere: [u64; 3]| {
+        let result = |flooded: [u64; 3], elsewhere: [u64; 3]| {
             evaluate(&reads, &[flooded, elsewhere, [14, 15, 16]].map(|seconds| seconds.map(turn).to_vec()))
                 .unwrap()
         };
-        let slower = judged([20, 22, 50], [9, 10, 11]);
+        let slower = result([20, 22, 50], [9, 10, 11]);
         assert!(!slower.passed && slower.found.contains("10.99 ms if all"), "{}", slower.found);
         let entitled = "15.99 ms if only its limit goes to the cluster, which makes 1.44 times";
         assert!(slower.found.contains(entitled), "{}", slower.found);
-        assert!(judged([1, 17, 50], [1, 2, 3]).passed, "the baseline includes the admitted writes");
-        assert!(!judged([20, 22, 50], [30, 31, 32]).passed);
+        assert!(result([1, 17, 50], [1, 2, 3]).passed, "the baseline includes the admitted writes");
+        assert!(!result([20, 22, 50], [30, 31, 32]).passed);
         let none = evaluate(&reads, &[vec![turn(1)], Vec::new(), vec![turn(2)]]).err().unwrap().to_string();
         assert!(none.contains("no read was answered while it is refused elsewhere"), "{none}");
     }

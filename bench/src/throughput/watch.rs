@@ -9,7 +9,7 @@ use tokio::time::sleep;
 const PHASE: &str = "polling partitions";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Poll interval of the partition count. Each poll queries the catalogue and the leaders.
-const COUNT_EVERY: Duration = Duration::from_millis(100);
+const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A table monitor. Times are relative to the start of the scenario.
@@ -19,11 +19,11 @@ pub struct Watch<'a> {
     began: Instant,
     partitions: usize,
     /// Time of the last poll.
-    asked: Instant,
+    polled: Instant,
     /// When each new partition appeared.
     splits: Vec<Duration>,
     /// The last CPU sample.
-    counted: (Instant, Option<CpuSample>),
+    sampled: (Instant, Option<CpuSample>),
     /// CPU utilization in percent, sampled about once per second.
     busy: Vec<(Duration, f64)>,
 }
@@ -38,11 +38,11 @@ impl<'a> Watch<'a> {
         table: &'static str,
         began: Instant,
     ) -> Result<Watch<'a>, BenchError> {
-        let asked = Instant::now();
+        let polled = Instant::now();
         let partitions = client.heat(table).await.phase(PHASE)?.len();
-        let counted = (Instant::now(), machine::now());
+        let sampled = (Instant::now(), machine::now());
         let (splits, busy) = (Vec::new(), Vec::new());
-        Ok(Watch { client, table, began, partitions, asked, splits, counted, busy })
+        Ok(Watch { client, table, began, partitions, polled, splits, sampled, busy })
     }
 
     /// Polls for this duration.
@@ -56,7 +56,7 @@ impl<'a> Watch<'a> {
         while since.elapsed() < max_wait && !condition(self) {
             sleep(POLL_INTERVAL).await;
             self.count_partitions().await;
-            self.count_time();
+            self.sample_cpu();
         }
     }
 
@@ -71,10 +71,10 @@ impl<'a> Watch<'a> {
     }
 
     async fn count_partitions(&mut self) {
-        if self.asked.elapsed() < COUNT_EVERY {
+        if self.polled.elapsed() < COUNT_INTERVAL {
             return;
         }
-        self.asked = Instant::now();
+        self.polled = Instant::now();
         let at = self.began.elapsed();
         // On failure, the next poll retries.
         let Ok(partitions) = self.client.heat(self.table).await else { return };
@@ -83,14 +83,14 @@ impl<'a> Watch<'a> {
         self.partitions = partitions.len();
     }
 
-    fn count_time(&mut self) {
-        let (since, moment) = self.counted;
+    fn sample_cpu(&mut self) {
+        let (since, moment) = self.sampled;
         if since.elapsed() < SECOND {
             return;
         }
         if let Some(busy) = moment.and_then(CpuSample::until_now) {
             self.busy.push((self.began.elapsed(), busy.own_percent + busy.others_percent));
         }
-        self.counted = (Instant::now(), machine::now());
+        self.sampled = (Instant::now(), machine::now());
     }
 }

@@ -16,11 +16,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 
 /// How long the same keys are used.
-const KEYS_LAST: Duration = Duration::from_secs(1);
+const KEY_LIFETIME: Duration = Duration::from_secs(1);
 /// Maximum history length; a few hundred MB of memory.
 const OPERATIONS_MAX: usize = 1_000_000;
 /// Backoff after a failed operation.
-const FAILED_PAUSE: Duration = Duration::from_millis(100);
+const FAILURE_BACKOFF: Duration = Duration::from_millis(100);
 const MIX: Mix = Mix { strong_reads: 5, increments: 3, conditional_puts: 3 };
 /// Maximum number of invalid responses kept for the report.
 const WRONG_MAX: usize = 10;
@@ -53,20 +53,20 @@ pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) 
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let (prefix, recorder) = (since_1970.as_micros(), Recorder::new(Clock::start()));
     let execute = async |client: u64, key: &str, request: Request| {
-        let response = async { transport.ask(key, request).await.map_err(Failure::Wrong) };
+        let response = async { transport.send(key, request).await.map_err(Failure::Wrong) };
         let (_, _, outcome, _) = recorder.record(client, key, request, response).await;
         outcome
     };
     let client = async |number: u64| {
         let (mut random, mut chooser) = (Random(number), Chooser::default());
         loop {
-            let era = recorder.clock.now().as_secs() / KEYS_LAST.as_secs();
+            let era = recorder.clock.now().as_secs() / KEY_LIFETIME.as_secs();
             let key = format!("{prefix:x}-{era}-{}", random.uniform(plan.keys.into()));
             let request = chooser.request(&recorder, MIX, &key, random.uniform(16));
             let outcome = execute(number, &key, request).await;
             chooser.observe(&key, request, outcome);
             if matches!(outcome, Outcome::Failed | Outcome::Unknown) {
-                sleep(FAILED_PAUSE).await;
+                sleep(FAILURE_BACKOFF).await;
             }
             let is_full = recorder.history.borrow().operations().len() >= OPERATIONS_MAX;
             if is_full || recorder.clock.now() >= plan.lasts || stop.load(Ordering::Relaxed) {
@@ -79,7 +79,7 @@ pub async fn run<W: Transport>(transport: W, plan: Plan, stop: Arc<AtomicBool>) 
     for key in &keys {
         let read = execute(FINAL_CLIENT, key, Request::Get { consistency: Consistency::Strong }).await;
         // An unreachable target would time out on each key. The deletion is not part of the history.
-        if read == Outcome::Failed || transport.ask(key, Request::Delete).await.is_err() {
+        if read == Outcome::Failed || transport.send(key, Request::Delete).await.is_err() {
             break;
         }
     }

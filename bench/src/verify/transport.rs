@@ -19,14 +19,14 @@ use tokio::time::timeout;
 /// The table that is written. Each run has keys of its own in it.
 const TABLE: &str = "evenkeel-verify";
 /// The sort key of all items.
-const PLACE: &str = "0";
+const SORT_KEY: &str = "0";
 /// HTTP request timeout; the native client has its own.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A transport to the target.
 pub trait Transport: 'static {
     /// Sends one request. An error is a response that no failure explains.
-    fn ask(&self, key: &str, request: Request) -> impl Future<Output = Result<Outcome, String>>;
+    fn send(&self, key: &str, request: Request) -> impl Future<Output = Result<Outcome, String>>;
 
     /// Closes the connections.
     fn close(&self) -> impl Future<Output = ()>;
@@ -69,9 +69,9 @@ struct ReadItem {
 }
 
 impl Transport for QuicTransport {
-    async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
-        let place = (key, PLACE);
-        let put = |value: i64| self.items.put(&Item { pk: key, sk: PLACE, n: value });
+    async fn send(&self, key: &str, request: Request) -> Result<Outcome, String> {
+        let place = (key, SORT_KEY);
+        let put = |value: i64| self.items.put(&Item { pk: key, sk: SORT_KEY, n: value });
         let written = match request {
             Request::Get { consistency } => {
                 let get = self.items.get(place);
@@ -145,8 +145,8 @@ impl HttpTransport {
 }
 
 impl Transport for HttpTransport {
-    async fn ask(&self, key: &str, request: Request) -> Result<Outcome, String> {
-        let key = json!({ PARTITION: { "S": key }, SORT: { "S": PLACE } });
+    async fn send(&self, key: &str, request: Request) -> Result<Outcome, String> {
+        let key = json!({ PARTITION: { "S": key }, SORT: { "S": SORT_KEY } });
         let (operation, body) = dynamodb_request(TABLE, PARTITION, key, request);
         match timeout(TIMEOUT, self.0.send(operation, body.to_string())).await {
             Ok(Ok(answer)) => classify(request, answer),
@@ -188,7 +188,7 @@ mod tests {
     const PUT_IF: Request = Request::PutIf { expected: Image::Absent, value: 1 };
 
     #[test]
-    fn an_answer_over_http_means_what_it_says() {
+    fn http_responses_are_classified() {
         let of = |request, status, body: &'static str| {
             classify(request, Answer { status, headers: HeaderMap::new(), body: body.into() })
         };

@@ -1,7 +1,7 @@
 //! Replaces leaked keys in the CA directory. Every step can be repeated after an interruption.
 
-use super::{AUTHORITY, AUTHORITY_KEY, BundleError, Bundles, authority_error, file_error, find, read, write};
-use crate::ca::{AUTHORITY_DAYS, Validity, is_role};
+use super::{BundleError, Bundles, CA_FILE, CA_KEY_FILE, ca_error, file_error, find, read, write};
+use crate::ca::{CA_DAYS, Validity, is_role};
 use evenkeel_process::Certificate;
 use evenkeel_trust::Fingerprint;
 use std::fs;
@@ -29,7 +29,7 @@ pub fn overwrite(path: &Path, text: &str) -> Result<(), BundleError> {
 }
 
 /// The validity period that a certificate was issued with.
-fn term_of(certificate: &Certificate) -> Validity {
+fn validity_of(certificate: &Certificate) -> Validity {
     // It was backdated by a day.
     let days = u32::try_from(((certificate.ends_s - certificate.begins_s) / 86_400 - 1).max(1));
     days.ok().filter(|days| *days <= DAYS_MAX).map_or(Validity::Always, Validity::Days)
@@ -38,8 +38,8 @@ fn term_of(certificate: &Certificate) -> Validity {
 impl Bundles {
     /// Gives a certificate file a new key, for the same names and an equally long period.
     pub fn reissue(&self, path: &Path, certificate: &Certificate) -> Result<(), BundleError> {
-        let identity = self.authority.reissue(certificate, term_of(certificate));
-        let identity = identity.map_err(authority_error(&self.directory))?;
+        let identity = self.authority.reissue(certificate, validity_of(certificate));
+        let identity = identity.map_err(ca_error(&self.directory))?;
         overwrite(&path.with_extension("key"), &identity.key)?;
         overwrite(path, &self.chained(identity.certificate))
     }
@@ -47,12 +47,12 @@ impl Bundles {
     /// Switches to a new CA, unless a replacement is under way, and makes every `ca.pem` trust both.
     pub fn begin_replacement(&mut self) -> Result<(), BundleError> {
         if self.cross_certificate().is_none() {
-            let successor = self.authority.successor(Validity::Days(AUTHORITY_DAYS));
-            let (successor, cross) = successor.map_err(authority_error(&self.directory))?;
+            let successor = self.authority.successor(Validity::Days(CA_DAYS));
+            let (successor, cross) = successor.map_err(ca_error(&self.directory))?;
             write(&self.directory.join(CROSS_CERTIFICATE), &cross, 0o644)?;
-            overwrite(&self.directory.join(AUTHORITY), successor.certificates())?;
+            overwrite(&self.directory.join(CA_FILE), successor.certificates())?;
             // This commits the switch.
-            overwrite(&self.directory.join(AUTHORITY_KEY), &successor.key())?;
+            overwrite(&self.directory.join(CA_KEY_FILE), &successor.key())?;
             self.authority = successor;
         }
         self.write_trusted(self.authority.certificates())
@@ -66,9 +66,9 @@ impl Bundles {
 
     /// The certificates that the old CA has signed.
     pub fn signed_by_old(&self) -> Result<Vec<(PathBuf, Certificate)>, BundleError> {
-        let (mut old, mut found) = (read(&self.directory.join(AUTHORITY))?, find(&self.directory)?);
+        let (mut old, mut found) = (read(&self.directory.join(CA_FILE))?, find(&self.directory)?);
         old.retain(|authority| self.is_old(&authority.der));
-        found.retain(|(_, leaf)| !leaf.is_authority && old.iter().any(|old| leaf.is_signed_by(old)));
+        found.retain(|(_, leaf)| !leaf.is_ca && old.iter().any(|old| leaf.is_signed_by(old)));
         Ok(found)
     }
 
@@ -77,7 +77,7 @@ impl Bundles {
         let bundle = self.bundle(machine)?;
         let pairs =
             self.signed(&bundle)?.into_iter().flat_map(|(path, _)| [path.with_extension("key"), path]);
-        Ok([bundle.join(AUTHORITY)].into_iter().chain(pairs).filter(|path| path.exists()).collect())
+        Ok([bundle.join(CA_FILE)].into_iter().chain(pairs).filter(|path| path.exists()).collect())
     }
 
     /// Removes the old CA from every `ca.pem`.
@@ -109,7 +109,7 @@ impl Bundles {
 
     fn write_trusted(&self, pem: &str) -> Result<(), BundleError> {
         let mut found = find(&self.directory)?;
-        found.retain(|(path, authority)| path.ends_with(AUTHORITY) && self.is_old(&authority.der));
+        found.retain(|(path, authority)| path.ends_with(CA_FILE) && self.is_old(&authority.der));
         found.iter().try_for_each(|(path, _)| overwrite(path, pem))
     }
 }
@@ -125,7 +125,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (directory, term) = (directory.path(), Validity::Days(10));
         let files =
-            Bundles::make(directory, Validity::Always).unwrap().add("a", &Owner::Router, term).unwrap();
+            Bundles::create(directory, Validity::Always).unwrap().add("a", &Owner::Router, term).unwrap();
         let contents = || [&files.ca, &files.certificate].map(|path| fs::read(path).unwrap());
         let accepts = |ca: &[u8], certificate: &[u8]| check(ca, certificate, now_s()).is_ok();
         for added in ["b", "c"] {
@@ -135,7 +135,7 @@ mod tests {
             bundles.begin_replacement().unwrap();
             assert_eq!(read(&files.ca).unwrap().len(), 2, "the second call resumes the first");
             for (path, certificate) in bundles.signed_by_old().unwrap() {
-                assert_eq!(term_of(&certificate), term);
+                assert_eq!(validity_of(&certificate), term);
                 bundles.reissue(&path, &certificate).unwrap();
             }
             let [both, new] = contents();

@@ -95,7 +95,7 @@ impl UpdateView<'_> {
         let mut attributes = before.to_attributes().into_vec();
         writes.sort_by(|(a, _), (b, _)| a.cmp(b));
         for (path, write) in writes {
-            if carry_out(&mut attributes, &path, write)? == WrittenValue::Nothing {
+            if execute(&mut attributes, &path, write)? == WrittenValue::Nothing {
                 removed.push(path);
             }
         }
@@ -206,7 +206,7 @@ enum WrittenValue {
     Nothing,
 }
 
-fn carry_out(root: &mut Vec<Attribute>, path: &Path, write: Write) -> Result<WrittenValue, UpdateError> {
+fn execute(root: &mut Vec<Attribute>, path: &Path, write: Write) -> Result<WrittenValue, UpdateError> {
     let (container, last) = container(root, path).ok_or(UpdateError::Path)?;
     match write {
         Write::Set(value) => put(container, last, value)?,

@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 /// Maximum operators and functions per expression, as DynamoDB counts them.
 pub const OPERATORS_MAX: usize = 300;
 /// Maximum depth of the evaluation stack.
-const WAITING_MAX: usize = 2 * OPERATORS_MAX;
+const STACK_MAX: usize = 2 * OPERATORS_MAX;
 
 /// An operand of a test.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq)]
@@ -273,7 +273,7 @@ impl ArchivedCondition {
             };
             let Some(left) = waiting.checked_sub(takes) else { return false };
             waiting = left + 1;
-            if !exists || waiting > WAITING_MAX {
+            if !exists || waiting > STACK_MAX {
                 return false;
             }
         }
@@ -282,7 +282,7 @@ impl ArchivedCondition {
 
     /// Whether the condition holds for an item, or for no item.
     pub(crate) fn holds(&self, item: Option<&ItemView<'_>>) -> bool {
-        let mut results = [false; WAITING_MAX + 1];
+        let mut results = [false; STACK_MAX + 1];
         let mut waiting = 0;
         for logic in self.logic.iter() {
             match logic {
@@ -312,7 +312,7 @@ mod tests {
     use evenkeel_model::{Attributes, encode_item};
 
     #[test]
-    fn one_attribute_is_looked_at_and_set() {
+    fn one_attribute_is_tested_and_set() {
         let text = |text: &str| AttributeValue::S(text.to_owned());
         let item = |state: &str| encode_item(&Attributes::from_iter([("state", text(state))]));
         let holds = |condition: Condition, item: &[u8]| {

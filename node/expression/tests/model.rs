@@ -211,7 +211,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn an_update_makes_of_an_item_what_the_model_says(
+    fn updates_agree_with_the_model(
         before in models(),
         changes in change_sets(),
         backwards in any::<bool>(),
@@ -233,7 +233,7 @@ proptest! {
     }
 
     #[test]
-    fn a_condition_holds_exactly_when_the_model_says(
+    fn conditions_agree_with_the_model(
         item in models(),
         terms in prop::collection::vec((names(), 0u8..4, integers(), any::<bool>()), 1..6),
     ) {

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_comes_back_from_its_item_also_if_that_is_larger_than_items_are() {
+    fn a_backup_round_trips_even_above_the_item_size_limit() {
         let small = Backup { kind: BackupKind::User, expires_ms: None, ..backup() };
         let large = Backup { parts: vec![backup().parts[0].clone(); 10_000], ..backup() };
         for backup in [backup(), small, large] {
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_has_one_text_and_texts_are_in_the_order_of_time() {
+    fn job_ids_are_canonical_and_sort_by_time() {
         let id = backup().id;
         assert_eq!(id.to_string(), "01489602797149-73d8d5bc");
         assert_eq!(id.to_string().parse(), Ok(id));

@@ -294,7 +294,7 @@ impl TableRow {
             is_split: row.has("is_split") && row.flag("is_split")?,
             duties: row
                 .map(FEATURES)?
-                .map_or(Ok(TableFeatures::default()), |duties| TableFeatures::from_attributes(&duties))?,
+                .map_or(Ok(TableFeatures::default()), |features| TableFeatures::from_attributes(&features))?,
         })
     }
 }
@@ -390,8 +390,8 @@ impl PartitionRow {
 
 /// The initial members that load restored content: the only one, or the first two of three. So every majority includes
 /// one with the full content.
-pub fn loaders(founders: &[ReplicaDescriptor]) -> &[ReplicaDescriptor] {
-    &founders[..founders.len().min(2)]
+pub fn loaders(initial_members: &[ReplicaDescriptor]) -> &[ReplicaDescriptor] {
+    &initial_members[..initial_members.len().min(2)]
 }
 
 /// Encodes members as a list of number triples, without their kind.
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back_from_their_items() {
+    fn rows_round_trip_through_items() {
         let tags = [("team", "sea"), ("cost", "")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         let on_demand = TableRow {
             throughput: None,
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn members_stand_in_a_row_as_they_always_did() {
+    fn the_member_encoding_is_frozen() {
         let place = ShardAddr { node: NodeId(7), shard: ShardId(2) };
         let numbers = AttributeValue::L([4u64, 7, 2].map(integer).to_vec());
         for kind in [MemberKind::Storage, MemberKind::Log] {
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_parted_only_where_both_children_have_room_for_rows_of_their_own() {
+    fn a_split_key_leaves_both_children_space_for_system_rows() {
         let bound = |hash: u64, rest: &[u8]| [&hash.to_be_bytes()[..], rest].concat();
         let (lower, upper) = (bound(7, b""), Some(bound(9, b"S")));
         let row = PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) };
@@ -531,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_under_their_prefixes() {
+    fn row_keys_start_with_their_prefixes() {
         assert!(table_key("orders").starts_with(&tables_prefix()));
         assert!(partition_key(PartitionId(3)).starts_with(&partitions_prefix()));
         assert_eq!(

@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_head_comes_back_from_its_row() {
+    fn a_head_round_trips_through_its_row() {
         let shard = StreamShard {
             partition: PartitionId(7),
             parent: None,

@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_values_of_a_row_come_back_from_its_key() {
+    fn index_values_round_trip_through_the_key() {
         let item = encode_key(&text("p\0"), Some(&number(0)));
         let row = key().global(&[text("x"), number(7), text("")], &item);
         let values = vec![text("x"), number(7), text(""), text("p\0"), number(0)];
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_stand_behind_the_prefixes_of_their_values() {
+    fn index_keys_start_with_their_value_prefixes() {
         let (key, item) = (key(), encode_key(&text("p"), None));
         let values = [text("x"), number(7), text("yz")];
         let row = key.global(&values, &item);

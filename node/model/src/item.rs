@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_comes_back_as_it_was() {
+    fn an_item_round_trips() {
         let bytes = encode_item(&everything());
         let view = ItemView::check(&bytes).unwrap();
         assert_eq!(view.to_attributes(), everything());
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_aside_has_a_flag_and_may_be_read_like_an_item() {
+    fn a_system_row_is_flagged_and_readable_as_an_item() {
         let mut bytes = encode_item(&everything());
         assert!(!is_system_row(&bytes) && !is_system_row(b"\x01\0\x01") && !is_system_row(&[1; 40]));
         set_aside(&mut bytes);

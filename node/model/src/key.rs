@@ -239,7 +239,7 @@ impl KeyValue {
     }
 
     /// Decodes a truncated string or binary.
-    fn decode_cut(bytes: &[u8]) -> Option<KeyValue> {
+    fn decode_truncated(bytes: &[u8]) -> Option<KeyValue> {
         let (&tag, rest) = bytes.split_first()?;
         // The second byte of an escape may be missing too.
         let ended = [rest.strip_suffix(&[ESCAPED]).unwrap_or(rest), &TERMINATOR].concat();
@@ -365,7 +365,7 @@ pub fn decode_key(key: &[u8]) -> Option<(KeyValue, Option<KeyValue>)> {
 pub fn decode_beginning(key: &[u8]) -> Option<(KeyValue, Option<KeyValue>)> {
     let known = |bytes| match KeyValue::decode(bytes) {
         Some((value, rest)) => Some((value, rest)),
-        None => KeyValue::decode_cut(bytes).map(|value| (value, &[] as &[u8])),
+        None => KeyValue::decode_truncated(bytes).map(|value| (value, &[] as &[u8])),
     };
     let (partition, rest) = known(key.get(8..)?)?;
     // The index id follows the partition key.
@@ -404,19 +404,19 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_a_key_tells_as_much_as_is_there() {
+    fn a_truncated_key_is_decoded_as_far_as_possible() {
         let key = encode_key(&text("a\0é"), Some(&KeyValue::B(vec![7, 0, 9])));
-        let told = |bytes| decode_beginning(&key[..bytes]);
-        assert_eq!(told(key.len()), decode_key(&key));
+        let decoded = |bytes| decode_beginning(&key[..bytes]);
+        assert_eq!(decoded(key.len()), decode_key(&key));
         // The hash and the tag of the partition key: "a", 0 as two bytes, "é" as two, the end as two.
         let partition = [(9, ""), (10, "a"), (11, "a"), (12, "a\0"), (13, "a\0"), (14, "a\0é"), (17, "a\0é")];
         for (bytes, expected) in partition {
-            assert_eq!(told(bytes), Some((text(expected), None)), "{bytes} bytes");
+            assert_eq!(decoded(bytes), Some((text(expected), None)), "{bytes} bytes");
         }
-        let sort = |bytes| told(bytes).and_then(|(_, sort)| sort);
+        let sort = |bytes| decoded(bytes).and_then(|(_, sort)| sort);
         assert_eq!(sort(19), Some(KeyValue::B(vec![7])));
         assert_eq!(sort(22), Some(KeyValue::B(vec![7, 0, 9])));
-        assert_eq!((told(8), told(3)), (None, None));
+        assert_eq!((decoded(8), decoded(3)), (None, None));
         let number = encode_key(&KeyValue::N(Number::from(123_456)), None);
         assert_eq!(decode_beginning(&number[..12]), None, "a part of a number is another number");
     }
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn successors_skip_bytes_that_cannot_rise() {
+    fn successors_skip_maximal_bytes() {
         assert_eq!(successor(&[1, 2]), Some(vec![1, 3]));
         assert_eq!(successor(&[1, 255]), Some(vec![2]));
         assert_eq!(successor(&[255]), None);
@@ -448,7 +448,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_come_back(partition in any_value(), sort in proptest::option::of(any_value())) {
+        fn keys_round_trip(partition in any_value(), sort in proptest::option::of(any_value())) {
             let key = encode_key(&partition, sort.as_ref());
             let index = skip_value(&key[8..]).unwrap();
             prop_assert_eq!(skip_value(&index[1..]), sort.as_ref().map(|_| &b""[..]));

@@ -84,12 +84,12 @@ pub const ENCODED_ITEM_BYTES_MAX: usize = 17 * ITEM_BYTES_MAX + 4096;
 pub const STORED_ITEM_BYTES_MAX: usize = 10 * ITEM_BYTES_MAX;
 
 /// What a system row appends to its item's key: marker, kind and token.
-const BEHIND_ITEM_BYTES_MAX: usize = 4 + size_of::<u128>();
+const KEY_SUFFIX_BYTES_MAX: usize = 4 + size_of::<u128>();
 
 const _: () = assert!(INDEX_KEY_BYTES_MAX == 12_327, "partitions hold such keys");
-const _: () = assert!(INDEX_KEY_BYTES_MAX + 2 * BEHIND_ITEM_BYTES_MAX <= ENCODED_KEY_BYTES_MAX);
+const _: () = assert!(INDEX_KEY_BYTES_MAX + 2 * KEY_SUFFIX_BYTES_MAX <= ENCODED_KEY_BYTES_MAX);
 const _: () = assert!(
-    2 * (ITEM_KEY_BYTES_MAX + BEHIND_ITEM_BYTES_MAX) + size_of::<u64>() <= ENCODED_KEY_BYTES_MAX,
+    2 * (ITEM_KEY_BYTES_MAX + KEY_SUFFIX_BYTES_MAX) + size_of::<u64>() <= ENCODED_KEY_BYTES_MAX,
     "a row says behind the lower bound of its partition when something else is due"
 );
 const _: () = assert!(TRANSACTION_ALONE_BYTES_MAX > 2 * ITEM_BYTES_MAX, "an item at the limit fits in");

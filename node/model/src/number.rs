@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused_with_its_reason() {
+    fn invalid_numbers_are_rejected_with_a_reason() {
         for text in ["", "-", ".", "e5", "1e", "1e+", "0x10", " 1", "1 ", "NaN", "Infinity", "1_000", "١"] {
             assert!(matches!(Number::parse(text), Err(NumberError::Syntax(_))), "{text:?}");
         }
@@ -454,7 +454,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn printing_and_encoding_come_back(a in any_number()) {
+        fn printing_and_encoding_round_trip(a in any_number()) {
             prop_assert_eq!(Number::parse(&a.to_string()), Ok(a));
             let mut bytes = Vec::new();
             a.encode_key(&mut bytes);

@@ -92,7 +92,7 @@ impl NodeStatus {
 
     /// Parses a state name.
     pub fn from_name(name: &str) -> Option<NodeStatus> {
-        NodeStatus::ALL.into_iter().find(|life| life.name() == name)
+        NodeStatus::ALL.into_iter().find(|status| status.name() == name)
     }
 }
 
@@ -113,9 +113,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_life_is_found_by_its_name() {
-        for life in NodeStatus::ALL {
-            assert_eq!(NodeStatus::from_name(life.name()), Some(life));
+    fn every_node_status_parses_from_its_name() {
+        for status in NodeStatus::ALL {
+            assert_eq!(NodeStatus::from_name(status.name()), Some(status));
         }
         assert_eq!(NodeStatus::from_name("asleep"), None);
     }

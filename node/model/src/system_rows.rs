@@ -17,9 +17,9 @@ use crate::limits::LOCAL_INDEXES_MAX;
 
 /// Bytes of the hash with which every key begins.
 const HASH_BYTES: usize = 8;
-const MARK: [u8; 3] = [0; 3];
+const MARKER: [u8; 3] = [0; 3];
 /// Sorts after every kind.
-const BEHIND: u8 = 0xFF;
+const KIND_END: u8 = 0xFF;
 
 /// The kind of a system row. Each variant documents its location and key suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,16 +66,16 @@ impl SystemRange {
     pub fn of(lower: &[u8]) -> SystemRange {
         let mut begin = lower.to_vec();
         begin.resize(lower.len().max(HASH_BYTES), 0);
-        begin.extend(MARK);
-        let end = [&begin[..], &[BEHIND]].concat();
+        begin.extend(MARKER);
+        let end = [&begin[..], &[KIND_END]].concat();
         SystemRange { begin, end }
     }
 
     /// Whether a key is in the margin.
     pub fn contains(&self, key: &[u8]) -> bool {
         // Nearly all keys differ in these three bytes.
-        let mark = key.get(self.begin.len() - MARK.len()..self.begin.len());
-        mark == Some(&MARK[..]) && self.begin.as_slice() <= key && key < self.end.as_slice()
+        let mark = key.get(self.begin.len() - MARKER.len()..self.begin.len());
+        mark == Some(&MARKER[..]) && self.begin.as_slice() <= key && key < self.end.as_slice()
     }
 
     /// The inclusive lower bound.
@@ -107,29 +107,29 @@ impl SystemRange {
 
 /// The key of a system row that stays with its item across splits.
 pub fn behind_item(key: &[u8], kind: SystemRow, rest: &[u8]) -> Vec<u8> {
-    [key, &MARK, &[kind as u8], rest].concat()
+    [key, &MARKER, &[kind as u8], rest].concat()
 }
 
 /// Whether this is an item's key, rather than a system row's or a local index row's.
 pub fn is_item(key: &[u8]) -> bool {
     let behind_hash = key.get(HASH_BYTES..).unwrap_or_default();
-    mark_in(behind_hash).is_none() && local_index_in(behind_hash).is_none()
+    marker_in(behind_hash).is_none() && local_index_in(behind_hash).is_none()
 }
 
 /// The local index that this key belongs to, if any.
 pub fn local_index_of(key: &[u8]) -> Option<u8> {
     let behind_hash = key.get(HASH_BYTES..)?;
-    local_index_in(behind_hash).filter(|_| mark_in(behind_hash).is_none())
+    local_index_in(behind_hash).filter(|_| marker_in(behind_hash).is_none())
 }
 
 /// The kind of a system row, from its key; `None` for items and local index rows.
 pub fn kind_of(key: &[u8]) -> Option<SystemRow> {
     let mut rest = key.get(HASH_BYTES..)?;
     loop {
-        let behind = &rest[mark_in(rest)? + MARK.len()..];
+        let behind = &rest[marker_in(rest)? + MARKER.len()..];
         // The bytes before the marker may end with zeros.
         let kind = behind.iter().position(|&byte| byte != 0)?;
-        if behind[kind] != BEHIND {
+        if behind[kind] != KIND_END {
             return SystemRow::from_byte(behind[kind]);
         }
         // That was the end of a partition's lower bound. Its margin marker follows.
@@ -143,14 +143,14 @@ pub fn split_key(requested: &[u8], keeps_collections: bool) -> Vec<u8> {
     let collection = if keeps_collections { collection_of(requested) } else { None };
     let mut key = collection.unwrap_or(requested).to_vec();
     let Some(behind_hash) = key.get(HASH_BYTES..) else { return key };
-    let mark = mark_in(behind_hash);
+    let mark = marker_in(behind_hash);
     let before = &behind_hash[..mark.unwrap_or(behind_hash.len())];
     let kept = before.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     if mark.is_some() || kept < behind_hash.len() {
         // If an item's key ends with zeros, its system rows start before other keys with that prefix.
         key.truncate(HASH_BYTES + kept);
-        key.extend(MARK);
-        key.push(BEHIND);
+        key.extend(MARKER);
+        key.push(KIND_END);
     }
     key
 }
@@ -167,8 +167,8 @@ fn local_index_in(behind_hash: &[u8]) -> Option<u8> {
     (index != INDEX_TABLE && usize::from(index) <= LOCAL_INDEXES_MAX).then_some(index)
 }
 
-fn mark_in(bytes: &[u8]) -> Option<usize> {
-    bytes.windows(MARK.len()).position(|window| window == MARK)
+fn marker_in(bytes: &[u8]) -> Option<usize> {
+    bytes.windows(MARKER.len()).position(|window| window == MARKER)
 }
 
 #[cfg(test)]
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_rows_beside_items_are_frozen() {
+    fn system_row_keys_are_frozen() {
         let hex = |key: Vec<u8>| crate::hex::Hex(&key).to_string();
         let first = SystemRange::of(&[]);
         assert_eq!(hex(first.key(SystemRow::Head, &[])), "000000000000000000000001");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_margin_has_the_rows_of_its_partition_and_no_item() {
+    fn a_system_range_has_its_partitions_rows_and_no_item() {
         let margin = SystemRange::of(&[7; 8]);
         let (lower, upper) = margin.rows(SystemRow::Due);
         let key = margin.key(SystemRow::Due, b"when and what");
@@ -236,7 +236,7 @@ mod tests {
     fn the_kind_of_a_row_is_in_its_key_wherever_its_partition_begins() {
         let item = encode_key(&text("a"), None);
         let split = split_key(&item, false);
-        assert!(split.ends_with(&[0, 0, 0, BEHIND]), "such a bound has a mark of its own");
+        assert!(split.ends_with(&[0, 0, 0, KIND_END]), "such a bound has a mark of its own");
         for lower in [&[][..], &[7, 8][..], &[7; 8][..], &item[..9], &item[..], &split[..]] {
             let margin = SystemRange::of(lower);
             for kind in
@@ -279,14 +279,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_key_of_an_item_has_the_mark(partition in any_value(), sort in proptest::option::of(any_value())) {
+        fn no_item_key_has_the_marker(partition in any_value(), sort in proptest::option::of(any_value())) {
             let key = encode_key(&partition, sort.as_ref());
-            prop_assert_eq!(mark_in(&key[HASH_BYTES..]), None);
+            prop_assert_eq!(marker_in(&key[HASH_BYTES..]), None);
             prop_assert!(is_item(&key));
         }
 
         #[test]
-        fn a_split_parts_no_item_from_its_rows(keys in keys(), at in any::<usize>(), cut in 0usize..12) {
+        fn a_split_keeps_an_item_with_its_system_rows(keys in keys(), at in any::<usize>(), cut in 0usize..12) {
             let requested = &keys[at % keys.len()];
             let requested = &requested[..requested.len().saturating_sub(cut)];
             let split = split_key(requested, false);
@@ -302,7 +302,7 @@ mod tests {
         }
 
         #[test]
-        fn a_split_parts_no_collection_if_it_must_not(partition in any_value(), sorts in proptest::collection::vec(any_value(), 1..4), cut in 0usize..20) {
+        fn a_split_keeps_collections_intact_if_required(partition in any_value(), sorts in proptest::collection::vec(any_value(), 1..4), cut in 0usize..20) {
             let items: Vec<_> = sorts.iter().map(|sort| encode_key(&partition, Some(sort))).collect();
             let rows = items.iter().map(|item| local_key(3, &sorts[0], item).unwrap());
             let all: Vec<_> = rows.chain(items.clone()).collect();

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_log_time_passes_by_small_steps_only() {
+    fn log_time_advances_only_in_small_steps() {
         let mut time = LogTime::default();
         let second = 1_000_000_000;
         let passed: Vec<u64> = [100, 101, 100, 4000, 4002]

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_cost_what_the_guide_says() {
+    fn request_costs_match_the_dynamodb_guide() {
         let halves = |units: Units| units.0 * 2 / Units::ONE.0;
         for (bytes, consistent, eventual) in
             [(0, 2, 1), (1, 2, 1), (4096, 2, 1), (4097, 4, 2), (400 << 10, 200, 100)]

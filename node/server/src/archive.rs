@@ -4,7 +4,7 @@
 //! proxy to it.
 
 use crate::config::{ArchiveMode, ArchiveSection, NodeConfig};
-use evenkeel_archive::limits::FRESH_BYTES_MAX;
+use evenkeel_archive::limits::TAIL_BYTES_MAX;
 use evenkeel_archive::{StoreLimits, StoreProxy, names, store_proxy};
 use evenkeel_archive_encryption::{ArchiveKeys, EncryptedStore, Keyring, ScratchStore};
 use evenkeel_driver::write_file;
@@ -29,9 +29,9 @@ const ATTACH_GRACE: Duration = Duration::from_secs(10);
 /// How often the archivers learn whether the archive is being converted.
 const CONVERSION_INTERVAL: Duration = Duration::from_secs(1);
 /// How long shutdown waits for the thread. IO on a hung disk ends with the process.
-const END_TIMEOUT: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polling interval meanwhile.
-const END_LOOK_PAUSE: Duration = Duration::from_millis(5);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why archiving cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +69,7 @@ impl ArchiveThread {
         let drives = &config.node.data;
         let data = drives.iter().find(|data| data.join(MARKER_FILE).exists()).unwrap_or(&drives[0]);
         let keyring = Arc::new(Keyring::new(cluster, config.root_key()));
-        let scratch = ScratchStore::new(Store::directory(&emptied(data.join(SCRATCH))?)?, &keyring);
+        let scratch = ScratchStore::new(Store::directory(&clear_dir(data.join(SCRATCH))?)?, &keyring);
         let (keys, key_worker) = ArchiveKeys::channel();
         keyring.set_confirmed(false);
         let keys = (keys, keyring.clone());
@@ -81,7 +81,7 @@ impl ArchiveThread {
             store_proxy: store_proxy.clone(),
             every,
             kept_bytes: config.buffers().archive_bytes,
-            fresh_bytes: FRESH_BYTES_MAX,
+            fresh_bytes: TAIL_BYTES_MAX,
             attachment: attachment.clone(),
         };
         let (stop, stopped) = oneshot::channel::<()>();
@@ -127,9 +127,9 @@ impl ArchiveThread {
     pub fn end(self) {
         let ArchiveThread { thread, stop, .. } = self;
         drop(stop);
-        let began = Instant::now();
-        while !thread.is_finished() && began.elapsed() < END_TIMEOUT {
-            std::thread::sleep(END_LOOK_PAUSE);
+        let started = Instant::now();
+        while !thread.is_finished() && started.elapsed() < STOP_TIMEOUT {
+            std::thread::sleep(STOP_POLL_INTERVAL);
         }
     }
 }
@@ -163,7 +163,7 @@ fn load_attachment(data: &Path, cluster: ClusterId, section: &ArchiveSection) ->
 }
 
 /// Clears a directory of a previous process's files.
-fn emptied(path: PathBuf) -> Result<PathBuf, ArchiveError> {
+fn clear_dir(path: PathBuf) -> Result<PathBuf, ArchiveError> {
     match std::fs::remove_dir_all(&path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => {
             Err(ArchiveError::Scratch { path, source })
@@ -217,11 +217,11 @@ mod tests {
     }
 
     #[test]
-    fn what_a_former_process_has_left_is_gone() {
+    fn scratch_files_of_a_previous_process_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("scratch");
         std::fs::create_dir_all(path.join("a")).unwrap();
-        assert!(!emptied(path.clone()).unwrap().exists());
-        assert_eq!(emptied(path.clone()).unwrap(), path, "there need not be anything");
+        assert!(!clear_dir(path.clone()).unwrap().exists());
+        assert_eq!(clear_dir(path.clone()).unwrap(), path, "there need not be anything");
     }
 }

@@ -5,7 +5,7 @@ use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
 use evenkeel_node_service::{Channel, Session};
 use evenkeel_quic::{ConnectionId, Lane};
-use evenkeel_wire::message::LOOKUPS_UNAWAITED_US;
+use evenkeel_wire::message::LOOKUPS_BACKGROUND_US;
 use evenkeel_wire::{FrameHeader, Kind};
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
@@ -102,7 +102,7 @@ impl LaneChannel {
     /// A response to look-ups that the client does not wait for leaves with the next response on its lane, or after a
     /// moment, which saves the client wake-ups.
     fn flush(&self, request: &FrameHeader) {
-        match request.kind == Kind::LookUps as u16 && request.timeout_us == LOOKUPS_UNAWAITED_US {
+        match request.kind == Kind::LookUps as u16 && request.timeout_us == LOOKUPS_BACKGROUND_US {
             true => self.delayed.add(self.lane.clone()),
             false => self.lane.flush(),
         }

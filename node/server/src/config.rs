@@ -33,7 +33,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Minimum memtable budget per shard.
-const TABLE_BYTES_MIN: u64 = 16 << 20;
+const MEMTABLE_BYTES_MIN: u64 = 16 << 20;
 /// A node that returns within this time needs no re-replication.
 const REPLACE_AFTER_SECONDS: u32 = 300;
 /// Heartbeats arrive every second, so a shard that polls this long never sleeps.
@@ -286,15 +286,15 @@ impl NodeConfig {
         if !has(self.node.id) {
             return Err(fault("node.id", format!("node {} is not in cluster.nodes", self.node.id)));
         }
-        let founders = &self.cluster.catalogue_nodes;
-        if let Some(stranger) = founders.iter().find(|&&id| !has(id)) {
-            return Err(fault("cluster.catalogue_nodes", format!("node {stranger} is not in cluster.nodes")));
+        let members = &self.cluster.catalogue_nodes;
+        if let Some(unknown) = members.iter().find(|&&id| !has(id)) {
+            return Err(fault("cluster.catalogue_nodes", format!("node {unknown} is not in cluster.nodes")));
         }
-        let is_twice = |at: usize| founders[..at].contains(&founders[at]);
-        let joins = founders.is_empty()
+        let is_twice = |at: usize| members[..at].contains(&members[at]);
+        let joins = members.is_empty()
             && !self.cluster.form
             && self.cluster.nodes.len() + self.cluster.seeds.len() > 1;
-        if !joins && ![1, 3].contains(&founders.len()) || (0..founders.len()).any(is_twice) {
+        if !joins && ![1, 3].contains(&members.len()) || (0..members.len()).any(is_twice) {
             return Err(fault("cluster.catalogue_nodes", "must be one node or three"));
         }
         if self.replace_after() < NODE_DOWN_AFTER {
@@ -330,8 +330,8 @@ impl NodeConfig {
         if storage.wal_bytes_max < 4 * storage.wal_segment_bytes {
             return Err(fault("storage.wal_bytes_max", "must be at least four times wal_segment_bytes"));
         }
-        if storage.table_bytes_max < TABLE_BYTES_MIN {
-            let reason = format!("must be at least {TABLE_BYTES_MIN}");
+        if storage.table_bytes_max < MEMTABLE_BYTES_MIN {
+            let reason = format!("must be at least {MEMTABLE_BYTES_MIN}");
             return Err(fault("storage.table_bytes_max", reason));
         }
         if storage.page_bytes_max < 64 << 20 || !storage.page_bytes_max.is_multiple_of(4096) {
@@ -418,7 +418,7 @@ impl NodeConfig {
     ///
     /// # Errors
     /// A value that cannot be compared, such as a non-UTF-8 path. Nothing is applied then.
-    pub fn take_over(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
+    pub fn apply_reload(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
         now.cluster.replace_after_seconds = new.cluster.replace_after_seconds;
         now.cluster.metadata = new.cluster.metadata.clone();
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_host_is_a_name_listens_on_all_addresses_unless_it_is_told_otherwise() {
+    fn a_node_with_a_host_name_listens_on_all_addresses_by_default() {
         let named = GOOD.replacen("127.0.0.1", "db1.example.com", 1);
         let config = load(&named).unwrap();
         assert_eq!(config.addresses()[0].host, "db1.example.com");
@@ -520,13 +520,13 @@ mod tests {
     }
 
     #[test]
-    fn exactly_the_live_keys_are_taken_over() {
+    fn exactly_the_live_keys_are_reloaded() {
         let mut config = load(GOOD).unwrap();
         let archive = ArchiveSection::new("file:///archive".to_owned());
         config.archive = Some(archive.clone());
         config.regions = Some(RegionsSection::default());
         let mut new = config.clone();
-        assert_eq!(config.take_over(&new).unwrap(), Changes::default());
+        assert_eq!(config.apply_reload(&new).unwrap(), Changes::default());
         new.cluster.replace_after_seconds = 900;
         new.cluster.metadata = vec!["m1:7100".to_owned()];
         new.storage.scrub_bytes_per_second = 0;
@@ -547,12 +547,12 @@ mod tests {
         let live = KEYS.iter().flat_map(|section| {
             section.keys.iter().filter(|key| key.is_live).map(|key| section.path(key.name))
         });
-        let changes = config.take_over(&new).unwrap();
+        let changes = config.apply_reload(&new).unwrap();
         assert_eq!(changes.taken, live.collect::<Vec<_>>());
         assert_eq!(changes.waiting, ["cluster.nodes", "storage.wal_bytes_max", "archive.every_seconds"]);
         new.cluster.replace_after_seconds = 1000;
         new.node.data = OsStr::from_bytes(b"/\xFF").into();
-        config.take_over(&new).unwrap_err();
+        config.apply_reload(&new).unwrap_err();
         assert_eq!(config.replace_after(), Duration::from_secs(900), "what cannot be told is not taken");
     }
 

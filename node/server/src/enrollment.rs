@@ -42,17 +42,17 @@ const FORM_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Gives an empty node without `node.id` its id, and stores that. Calls `report` repeatedly with why it waits.
 ///
 /// # Errors
-/// See [`NodeError`]. Setting `given_up` cancels with [`NodeError::Stopped`].
+/// See [`NodeError`]. Setting `cancel` cancels with [`NodeError::Stopped`].
 pub fn enroll(
     config: &mut NodeConfig,
-    given_up: &AtomicBool,
+    cancel: &AtomicBool,
     report: Box<dyn Fn(&str) + Send>,
 ) -> Result<(), NodeError> {
     let Some(name) = config.node.name.clone().filter(|_| config.node.id == 0) else { return Ok(()) };
     let nonce = Record::nonce(&config.node.data)?;
     let own = NamedNode { name, nonce, address: config.own().into() };
     let port = Port::of(config, config.own().port, config.seeds())?;
-    let assignment = port.run(Some(own), given_up, async move |core, seeds, applicant| {
+    let assignment = port.run(Some(own), cancel, async move |core, seeds, applicant| {
         applicant.expect("it was given a name").run(&core.runtime(), &seeds, report).await
     })?;
     Record::assign(&config.node.data, &assignment, &config.own().zone)?;
@@ -64,7 +64,7 @@ pub fn enroll(
 ///
 /// # Errors
 /// Another node knows this one's id.
-pub fn check_forming(config: &NodeConfig, given_up: &AtomicBool) -> Result<(), NodeError> {
+pub fn check_forming(config: &NodeConfig, cancel: &AtomicBool) -> Result<(), NodeError> {
     if !config.cluster.form || store::stored_shards(&config.node).is_some() {
         return Ok(());
     }
@@ -72,10 +72,10 @@ pub fn check_forming(config: &NodeConfig, given_up: &AtomicBool) -> Result<(), N
     let others = config.cluster.nodes.iter().filter(|other| other.id != node);
     let port =
         Port::of(config, 0, others.map(|other| format!("{}:{}", in_url(&other.host), other.port)).collect())?;
-    let is_registered = port.run(None, given_up, async move |core, seeds, _| {
+    let is_registered = port.run(None, cancel, async move |core, seeds, _| {
         let runtime = core.runtime();
-        let ask = |seed| runtime.within(FORM_CHECK_TIMEOUT, membership(&seeds, seed));
-        let responses = all(seeds.resolve().await.into_iter().map(ask)).await;
+        let call = |seed| runtime.within(FORM_CHECK_TIMEOUT, membership(&seeds, seed));
+        let responses = all(seeds.resolve().await.into_iter().map(call)).await;
         responses.iter().flatten().flatten().any(|(_, found)| found.registered.contains(&NodeId(node)))
     })?;
     if !is_registered {
@@ -102,9 +102,9 @@ pub fn bootstrap(
     let any: IpAddr = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     let port = Port { cluster, owner: Owner::Admin, tls, listen: SocketAddr::new(any, 0), seeds };
     let result = port.run(None, &AtomicBool::new(false), async move |core, seeds, _| {
-        let (mut bootstrap, began) = (Bootstrap::new(node_count), core.now());
+        let (mut bootstrap, started) = (Bootstrap::new(node_count), core.now());
         while let Err(reason) = bootstrap.attempt(&seeds).await {
-            if began.elapsed() >= timeout {
+            if started.elapsed() >= timeout {
                 return Err(reason);
             }
             report(&reason);
@@ -134,7 +134,7 @@ impl Port {
     fn run<T: Send + 'static>(
         self,
         own: Option<NamedNode>,
-        given_up: &AtomicBool,
+        cancel: &AtomicBool,
         work: impl AsyncFnOnce(Core, QuicSeeds, Option<Rc<Applicant>>) -> T + Send + 'static,
     ) -> Result<T, NodeError> {
         let trust = Trust::new(None);
@@ -157,7 +157,7 @@ impl Port {
             result.ok_or(NodeError::Stopped { node: 0 })
         });
         let core = core.map_err(|error| NodeError::Enrollment(error.to_string()))?;
-        await_ready(&ended, given_up);
+        await_ready(&ended, cancel);
         drop(stop);
         core.join().map_err(|error| NodeError::Enrollment(error.to_string()))?
     }

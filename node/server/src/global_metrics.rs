@@ -16,7 +16,7 @@ const TABLES_PER_ROUND: usize = 50;
 
 type Definition<T> = (Metric, fn(&T) -> f64);
 
-const OF_LINKS: &[Definition<Link>] = &[
+const LINK_GAUGES: &[Definition<Link>] = &[
     (
         Metric::gauge(
             "evenkeel_region_lag_seconds",
@@ -75,7 +75,7 @@ const OF_LINKS: &[Definition<Link>] = &[
     ),
 ];
 
-const OF_TABLES: &[Definition<GlobalTableRow>] = &[
+const TABLE_GAUGES: &[Definition<GlobalTableRow>] = &[
     (
         Metric::gauge(
             "evenkeel_global_table_tombstones",
@@ -94,7 +94,7 @@ const OF_TABLES: &[Definition<GlobalTableRow>] = &[
 
 /// All these metrics.
 pub fn definitions() -> impl Iterator<Item = Metric> {
-    OF_LINKS.iter().map(|(metric, _)| *metric).chain(OF_TABLES.iter().map(|(metric, _)| *metric))
+    LINK_GAUGES.iter().map(|(metric, _)| *metric).chain(TABLE_GAUGES.iter().map(|(metric, _)| *metric))
 }
 
 /// Publishes one shard's gauges.
@@ -121,9 +121,9 @@ impl GlobalReporter {
             let labels = [own, &[Label::new("table", table.name().to_owned())]].concat();
             for link in &table.links {
                 let labels = [&labels[..], &[Label::new("region", link.region.clone())]].concat();
-                self.set(&mut old, labels, OF_LINKS, link);
+                self.set(&mut old, labels, LINK_GAUGES, link);
             }
-            self.set(&mut old, labels, OF_TABLES, table);
+            self.set(&mut old, labels, TABLE_GAUGES, table);
             pause(&service.context.runtime).await;
         }
         old.values().flatten().for_each(|gauge| gauge.set(0));

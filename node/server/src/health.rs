@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// A shard is isolated after this many consecutive checks, one per second, without any leader. Longer than an election.
-const LOOKS: u32 = 4;
+const CHECKS_MAX: u32 = 4;
 /// A map counts as incomplete after this many such checks. Reading all of it takes less time.
-const MAP_LOOKS: u32 = 10;
+const MAP_CHECKS_MAX: u32 = 10;
 
 /// What the shards of a node report about themselves.
 #[derive(Debug)]
@@ -32,9 +32,9 @@ pub struct MapHealth(AtomicU32);
 
 impl MapHealth {
     /// Records one check.
-    pub fn look(&self, lacks_tables: bool) {
-        let looks = if lacks_tables { self.0.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
-        self.0.store(looks, Ordering::Relaxed);
+    pub fn observe(&self, lacks_tables: bool) {
+        let checks = if lacks_tables { self.0.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
+        self.0.store(checks, Ordering::Relaxed);
     }
 
     /// Fails if the map has been incomplete for too long.
@@ -42,7 +42,7 @@ impl MapHealth {
     /// # Errors
     /// What to do about it.
     pub fn get(&self) -> Result<(), String> {
-        if self.0.load(Ordering::Relaxed) < MAP_LOOKS {
+        if self.0.load(Ordering::Relaxed) < MAP_CHECKS_MAX {
             return Ok(());
         }
         let text = "lookups are rejected until all table metadata is loaded; a majority of the catalogue nodes \
@@ -59,7 +59,7 @@ enum LastObserved {
     /// Some partition had a leader, this many checks ago.
     Led(u32),
     /// No partition has a leader; the reason, if it is known.
-    CutOff(Option<String>),
+    Isolated(Option<String>),
     /// Its disk is full.
     DiskFull,
 }
@@ -68,7 +68,7 @@ impl Health {
     /// Starts with no reports.
     pub fn new(shards: u16) -> Health {
         Health {
-            shards: Mutex::new(vec![LastObserved::CutOff(None); shards.into()]),
+            shards: Mutex::new(vec![LastObserved::Isolated(None); shards.into()]),
             maps: (0..shards).map(|_| MapHealth::default()).collect(),
             catching_up: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             pulse: Arc::new(Liveness::new("shard", shards.into(), Instant::now())),
@@ -81,17 +81,17 @@ impl Health {
     }
 
     /// Records a shard's current state. Each shard calls this once per second.
-    pub fn look(&self, index: usize, shard: &CoreShard, links: &Links) {
+    pub fn observe(&self, index: usize, shard: &CoreShard, links: &Links) {
         self.pulse.beat(index, Instant::now());
         match shard.is_disk_full() {
             true => self.lock()[index] = LastObserved::DiskFull,
-            false => self.note(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault()),
+            false => self.update(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault()),
         }
     }
 
     /// Records whether a shard rejects look-ups because its map is incomplete.
-    pub fn look_at_map(&self, index: usize, lacks_tables: bool) {
-        self.maps[index].look(lacks_tables);
+    pub fn record_map(&self, index: usize, lacks_tables: bool) {
+        self.maps[index].observe(lacks_tables);
     }
 
     /// Records whether a shard has yet to catch up after a restart.
@@ -104,13 +104,13 @@ impl Health {
     }
 
     /// Whether the shard holds partitions, and whether any of them has a leader.
-    fn note(&self, index: usize, holds: bool, is_any_led: bool, fault: impl FnOnce() -> Option<String>) {
+    fn update(&self, index: usize, holds: bool, is_any_led: bool, fault: impl FnOnce() -> Option<String>) {
         let seen = &mut self.lock()[index];
         *seen = match &*seen {
             _ if !holds => LastObserved::Nothing,
             _ if is_any_led => LastObserved::Led(0),
-            LastObserved::Led(looks) if *looks + 1 < LOOKS => LastObserved::Led(*looks + 1),
-            _ => LastObserved::CutOff(fault()),
+            LastObserved::Led(checks) if *checks + 1 < CHECKS_MAX => LastObserved::Led(*checks + 1),
+            _ => LastObserved::Isolated(fault()),
         };
     }
 
@@ -133,12 +133,12 @@ impl Health {
                 "its disk is full; the node serves only reads and deletes until space is freed".to_owned()
             );
         }
-        let is_cut_off = |seen: &LastObserved| matches!(seen, LastObserved::CutOff(_));
+        let is_cut_off = |seen: &LastObserved| matches!(seen, LastObserved::Isolated(_));
         if shards.iter().any(|seen| matches!(seen, LastObserved::Led(_))) || !shards.iter().any(is_cut_off) {
             return Ok(());
         }
         let fault = shards.iter().find_map(|seen| match seen {
-            LastObserved::CutOff(fault) => fault.as_deref(),
+            LastObserved::Isolated(fault) => fault.as_deref(),
             LastObserved::Nothing | LastObserved::Led(_) | LastObserved::DiskFull => None,
         });
         let text =
@@ -152,39 +152,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_works_while_some_partition_is_led_and_for_as_long_as_an_election_takes() {
+    fn a_node_is_ready_while_a_partition_has_a_leader_or_an_election_runs() {
         let health = Health::new(2);
-        let note = |shard, holds, is_any_led| {
-            health.note(shard, holds, is_any_led, || Some("node 2 is silent".to_owned()));
+        let update = |shard, holds, is_any_led| {
+            health.update(shard, holds, is_any_led, || Some("node 2 is silent".to_owned()));
             health.get()
         };
         assert!(health.get().is_err(), "nothing is known yet");
-        assert!(note(0, false, false).is_err());
-        assert_eq!(note(1, false, false), Ok(()), "a new node holds nothing and waits for partitions");
-        assert_eq!(note(1, true, true), Ok(()));
-        for _ in 1..LOOKS {
-            assert_eq!(note(1, true, false), Ok(()));
+        assert!(update(0, false, false).is_err());
+        assert_eq!(update(1, false, false), Ok(()), "a new node holds nothing and waits for partitions");
+        assert_eq!(update(1, true, true), Ok(()));
+        for _ in 1..CHECKS_MAX {
+            assert_eq!(update(1, true, false), Ok(()));
         }
-        let reason = note(1, true, false).unwrap_err();
+        let reason = update(1, true, false).unwrap_err();
         assert!(reason.ends_with("must be running (node 2 is silent)"), "{reason}");
-        assert_eq!(note(0, true, true), Ok(()), "the other shard works");
-        assert!(note(0, false, false).is_err());
-        assert_eq!(note(1, true, true), Ok(()));
+        assert_eq!(update(0, true, true), Ok(()), "the other shard works");
+        assert!(update(0, false, false).is_err());
+        assert_eq!(update(1, true, true), Ok(()));
     }
 
     #[test]
-    fn a_node_that_should_answer_lookups_must_know_all_tables_before_long() {
+    fn a_node_that_serves_lookups_soon_needs_a_complete_map() {
         let health = Health::new(2);
-        health.note(0, true, true, || None);
-        let look = |lacks_tables| {
-            health.look_at_map(1, lacks_tables);
+        health.update(0, true, true, || None);
+        let observe = |lacks_tables| {
+            health.record_map(1, lacks_tables);
             health.get()
         };
-        for _ in 1..MAP_LOOKS {
-            assert_eq!(look(true), Ok(()));
+        for _ in 1..MAP_CHECKS_MAX {
+            assert_eq!(observe(true), Ok(()));
         }
-        let reason = look(true).unwrap_err();
+        let reason = observe(true).unwrap_err();
         assert!(reason.starts_with("lookups are rejected"), "{reason}");
-        assert_eq!((look(false), look(true)), (Ok(()), Ok(())));
+        assert_eq!((observe(false), observe(true)), (Ok(()), Ok(())));
     }
 }

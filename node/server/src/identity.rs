@@ -158,7 +158,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
     /// A CA and an identity it issued for node 3.
-    fn made() -> (Issuer<'static, KeyPair>, Pem) {
+    fn setup() -> (Issuer<'static, KeyPair>, Pem) {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
@@ -175,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_identity_is_taken_only_if_others_would_accept_it_as_that_of_the_node() {
+    fn a_renewed_identity_is_loaded_only_if_peers_would_accept_it() {
         let of = |name: &str| PathBuf::from(name);
         let section = TlsSection { ca: of("ca.pem"), certificate: of("node.pem"), key: of("node.key") };
-        let ((issuer, good), (other_authority, _)) = (made(), made());
+        let ((issuer, good), (other_authority, _)) = (setup(), setup());
         let as_that_of = |owner: Owner, (certificate, key): (Vec<u8>, Vec<u8>)| {
             let pem = Pem { ca: good.ca.clone(), certificate, key };
             Identity::renewed(owner, &section, &pem).err().map(|error| error.to_string())

@@ -84,7 +84,7 @@ const NODE: &[Key] = &[
          name. Use \"::\" if node names have only IPv6 addresses. `host` must resolve to it, on this \
          machine too.",
     ),
-    Key::usually("pin", ValueKind::Switch, "true", "Pin each shard's thread to its own CPU."),
+    Key::default("pin", ValueKind::Bool, "true", "Pin each shard's thread to its own CPU."),
     Key::optional(
         "memory_bytes",
         ValueKind::Number,
@@ -131,14 +131,14 @@ const CLUSTER: &[Key] = &[
         "[1, 2, 3]",
         "The initial catalogue nodes: one or three, in different zones. Omit on nodes that join later.",
     ),
-    Key::usually(
+    Key::default(
         "form",
-        ValueKind::Switch,
+        ValueKind::Bool,
         "false",
         "Bootstrap a new cluster. Set to true for the first start only, or a node that loses its disk will \
          create a second catalogue.",
     ),
-    Key::usually(
+    Key::default(
         "replace_after_seconds",
         ValueKind::Number,
         "300",
@@ -181,13 +181,13 @@ const TLS: &[Key] = &tls(
 );
 
 const STORAGE: &[Key] = &[
-    Key::usually(
+    Key::default(
         "wal_segment_bytes",
         ValueKind::Number,
         "67108864",
         "Size of a WAL segment file, at least 8 MiB. Fixed at the first start.",
     ),
-    Key::usually(
+    Key::default(
         "wal_bytes_max",
         ValueKind::Number,
         "4294967296",
@@ -200,7 +200,7 @@ const STORAGE: &[Key] = &[
         "Memtable memory limit. Writes are rejected when it is reached. The default follows \
          `node.memory_bytes`, up to 1 GiB.",
     ),
-    Key::usually(
+    Key::default(
         "page_bytes_max",
         ValueKind::Number,
         "4398046511104",
@@ -212,23 +212,23 @@ const STORAGE: &[Key] = &[
         "1073741824",
         "Page cache size. The default follows `node.memory_bytes`.",
     ),
-    Key::usually(
+    Key::default(
         "scrub_bytes_per_second",
         ValueKind::Number,
         "4194304",
         "Read rate of the continuous scrub for corruption. 0 disables it.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "ttl_delay_seconds",
         ValueKind::Number,
         "60",
         "Delay between an item's TTL expiry and its deletion. Reads return the item until then.",
     )
     .live(),
-    Key::usually("ttl_deletes_per_second", ValueKind::Number, "1000", "Maximum TTL deletions per second.")
+    Key::default("ttl_deletes_per_second", ValueKind::Number, "1000", "Maximum TTL deletions per second.")
         .live(),
-    Key::usually(
+    Key::default(
         "index_fill_bytes_per_second",
         ValueKind::Number,
         "16777216",
@@ -252,7 +252,7 @@ const STORAGE: &[Key] = &[
     .live(),
     Key::optional(
         "sparse_files",
-        ValueKind::Switch,
+        ValueKind::Bool,
         "false",
         "For tests: do not preallocate files until the shard uses 16 MiB. Until then, a full disk stops the node. \
          Off by default.",
@@ -260,14 +260,14 @@ const STORAGE: &[Key] = &[
 ];
 
 const ADMISSION: &[Key] = &[
-    Key::usually(
+    Key::default(
         "throttle",
-        ValueKind::Switch,
+        ValueKind::Bool,
         "true",
         "Throttle requests that exceed the throughput of their table or partition. Usage is metered either way.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "partition_units",
         ValueKind::Number,
         "20000",
@@ -278,35 +278,35 @@ const ADMISSION: &[Key] = &[
 ];
 
 const REGIONS: &[Key] = &[
-    Key::usually(
+    Key::default(
         "backlog_bytes_max",
         ValueKind::Number,
         "4294967296",
         "Unsent bytes per partition and region above which a resync replaces the backlog.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "backlog_seconds_max",
         ValueKind::Number,
         "86400",
         "Age at which a resync replaces the backlog.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "resync_bytes_per_second",
         ValueKind::Number,
         "16777216",
         "Read rate of resyncs and of `evenkeel region verify`.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "verify_bytes_per_second",
         ValueKind::Number,
         "1048576",
         "Read rate of continuous verification. 0 disables it.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "verify_interval_seconds",
         ValueKind::Number,
         "300",
@@ -319,28 +319,28 @@ const ARCHIVE: &[Key] = &[
     STORE_URL,
     STORE_OPTIONS,
     STORE_CREDENTIALS,
-    Key::usually(
+    Key::default(
         "when",
         ValueKind::Text,
         "\"always\"",
         "When to archive: \"always\", or \"asked\" (directories only) to start when point-in-time recovery \
          or a backup is first requested.",
     ),
-    Key::usually(
+    Key::default(
         "every_seconds",
         ValueKind::Number,
         "300",
         "Upload interval. Losing the whole cluster loses this much, plus the upload time, and more after a split or a \
          failure. Each shard, and each partition that is written to, stores one object per interval.",
     ),
-    Key::usually(
+    Key::default(
         "backlog_bytes",
         ValueKind::Number,
         "0",
         "WAL bytes per shard to retain while the object store is unavailable. 0 means the maximum, a \
          quarter of `storage.wal_bytes_max`.",
     ),
-    Key::usually(
+    Key::default(
         "reference_bytes_per_second",
         ValueKind::Number,
         "4194304",
@@ -356,7 +356,7 @@ mod tests {
     use evenkeel_process::keys::check;
 
     /// A minimal file, plus the sections that have their own defaults.
-    const LEAST: &str = r#"
+    const MINIMAL: &str = r#"
         node = { id = 1, data = "data" }
         tls = { ca = "ca.pem", certificate = "node.pem", key = "node.key" }
         regions = {}
@@ -368,6 +368,6 @@ mod tests {
 
     #[test]
     fn the_table_has_the_keys_and_defaults_of_the_configuration() {
-        check::<NodeConfig>(KEYS, LEAST);
+        check::<NodeConfig>(KEYS, MINIMAL);
     }
 }

@@ -12,7 +12,7 @@ pub use keys::KEYS;
 
 use crate::health::MapHealth;
 use crate::identity::{Identity, Owner};
-use crate::process::{NodeError, await_ready, last_processor, random};
+use crate::process::{NodeError, await_ready, last_cpu, random};
 use crate::shard::ShardError;
 use evenkeel_driver::{CoreConfig, CoreHandle, Placement, raise_limits, run_core};
 use evenkeel_model::ShardId;
@@ -48,11 +48,11 @@ pub struct MetadataHandle {
 }
 
 /// Starts a metadata server and returns once its map is complete. Blocks while the nodes are unreachable; setting
-/// `given_up` cancels with [`NodeError::Stopped`].
+/// `cancel` cancels with [`NodeError::Stopped`].
 ///
 /// # Errors
 /// See [`NodeError`]; what had been started is stopped again.
-pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHandle, NodeError> {
+pub fn start(config: MetadataConfig, cancel: &AtomicBool) -> Result<MetadataHandle, NodeError> {
     config.check()?;
     let trust = Trust::new(Some(default_path(&config.tls.certificate)));
     let (identity, renewal) = Identity::follow(Owner::Metadata, &config.tls, &trust)?;
@@ -71,7 +71,7 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
         pulse: pulse.clone(),
         stop: stopped,
     };
-    let placement = if config.metadata.pin { last_processor() } else { Placement::Unbound };
+    let placement = if config.metadata.pin { last_cpu() } else { Placement::Unbound };
     let core = CoreConfig { name: "metadata".to_owned(), placement, backend: config.metadata.io_backend };
     let core = run_core(core, move |core| async move {
         let result = server::run(core, plan, move || {
@@ -84,7 +84,7 @@ pub fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHa
     });
     let core = core.map_err(|source| NodeError::Core { node: NO_NODE, source })?;
     let handle = MetadataHandle { config, map, pulse, stop, ended, renewal, core };
-    if await_ready(&is_ready, given_up) {
+    if await_ready(&is_ready, cancel) {
         return Ok(handle);
     }
     handle.stop()?;
@@ -119,8 +119,8 @@ impl MetadataHandle {
     }
 
     /// The operator warning about the server's certificates.
-    pub fn certificate_remark(&self) -> Warning {
-        self.renewal.remark()
+    pub fn certificate_warning(&self) -> Warning {
+        self.renewal.warning()
     }
 
     /// Stops the server. Its clients fail over to another.

@@ -120,7 +120,7 @@ pub const CLUSTER_PARTITIONS: Metric = Metric::gauge(
      catalogue leader; 0 elsewhere.",
 );
 /// Missing replicas in the cluster.
-pub const CLUSTER_COPIES_MISSING: Metric = Metric::gauge(
+pub const MISSING_REPLICAS: Metric = Metric::gauge(
     "evenkeel_cluster_replicas_missing",
     "Replicas that the cluster has yet to create. Reported by the catalogue leader; 0 elsewhere.",
 );
@@ -396,7 +396,7 @@ pub const COUNTERS: &[(Metric, Read)] = &[
         |s| s.links.counts().dropped.get(),
     ),
     counter("evenkeel_links_made_total", "Links established with other cores, inbound and outbound.", |s| {
-        s.links.counts().made.get()
+        s.links.counts().opened.get()
     }),
     counter("evenkeel_quic_polls_total", "Iterations of the QUIC socket's poll loop.", |s| s.endpoint.turns),
     counter("evenkeel_quic_datagrams_received_total", "Datagrams received, from clients and nodes.", |s| {
@@ -508,11 +508,13 @@ pub const GAUGES: &[(Metric, Read)] = &[
         s.engine.writes_in_flight
     }),
     gauge("evenkeel_wal_frames_queued", "WAL frames queued for writing.", |s| s.engine.frames_queued),
-    gauge("evenkeel_memtable_bytes", "Memory used by memtables.", |s| s.engine.table_bytes),
+    gauge("evenkeel_memtable_bytes", "Memory used by memtables.", |s| s.engine.memtable_bytes),
     gauge("evenkeel_memtable_bytes_max", "Memtable memory limit (memtable_bytes_max).", |s| {
         s.engine.table_bytes_max
     }),
-    gauge("evenkeel_memtable_items", "Entries in memtables, including tombstones.", |s| s.engine.table_items),
+    gauge("evenkeel_memtable_items", "Entries in memtables, including tombstones.", |s| {
+        s.engine.memtable_items
+    }),
     gauge(
         "evenkeel_recent_entries_bytes",
         "Memory used by recent log entries retained for followers.",
@@ -579,7 +581,7 @@ pub const GAUGES: &[(Metric, Read)] = &[
 /// All node metrics. Dedicated metadata servers export a subset.
 pub fn metrics() -> Vec<Metric> {
     let mut all = vec![REQUESTS, REFUSALS, THROTTLED, NATIVE_READS, NATIVE_WRITES];
-    all.extend([CLUSTER_PARTITIONS, CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);
+    all.extend([CLUSTER_PARTITIONS, MISSING_REPLICAS, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC]);
     all.push(CATALOGUE_ROWS_DECODED);
     all.extend(crate::global_metrics::definitions());
     all.extend([QUARANTINED, JOBS_FAILING, CLOCK_OFFSET]);

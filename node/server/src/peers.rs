@@ -78,7 +78,7 @@ impl Peers {
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
-    pub async fn ask(self: &Rc<Self>, place: ShardAddr, request: Encoder<'_>) -> Result<Frame, CallError> {
+    pub async fn call(self: &Rc<Self>, place: ShardAddr, request: Encoder<'_>) -> Result<Frame, CallError> {
         let lane = self.lane(place).await?;
         self.exchange(&lane, request).await.map_err(|reason| self.retire(place, lane, reason))
     }
@@ -119,7 +119,7 @@ impl Peers {
     pub fn answered(&self, connection: ConnectionId, frame: Frame) {
         let mut waiting = self.waiting.borrow_mut();
         let request_id = frame.header.request_id;
-        if waiting.get(&request_id).is_some_and(|(asked, _)| *asked == connection)
+        if waiting.get(&request_id).is_some_and(|(sent_on, _)| *sent_on == connection)
             && let Some((_, waiting)) = waiting.remove(&request_id)
         {
             // The waiting task may have given up in the meantime.
@@ -130,7 +130,7 @@ impl Peers {
     /// Handles a closed connection and fails its pending requests.
     pub fn closed(&self, connection: ConnectionId) {
         self.links.borrow_mut().retain(|_, lane| lane.id().connection != connection);
-        self.waiting.borrow_mut().retain(|_, (asked, _)| *asked != connection);
+        self.waiting.borrow_mut().retain(|_, (sent_on, _)| *sent_on != connection);
     }
 
     async fn lane(self: &Rc<Self>, place: ShardAddr) -> Result<Lane, CallError> {
@@ -183,7 +183,7 @@ impl Peers {
     }
 
     /// Sends one request to whichever node is at an address, on a connection of its own.
-    pub async fn ask_address(&self, address: SocketAddr, request: Encoder<'_>) -> Result<Frame, String> {
+    pub async fn call_address(&self, address: SocketAddr, request: Encoder<'_>) -> Result<Frame, String> {
         let lane = self.dial(async { Ok(address.ip()) }, address.port(), SERVER_NAME, SEED_TIMEOUT).await?;
         let _end = DropGuard(|| lane.connection().close(CloseCode::Unwanted, "the call has ended"));
         self.exchange(&lane, request).await
@@ -223,7 +223,7 @@ impl Peers {
         let resolve = || async {
             match place.node == self.own {
                 // Its own host name may resolve locally to an address it does not listen on.
-                true => Ok(on_this_machine(local)),
+                true => Ok(local_address(local)),
                 false => dns::find(&self.names, &self.core, &host, local).await,
             }
         };
@@ -239,7 +239,7 @@ impl Peers {
             let _end = DropGuard(|| {
                 failure.take().iter().for_each(|reason| lane.connection().close(CloseCode::Unwanted, reason))
             });
-            let greeted = self.greet(&lane, place).await;
+            let greeted = self.handshake(&lane, place).await;
             failure.replace(greeted.clone().err());
             greeted.map(|()| lane.clone())
         };
@@ -295,13 +295,13 @@ impl Peers {
     }
 
     /// Performs the handshake and records the peer's cluster information.
-    async fn greet(&self, lane: &Lane, place: ShardAddr) -> Result<(), String> {
+    async fn handshake(&self, lane: &Lane, place: ShardAddr) -> Result<(), String> {
         let frame = self.exchange(lane, &encoder(&hello(self.cluster, self.incarnation))).await?;
         accept_welcome(&frame, place, &self.nodes)
     }
 
     /// Requests a node's address from the catalogue's shards, except `own`. Responses are recorded asynchronously.
-    pub fn look_for(self: &Rc<Self>, node: NodeId, own: ShardAddr) {
+    pub fn discover(self: &Rc<Self>, node: NodeId, own: ShardAddr) {
         tracing::debug!(%node, "looking up node address");
         for holder in self.nodes.holders() {
             if holder == own || self.nodes.address(holder).is_none() {
@@ -310,7 +310,7 @@ impl Peers {
             let peers = Rc::clone(self);
             self.core.runtime().spawn(async move {
                 // A holder that does not answer does not matter; there are others.
-                let _ = peers.greet_again(holder).await;
+                let _ = peers.repeat_hello(holder).await;
             });
         }
     }
@@ -319,9 +319,9 @@ impl Peers {
     ///
     /// # Errors
     /// [`CallError::Unknown`] and [`CallError::Unreachable`].
-    pub async fn greet_again(self: &Rc<Self>, place: ShardAddr) -> Result<(), CallError> {
+    pub async fn repeat_hello(self: &Rc<Self>, place: ShardAddr) -> Result<(), CallError> {
         let lane = self.lane(place).await?;
-        self.greet(&lane, place).await.map_err(|reason| self.retire(place, lane, reason))
+        self.handshake(&lane, place).await.map_err(|reason| self.retire(place, lane, reason))
     }
 
     /// Sends a request on an outbound lane and waits for the response.
@@ -348,7 +348,7 @@ impl Peers {
 }
 
 /// The address for reaching this node's other cores, which share its listen address.
-fn on_this_machine(listen: IpAddr) -> IpAddr {
+fn local_address(listen: IpAddr) -> IpAddr {
     match listen {
         IpAddr::V4(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(any) if any.is_unspecified() => Ipv4Addr::LOCALHOST.to_ipv6_mapped().into(),

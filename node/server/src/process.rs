@@ -29,10 +29,10 @@ pub const REMOVED_STATUS: u8 = 3;
 /// Default size at which a partition is split.
 const PARTITION_BYTES_MAX: u64 = 10 << 30;
 /// Polling interval for startup cancellation.
-const START_LOOK_PAUSE: Duration = Duration::from_millis(20);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The warning for a configuration that still enables bootstrap after the first start.
-const STILL_FORMING: &str = "this node is already initialised, but its configuration still has form = true \
+const BOOTSTRAP_WARNING: &str = "this node is already initialised, but its configuration still has form = true \
      under [cluster]. Set it to false: after a disk loss the node would create a second catalogue";
 
 /// Names the source of an error. Node 0 means a dedicated metadata server.
@@ -132,11 +132,11 @@ pub struct NodeHandle {
 }
 
 /// Starts a node. Returns once every shard has replayed its WAL and listens, and a new node has joined the cluster. May
-/// block while the other nodes are unreachable; setting `given_up` cancels with [`NodeError::Stopped`].
+/// block while the other nodes are unreachable; setting `cancel` cancels with [`NodeError::Stopped`].
 ///
 /// # Errors
 /// See [`NodeError`]; what had been started is stopped again.
-pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, NodeError> {
+pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, NodeError> {
     config.check()?;
     assert!(config.node.id > 0, "a node enrolls before it starts");
     let trust = Trust::new(config.node.data.first().map(|data| data.join(LIST_FILE)));
@@ -155,7 +155,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     );
     warn_of_shortage(&config, limits);
     if config.cluster.form && !store.is_fresh {
-        tracing::warn!(node = config.node.id, "{STILL_FORMING}");
+        tracing::warn!(node = config.node.id, "{BOOTSTRAP_WARNING}");
     }
     let archive =
         config.archive.as_ref().map(|section| ArchiveThread::start(&config, section)).transpose()?;
@@ -219,7 +219,7 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
     }
     drop(has_flushed);
     // A shard that ends before it listens drops its sender. Joining its thread tells why.
-    if listening.iter().all(|is_ready| await_ready(is_ready, given_up)) {
+    if listening.iter().all(|is_ready| await_ready(is_ready, cancel)) {
         return Ok(handle);
     }
     let node = handle.node;
@@ -228,11 +228,11 @@ pub fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, No
 }
 
 /// Waits until a core is ready; false if it exited or startup was cancelled.
-pub fn await_ready(is_ready: &mpsc::Receiver<()>, given_up: &AtomicBool) -> bool {
+pub fn await_ready(is_ready: &mpsc::Receiver<()>, cancel: &AtomicBool) -> bool {
     loop {
-        match is_ready.recv_timeout(START_LOOK_PAUSE) {
-            Err(RecvTimeoutError::Timeout) if !given_up.load(Ordering::Relaxed) => {}
-            heard => return heard.is_ok(),
+        match is_ready.recv_timeout(START_POLL_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) if !cancel.load(Ordering::Relaxed) => {}
+            result => return result.is_ok(),
         }
     }
 }
@@ -256,7 +256,7 @@ fn start_core(
 }
 
 /// The CPU of a pinned metadata server: the one that a co-located node uses last.
-pub fn last_processor() -> Placement {
+pub fn last_cpu() -> Placement {
     let topology = Topology::read();
     topology.placement(topology.cpu_count().saturating_sub(1))
 }
@@ -286,14 +286,14 @@ impl NodeHandle {
     /// # Errors
     /// A value that cannot be compared.
     pub fn reload(&mut self, new: &NodeConfig) -> Result<Changes, ConfigError> {
-        let changes = self.config.take_over(new);
+        let changes = self.config.apply_reload(new);
         self.live.set(&settings(&self.config));
         changes
     }
 
     /// The operator warning about the node's certificates.
-    pub fn certificate_remark(&self) -> Warning {
-        self.renewal.remark()
+    pub fn certificate_warning(&self) -> Warning {
+        self.renewal.warning()
     }
 
     /// Stops every shard gracefully: new requests are rejected, acknowledged writes are durable, files are closed.
@@ -353,8 +353,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_metadata_server_keeps_off_the_processors_of_a_node_if_there_are_others() {
-        let (topology, placed) = (Topology::read(), last_processor());
+    fn a_metadata_server_avoids_a_nodes_cpus_if_possible() {
+        let (topology, placed) = (Topology::read(), last_cpu());
         let is_free = (0..topology.cpu_count() - 1).all(|shard| topology.placement(shard) != placed);
         assert!(is_free || placed == Placement::Unbound, "{placed:?}");
     }

@@ -78,7 +78,7 @@ impl Quarantine {
                 // One per round, in turn, to bound the load on the catalogue.
                 watched.rotate_left(1);
                 drop_if_orphaned(service, watched[0]).await;
-                for id in watched.extract_if(.., |id| shard.broken_copy(*id).is_none()) {
+                for id in watched.extract_if(.., |id| shard.broken_replica(*id).is_none()) {
                     shard.health().set_quarantined(id, None);
                     if let Err(error) = panics::forget(&self.directory, id) {
                         tracing::warn!(node, partition = id.0, "cannot clear the panic record: {error}");
@@ -93,7 +93,9 @@ impl Quarantine {
 /// Drops a replica whose partition no longer exists. Deleting a table does not reach replicas that were replaced.
 async fn drop_if_orphaned(service: &CoreService, id: PartitionId) {
     let lineage = service.context.shard.lineage(id);
-    let Some(replica) = service.context.shard.broken_copy(id).filter(|_| !lineage.is_empty()) else { return };
+    let Some(replica) = service.context.shard.broken_replica(id).filter(|_| !lineage.is_empty()) else {
+        return;
+    };
     for related in lineage {
         if !matches!(service.context.members.partition_row(related).await, Ok(None)) {
             return;

@@ -8,9 +8,9 @@ use crate::latency::LatencyReporter;
 use crate::links::Links;
 use crate::map_metrics::MapReporter;
 use crate::metric_table::{
-    CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_COPIES_MISSING, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC,
-    CLUSTER_PARTITIONS, COUNTERS, GAUGES, JOBS_FAILING, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS,
-    REQUESTS, Sources, THROTTLED,
+    CATALOGUE_ROWS_DECODED, CLOCK_OFFSET, CLUSTER_NODES, CLUSTER_OUT_OF_SYNC, CLUSTER_PARTITIONS, COUNTERS,
+    GAUGES, JOBS_FAILING, MISSING_REPLICAS, NATIVE_READS, NATIVE_WRITES, QUARANTINED, REFUSALS, REQUESTS,
+    Sources, THROTTLED,
 };
 use crate::stalls::report_stalls;
 use evenkeel_control::Overview;
@@ -176,7 +176,7 @@ impl Reporter {
                 service.context.counts.look_ups.get(),
             );
         }
-        tell_of_differences(shard);
+        log_differences(shard);
     }
 
     fn report_health(&mut self, shard: &CoreShard, job_counts: &[u64]) {
@@ -204,10 +204,11 @@ impl ClusterGauges {
     fn new(own: &[Label]) -> ClusterGauges {
         ClusterGauges {
             partitions: COPIES.map(|copies| CLUSTER_PARTITIONS.register_gauge(with(own, "copies", copies))),
-            copies_missing: CLUSTER_COPIES_MISSING.register_gauge(own.to_vec()),
+            copies_missing: MISSING_REPLICAS.register_gauge(own.to_vec()),
             rows_decoded: CATALOGUE_ROWS_DECODED.register_counter(own.to_vec()),
             out_of_sync: CLUSTER_OUT_OF_SYNC.register_gauge(own.to_vec()),
-            nodes: NodeStatus::ALL.map(|life| CLUSTER_NODES.register_gauge(with(own, "life", life.name()))),
+            nodes: NodeStatus::ALL
+                .map(|status| CLUSTER_NODES.register_gauge(with(own, "life", status.name()))),
         }
     }
 
@@ -222,7 +223,7 @@ impl ClusterGauges {
 }
 
 /// Logs the replicas found to differ from their leader.
-fn tell_of_differences(shard: &CoreShard) {
+fn log_differences(shard: &CoreShard) {
     for Difference { partition, mark, members: [leader, member], ranges } in shard.take_differences() {
         let count = ranges.len();
         tracing::error!(%partition, %mark, %leader, %member, ranges = count, "replicas have diverged");

@@ -20,7 +20,7 @@ impl NodeConfig {
                 Some(_) => "the storage budgets (node.memory_bytes)",
                 None => "storage.table_bytes_max (memtable_bytes_max) and storage.page_cache_bytes",
             },
-            ..Requirements::of_cores(shards.into(), storage.wal_bytes_max / storage.wal_segment_bytes)
+            ..Requirements::for_cores(shards.into(), storage.wal_bytes_max / storage.wal_segment_bytes)
         }
     }
 }

@@ -80,7 +80,7 @@ pub async fn poll(core: &Core, peers: &Rc<Peers>, nodes: &Nodes, trust: &Arc<Tru
         let holders = nodes.holders();
         let Some(&holder) = holders.get(round % holders.len().max(1)) else { continue };
         let request = ReadRevocations { digest, process: trust.id(), report: trust.credentials().encode() };
-        let Ok(frame) = peers.ask(holder, &encoder(&request)).await else { continue };
+        let Ok(frame) = peers.call(holder, &encoder(&request)).await else { continue };
         let Ok(list) = decode::<Revocations>(&frame).map(Revocations::from) else { continue };
         digest = list.digest;
         trust.merge(list.keys.into_iter().map(Fingerprint), list.age_s, now_s().unsigned_abs());

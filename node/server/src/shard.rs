@@ -26,12 +26,12 @@ use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use evenkeel_node_service::archive::{Archive, ShardArchive};
 use evenkeel_node_service::enrollment::discover;
 use evenkeel_node_service::{Halt, NodeState, Relay, bootstrap_catalogue, catalogue_members, damage_message};
-use evenkeel_partition::{CoreConfig, CreateError, OUTCOMES_KEPT_NS, Shard, Stopped};
+use evenkeel_partition::{CoreConfig, CreateError, OUTCOME_TTL_NS, Shard, Stopped};
 use evenkeel_quic::limits::CLIENT_CONNECTIONS_MIN;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use evenkeel_storage::{
     Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, ScrubFault, WalConfig, WalFailed,
-    refuse_later,
+    reject_newer,
 };
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -128,20 +128,20 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     let endpoint = bind(&core, &plan)?;
     endpoint.reject_revoked(&plan.node.trust);
     let initial = plan.node.initial_members.iter().map(|member| &member.address);
-    let founders = match initial.len() {
+    let initial_members = match initial.len() {
         0 => plan.config.catalogue(),
         _ => catalogue_members(initial.clone().map(|member| member.id)),
     };
-    let holders = founders.iter().map(|founder| founder.place);
+    let holders = initial_members.iter().map(|founder| founder.place);
     let nodes = Rc::new(Nodes::new(plan.config.addresses(), holders.collect()));
-    initial.for_each(|member| nodes.hear_of(member.clone()));
+    initial.for_each(|member| nodes.add_hint(member.clone()));
     let cluster = plan.config.cluster_id().expect("checked when the configuration was read");
     let names = plan.names.clone();
     let (own, incarnation) = (place.node, plan.node.incarnation);
     let peers = Peers::new(core.clone(), endpoint.clone(), cluster, own, incarnation, nodes.clone(), names);
     let peers = Rc::new(peers);
     let links = Links::new(core.clone(), place, peers.clone(), nodes.clone());
-    links.write_log_in(engine.log_version());
+    links.set_log_version(engine.log_version());
     let archive =
         ShardArchive::new(plan.archive.clone(), plan.node.settings.clone(), &engine, core.background());
     let settings = plan.node.settings.clone();
@@ -155,9 +155,10 @@ pub async fn run(core: Core, plan: ShardPlan, ready: impl FnOnce()) -> Result<()
     };
     let shard = Rc::new(Shard::open(engine.clone(), runtime, config, &recovery)?);
     drop(recovery);
-    tell_of_broken(&plan, &shard);
+    log_broken(&plan, &shard);
     let (store, replaces) = (plan.store.id, plan.config.node.replaces.map(NodeId));
-    let identity = evenkeel_node_service::Identity { cluster, place, store, replaces, nodes, founders };
+    let identity =
+        evenkeel_node_service::Identity { cluster, place, store, replaces, nodes, initial_members };
     let is_enrolling = plan.record.id.is_some() && plan.shard == ShardId(0);
     if plan.config.cluster.form || is_enrolling {
         bootstrap_catalogue(&shard, &identity).await?;
@@ -235,8 +236,8 @@ async fn work(
         sampler.tick(service, || room_bytes(plan, service));
         pause(&service.context.runtime).await;
         plan.health.set_catching_up(plan.shard.0.into(), service.heartbeats.health().health.is_catching_up);
-        plan.health.look(plan.shard.0.into(), &service.context.shard, links);
-        plan.health.look_at_map(plan.shard.0.into(), service.maps.lacks_tables());
+        plan.health.observe(plan.shard.0.into(), &service.context.shard, links);
+        plan.health.record_map(plan.shard.0.into(), service.maps.lacks_tables());
         if let Some(keys) = &plan.keys {
             keys.report(
                 plan.shard,
@@ -250,7 +251,7 @@ async fn work(
         }
         let is_full = service.context.shard.is_disk_full();
         if is_full != was_full {
-            tell_of_disk(plan, is_full);
+            log_disk(plan, is_full);
             was_full = is_full;
         }
     };
@@ -283,7 +284,7 @@ fn room_bytes(plan: &ShardPlan, service: &CoreService) -> u64 {
     disk.spare_bytes + growth.min(free)
 }
 
-fn tell_of_disk(plan: &ShardPlan, is_full: bool) {
+fn log_disk(plan: &ShardPlan, is_full: bool) {
     let (node, data) = (plan.config.node.id, plan.storage().directory.display());
     match is_full {
         true => {
@@ -302,7 +303,7 @@ async fn open_engine(
     if plan.config.storage.sparse_files == Some(true) {
         disk.defer_preallocation();
     }
-    if let Err(source) = refuse_later(&disk).await {
+    if let Err(source) = reject_newer(&disk).await {
         return Err(ShardError::Engine { directory, source });
     }
     // Only one shard logs this: every core would say the same.
@@ -325,7 +326,7 @@ async fn open_engine(
             cache_bytes: storage.page_cache_bytes,
             limits: Limits::default(),
         },
-        notes_ns: OUTCOMES_KEPT_NS,
+        notes_ns: OUTCOME_TTL_NS,
         held_log_bytes: plan
             .config
             .archive
@@ -375,7 +376,7 @@ fn warn_of_slow_wake_ups(node: u32, disk: &CoreDisk) {
 }
 
 /// Logs this shard's broken replicas and how each is handled.
-fn tell_of_broken(plan: &ShardPlan, shard: &CoreShard) {
+fn log_broken(plan: &ShardPlan, shard: &CoreShard) {
     let (node, own) = (plan.config.node.id, plan.shard.0);
     for copy in shard.broken() {
         tracing::error!(node, shard = own, "{}", damage_message(&copy));

@@ -20,12 +20,12 @@ mod tests;
 use crate::config::{NodeConfig, NodeSection};
 pub use error::StoreError;
 use error::at;
+use evenkeel_driver::create_dir;
 use evenkeel_driver::diagnostics::{Fault, Finding};
-use evenkeel_driver::make_directory;
 use evenkeel_keys::Keyring;
 pub use keyring::read_keys;
 use label::{Label, Layout, shard_directory};
-use plan::{Plan, REPLACED, Wanted};
+use plan::{Desired, Plan, REPLACED};
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -60,7 +60,7 @@ pub struct ShardStore {
 impl Store {
     /// Opens a node's drives, and adapts their layout to the configuration. Also returns the keyring of an encrypted node.
     pub fn open(config: &NodeConfig) -> Result<(Store, Option<Keyring>), StoreError> {
-        open(&Wanted::of(config))
+        open(&Desired::of(config))
     }
 }
 
@@ -107,7 +107,7 @@ pub fn omitted_drives(paths: &[PathBuf]) -> BTreeSet<String> {
 /// Checks whether the node can start with its drives, and reports what a start would change. Writes nothing.
 pub fn check_drives(config: &NodeConfig) -> Vec<Finding> {
     let finding = |measured, fault| Finding { subject: "drives", measured, fault };
-    let wanted = Wanted::of(config);
+    let wanted = Desired::of(config);
     match Plan::new(&wanted).and_then(|plan| plan.keyring(&wanted).map(|_| plan)) {
         Ok(plan) => plan.notices.into_iter().map(|notice| finding(notice, None)).collect(),
         Err(error) => {
@@ -118,11 +118,11 @@ pub fn check_drives(config: &NodeConfig) -> Vec<Finding> {
     }
 }
 
-fn open(wanted: &Wanted<'_>) -> Result<(Store, Option<Keyring>), StoreError> {
+fn open(wanted: &Desired<'_>) -> Result<(Store, Option<Keyring>), StoreError> {
     let mut plan = Plan::new(wanted)?;
     let mut keyring = plan.keyring(wanted)?;
     if plan.has_work() {
-        wanted.paths.iter().try_for_each(|path| make_directory(path).map_err(at(path)))?;
+        wanted.paths.iter().try_for_each(|path| create_dir(path).map_err(at(path)))?;
         plan::check_distinct(wanted.paths)?;
         let _drives = wanted.paths.iter().map(|path| lock(path)).collect::<Result<Vec<_>, _>>()?;
         // Another process may have changed them before they were locked.
@@ -191,7 +191,7 @@ impl Plan {
             match self.current.shards.get(shard).filter(|current| current.epoch == next.epoch) {
                 Some(current) if current.drive == next.drive => {}
                 Some(current) => copy(&self.directory(current.drive, shard), &directory)?,
-                None => make_directory(&directory).map_err(at(&directory))?,
+                None => create_dir(&directory).map_err(at(&directory))?,
             }
         }
         Ok(())
@@ -213,7 +213,7 @@ impl Plan {
 
 /// Copies a shard's directory; durable on return.
 fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
-    make_directory(to).map_err(at(to))?;
+    create_dir(to).map_err(at(to))?;
     for entry in fs::read_dir(from).map_err(at(from))? {
         let name = entry.map_err(at(from))?.file_name();
         let (from, to) = (from.join(&name), to.join(&name));

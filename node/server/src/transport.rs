@@ -88,14 +88,14 @@ impl QuicTransport {
 impl Transport for QuicTransport {
     fn request<'a>(&'a self, to: ShardAddr, request: Encoder<'a>) -> Reply<'a, Frame> {
         let local = self.local.borrow().upgrade().filter(|service| service.context.identity.place == to);
-        let Some(service) = local else { return Box::pin(self.peers.ask(to, request)) };
+        let Some(service) = local else { return Box::pin(self.peers.call(to, request)) };
         let stopped = move || CallError::Unreachable { place: to, reason: "it is shutting down".to_owned() };
         let response = service.context.serve_sibling(request(0));
         Box::pin(async move { response.await.ok_or_else(stopped) })
     }
 
     fn handshake(&self, to: ShardAddr) -> Reply<'_, ()> {
-        Box::pin(self.peers.greet_again(to))
+        Box::pin(self.peers.repeat_hello(to))
     }
 
     fn failure(&self, to: ShardAddr) -> Option<String> {
@@ -123,7 +123,7 @@ impl Transport for QuicTransport {
     }
 
     fn announce_overload(&self) {
-        self.links.iter().for_each(|links| links.say_no_room());
+        self.links.iter().for_each(|links| links.announce_busy());
     }
 
     fn overloaded_peers(&self) -> Vec<ShardAddr> {
@@ -131,7 +131,7 @@ impl Transport for QuicTransport {
     }
 
     fn announce_log_version(&self, version: u16) {
-        self.links.iter().for_each(|links| links.write_log_in(version));
+        self.links.iter().for_each(|links| links.set_log_version(version));
     }
 }
 
@@ -146,7 +146,7 @@ impl ShardHandler {
     /// Returns a frame that is a request for the service. Handles all others.
     #[inline]
     fn accept(&self, lane: &Lane, frame: Frame) -> Option<Frame> {
-        if Links::takes(frame.header.kind) {
+        if Links::handles(frame.header.kind) {
             self.datagram(&lane.connection(), frame);
             return None;
         }
@@ -184,7 +184,7 @@ impl Handler for ShardHandler {
     }
 
     fn datagram(&self, connection: &Connection, frame: Frame) {
-        if Links::takes(frame.header.kind) {
+        if Links::handles(frame.header.kind) {
             self.links.receive(connection, frame, |from, message| self.service.receive(from, message));
         }
     }
@@ -259,10 +259,10 @@ mod tests {
     use evenkeel_node_service::requests::COUNTED;
 
     #[test]
-    fn every_kind_of_request_is_counted_apart() {
+    fn each_request_kind_is_counted_separately() {
         let kinds = (0..0x8000).filter_map(Kind::from_number);
         // These get no response.
-        let is_request = |kind: &Kind| *kind != Kind::Ping && !Links::takes(*kind as u16);
+        let is_request = |kind: &Kind| *kind != Kind::Ping && !Links::handles(*kind as u16);
         let missing: Vec<Kind> = kinds.filter(is_request).filter(|kind| !COUNTED.contains(kind)).collect();
         assert!(missing.is_empty(), "{missing:?}");
     }

@@ -20,10 +20,10 @@ fn start(cluster: &Cluster) -> NodeHandle {
 }
 
 /// The rejection codes of retried writes, each sent just after a new write was rejected.
-async fn repeat(asker: TestClient, port: u16) -> Vec<Option<RefusalCode>> {
-    let (lane, _) = asker.open(port, SERVER_NAME).await;
-    asker.make_table(&lane, "ports").await;
-    let word = find(&asker, &lane, "ports", true).await.unwrap().word;
+async fn repeat(client: TestClient, port: u16) -> Vec<Option<RefusalCode>> {
+    let (lane, _) = client.open(port, SERVER_NAME).await;
+    client.create_table(&lane, "ports").await;
+    let word = find(&client, &lane, "ports", true).await.unwrap().word;
     let item = encode_item(&Attributes::from_iter([("cargo", AttributeValue::B(vec![7; ITEM_BYTES]))]));
     let put = |attempt| Put {
         partition: word.partition,
@@ -34,9 +34,11 @@ async fn repeat(asker: TestClient, port: u16) -> Vec<Option<RefusalCode>> {
     };
     let mut refusals = Vec::new();
     for sequence in 1..=TIMES {
-        asker.until(&lane, &put(Attempt::Unnamed), |answer| (refusal(answer) == REFUSED).then_some(())).await;
+        client
+            .until(&lane, &put(Attempt::Unnamed), |answer| (refusal(answer) == REFUSED).then_some(()))
+            .await;
         let again = put(Attempt::Again(WriteToken { session: 1, sequence, lowest: sequence }));
-        refusals.push(refusal(&asker.ask(&lane, &again).await));
+        refusals.push(refusal(&client.call(&lane, &again).await));
     }
     refusals
 }
@@ -45,7 +47,7 @@ async fn repeat(asker: TestClient, port: u16) -> Vec<Option<RefusalCode>> {
 fn a_write_that_a_router_repeats_is_not_throttled() {
     let cluster = Cluster::new();
     let (node, port) = (start(&cluster), cluster.port);
-    assert_eq!(cluster.ask_as(Role::Router, move |asker| repeat(asker, port)), [None; TIMES as usize]);
+    assert_eq!(cluster.call_as(Role::Router, move |client| repeat(client, port)), [None; TIMES as usize]);
     node.stop().unwrap();
 }
 
@@ -53,7 +55,7 @@ fn a_write_that_a_router_repeats_is_not_throttled() {
 fn a_native_client_gains_nothing_by_calling_its_writes_repeated() {
     let cluster = Cluster::new();
     let (node, port) = (start(&cluster), cluster.port);
-    let refusals = cluster.ask(move |asker| repeat(asker, port));
+    let refusals = cluster.call(move |client| repeat(client, port));
     assert!(refusals.contains(&REFUSED), "{refusals:?}");
     node.stop().unwrap();
 }

@@ -53,10 +53,10 @@ pub(crate) async fn authorize<D: Disk, R: Runtime>(
     if decide(context, session, kind, frame).is_ok() {
         return Ok(());
     }
-    Box::pin(reconsider(context, session, kind, frame)).await
+    Box::pin(recheck(context, session, kind, frame)).await
 }
 
-async fn reconsider<D: Disk, R: Runtime>(
+async fn recheck<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     session: &Session,
     kind: Kind,

@@ -27,11 +27,11 @@ pub(crate) struct RequestCharge {
 impl RequestCharge {
     /// Settles the request's actual cost for this key.
     #[inline]
-    pub(crate) fn pay(self, key: &[u8], units: Units) {
+    pub(crate) fn settle(self, key: &[u8], units: Units) {
         assert!(units >= Units::ZERO, "a request never earns capacity");
         self.charge.count(self.share.is_some());
-        self.charge.pay(key, units);
-        self.share.into_iter().for_each(|share| share.pay(units));
+        self.charge.settle(key, units);
+        self.share.into_iter().for_each(|share| share.settle(units));
     }
 }
 
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         }
         // A slow follower leaves even eventually consistent reads to the leader.
         if self.context.shard.is_slow() && partition.term().is_none() && partition.is_led() {
-            return Err(self.context.name_owner(
+            return Err(self.context.add_route(
                 session,
                 partition,
                 Rejection::Elsewhere(Box::new(partition.redirect())),

@@ -122,7 +122,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             reference_bytes_per_second: Box::new(move || live.reference_bytes_per_second()),
         };
         let (shard, engine) = (Rc::clone(shard), parts.engine.clone());
-        engine.wal().keep_fresh(archive.fresh_bytes);
+        engine.wal().cache_tail(archive.fresh_bytes);
         let archiver = Archiver::new(
             archive.cluster,
             shard,
@@ -131,7 +131,7 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
             archive.store_proxy,
             settings,
         );
-        parts.verifier.meet(&archiver);
+        parts.verifier.attach(&archiver);
         archiver.start_watermarks(place);
         let (work, running) = (Rc::clone(&archiver), Rc::clone(&self.running));
         parts.background.spawn(async move {

@@ -23,7 +23,7 @@ use evenkeel_model::catalogue::split_table_security_name;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::{Attributes, ShardAddr, TableId};
-use evenkeel_wire::frame::open_whole;
+use evenkeel_wire::frame::open_exact;
 use evenkeel_wire::message::{ChangeSecurity, Get, OnBehalf};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
@@ -73,7 +73,7 @@ pub(crate) fn with_outcome(mut event: Event, response: &Response) -> Event {
 
 /// Whether the client will repeat the request, which has had no effect.
 fn is_repeated(response: &Response) -> bool {
-    response.as_ref().is_err_and(Rejection::is_elsewhere)
+    response.as_ref().is_err_and(Rejection::is_redirect)
         || refusal(response).is_some_and(|(code, _)| code.is_retryable())
 }
 
@@ -144,7 +144,7 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
     /// Runs a management request for a router's user. The router records failures itself.
     pub(crate) async fn on_behalf(self: &Rc<Self>, session: &Session, frame: &Frame) -> Response {
         let request = decode::<OnBehalf>(frame)?;
-        let inner = open_whole(frame.body.slice_ref(&request.frame)).ok();
+        let inner = open_exact(frame.body.slice_ref(&request.frame)).ok();
         let inner = inner.filter(|inner| Kind::from_number(inner.header.kind).is_some_and(is_management));
         let inner = inner.ok_or_else(|| invalid("OnBehalf must contain a management request"))?;
         let (claimed, own) = (decode_event(&request.event)?, self.event(session, &inner));

@@ -32,7 +32,7 @@ use std::time::Duration;
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval between meter ticks.
-const METERS_EVERY: Duration = Duration::from_secs(1);
+const METERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between rounds of [`Service::run`].
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -149,7 +149,7 @@ async fn tick_meters<D: Disk, R: Runtime>(service: &Service<D, R>) {
             .meters
             .tick(&service.context.shard, service.context.transport.overloaded_peers())
             .await;
-        until_phase(&service.context.runtime, METERS_EVERY, METERS_PHASE).await;
+        until_phase(&service.context.runtime, METERS_INTERVAL, METERS_PHASE).await;
     }
 }
 
@@ -164,9 +164,9 @@ async fn announce_overload<D: Disk, R: Runtime>(service: &Service<D, R>) {
 
 /// Publishes the groups that this core leads to its node, where metadata servers query them.
 async fn publish_leaders<D: Disk, R: Runtime>(service: &Service<D, R>) {
-    let news = service.context.shard.led_changes();
+    let watch = service.context.shard.watch_led();
     loop {
-        service.context.node.led.note(&service.context.shard, &news, service.context.identity.place.shard);
+        service.context.node.led.record(&service.context.shard, &watch, service.context.identity.place.shard);
         until_phase(&service.context.runtime, REPORT_INTERVAL, REPORTS_PHASE).await;
     }
 }
@@ -180,8 +180,8 @@ async fn refresh_quotas<D: Disk, R: Runtime>(service: &Rc<Service<D, R>>) {
         if used.tables.is_empty() {
             continue;
         }
-        let answer = service.context.ask_leader(&mut leader, &used, Kind::Shares).await;
-        if let Some(shares) = answer.as_ref().and_then(|answer| decode::<Shares>(answer).ok()) {
+        let reply = service.context.call_leader(&mut leader, &used, Kind::Shares).await;
+        if let Some(shares) = reply.as_ref().and_then(|reply| decode::<Shares>(reply).ok()) {
             natives.receive(&shares.into(), service.context.runtime.now_ns() / 1000);
         }
     }

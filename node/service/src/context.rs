@@ -8,7 +8,7 @@ use crate::node_state::NodeState;
 use crate::requests::RequestCounts;
 use crate::response::{Rejection, Response, damage_message, quarantine_message};
 use crate::session::{Channel, Principal, Session};
-use crate::transport::{Transport, ask_in_turn};
+use crate::transport::{Transport, try_in_turn};
 use bytes::Bytes;
 use evenkeel_control::Members;
 use evenkeel_host::{Disk, Runtime};
@@ -158,7 +158,7 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
 
     /// The rejection for a partition that is not served here.
     pub(crate) fn missing(&self, id: PartitionId, generation: Generation) -> Rejection {
-        match self.shard.broken_copy(id) {
+        match self.shard.broken_replica(id) {
             Some(copy) => {
                 let code = if copy.is_only { RefusalCode::Damaged } else { RefusalCode::WrongPartition };
                 let is_quarantined = self.shard.is_quarantined(id);
@@ -175,38 +175,38 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
     }
 
     /// Sends a request to a shard and returns its response, if any.
-    pub async fn ask_shard<M: Message>(&self, place: ShardAddr, message: &M) -> Option<Frame> {
+    pub async fn call_shard<M: Message>(&self, place: ShardAddr, message: &M) -> Option<Frame> {
         let own = self.identity.place;
         if place != own {
             return self.transport.ask(place, message).await.ok();
         }
         let session = Session::established(Principal::node(own.node));
         let frame = frame::open(encode(message, 0, 0)).expect("sealed in the same expression");
-        let answer = self.dispatch(&session, &frame).await;
-        let answer = answer.unwrap_or_else(|rejection| rejection.reply(&frame.header));
-        Some(frame::open(answer).expect("sealed here a moment ago"))
+        let reply = self.dispatch(&session, &frame).await;
+        let reply = reply.unwrap_or_else(|rejection| rejection.reply(&frame.header));
+        Some(frame::open(reply).expect("sealed here a moment ago"))
     }
 
     /// Sends a request to the catalogue's leader and returns a response of the `wanted` kind. `known` is the last known
     /// leader.
-    pub async fn ask_leader<M: Message>(
+    pub async fn call_leader<M: Message>(
         &self,
         known: &mut Option<ShardAddr>,
         message: &M,
         wanted: Kind,
     ) -> Option<Frame> {
         let places: Vec<ShardAddr> = known.take().into_iter().chain(self.catalogue()).collect();
-        let ask = |place: ShardAddr| async move {
-            let answer = self.ask_shard(place, message).await.ok_or(None::<ShardAddr>)?;
-            match Kind::from_number(answer.header.kind) {
-                Some(kind) if kind == wanted => Ok(answer),
-                Some(Kind::Redirect) => Err(decode::<Redirect>(&answer).ok().and_then(named_leader)),
+        let call = |place: ShardAddr| async move {
+            let reply = self.call_shard(place, message).await.ok_or(None::<ShardAddr>)?;
+            match Kind::from_number(reply.header.kind) {
+                Some(kind) if kind == wanted => Ok(reply),
+                Some(Kind::Redirect) => Err(decode::<Redirect>(&reply).ok().and_then(named_leader)),
                 _ => Err(None),
             }
         };
-        let (place, answer) = ask_in_turn(places, ask).await?;
+        let (place, reply) = try_in_turn(places, call).await?;
         *known = Some(place);
-        Some(answer)
+        Some(reply)
     }
 
     /// The shards that hold partition 0, as far as this one knows.

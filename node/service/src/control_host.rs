@@ -41,7 +41,7 @@ impl<D: Disk, R: Runtime> ControlHost<D, R> {
         let partition = self.context.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         let control = self.current().zip(partition);
         // Its catalogue replica may have been replaced and dropped.
-        let control = control.filter(|(control, partition)| control.is_beside(partition));
+        let control = control.filter(|(control, partition)| control.is_attached(partition));
         control.map(|(control, _)| control).ok_or_else(elsewhere)
     }
 
@@ -63,7 +63,7 @@ impl<D: Disk, R: Runtime> ControlHost<D, R> {
         let partition = self.context.shard.serving(PartitionId::CATALOGUE, CATALOGUE_GENERATION);
         let Some(partition) = partition else { return };
         let former = self.current();
-        if former.as_ref().is_some_and(|former| former.is_beside(&partition)) {
+        if former.as_ref().is_some_and(|former| former.is_attached(&partition)) {
             return;
         }
         former.into_iter().for_each(|former| former.close());

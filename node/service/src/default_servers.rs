@@ -44,7 +44,7 @@ pub(crate) async fn probe_servers<D: Disk, R: Runtime>(context: &ShardContext<D,
             if !is_due && context.node.servers.lock().contains(&place) {
                 return Some(place);
             }
-            let response = context.ask_shard(place, &AskMetadata {}).await?;
+            let response = context.call_shard(place, &AskMetadata {}).await?;
             decode::<MetadataState>(&response).ok()?.is_whole.then_some(place)
         };
         let confirmed = all(places.filter(|place| !map.catalogue.contains(place)).map(probe)).await;

@@ -14,7 +14,7 @@ use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{NodeId, ShardAddr};
 use evenkeel_partition::Job;
-use evenkeel_wire::frame::{BODY_BYTES_MAX, open_whole};
+use evenkeel_wire::frame::{BODY_BYTES_MAX, open_exact};
 use evenkeel_wire::message::{AskClock, Detour, Detoured, LocateNode, NodeLocation};
 use evenkeel_wire::{Frame, Kind, RefusalCode, decode};
 use std::cell::{Cell, RefCell};
@@ -109,9 +109,9 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
     /// Handles the second leg.
     pub(crate) async fn detoured(&self, sender: &Session, frame: &Frame) -> Response {
         let detoured = decode::<Detoured>(frame)?;
-        let mut request = open_whole(frame.body.slice_ref(&detoured.frame))
+        let mut request = open_exact(frame.body.slice_ref(&detoured.frame))
             .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
-        if !Kind::from_number(request.header.kind).is_some_and(|kind| self.may_pass_on(sender, kind)) {
+        if !Kind::from_number(request.header.kind).is_some_and(|kind| self.may_forward(sender, kind)) {
             return Err(declined("this request needs a direct connection to the leader".to_owned()));
         }
         let (is_router, is_admin, is_client) = (detoured.is_router, detoured.is_admin, detoured.is_client);
@@ -132,7 +132,7 @@ impl<D: Disk, R: Runtime> Detours<D, R> {
 
     /// A node gains no permission by naming a client. It may pass on what it could send itself, and changes of tables if
     /// it holds the catalogue.
-    fn may_pass_on(&self, sender: &Session, kind: Kind) -> bool {
+    fn may_forward(&self, sender: &Session, kind: Kind) -> bool {
         match rule(kind) {
             _ if matches!(kind, Kind::Detour | Kind::Hello) => false,
             Rule::Anyone | Rule::Items | Rule::Monitor | Rule::RouterOrNode => true,

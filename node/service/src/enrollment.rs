@@ -88,11 +88,11 @@ pub async fn discover<D: Disk, R: Runtime>(heartbeats: &Heartbeats<D, R>, seeds:
             nodes.learn(node);
         }
     };
-    let ask = |seed| async move {
+    let call = |seed| async move {
         let Ok((_, found)) = membership(seeds, seed).await else { return };
         if found.own.is_member() && is_lost() {
             learn(found.own.address);
-            found.nodes.into_iter().for_each(|node| nodes.hear_of(node));
+            found.nodes.into_iter().for_each(|node| nodes.add_hint(node));
             found.catalogue.into_iter().for_each(|holder| nodes.record_holder(holder));
         }
     };
@@ -102,7 +102,7 @@ pub async fn discover<D: Disk, R: Runtime>(heartbeats: &Heartbeats<D, R>, seeds:
     let jittered = |pause: Duration| Duration::from_micros(runtime.random() % pause.as_micros() as u64);
     loop {
         while is_lost() {
-            all(sample(runtime, seeds).await.into_iter().map(ask)).await;
+            all(sample(runtime, seeds).await.into_iter().map(call)).await;
             runtime.sleep(jittered(pause)).await;
             pause = pause_max.min(pause * 2);
         }

@@ -146,7 +146,7 @@ impl<D: Disk, R: Runtime> CallRelay<D, R> {
             loop {
                 match self
                     .context
-                    .ask_leader(&mut leader, &request, Kind::CallOutcome)
+                    .call_leader(&mut leader, &request, Kind::CallOutcome)
                     .await
                     .as_ref()
                     .map(outcome_in)

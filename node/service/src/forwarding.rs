@@ -29,8 +29,8 @@ pub fn owners<D: Disk, R: Runtime>(
     lower: &[u8],
     upper: Option<&[u8]>,
 ) -> Option<Vec<Rc<Partition<D, R>>>> {
-    if let Some(whole) = shard.serving(id, generation) {
-        return Some(vec![whole]);
+    if let Some(parent) = shard.serving(id, generation) {
+        return Some(vec![parent]);
     }
     let mut children = shard.children(id);
     let is_inside = |child: &Rc<Partition<D, R>>| {
@@ -50,11 +50,11 @@ pub fn owners<D: Disk, R: Runtime>(
 
 /// A partition's route, leader first. `None` without a known leader, and for the catalogue, which clients do not look
 /// up.
-fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<PartitionLocation> {
+fn route_of(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Option<PartitionLocation> {
     let leader = redirect.leader.filter(|_| row.id != PartitionId::CATALOGUE)?;
     let mut descriptors: Vec<ReplicaDescriptor> = redirect.members.descriptors().collect();
     descriptors.sort_by_key(|descriptor| descriptor.member != leader);
-    let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+    let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
         descriptors
             .iter()
             .filter(|descriptor| descriptor.kind == kind)
@@ -67,30 +67,30 @@ fn whereabouts(row: &PartitionRow, redirect: &Redirect, ballot: Ballot) -> Optio
         lower: row.lower.clone(),
         upper: row.upper.clone(),
         word: RouteVersion { partition: row.id, generation: row.generation, version, ballot },
-        copies: that_keep(MemberKind::Storage),
-        logs: that_keep(MemberKind::Log),
+        copies: of_kind(MemberKind::Storage),
+        logs: of_kind(MemberKind::Log),
     })
 }
 
 /// The response that carries this route.
-fn told(route: PartitionLocation, known: &Nodes) -> LookupResponse<'static> {
+fn route_response(route: PartitionLocation, known: &Nodes) -> LookupResponse<'static> {
     let mut nodes: Vec<Cow<'static, NodeAddress>> = Vec::new();
     for place in route.copies.iter().chain(&route.logs) {
         if nodes.iter().all(|node| node.id != place.node) {
             nodes.extend(known.get(place.node).map(Cow::<NodeAddress>::Owned));
         }
     }
-    let answer = LookupResult { table: None, route: Some(route) };
-    LookupResponse { tables: Vec::new(), nodes, answers: vec![answer] }
+    let reply = LookupResult { table: None, route: Some(route) };
+    LookupResponse { tables: Vec::new(), nodes, answers: vec![reply] }
 }
 
 impl<D: Disk, R: Runtime> ShardContext<D, R> {
     /// The local replica that currently owns the key.
-    pub(crate) fn owner(&self, asked: &KeyRequest<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
-        let owner = self.shard.owner(asked.id, asked.generation, asked.key);
+    pub(crate) fn owner(&self, target: &KeyRequest<'_>) -> Result<Rc<Partition<D, R>>, Rejection> {
+        let owner = self.shard.owner(target.id, target.generation, target.key);
         let owner = owner
-            .filter(|owner| !self.runtime.mutant_enabled(KEY_NOT_FORWARDED) || owner.row().id == asked.id);
-        owner.ok_or_else(|| self.missing(asked.id, asked.generation))
+            .filter(|owner| !self.runtime.mutant_enabled(KEY_NOT_FORWARDED) || owner.row().id == target.id);
+        owner.ok_or_else(|| self.missing(target.id, target.generation))
     }
 
     /// Calls a partition. If it has no leader, waits up to `max_wait` and retries if this member becomes leader.
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         let ask = async || ask(partition).await.map_err(Into::<Rejection>::into);
         let first = match ask().await {
             Err(Rejection::Elsewhere(redirect)) if redirect.leader.is_none() => redirect,
-            Err(error) if partition.is_split() && error.is_elsewhere() => return Ok(None),
+            Err(error) if partition.is_split() && error.is_redirect() => return Ok(None),
             settled => return settled.map(Some),
         };
         // During a split this waits for the children.
@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
             _ if partition.is_split() && !is_here() => Ok(None),
             None => Err(Rejection::Elsewhere(first)),
             Some(leader) if leader == partition.member() => match ask().await {
-                Err(error) if partition.is_split() && error.is_elsewhere() => Ok(None),
+                Err(error) if partition.is_split() && error.is_redirect() => Ok(None),
                 settled => settled.map(Some),
             },
             Some(_) => Err(Rejection::Elsewhere(Box::new(redirect))),
@@ -122,25 +122,25 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
     }
 
     /// Calls the key's owner or, after a concurrent split, the child that owns the key.
-    pub(crate) async fn ask_owner<T, E: Into<Rejection>>(
+    pub(crate) async fn call_owner<T, E: Into<Rejection>>(
         &self,
         session: &Session,
-        asked: &KeyRequest<'_>,
+        target: &KeyRequest<'_>,
         mut owner: Rc<Partition<D, R>>,
         ask: impl AsyncFn(&Partition<D, R>) -> Result<T, E>,
     ) -> Result<T, Rejection> {
-        let max_wait = || if asked.of_leader { leader_timeout(asked.header) } else { Duration::ZERO };
+        let max_wait = || if target.leader_only { leader_timeout(target.header) } else { Duration::ZERO };
         loop {
-            let answer = self.ask(&owner, max_wait, &ask).await;
-            if let Some(answer) = answer.map_err(|rejection| self.name_owner(session, &owner, rejection))? {
-                return Ok(answer);
+            let reply = self.ask(&owner, max_wait, &ask).await;
+            if let Some(reply) = reply.map_err(|rejection| self.add_route(session, &owner, rejection))? {
+                return Ok(reply);
             }
-            owner = self.owner(asked)?;
+            owner = self.owner(target)?;
         }
     }
 
     /// Adds the owner's route to a redirect, if the client supports that and this member knows it.
-    pub(crate) fn name_owner(
+    pub(crate) fn add_route(
         &self,
         session: &Session,
         owner: &Partition<D, R>,
@@ -152,9 +152,9 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         }
         // Both are as of now: the ballot is that of the leader.
         let (redirect, ballot) = (owner.redirect(), owner.report().ballot);
-        match whereabouts(owner.row(), &redirect, ballot) {
+        match route_of(owner.row(), &redirect, ballot) {
             Some(route) if redirect.leader != Some(owner.member()) => {
-                Rejection::Owner(Box::new(told(route, &self.identity.nodes)))
+                Rejection::Owner(Box::new(route_response(route, &self.identity.nodes)))
             }
             _ => rejection,
         }

@@ -38,7 +38,7 @@ use crate::session::{Channel, Session, detach};
 use bytes::Bytes;
 use evenkeel_control::DropGuard;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_wire::message::{Done, LOOKUPS_UNAWAITED_US, Welcome};
+use evenkeel_wire::message::{Done, LOOKUPS_BACKGROUND_US, Welcome};
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode};
 use inline::Served;
 use std::cell::LazyCell;
@@ -138,7 +138,9 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Some(Kind::Watch) => replicas::watch(&self.context, frame).await,
             // Boxed, or these futures would enlarge the task of every get and put.
             Some(Kind::Range) => Box::pin(self.items.range(session, frame)).await,
-            Some(Kind::TakeChanges) => Box::pin(changes::take_changes(&self.admission, session, frame)).await,
+            Some(Kind::TakeChanges) => {
+                Box::pin(changes::apply_changes(&self.admission, session, frame)).await
+            }
             Some(Kind::ToPartition) => Box::pin(self.region_feed.routed_request(session, frame)).await,
             Some(Kind::Detour) => Box::pin(self.detours.detour(session, frame)).await,
             Some(Kind::Detoured) => Box::pin(self.detours.detoured(session, frame)).await,
@@ -267,7 +269,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Kind::Put | Kind::Delete | Kind::Update => self.items.write_inline(channel, frame, began_ns),
             // The client then prefers other servers. Look-ups that it waits for are still answered.
             Kind::LookUps
-                if self.slowness.sheds_lookups.get() && frame.header.timeout_us == LOOKUPS_UNAWAITED_US =>
+                if self.slowness.sheds_lookups.get() && frame.header.timeout_us == LOOKUPS_BACKGROUND_US =>
             {
                 Some(Served::Rejected(Rejection::new(
                     RefusalCode::Overloaded,

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_no_more_room_than_half_of_its_cores() {
+    fn node_headroom_is_that_of_the_median_core() {
         use Headroom::{Plenty, Scarce};
         let cases: [(&[Headroom], Headroom); 6] = [
             (&[Scarce], Scarce),

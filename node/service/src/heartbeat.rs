@@ -24,17 +24,17 @@ pub async fn report<D: Disk, R: Runtime>(
     let ask = |place: ShardAddr, report: Rc<ShardReport>| async move {
         let message =
             HealthReport { report: ShardReport::clone(&report), health: heartbeats.health().health.clone() };
-        let hear = |answer| {
+        let on_ack = |reply| {
             heartbeats.acknowledged_ns.set(Some(heartbeats.context.runtime.now_ns()));
-            heartbeats.monitor.borrow_mut().hear(answer)
+            heartbeats.monitor.borrow_mut().on_ack(reply)
         };
         if place != own {
-            let mut answer = heartbeats.context.transport.ask(place, &message).await;
-            if answer.as_ref().is_ok_and(|frame| refusal_code(frame) == Some(RefusalCode::Unsupported)) {
+            let mut reply = heartbeats.context.transport.ask(place, &message).await;
+            if reply.as_ref().is_ok_and(|frame| refusal_code(frame) == Some(RefusalCode::Unsupported)) {
                 // That node runs an earlier version.
-                answer = heartbeats.context.transport.ask(place, &*report).await;
+                reply = heartbeats.context.transport.ask(place, &*report).await;
             }
-            let Ok(frame) = answer else { return HeartbeatOutcome::Silent };
+            let Ok(frame) = reply else { return HeartbeatOutcome::Silent };
             let nodes = &heartbeats.context.identity.nodes;
             let is_unknown = |leader: ShardAddr| nodes.address(leader).is_none();
             let lacks_address = decode::<Redirect>(&frame).is_ok_and(|redirect| {
@@ -44,11 +44,11 @@ pub async fn report<D: Disk, R: Runtime>(
                 // Its handshake returns the catalogue's location, which may be newer now.
                 let _ = heartbeats.context.transport.handshake(place).await;
             }
-            return read(&frame, hear);
+            return read(&frame, on_ack);
         }
         let control = heartbeats.control.current();
         match control {
-            Some(control) => control.handle_health_report(&message).await.map(hear).into(),
+            Some(control) => control.handle_health_report(&message).await.map(on_ack).into(),
             None => HeartbeatOutcome::Elsewhere(None),
         }
     };
@@ -66,15 +66,15 @@ pub async fn report<D: Disk, R: Runtime>(
     .await;
 }
 
-fn read(frame: &Frame, hear: impl Fn(HealthReportAck) -> ShardReportAck) -> HeartbeatOutcome {
+fn read(frame: &Frame, on_ack: impl Fn(HealthReportAck) -> ShardReportAck) -> HeartbeatOutcome {
     match Kind::from_number(frame.header.kind) {
         Some(Kind::HealthReportAck) => match decode::<HealthReportAck>(frame) {
-            Ok(answer) => HeartbeatOutcome::Heard(hear(answer.into())),
+            Ok(reply) => HeartbeatOutcome::Acked(on_ack(reply.into())),
             Err(_) => HeartbeatOutcome::Elsewhere(None),
         },
         Some(Kind::ShardReportAck) => match decode::<ShardReportAck>(frame) {
             Ok(heard) => {
-                HeartbeatOutcome::Heard(hear(HealthReportAck { heard: heard.into(), is_behind: false }))
+                HeartbeatOutcome::Acked(on_ack(HealthReportAck { heard: heard.into(), is_behind: false }))
             }
             Err(_) => HeartbeatOutcome::Elsewhere(None),
         },

@@ -25,7 +25,7 @@ pub struct Identity {
     /// All known nodes.
     pub nodes: Rc<Nodes>,
     /// The initial members of partition 0.
-    pub founders: Vec<ReplicaDescriptor>,
+    pub initial_members: Vec<ReplicaDescriptor>,
 }
 
 /// The initial members of partition 0 on these nodes.
@@ -46,14 +46,14 @@ pub async fn bootstrap_catalogue<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     identity: &Identity,
 ) -> Result<(), CreateError> {
-    let Identity { place, founders, .. } = identity;
-    let row = PartitionRow::catalogue(founders.clone());
+    let Identity { place, initial_members, .. } = identity;
+    let row = PartitionRow::catalogue(initial_members.clone());
     // If part of the WAL is lost, partition 0 may have been here before.
     let here = shard.serving(row.id, CATALOGUE_GENERATION).is_some()
-        || shard.broken_copy(row.id).is_some()
+        || shard.broken_replica(row.id).is_some()
         || shard.may_lack_replicas();
-    let Some(&founder) = founders.iter().find(|founder| founder.place == *place && !here) else {
+    let Some(&member) = initial_members.iter().find(|member| member.place == *place && !here) else {
         return Ok(());
     };
-    shard.create_member(row.id, &encode_item(&row.to_attributes()), founders, founder.into()).await
+    shard.create_member(row.id, &encode_item(&row.to_attributes()), initial_members, member.into()).await
 }

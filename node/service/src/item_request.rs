@@ -19,8 +19,8 @@ use std::time::Duration;
 /// How long this request may wait for a leader, leaving the client time to contact it.
 #[inline]
 pub(crate) fn leader_timeout(header: &FrameHeader) -> Duration {
-    let given = Duration::from_micros(header.timeout_us);
-    if given.is_zero() { LEADER_TIMEOUT_MAX } else { (given / 2).min(LEADER_TIMEOUT_MAX) }
+    let timeout = Duration::from_micros(header.timeout_us);
+    if timeout.is_zero() { LEADER_TIMEOUT_MAX } else { (timeout / 2).min(LEADER_TIMEOUT_MAX) }
 }
 
 /// A request for one key, or for several that are routed by the first.
@@ -31,7 +31,7 @@ pub(crate) struct KeyRequest<'a> {
     pub(crate) generation: Generation,
     pub key: &'a [u8],
     /// Whether only the leader may answer.
-    pub(crate) of_leader: bool,
+    pub(crate) leader_only: bool,
 }
 
 impl<'a> KeyRequest<'a> {
@@ -42,7 +42,7 @@ impl<'a> KeyRequest<'a> {
         generation: impl Into<Generation>,
         key: &'a [u8],
     ) -> KeyRequest<'a> {
-        KeyRequest { header, id: id.into(), generation: generation.into(), key, of_leader: true }
+        KeyRequest { header, id: id.into(), generation: generation.into(), key, leader_only: true }
     }
 }
 
@@ -186,7 +186,7 @@ mod tests {
         FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
 
     /// The old and new item sizes in a response. Full items in this test have one byte.
-    fn told(outcome: &Outcome, terms: &WriteOptions<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
+    fn reported(outcome: &Outcome, terms: &WriteOptions<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
         let session = Session::new(Default::default());
         session.version.set(SIZES_SINCE_VERSION - u16::from(!tells_sizes));
         let frame = frame::open(SizesWanted::new(&session, terms).reply(&HEADER, outcome)).unwrap();
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_stand_where_no_item_was_asked_for_if_the_client_knows_them() {
+    fn sizes_replace_unrequested_items_if_the_client_supports_them() {
         let sizes = Sizes { old: Some(0), new: Some(700) };
         let written = |old: Option<&[u8]>| {
             let done =
@@ -210,15 +210,15 @@ mod tests {
             Outcome::Written(done)
         };
         let plain = WriteOptions::default();
-        assert_eq!(told(&written(None), &plain, true), [Some(0), Some(700)]);
-        assert_eq!(told(&written(None), &plain, false), [None, None], "it would take them for items");
+        assert_eq!(reported(&written(None), &plain, true), [Some(0), Some(700)]);
+        assert_eq!(reported(&written(None), &plain, false), [None, None], "it would take them for items");
         let asks = WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() };
-        assert_eq!(told(&written(Some(b"x")), &asks, true), [Some(1), Some(700)]);
-        assert_eq!(told(&written(None), &asks, true), [None, Some(700)], "there was none");
+        assert_eq!(reported(&written(Some(b"x")), &asks, true), [Some(1), Some(700)]);
+        assert_eq!(reported(&written(None), &asks, true), [None, Some(700)], "there was none");
 
         let failed = Outcome::ConditionFailed { old: None, sizes: Sizes { old: Some(9), new: None } };
-        assert_eq!(told(&failed, &plain, true), [Some(9), None]);
+        assert_eq!(reported(&failed, &plain, true), [Some(9), None]);
         let asks = WriteOptions { return_old_on_failure: true, ..WriteOptions::default() };
-        assert_eq!(told(&failed, &asks, true), [None, None]);
+        assert_eq!(reported(&failed, &asks, true), [None, None]);
     }
 }

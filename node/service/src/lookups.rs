@@ -49,14 +49,14 @@ pub async fn look_up<R: Runtime>(
     frame: &Frame,
     answered: &Cell<u64>,
 ) -> Response {
-    let questions = decode::<LookUps>(frame)?;
-    let count = questions.asked.len();
+    let queries = decode::<LookUps>(frame)?;
+    let count = queries.asked.len();
     if count > LOOKUPS_MAX {
         let message = format!("{count} lookups in one message exceed the limit of {LOOKUPS_MAX}");
         return Err(Rejection::new(RefusalCode::Invalid, message));
     }
-    check_whole(map_updater)?;
-    if questions.is_sure {
+    check_complete(map_updater)?;
+    if queries.is_sure {
         // Boxed, because few look-ups need it.
         let sure = Box::pin(runtime.within(CATCH_UP_TIMEOUT_MAX, map_updater.until_current())).await;
         let fault = match sure {
@@ -69,8 +69,8 @@ pub async fn look_up<R: Runtime>(
         }
     }
     answered.set(answered.get() + count as u64);
-    Ok(map_updater.read(|map| match map.look_up(questions) {
-        response if questions.knows(frame, &response) => reply(&frame.header, &RoutesUnchanged {}),
+    Ok(map_updater.read(|map| match map.look_up(queries) {
+        response if queries.knows(frame, &response) => reply(&frame.header, &RoutesUnchanged {}),
         response => reply(&frame.header, &response),
     }))
 }
@@ -80,13 +80,13 @@ pub async fn look_up<R: Runtime>(
 /// # Errors
 /// The rejection to send.
 pub async fn compare<R: Runtime>(map_updater: &MapUpdater<R>, frame: &Frame) -> Response {
-    let question = CompareMaps::from(decode::<CompareMaps>(frame)?);
-    check_whole(map_updater)?;
-    let given = Duration::from_micros(frame.header.timeout_us);
-    Ok(reply(&frame.header, &map_updater.compare(&question, given.min(WATCH_TIMEOUT_MAX)).await))
+    let query = CompareMaps::from(decode::<CompareMaps>(frame)?);
+    check_complete(map_updater)?;
+    let timeout = Duration::from_micros(frame.header.timeout_us);
+    Ok(reply(&frame.header, &map_updater.compare(&query, timeout.min(WATCH_TIMEOUT_MAX)).await))
 }
 
-fn check_whole<R: Runtime>(map_updater: &MapUpdater<R>) -> Result<(), Rejection> {
+fn check_complete<R: Runtime>(map_updater: &MapUpdater<R>) -> Result<(), Rejection> {
     let message = "this metadata server has not loaded all tables yet";
     if map_updater.is_whole() { Ok(()) } else { Err(Rejection::new(RefusalCode::Overloaded, message)) }
 }

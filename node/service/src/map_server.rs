@@ -128,10 +128,10 @@ impl<D: Disk, R: Runtime> MapServer<D, R> {
 
     /// The groups that all cores of this node lead. Any of them may be asked.
     pub(crate) fn led_groups(&self, frame: &Frame) -> Response {
-        let asked = AskLed::from(decode::<AskLed>(frame)?);
+        let request = AskLed::from(decode::<AskLed>(frame)?);
         Ok(reply(
             &frame.header,
-            &self.context.node.led.answer(asked, |mutant| self.context.runtime.mutant_enabled(mutant)),
+            &self.context.node.led.answer(request, |mutant| self.context.runtime.mutant_enabled(mutant)),
         ))
     }
 

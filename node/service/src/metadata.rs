@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval at which nodes are polled, round-robin, for cluster information.
-const ASKED_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval until the first node responds.
 const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Polling interval during shutdown.
@@ -159,11 +159,11 @@ impl<R: Runtime> MetadataService<R> {
             let nodes = self.nodes.all();
             let node = &nodes[turn % nodes.len()];
             turn += 1;
-            let servers = self.ask_node(ShardAddr { node: node.id, shard: ShardId(0) }).await;
+            let servers = self.poll_node(ShardAddr { node: node.id, shard: ShardId(0) }).await;
             servers.into_iter().for_each(|servers| drop(self.servers.replace(servers)));
             self.denials.deliver(self.now_ms(), |events| self.append_audit(AppendAudit { events })).await;
-            let is_told = !self.servers.borrow().is_empty();
-            self.runtime.sleep(if is_told { ASKED_EVERY } else { INITIAL_POLL_INTERVAL }).await;
+            let is_synced = !self.servers.borrow().is_empty();
+            self.runtime.sleep(if is_synced { POLL_INTERVAL } else { INITIAL_POLL_INTERVAL }).await;
         }
     }
 
@@ -185,10 +185,10 @@ impl<R: Runtime> MetadataService<R> {
         None
     }
 
-    async fn ask_node(&self, place: ShardAddr) -> Option<Vec<MetadataServer>> {
+    async fn poll_node(&self, place: ShardAddr) -> Option<Vec<MetadataServer>> {
         self.transport.handshake(place).await.ok()?;
-        let answer = self.transport.call(place, &AskMetadata {}, Kind::MetadataState).await.ok()?;
-        Some(MetadataState::from(decode::<MetadataState>(&answer).ok()?).servers)
+        let reply = self.transport.call(place, &AskMetadata {}, Kind::MetadataState).await.ok()?;
+        Some(MetadataState::from(decode::<MetadataState>(&reply).ok()?).servers)
     }
 
     async fn dispatch(&self, frame: &Frame) -> Response {

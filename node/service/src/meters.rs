@@ -34,11 +34,11 @@ use table_quotas::TableQuotas;
 /// Maximum split requests at a time.
 const SPLIT_REQUESTS_MAX: usize = 16;
 /// Maximum partitions with hot key tracking.
-const NOTED_PARTITIONS_MAX: usize = 32;
+const TRACKED_PARTITIONS_MAX: usize = 32;
 /// Meters processed before yielding the core.
 const METERS_PER_YIELD: usize = 64;
 /// Pause between such batches.
-const TURN_PAUSE: Duration = Duration::from_micros(20);
+const YIELD_PAUSE: Duration = Duration::from_micros(20);
 
 /// A partition with its meter.
 type Metered = (PartitionId, Rc<Meter>);
@@ -59,7 +59,7 @@ pub struct Meters<R> {
     /// The idle partition checked last.
     turn: Cell<PartitionId>,
     /// The partitions with hot key tracking.
-    noted: RefCell<Vec<Metered>>,
+    tracked: RefCell<Vec<Metered>>,
     /// The other cores without headroom.
     busy: RefCell<Vec<ShardAddr>>,
     /// The per-partition limit, in units per second.
@@ -88,8 +88,8 @@ impl Charge {
 
     /// Settles the request's actual cost for this key.
     #[inline]
-    pub fn pay(mut self, key: &[u8], units: Units) {
-        self.meter.pay(self.access, std::mem::take(&mut self.taken), units, key);
+    pub fn settle(mut self, key: &[u8], units: Units) {
+        self.meter.settle(self.access, std::mem::take(&mut self.taken), units, key);
     }
 }
 
@@ -103,7 +103,7 @@ impl Drop for Charge {
 impl<R: Runtime> Meters<R> {
     /// Starts with no meters.
     pub fn new(runtime: R, live: Arc<LiveSettings>, rooms: Arc<NodeHeadroom>, core: usize) -> Meters<R> {
-        let (partitions, awake, asleep, turn, noted, busy, refused, large) = Default::default();
+        let (partitions, awake, asleep, turn, tracked, busy, refused, large) = Default::default();
         let cap = Cell::new(Units::whole(live.partition_units().into()));
         let throttles = Cell::new(live.throttles());
         let natives = TableQuotas::new(runtime.random());
@@ -117,7 +117,7 @@ impl<R: Runtime> Meters<R> {
             awake,
             asleep,
             turn,
-            noted,
+            tracked,
             busy,
             cap,
             throttles,
@@ -144,7 +144,7 @@ impl<R: Runtime> Meters<R> {
             AccessKind::Write => own.max(meter.others.get()),
         });
         let refusal = match meter.take(access, units, room, now_us) {
-            Verdict::Go => return Ok(Charge { meter, access, taken: units }),
+            Verdict::Admit => return Ok(Charge { meter, access, taken: units }),
             Verdict::KeyRange => Throttled::KeyRange,
             Verdict::NoRoom => Throttled::NoRoom,
         };
@@ -163,10 +163,10 @@ impl<R: Runtime> Meters<R> {
     }
 
     /// Charges a write to this key that cannot be throttled.
-    pub fn note_write<D: Disk>(&self, partition: &Partition<D, R>, key: &[u8], units: Units) {
+    pub fn charge_write<D: Disk>(&self, partition: &Partition<D, R>, key: &[u8], units: Units) {
         let (meter, now_us) = self.woken(partition);
         meter.take(AccessKind::Write, Units::ZERO, None, now_us);
-        meter.pay(AccessKind::Write, Units::ZERO, units, key);
+        meter.settle(AccessKind::Write, Units::ZERO, units, key);
     }
 
     /// Wakes a partition's meter and returns it with the current time.
@@ -236,20 +236,20 @@ impl<R: Runtime> Meters<R> {
         self.busy.replace(busy);
         self.cap.set(Units::whole(self.live.partition_units().into()));
         self.throttles.set(self.live.throttles());
-        let (awake, mut led, mut now_us) = (self.awake.take(), Vec::new(), self.watch.look());
+        let (awake, mut led, mut now_us) = (self.awake.take(), Vec::new(), self.watch.refresh());
         for (piece, ids) in awake.chunks(METERS_PER_YIELD).enumerate() {
             if piece > 0 {
-                self.runtime.sleep(TURN_PAUSE).await;
-                now_us = self.watch.look();
+                self.runtime.sleep(YIELD_PAUSE).await;
+                now_us = self.watch.refresh();
             }
-            led.extend(ids.iter().filter_map(|&id| self.look_at(shard, id, now_us)));
+            led.extend(ids.iter().filter_map(|&id| self.tick_meter(shard, id, now_us)));
         }
-        evaluate_keys(&mut self.noted.borrow_mut(), led, self.cap.get(), now_us);
+        evaluate_keys(&mut self.tracked.borrow_mut(), led, self.cap.get(), now_us);
         self.check_dropped(shard, now_us);
     }
 
     /// Ticks an active meter. Returns its hot key tracking weight if the partition is led here and busy enough.
-    fn look_at<D: Disk>(
+    fn tick_meter<D: Disk>(
         &self,
         shard: &Shard<D, R>,
         id: PartitionId,
@@ -263,7 +263,7 @@ impl<R: Runtime> Meters<R> {
         meter.tick(&partition.settings(), self.cap.get(), now_us);
         self.collect_requests(partition.row().table, meter.requests.take());
         meter.others.set(self.peer_headroom(&partition));
-        if meter.is_at_rest() {
+        if meter.is_quiescent() {
             meter.is_awake.set(false);
             self.asleep.borrow_mut().insert(id);
         } else {
@@ -315,8 +315,8 @@ impl<R: Runtime> Meters<R> {
 
     /// The split requests, most urgent first.
     pub fn split_requests(&self) -> Vec<SplitRequest> {
-        let noted = self.noted.borrow();
-        let hot = noted.iter().filter_map(|(partition, meter)| {
+        let tracked = self.tracked.borrow();
+        let hot = tracked.iter().filter_map(|(partition, meter)| {
             let (load, key) = meter.boundary()?;
             let (partition, generation, reason) = (*partition, meter.generation, SplitReason::Traffic);
             Some((load, SplitRequest { partition, generation, key, reason }))
@@ -333,7 +333,7 @@ impl<R: Runtime> Meters<R> {
 
     /// A partition's load, and how it is being handled.
     pub fn heat<D: Disk>(&self, partition: &Partition<D, R>) -> Heat {
-        self.meter(partition, self.watch.look()).heat()
+        self.meter(partition, self.watch.refresh()).heat()
     }
 
     fn meter<D: Disk>(&self, partition: &Partition<D, R>, now_us: u64) -> Rc<Meter> {
@@ -358,15 +358,15 @@ impl<R: Runtime> Meters<R> {
 }
 
 /// Tracks hot keys for the partitions with the highest weights only, since tracking costs memory.
-fn evaluate_keys(noted: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap: Units, now_us: u64) {
-    if led.len() > NOTED_PARTITIONS_MAX {
-        led.select_nth_unstable_by_key(NOTED_PARTITIONS_MAX, |(weight, _)| Reverse(*weight));
-        led.truncate(NOTED_PARTITIONS_MAX);
+fn evaluate_keys(tracked: &mut Vec<Metered>, mut led: Vec<(Units, Metered)>, cap: Units, now_us: u64) {
+    if led.len() > TRACKED_PARTITIONS_MAX {
+        led.select_nth_unstable_by_key(TRACKED_PARTITIONS_MAX, |(weight, _)| Reverse(*weight));
+        led.truncate(TRACKED_PARTITIONS_MAX);
     }
-    let before = std::mem::replace(noted, led.into_iter().map(|(_, metered)| metered).collect());
-    let is_noted = |id: PartitionId| noted.iter().any(|(other, _)| *other == id);
-    before.iter().filter(|(id, _)| !is_noted(*id)).for_each(|(_, meter)| meter.forget_keys());
-    noted.iter().for_each(|(_, meter)| meter.evaluate_keys(cap, now_us));
+    let before = std::mem::replace(tracked, led.into_iter().map(|(_, metered)| metered).collect());
+    let is_tracked = |id: PartitionId| tracked.iter().any(|(other, _)| *other == id);
+    before.iter().filter(|(id, _)| !is_tracked(*id)).for_each(|(_, meter)| meter.forget_keys());
+    tracked.iter().for_each(|(_, meter)| meter.evaluate_keys(cap, now_us));
 }
 
 #[cfg(test)]
@@ -389,7 +389,7 @@ mod tests {
         let partition = partitions.iter().find(|partition| partition.row().id == id).unwrap();
         for count in 0..1000 {
             match meters.begin(partition, AccessKind::Write, UNIT) {
-                Ok(charge) => charge.pay(b"key", UNIT),
+                Ok(charge) => charge.settle(b"key", UNIT),
                 Err(refusal) => return (count, Some(refusal)),
             }
         }
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_takes_no_more_than_it_may_unless_nothing_is_throttled() {
+    fn a_partition_is_capped_unless_throttling_is_off() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let counted = meters(&runtime, false);
@@ -406,28 +406,28 @@ mod tests {
         assert_eq!(flood(&meters, &shard, WHOLE), (100, Some(Throttled::KeyRange)));
         assert_eq!(flood(&meters, &shard, WHOLE).0, 0);
         runtime.pass(&disk, Duration::from_millis(500));
-        meters.watch.look();
+        meters.watch.refresh();
         assert_eq!(flood(&meters, &shard, WHOLE).0, 50);
         assert_eq!((meters.refused(Throttled::KeyRange), meters.refused(Throttled::NoRoom)), (3, 0));
     }
 
     #[test]
-    fn what_was_taken_for_a_request_that_was_not_carried_out_is_given_back() {
+    fn an_unexecuted_request_is_refunded() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
         for _ in 0..10 {
             drop(meters.begin(&whole, AccessKind::Write, Units::whole(60)).unwrap());
         }
-        meters.begin(&whole, AccessKind::Write, UNIT).unwrap().pay(b"key", Units::whole(40));
+        meters.begin(&whole, AccessKind::Write, UNIT).unwrap().settle(b"key", Units::whole(40));
         assert_eq!(flood(&meters, &shard, WHOLE).0, 60);
     }
 
     #[test]
-    fn a_split_is_wished_for_where_it_bisects_the_load() {
+    fn a_split_is_requested_where_it_bisects_the_load() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
-        let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
+        let (meters, parent) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());
         let large = SplitRequest {
             partition: PartitionId(70),
             generation: GENERATION,
@@ -437,7 +437,7 @@ mod tests {
         meters.large.replace(vec![large.clone(); SPLIT_REQUESTS_MAX]);
         for _ in 0..30 {
             for write in 0..90 {
-                meters.begin(&whole, AccessKind::Write, UNIT).unwrap().pay(&[10 + write % 10], UNIT);
+                meters.begin(&parent, AccessKind::Write, UNIT).unwrap().settle(&[10 + write % 10], UNIT);
             }
             runtime.pass(&disk, Duration::from_secs(1));
             runtime.block_on(&disk, meters.tick(&shard, Vec::new()));
@@ -446,38 +446,42 @@ mod tests {
         assert_eq!((split_requests.len(), &split_requests[1]), (SPLIT_REQUESTS_MAX, &large));
         assert_eq!((split_requests[0].partition, split_requests[0].reason), (WHOLE, SplitReason::Traffic));
         assert!((13..=17).contains(&split_requests[0].key[0]), "{split_requests:?}");
-        let heat = meters.heat(&whole);
+        let heat = meters.heat(&parent);
         assert_eq!((heat.remedy, heat.keys.len(), heat.refused_permille), (Remedy::Split, 10, 0));
         assert!((85.0..95.0).contains(&heat.used.writes.as_f64()), "{heat:?}");
     }
 
     #[test]
-    fn keys_are_noted_of_the_partitions_that_take_the_most() {
+    fn hot_keys_are_tracked_for_the_busiest_partitions() {
         let row = PartitionRow::catalogue(Vec::new());
-        let count = NOTED_PARTITIONS_MAX as u64 + 5;
+        let count = TRACKED_PARTITIONS_MAX as u64 + 5;
         let metered = |id| (PartitionId(id), Rc::new(Meter::new(&row, UNIT, Units::ZERO, 0)));
         let (meters, mut kept): (Vec<Metered>, Vec<Metered>) =
             ((0..count).map(metered).collect(), Vec::new());
-        let mut noted = |second: u64, load: &dyn Fn(u64) -> u64| -> Vec<u64> {
+        let mut tracked = |second: u64, load: &dyn Fn(u64) -> u64| -> Vec<u64> {
             for (id, meter) in &meters {
-                meter.pay(AccessKind::Write, Units::ZERO, Units::whole(load(id.0)), b"key");
+                meter.settle(AccessKind::Write, Units::ZERO, Units::whole(load(id.0)), b"key");
                 meter.tick(&PartitionSettings::default(), UNIT, second * 5_000_000);
             }
             let led = meters.iter().filter_map(|one| Some((one.1.weight()?, one.clone()))).collect();
             evaluate_keys(&mut kept, led, UNIT, second * 5_000_000);
             // Only tracked partitions record this key.
-            meters.iter().for_each(|(_, meter)| meter.pay(AccessKind::Write, Units::ZERO, UNIT, b"key"));
-            let is_noted = |(_, meter): &&Metered| !meter.heat().keys.is_empty();
-            meters.iter().filter(is_noted).map(|(id, _)| id.0).collect()
+            meters.iter().for_each(|(_, meter)| meter.settle(AccessKind::Write, Units::ZERO, UNIT, b"key"));
+            let is_tracked = |(_, meter): &&Metered| !meter.heat().keys.is_empty();
+            meters.iter().filter(is_tracked).map(|(id, _)| id.0).collect()
         };
-        assert_eq!(noted(1, &|at| 1000 + 10 * at), (5..count).collect::<Vec<_>>());
-        assert_eq!(noted(2, &|at| 1500 - 10 * at), (5..count).collect::<Vec<_>>(), "they do not take turns");
+        assert_eq!(tracked(1, &|at| 1000 + 10 * at), (5..count).collect::<Vec<_>>());
+        assert_eq!(
+            tracked(2, &|at| 1500 - 10 * at),
+            (5..count).collect::<Vec<_>>(),
+            "they do not take turns"
+        );
         let expected: Vec<u64> = [0].into_iter().chain(6..count).collect();
-        assert_eq!(noted(3, &|at| if at == 0 { 9000 } else { 1000 + 10 * at }), expected);
+        assert_eq!(tracked(3, &|at| if at == 0 { 9000 } else { 1000 + 10 * at }), expected);
     }
 
     #[test]
-    fn children_go_on_from_the_peak_of_the_whole() {
+    fn children_inherit_the_peak_of_their_parent() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let meters = meters(&runtime, true);
@@ -495,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn a_meter_sleeps_while_nothing_is_asked_for_and_what_it_knows_is_kept() {
+    fn an_idle_meter_sleeps_and_keeps_its_state() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = with_partition(&runtime, &disk);
         let (meters, whole) = (meters(&runtime, true), shard.serving(WHOLE, GENERATION).unwrap());

@@ -27,7 +27,7 @@ impl<D: Disk, R: Runtime> QuotaServer<D, R> {
     }
 
     pub(crate) fn take_shares(&self, frame: &Frame) -> Response {
-        let asked = TakeShares::from(decode::<TakeShares>(frame)?);
+        let request = TakeShares::from(decode::<TakeShares>(frame)?);
         let catalogue = self.context.partition(PartitionId::CATALOGUE, CATALOGUE_GENERATION)?;
         let Some(term) = catalogue.term().filter(|_| catalogue.serves()) else {
             return Err(Rejection::Elsewhere(Box::new(catalogue.redirect())));
@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> QuotaServer<D, R> {
                 map_updater.as_ref().and_then(|map_updater| map_updater.read(|map| map.made_ms(told.table)));
             1000 * limited_ms(made_ms, told.version, now_ms)
         };
-        Ok(reply(&frame.header, &global_admission.give(&asked, limited_us, now_us)))
+        Ok(reply(&frame.header, &global_admission.grant(&request, limited_us, now_us)))
     }
 }
 

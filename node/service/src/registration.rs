@@ -31,7 +31,7 @@ pub async fn register<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> Result<(
     let (own, message) = (host.context.identity.place, &message);
     let ask = |place: ShardAddr| async move {
         match place == own {
-            true => register_here(host, message).await,
+            true => register_local(host, message).await,
             false => host.context.transport.ask(place, message).await.map_or(Registration::Silent, read),
         }
     };
@@ -74,7 +74,7 @@ fn awaited<D: Disk, R: Runtime>(host: &ControlHost<D, R>, silent: &[ShardAddr]) 
 }
 
 /// Registers with this shard's own control plane.
-async fn register_here<D: Disk, R: Runtime>(
+async fn register_local<D: Disk, R: Runtime>(
     host: &ControlHost<D, R>,
     message: &RegisterNode,
 ) -> Registration {

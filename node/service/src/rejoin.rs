@@ -8,11 +8,11 @@ use evenkeel_wire::{Kind, decode};
 
 /// Resolves when all of this shard's replicas are intact, except in partitions with no other replica.
 pub async fn rejoin<D: Disk, R: Runtime>(host: &ControlHost<D, R>) {
-    replace_lost(&host.context.runtime, &host.context.shard, || is_seen_to(host)).await;
+    replace_lost(&host.context.runtime, &host.context.shard, || is_handled(host)).await;
 }
 
 /// Whether the catalogue's leader reports all local replicas as intact.
-async fn is_seen_to<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> bool {
+async fn is_handled<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> bool {
     let (own, incarnation) = (host.context.identity.place, host.context.node.incarnation);
     let message = Rejoin { place: own, incarnation };
     for holder in host.context.catalogue() {
@@ -24,11 +24,11 @@ async fn is_seen_to<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> bool {
             }
             control.rejoin(own, incarnation).await.unwrap_or(false)
         } else {
-            let answer = host.context.transport.ask(holder, &message).await;
-            if let Ok(Ok(rejoining)) = answer.as_ref().map(decode::<Rejoining>) {
+            let reply = host.context.transport.ask(holder, &message).await;
+            if let Ok(Ok(rejoining)) = reply.as_ref().map(decode::<Rejoining>) {
                 host.context.shard.set_first_new((&rejoining.first_new).into());
             }
-            answer.is_ok_and(|frame| frame.header.kind == Kind::Done as u16)
+            reply.is_ok_and(|frame| frame.header.kind == Kind::Done as u16)
         };
         if is_done {
             return true;

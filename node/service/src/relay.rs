@@ -117,7 +117,7 @@ impl<R: Runtime> Relay<R> {
 
     /// Takes on a call as its proxy.
     fn accept(self: &Rc<Self>, call: Call) {
-        self.nodes.hear_of(call.address.clone());
+        self.nodes.add_hint(call.address.clone());
         let is_same =
             |known: NodeAddress| known.host == call.address.host && known.port_base == call.address.port_base;
         if !self.nodes.get(call.to.node).is_some_and(is_same) {

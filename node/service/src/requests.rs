@@ -234,7 +234,7 @@ impl RequestCounts {
 
     /// A request for items of this partition has arrived, whether it is here or not.
     #[inline]
-    pub fn items_wanted(&self, partition: PartitionId) {
+    pub fn count_access(&self, partition: PartitionId) {
         if partition != PartitionId::CATALOGUE {
             add(&self.items);
         }

@@ -36,7 +36,7 @@ impl Rejection {
     }
 
     /// Whether the request had no effect and belongs elsewhere.
-    pub fn is_elsewhere(&self) -> bool {
+    pub fn is_redirect(&self) -> bool {
         match self {
             Rejection::Refusal(refusal) => refusal.code == RefusalCode::WrongPartition as u16,
             Rejection::Elsewhere(_) | Rejection::Owner(_) => true,
@@ -107,7 +107,7 @@ impl From<ReadError> for Rejection {
             ReadError::Engine(evenkeel_storage::ReadError::Tree(_)) => RefusalCode::Damaged,
             ReadError::Conflict => RefusalCode::Conflict,
             ReadError::NotCaughtUp | ReadError::NotServing => RefusalCode::Overloaded,
-            ReadError::TooMuch(_) => RefusalCode::Invalid,
+            ReadError::TooLarge(_) => RefusalCode::Invalid,
         };
         Rejection::new(code, error.to_string())
     }
@@ -131,7 +131,7 @@ impl From<WriteError> for Rejection {
             WriteError::NotServing | WriteError::Fenced => RefusalCode::Overloaded,
             WriteError::NotForClients => RefusalCode::Invalid,
             WriteError::Refused(refused) => return refusal_of(refused).into(),
-            WriteError::LacksCopy { .. } => RefusalCode::LogFull,
+            WriteError::LacksReplica { .. } => RefusalCode::LogFull,
             WriteError::Unknown => RefusalCode::Unknown,
             WriteError::Forgotten => RefusalCode::Forgotten,
             WriteError::Log(_) => RefusalCode::Failed,
@@ -204,13 +204,13 @@ impl From<ControlError> for Rejection {
 /// Explains why a replica rejects requests, and how it is handled.
 pub fn damage_message(copy: &BrokenReplica) -> String {
     let BrokenReplica { id, missing, .. } = copy;
-    let goes_on =
+    let continues =
         format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
     match copy.is_only {
-        true => format!("the only replica of partition {id} has lost {missing}; {goes_on}"),
+        true => format!("the only replica of partition {id} has lost {missing}; {continues}"),
         false => format!(
             "this replica of partition {id} has lost {missing} and will be rebuilt from the other replicas. \
-             If there are none, {goes_on}"
+             If there are none, {continues}"
         ),
     }
 }

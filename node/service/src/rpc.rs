@@ -14,7 +14,7 @@ pub use workers::WorkerClient;
 
 #[cfg(test)]
 mod tests {
-    use crate::transport::ask_in_turn;
+    use crate::transport::try_in_turn;
     use evenkeel_model::ShardAddr;
 
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
@@ -24,24 +24,24 @@ mod tests {
     #[test]
     fn requests_follow_leader_hints_and_try_no_shard_twice() {
         let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
-        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
-        let ask = |at: ShardAddr| {
-            asked.borrow_mut().push(at.node.0);
-            let answer = match at.node.0 {
+        let (runtime, targets) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let send = |at: ShardAddr| {
+            targets.borrow_mut().push(at.node.0);
+            let reply = match at.node.0 {
                 2 => Err(Some(place(7))),
                 7 => Err(Some(place(2))),
                 3 => Ok("an answer"),
                 _ => Err(None),
             };
-            async move { answer }
+            async move { reply }
         };
         let first = |nodes: &[u32]| {
-            let asking = ask_in_turn(nodes.iter().map(|&node| place(node)), ask);
-            runtime.block_on(&MemoryDisk::automatic(), asking)
+            let call = try_in_turn(nodes.iter().map(|&node| place(node)), send);
+            runtime.block_on(&MemoryDisk::automatic(), call)
         };
         assert_eq!(first(&[1, 2, 3, 5]), Some((place(3), "an answer")));
-        assert_eq!(asked.take(), [1, 2, 7, 3]);
+        assert_eq!(targets.take(), [1, 2, 7, 3]);
         assert_eq!(first(&[5, 1, 5]), None);
-        assert_eq!(asked.take(), [5, 1]);
+        assert_eq!(targets.take(), [5, 1]);
     }
 }

@@ -175,7 +175,7 @@ impl Session {
     pub(crate) fn negotiate(&self, own: ClusterId, frame: &Frame) -> Result<u16, Rejection> {
         let hello = decode::<Hello>(frame)?;
         let mismatch = |message: String| Rejection::new(RefusalCode::Mismatch, message);
-        hello.cluster.iter().try_for_each(|asked| check_cluster(own, asked.0.into()))?;
+        hello.cluster.iter().try_for_each(|wanted| check_cluster(own, wanted.0.into()))?;
         let (lowest, highest) = (u16::from(hello.version_min), u16::from(hello.version_max));
         let version =
             common_version(versions(), lowest..=highest).inspect(|version| self.version.set(*version));
@@ -184,13 +184,13 @@ impl Session {
 }
 
 /// Rejects a request for another cluster.
-pub(crate) fn check_cluster(own: ClusterId, asked: u128) -> Result<(), Rejection> {
-    if asked == own.0 {
+pub(crate) fn check_cluster(own: ClusterId, wanted: u128) -> Result<(), Rejection> {
+    if wanted == own.0 {
         return Ok(());
     }
     Err(Rejection::new(
         RefusalCode::Mismatch,
-        format!("this server belongs to cluster {own}, not to {asked:032x}"),
+        format!("this server belongs to cluster {own}, not to {wanted:032x}"),
     ))
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// About the fastest that a partition grows. Sizes are checked before it can double.
 const GROWTH_BYTES_PER_SECOND: u64 = 128 << 20;
 /// Longest interval between checks of sizes. The key that halves a large partition costs some reads of its tree.
-const SIZES_EVERY: Duration = Duration::from_secs(60);
+const SIZES_INTERVAL: Duration = Duration::from_secs(60);
 /// Sizes checked before yielding the core: a few microseconds of work.
 const SIZES_AT_ONCE: usize = 64;
 /// Pause between such batches. Ten thousand partitions take less than a second.
@@ -23,16 +23,16 @@ const SIZES_PAUSE: Duration = Duration::from_millis(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// An unchanged set of requests is sent in each of this many rounds; most obstacles have cleared by then. While some
 /// are being granted, the others are merely queued.
-const OFTEN_TURNS: u32 = 60;
+const EAGER_ROUNDS: u32 = 60;
 /// After that it is sent every N rounds, because the catalogue's leader reads all tables to decide.
-const SELDOM_TURNS: u32 = 10;
+const BACKOFF_ROUNDS: u32 = 10;
 
 /// The last set of split requests.
 #[derive(Default)]
 struct LastRequest {
     partitions: BTreeSet<PartitionId>,
     /// Rounds for which it has not changed.
-    turns: u32,
+    rounds: u32,
 }
 
 impl LastRequest {
@@ -40,22 +40,22 @@ impl LastRequest {
     fn is_due(&mut self, requests: &[SplitRequest]) -> bool {
         let partitions: BTreeSet<PartitionId> =
             requests.iter().map(|split_request| split_request.partition).collect();
-        self.turns = if partitions == self.partitions { self.turns.saturating_add(1) } else { 0 };
+        self.rounds = if partitions == self.partitions { self.rounds.saturating_add(1) } else { 0 };
         self.partitions = partitions;
-        !requests.is_empty() && (self.turns < OFTEN_TURNS || self.turns.is_multiple_of(SELDOM_TURNS))
+        !requests.is_empty() && (self.rounds < EAGER_ROUNDS || self.rounds.is_multiple_of(BACKOFF_ROUNDS))
     }
 }
 
 /// Sends split requests to the catalogue's leader until dropped.
 pub async fn request_splits<D: Disk, R: Runtime>(admission: &Admission<D, R>) {
-    let (mut leader, mut said) = (None, LastRequest::default());
+    let (mut leader, mut last_sent) = (None, LastRequest::default());
     loop {
         until_phase(&admission.context.runtime, REPORT_INTERVAL, REPORTS_PHASE).await;
         let requests = admission.meters.split_requests();
-        if said.is_due(&requests) {
+        if last_sent.is_due(&requests) {
             let message = ShardWishes { place: admission.context.identity.place, requests };
             // Lost requests are resent.
-            let _ = admission.context.ask_leader(&mut leader, &message, Kind::Done).await;
+            let _ = admission.context.call_leader(&mut leader, &message, Kind::Done).await;
         }
     }
 }
@@ -65,10 +65,10 @@ pub async fn check_sizes<D: Disk, R: Runtime>(admission: &Admission<D, R>) {
     loop {
         let bytes_max = admission.context.node.settings.partition_bytes_max();
         let doubles_in = Duration::from_secs(bytes_max / GROWTH_BYTES_PER_SECOND);
-        admission.context.runtime.sleep(doubles_in.clamp(REPORT_INTERVAL, SIZES_EVERY)).await;
+        admission.context.runtime.sleep(doubles_in.clamp(REPORT_INTERVAL, SIZES_INTERVAL)).await;
         let (mut large, mut turn) = (Vec::new(), None);
         loop {
-            let next = admission.context.shard.led_in_turn(turn, SIZES_AT_ONCE);
+            let next = admission.context.shard.led_after(turn, SIZES_AT_ONCE);
             turn = next.last().filter(|_| next.len() == SIZES_AT_ONCE).map(|last| last.row().id);
             for partition in next {
                 large.extend(split_request_of(&partition, bytes_max).await);
@@ -112,9 +112,10 @@ mod tests {
             key: Vec::new(),
             reason: SplitReason::Traffic,
         };
-        let mut said = LastRequest::default();
-        let mut times =
-            |turns: u32, requests: &[SplitRequest]| (0..turns).filter(|_| said.is_due(requests)).count();
+        let mut last_sent = LastRequest::default();
+        let mut times = |rounds: u32, requests: &[SplitRequest]| {
+            (0..rounds).filter(|_| last_sent.is_due(requests)).count()
+        };
         assert_eq!((times(60, &[split_request(1)]), times(100, &[split_request(1)])), (60, 10));
         assert_eq!(times(5, &[split_request(2), split_request(1)]), 5, "there is another one");
         assert_eq!(times(100, &[split_request(1), split_request(2)]), 60, "they are the same in any order");

@@ -114,7 +114,7 @@ pub fn accept_welcome(frame: &Frame, place: ShardAddr, nodes: &Nodes) -> Result<
     if found != place {
         return Err(format!("its address is used by {found}"));
     }
-    welcome.nodes.iter().for_each(|node| nodes.hear_of(node.into()));
+    welcome.nodes.iter().for_each(|node| nodes.add_hint(node.into()));
     welcome.catalogue.iter().for_each(|holder| nodes.record_holder(holder.into()));
     Ok(())
 }
@@ -148,18 +148,18 @@ pub(crate) fn seal(Frame { header, body }: &Frame, request_id: u64) -> Vec<u8> {
 
 /// Tries shards in turn and returns the first that succeeds, with its response. A leader hint in an error is tried
 /// next.
-pub async fn ask_in_turn<T, Asking: Future<Output = Result<T, Option<ShardAddr>>>>(
+pub async fn try_in_turn<T, Fut: Future<Output = Result<T, Option<ShardAddr>>>>(
     places: impl IntoIterator<Item = ShardAddr>,
-    ask: impl Fn(ShardAddr) -> Asking,
+    ask: impl Fn(ShardAddr) -> Fut,
 ) -> Option<(ShardAddr, T)> {
-    let (mut next, mut asked) = (VecDeque::from_iter(places), Vec::new());
+    let (mut next, mut request) = (VecDeque::from_iter(places), Vec::new());
     while let Some(place) = next.pop_front() {
-        if asked.contains(&place) {
+        if request.contains(&place) {
             continue;
         }
-        asked.push(place);
+        request.push(place);
         match ask(place).await {
-            Ok(answer) => return Some((place, answer)),
+            Ok(reply) => return Some((place, reply)),
             Err(leader) => leader.into_iter().for_each(|leader| next.push_front(leader)),
         }
     }

@@ -283,7 +283,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         released.into_iter().for_each(|segment| log.unpin_when_durable(frame, segment));
         let durable = log.commits.wait(frame);
         drop((log, partitions));
-        self.inner.schedule.wake_upkeep();
+        self.inner.schedule.wake_flusher();
         Ok(durable)
     }
 
@@ -324,8 +324,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let refusals = *self.inner.state.refusals.borrow();
         let space = self.inner.state.pages.used();
         EngineStatistics {
-            table_bytes: partitions.bytes(),
-            table_items: partitions.items(),
+            memtable_bytes: partitions.bytes(),
+            memtable_items: partitions.items(),
             pending_bytes: partitions.pending_bytes(),
             table_bytes_max: partitions.bytes_max(),
             recent_bytes: partitions.recent_bytes(),

@@ -41,14 +41,14 @@ impl History {
             newest.last = frame - 1;
         }
         if self.0.len() == RUNS_MAX {
-            self.forget_one();
+            self.evict_one();
         }
         self.0.push(Run { id, first: frame, last: frame });
     }
 
     /// Evicts the shortest run in the older half, the oldest on a tie, so that a crash loop's short runs do not
     /// displace long ones. The newer half is kept, since any of those may be the last that a peer saw.
-    fn forget_one(&mut self) {
+    fn evict_one(&mut self) {
         let older = &self.0[..RUNS_MAX / 2];
         let shortest = older.iter().enumerate().min_by_key(|(_, run)| run.last - run.first);
         if let Some((at, _)) = shortest {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_holds_what_its_runs_wrote_and_nothing_of_a_later_copy() {
+    fn history_covers_its_own_runs_but_not_those_of_a_later_copy() {
         let known = LogEnd { run: 8, frame: 9 };
         let whole = history(&[(7, 1), (7, 2), (8, 3), (8, 9), (9, 10)]);
         assert!(whole.holds(known) && whole.holds(LogEnd { run: 7, frame: 2 }));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_after_each_start_makes_nothing_be_forgotten() {
+    fn a_crash_loop_does_not_evict_long_runs() {
         let mut history = history(&[(7, 1), (8, 100)]);
         (1000..3000).for_each(|run| history.pass(run, 2 * run));
         assert!(history.holds(LogEnd { run: 7, frame: 99 }) && history.holds(LogEnd { run: 8, frame: 1999 }));

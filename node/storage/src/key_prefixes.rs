@@ -34,9 +34,9 @@ impl KeyPrefixes {
     pub(crate) fn around(&self, key: &[u8], count: usize) -> Range<usize> {
         let head = head_of(key);
         let before = self.heads.partition_point(|other| *other < head);
-        let not_behind = before + self.heads[before..].iter().take_while(|other| **other == head).count();
+        let not_after = before + self.heads[before..].iter().take_while(|other| **other == head).count();
         let first = if before == 0 { 0 } else { (before - 1) * self.stride + 1 };
-        first..(not_behind * self.stride).min(count).max(first)
+        first..(not_after * self.stride).min(count).max(first)
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
         }
 
         #[test]
-        fn a_key_belongs_where_its_heads_say(
+        fn prefixes_bound_the_position_of_a_key(
             keys in prop::collection::btree_set(prop::collection::vec(0u8..3, 0..12), 0..40),
             key in prop::collection::vec(0u8..3, 0..12),
             heads_max in 0usize..50,

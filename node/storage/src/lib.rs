@@ -52,4 +52,4 @@ pub use wal::frame::{
     COMPACT_CHANGES_FROM, FEATURES_FROM, FRAME_VERSION as LOG_VERSION, FRAME_VERSION_MIN as LOG_VERSION_MIN,
     PACKED_ROWS_FROM, SPLITS_FROM,
 };
-pub use wal::{Durable, Gap, WalConfig, refuse_later, split::read_split};
+pub use wal::{Durable, Gap, WalConfig, reject_newer, split::read_split};

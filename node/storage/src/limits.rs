@@ -67,13 +67,13 @@ pub const FIRST_PAGE_FILE_BYTES: u64 = 512 * 1024;
 /// Maximum blocks per manifest piece.
 pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
 /// 1/N of both the memtable and WAL budgets is reserved for partitions within their share.
-pub const KEPT_PART: u64 = 8;
+pub const RESERVED_PART: u64 = 8;
 /// Heavy writers wait when less than 1/N of the memtable budget is available to them.
 pub const PACED_PART: u64 = 32;
 /// A partition with pending entries waits while all such entries exceed 1/N of the memtable budget.
 pub const PENDING_MEMORY_PART: u64 = 4;
 /// Backoff before flushing a partition again after an unreadable page.
-pub const STUCK_AGAIN_NS: u64 = 10 * 1_000_000_000;
+pub const FLUSH_RETRY_NS: u64 = 10 * 1_000_000_000;
 /// Polling interval while an install waits for a flush.
 pub const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum interval between the starts of two scrub rounds.
@@ -83,7 +83,7 @@ pub const SCRUB_PAUSED_POLL_NS: u64 = 1_000_000_000;
 /// The shortest sleep of a scrub. It reads in bursts, because waking a core costs more than checking a page.
 pub const SCRUB_SLEEP_NS_MIN: u64 = 1_000_000_000 / 16;
 /// Approximate time for which a scrub pins pages that flushes release.
-pub const SCRUB_STRETCH_NS: u64 = 1_000_000_000;
+pub const SCRUB_PIN_NS: u64 = 1_000_000_000;
 /// Interval at which a running scrub saves its position.
 pub const SCRUB_SAVE_NS: u64 = 5_000_000_000;
 /// Longest wait for saving it when the engine closes.
@@ -92,7 +92,7 @@ pub const SCRUB_SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 pub const SCRUB_READ_BYTES: usize = 64 * 1024;
 /// Read buffer size for a tailing reader that is at least twice this far behind. A read's CPU cost hardly depends on
 /// its size.
-pub const FOLLOW_READ_BYTES: usize = 1024 * 1024;
+pub const TAIL_READ_BYTES: usize = 1024 * 1024;
 /// Interval between the steps of a key rotation.
 pub const ROTATION_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of leaves that one step rewrites.

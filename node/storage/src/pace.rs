@@ -30,14 +30,14 @@ pub(crate) fn due(budget: u64) -> u64 {
 }
 
 /// The usage above which flushes run at full speed and the remaining budget is released as they progress.
-pub(crate) fn hurried(budget: u64) -> u64 {
+pub(crate) fn urgent(budget: u64) -> u64 {
     budget - budget / 4
 }
 
 /// Flush urgency for this budget.
 pub(crate) fn pressure(used: u64, budget: u64) -> f64 {
-    let (due, hurried) = (due(budget), hurried(budget));
-    used.saturating_sub(due) as f64 / (hurried - due).max(1) as f64
+    let (due, urgent) = (due(budget), urgent(budget));
+    used.saturating_sub(due) as f64 / (urgent - due).max(1) as f64
 }
 
 /// Current urgency of background work, from 0 (none) to 1 (full speed).
@@ -59,7 +59,7 @@ impl<D: Disk, R: Runtime> Pacer<D, R> {
 
     /// Yields or pauses if the slice is used up. Call it often: no other task runs between calls.
     pub(crate) async fn yield_if_due(&self) {
-        self.disk.pass_on();
+        self.disk.submit_reads();
         let runtime = &self.runtime;
         let worked_ns = runtime.now_ns().saturating_sub(self.since_ns.get());
         if worked_ns >= BURST_NS {

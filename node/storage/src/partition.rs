@@ -64,14 +64,14 @@ impl Partition {
         Partition {
             tail: Tail::behind(base, checkpoint.log.frame),
             standing,
-            found: RecoveredState::behind_checkpoint(state, checkpoint.is_damaged),
+            found: RecoveredState::after_checkpoint(state, checkpoint.is_damaged),
             content: Content::of(checkpoint),
         }
     }
 
     /// The partition of a row with a spill, before that is loaded.
     pub(crate) fn from_spill(row: ManifestRow) -> Self {
-        let found = RecoveredState::behind_checkpoint(None, !row.is_intact_spill());
+        let found = RecoveredState::after_checkpoint(None, !row.is_intact_spill());
         Partition { found, ..Partition::from_checkpoint(row, None) }
     }
 
@@ -80,13 +80,13 @@ impl Partition {
         if row.is_spill() {
             self.standing.isolation = Isolation::Spilled;
         }
-        self.content.merged(frozen, row, mark);
+        self.content.flushed(frozen, row, mark);
     }
 
     /// Drops the entries that are not applied from memory.
-    pub(crate) fn forget_pending(&mut self) {
+    pub(crate) fn clear_pending(&mut self) {
         self.tail.truncate(self.tail.applied().slot);
-        self.charge_again();
+        self.recharge();
     }
 
     /// Splits this partition at `key`. The children continue after `end`, its last entry, which is applied; `frame`
@@ -119,8 +119,8 @@ impl Partition {
     }
 
     /// Whether a flush may start: none is running or blocked, and the partition is not sealed.
-    pub(crate) fn may_be_merged(&self) -> bool {
-        !self.content.is_merging() && !self.standing.is_sealed()
+    pub(crate) fn can_flush(&self) -> bool {
+        !self.content.is_flushing() && !self.standing.is_sealed()
     }
 
     /// The manifest row for a flush of the applied state, without tree and caller state. `current` is the earliest
@@ -138,8 +138,8 @@ impl Partition {
             timestamp: self.standing.last_timestamp(),
             checksum: applied.checksum,
             log: LogPosition {
-                segment: self.tail.needed_behind_applied(current),
-                frame: self.tail.frame_behind_applied(newest),
+                segment: self.tail.segment_after_applied(current),
+                frame: self.tail.frame_after_applied(newest),
             },
             root: None,
             is_damaged: self.found.missing().is_some(),
@@ -156,7 +156,7 @@ impl Partition {
     pub(crate) fn append(&mut self, entry: &mut Entry, checksum: u128, at: RecordLocation) {
         if entry.slot <= self.tail.end().slot {
             self.tail.truncate(Slot(entry.slot.0 - 1));
-            self.charge_again();
+            self.recharge();
         }
         // A member that accepts an entry promises its ballot. A checkpoint must know that ballot when the record is
         // gone.
@@ -166,8 +166,8 @@ impl Partition {
     }
 
     /// Recounts the pending entries.
-    fn charge_again(&mut self) {
-        self.content.forget_pending();
+    fn recharge(&mut self) {
+        self.content.clear_pending();
         self.tail.pending().for_each(|(entry, ..)| self.content.charge(entry));
     }
 
@@ -193,7 +193,7 @@ impl Partition {
         self.tail.begin(base, frame);
         self.standing.note(Ballot::default(), timestamp);
         self.content.replace(tree);
-        self.charge_again();
+        self.recharge();
     }
 
     /// Marks everything up to `slot` as accepted under `ballot`.
@@ -250,7 +250,7 @@ impl Partition {
         let mut found = std::mem::take(&mut self.found);
         let upto = slot.min(self.tail.end().slot).max(self.tail.applied().slot);
         self.apply(upto, |entry| {
-            found.keep_for_owner(entry, notes_ns);
+            found.keep_metadata(entry, notes_ns);
             ControlFlow::Continue(())
         });
         self.found = found;
@@ -264,24 +264,24 @@ impl Partition {
 
     /// Hands the partition to a new replica at the last applied entry, discarding later entries and all promises.
     /// Retention for other replicas is reset.
-    pub(crate) fn hand_on(&mut self, meta: &[u8]) {
-        self.tail.hold_behind(None);
-        self.forget_pending();
-        self.standing.hand_on(meta);
+    pub(crate) fn hand_over(&mut self, meta: &[u8]) {
+        self.tail.retain_after(None);
+        self.clear_pending();
+        self.standing.hand_over(meta);
     }
 
     /// Records a WAL gap ending at this frame.
-    pub(crate) fn doubt(&mut self, last_lost: u64) {
+    pub(crate) fn note_gap(&mut self, last_lost: u64) {
         let checkpoint = self.content.checkpoint();
-        let is_written_down_since = checkpoint.is_some_and(|checkpoint| checkpoint.log.frame > last_lost);
-        if !is_written_down_since {
+        let is_flushed_since = checkpoint.is_some_and(|checkpoint| checkpoint.log.frame > last_lost);
+        if !is_flushed_since {
             self.found.miss_end();
         }
     }
 
     /// An entry chains to the known log, proving that nothing before it is missing.
-    pub(crate) fn vouch(&mut self) {
-        self.found.vouch();
+    pub(crate) fn mark_intact(&mut self) {
+        self.found.mark_intact();
     }
 
     /// Resumes at an entry that does not chain to the known log. Applies all earlier entries, since no later one will
@@ -295,7 +295,7 @@ impl Partition {
         self.replay_chosen(before, notes_ns);
         self.found.miss(self.tail.applied().slot.next().min(before), before);
         self.tail.begin(Position { slot: before, checksum: 0 }, at.frame);
-        self.charge_again();
+        self.recharge();
         self.append(&mut entry, checksum, at);
     }
 
@@ -310,7 +310,7 @@ impl Partition {
 
     /// The partition's recovery result.
     pub(crate) fn recovered(&mut self, id: PartitionId) -> RecoveredPartition {
-        let (begun, lasting, noted) = self.found.take_for_owner();
+        let (begun, lasting, noted) = self.found.take_metadata();
         let pending = self.tail.pending();
         RecoveredPartition {
             id,

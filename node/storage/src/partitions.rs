@@ -1,4 +1,4 @@
-//! A shard's partitions: their totals, WAL replay (`replay`), and parents awaiting a physical split (`uncut`). This
+//! A shard's partitions: their totals, WAL replay (`replay`), and parents awaiting a physical split (`unsplit`). This
 //! module is unaware of frames, files and tasks.
 
 mod replay;
@@ -15,9 +15,9 @@ use crate::{
     error::{Refused, SharedResource},
     history::History,
     limits::{
-        KEPT_PART, RECENT_PART, REMEMBERED_PART, WAITING_BYTES_MAX, WAITING_PART, WAITING_TOGETHER_PART,
+        RECENT_PART, REMEMBERED_PART, RESERVED_PART, WAITING_BYTES_MAX, WAITING_PART, WAITING_TOGETHER_PART,
     },
-    pace::hurried,
+    pace::urgent,
     partition::{Partition, PartitionStatus, Stage, cost},
     space::{Manifest, ManifestRow},
     wal::recovery::RecordLocation,
@@ -44,10 +44,10 @@ pub(crate) struct Partitions {
     changed_rows: BTreeSet<PartitionId>,
     budget: u64,
     /// The space-freeing flush in progress, if any.
-    merging: Option<Rc<Progress>>,
+    flushing: Option<Rc<Progress>>,
     notes_ns: u64,
     /// Parents awaiting a physical split, by incarnation.
-    uncut: BTreeMap<u64, SplitParent>,
+    unsplit: BTreeMap<u64, SplitParent>,
     /// Partitions with missing WAL records. A drop record must follow.
     orphans: FxHashMap<PartitionId, Orphan>,
     /// The WAL being replayed has gaps, so missing records mean a corrupt partition.
@@ -70,7 +70,7 @@ pub(crate) struct Progress {
     /// Total memtable bytes when the flush started.
     from_bytes: Cell<u64>,
     /// Items flushed so far, and in total.
-    merged: Cell<u64>,
+    flushed: Cell<u64>,
     items: u64,
 }
 
@@ -82,16 +82,16 @@ impl Progress {
 
     /// Counts one flushed item.
     pub(crate) fn pass(&self) {
-        self.merged.set(self.merged.get() + 1);
+        self.flushed.set(self.flushed.get() + 1);
     }
 
     /// The current memtable limit, which rises to `most`. A quarter of the headroom at the start of the flush is
     /// available immediately, the rest as it progresses.
     fn room(&self, budget: u64, most: u64) -> u64 {
         let from = self.from_bytes.get().min(most);
-        let (items, merged) = (self.items.max(1), self.merged.get().min(self.items));
-        let now = from + (most - from) * (items + 3 * merged) / (4 * items);
-        now.max(hurried(budget)).min(most)
+        let (items, flushed) = (self.items.max(1), self.flushed.get().min(self.items));
+        let now = from + (most - from) * (items + 3 * flushed) / (4 * items);
+        now.max(urgent(budget)).min(most)
     }
 }
 
@@ -127,9 +127,9 @@ impl Partitions {
             sealed: Vec::new(),
             changed_rows: BTreeSet::new(),
             budget,
-            merging: None,
+            flushing: None,
             notes_ns,
-            uncut: BTreeMap::new(),
+            unsplit: BTreeMap::new(),
             orphans: FxHashMap::default(),
             is_salvage: false,
             may_lack_replicas: false,
@@ -169,8 +169,8 @@ impl Partitions {
 
     /// Flushable bytes and the budget left for them. Log replica entries cannot use the reserve, so they weigh more:
     /// flushes must be due before any write is rejected.
-    pub(crate) fn mergeable_bytes(&self) -> (u64, u64) {
-        let taken = self.totals.waiting_bytes + self.totals.waiting_bytes / (KEPT_PART - 1);
+    pub(crate) fn flushable_bytes(&self) -> (u64, u64) {
+        let taken = self.totals.waiting_bytes + self.totals.waiting_bytes / (RESERVED_PART - 1);
         (self.totals.bytes - self.totals.waiting_bytes, self.bytes_max().saturating_sub(taken))
     }
 
@@ -213,12 +213,12 @@ impl Partitions {
     /// Records the start of a space-freeing flush.
     pub(crate) fn begin_progress(&mut self, progress: &Rc<Progress>) {
         progress.from_bytes.set(self.totals.bytes);
-        self.merging = Some(Rc::clone(progress));
+        self.flushing = Some(Rc::clone(progress));
     }
 
     /// Records the end of that flush.
     pub(crate) fn end_progress(&mut self, progress: &Rc<Progress>) {
-        self.merging.take_if(|merging| Rc::ptr_eq(merging, progress));
+        self.flushing.take_if(|flushing| Rc::ptr_eq(flushing, progress));
     }
 
     /// Checks that `operations` fit the memtable budget. Pure deletes always fit. The last part of the budget is
@@ -259,13 +259,13 @@ impl Partitions {
     fn unreserved_bytes(&self) -> u64 {
         let max = self.bytes_max();
         let unreserved = max - self.kept(max);
-        self.merging.as_ref().map_or(unreserved, |merging| merging.room(max, unreserved))
+        self.flushing.as_ref().map_or(unreserved, |flushing| flushing.room(max, unreserved))
     }
 
     /// Whether a write of about `bytes` should wait for a flush that is due or running.
     #[inline]
     pub(crate) fn awaits_flush(&self, id: PartitionId, bytes: u64, is_heavy: bool) -> bool {
-        let (used, budget) = self.mergeable_bytes();
+        let (used, budget) = self.flushable_bytes();
         if used <= crate::pace::due(budget) {
             return false;
         }
@@ -295,7 +295,7 @@ impl Partitions {
     pub(crate) fn waiting_max(&self, log_max: u64) -> u64 {
         let (most, memory) = (WAITING_BYTES_MAX.min(log_max / WAITING_PART), self.bytes_max());
         let least = memory.min(log_max);
-        let together = if self.totals.bytes > hurried(memory) { least } else { log_max };
+        let together = if self.totals.bytes > urgent(memory) { least } else { log_max };
         let is_much = self.totals.waiting_bytes > together / WAITING_TOGETHER_PART;
         if is_much { most.min(self.share(least)) } else { most }
     }
@@ -303,17 +303,17 @@ impl Partitions {
     /// The part of a budget reserved for partitions that use no more than their share; 0 if there is only one
     /// partition.
     fn kept(&self, budget: u64) -> u64 {
-        if self.map.len() > 1 { budget / KEPT_PART } else { 0 }
+        if self.map.len() > 1 { budget / RESERVED_PART } else { 0 }
     }
 
     /// Each partition's guaranteed share of a budget.
     fn share(&self, budget: u64) -> u64 {
-        budget / KEPT_PART / self.map.len().max(1) as u64
+        budget / RESERVED_PART / self.map.len().max(1) as u64
     }
 
     pub(crate) fn insert(&mut self, id: PartitionId, mut partition: Partition) {
         self.lives += 1;
-        partition.standing.set_life(self.lives);
+        partition.standing.set_incarnation(self.lives);
         self.totals.change(id, Account::default(), Account::of(&partition));
         self.changed_rows.insert(id);
         let before = self.map.insert(id, Box::new(partition));
@@ -357,34 +357,36 @@ impl Partitions {
             self.leave(whole, id, frame);
         }
         self.lives += 1;
-        let life = self.lives;
+        let incarnation = self.lives;
         self.sealed.push(id);
         self.counted(id, |partition| {
-            partition.standing.set_life(life);
+            partition.standing.set_incarnation(incarnation);
             partition.standing.set_stage(Stage::Sealed);
-            partition.content.begin_merge();
+            partition.content.begin_flush();
             change(partition);
         });
-        life
+        incarnation
     }
 
     /// Whether this incarnation is still waiting for a checkpoint commit.
-    pub(crate) fn is_sealed(&self, id: PartitionId, life: u64) -> bool {
-        let is_it = |standing: &PartitionStatus| standing.life() == life && standing.is_sealed();
+    pub(crate) fn is_sealed(&self, id: PartitionId, incarnation: u64) -> bool {
+        let is_it =
+            |standing: &PartitionStatus| standing.incarnation() == incarnation && standing.is_sealed();
         self.get(id).is_some_and(|partition| is_it(&partition.standing))
     }
 
     /// Whether a flush may start: none is running or blocked, the partition is not sealed, and recovery needs no
     /// earlier partition with its id.
-    pub(crate) fn may_be_merged(&self, id: PartitionId) -> bool {
-        self.get(id).is_some_and(Partition::may_be_merged) && !self.is_uncut(id)
+    pub(crate) fn can_flush(&self, id: PartitionId) -> bool {
+        self.get(id).is_some_and(Partition::can_flush) && !self.is_split_pending(id)
     }
 
     /// Marks the partition with this checkpoint as corrupt, in future checkpoints too.
     pub(crate) fn mark_damaged(&mut self, row: &ManifestRow) -> bool {
         self.changed_rows.insert(row.id);
         let partition = self.map.get_mut(&row.id).filter(|partition| partition.found.missing().is_some());
-        partition.is_some_and(|partition| partition.content.mark_damaged(row)) || self.mark_uncut_damaged(row)
+        partition.is_some_and(|partition| partition.content.mark_damaged(row))
+            || self.mark_parent_damaged(row)
     }
 
     /// Records that a checkpoint includes these incarnations, which must be sorted.
@@ -394,7 +396,7 @@ impl Partitions {
             let Some(partition) = map.get_mut(id).filter(|one| one.standing.is_sealed()) else {
                 return false;
             };
-            let is_listed = lives.binary_search(&partition.standing.life()).is_ok();
+            let is_listed = lives.binary_search(&partition.standing.incarnation()).is_ok();
             if is_listed {
                 partition.standing.set_stage(Stage::Recorded);
             }
@@ -426,10 +428,10 @@ impl Partitions {
         assert!(self.changed_rows.is_empty(), "the other rows are from the same moment");
         let sealed = self.sealed.iter().filter_map(|&id| self.get(id));
         let listed = sealed.filter(|partition| partition.content.checkpoint().is_some());
-        let mut lives: Vec<u64> = listed.map(|partition| partition.standing.life()).collect();
+        let mut lives: Vec<u64> = listed.map(|partition| partition.standing.incarnation()).collect();
         lives.sort_unstable();
         let mut partitions: Vec<_> =
-            self.uncut.values().filter_map(|whole| whole.checkpoint().cloned()).collect();
+            self.unsplit.values().filter_map(|whole| whole.checkpoint().cloned()).collect();
         partitions.sort_by_key(|checkpoint| checkpoint.id);
         let (history, memo) = (self.history.clone(), self.memo.clone());
         let manifest = Manifest {
@@ -446,7 +448,7 @@ impl Partitions {
     /// All rows whose pages are not released, including those of split parents and dropped partitions.
     pub(crate) fn rows(&self) -> impl Iterator<Item = &ManifestRow> {
         let present = self.iter().filter_map(|partition| partition.content.checkpoint());
-        let parents = self.uncut.values().filter_map(SplitParent::checkpoint);
+        let parents = self.unsplit.values().filter_map(SplitParent::checkpoint);
         present.chain(parents).chain(self.gone.iter().filter_map(|gone| gone.unreleased.as_ref()))
     }
 
@@ -462,18 +464,18 @@ impl Partitions {
     }
 
     /// The partitions after `last` whose flush may free memory or WAL space, by id.
-    pub(crate) fn mergeable(
+    pub(crate) fn flushable(
         &self,
         last: Option<PartitionId>,
     ) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.totals.mergeable.range((from, Bound::Unbounded)).filter_map(|&id| Some((id, self.get(id)?)))
+        self.totals.flushable.range((from, Bound::Unbounded)).filter_map(|&id| Some((id, self.get(id)?)))
     }
 
     /// The next partition with a tree after `last`, by id; the first if `last` is `None`.
     pub(crate) fn tree_after(&self, last: Option<PartitionId>) -> Option<PartitionId> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
-        self.totals.planted.range((from, Bound::Unbounded)).next().copied()
+        self.totals.with_tree.range((from, Bound::Unbounded)).next().copied()
     }
 
     /// Modifies an existing partition and updates the totals. Evicts cached applied entries if memory is then short.
@@ -505,11 +507,11 @@ impl Partitions {
     }
 
     /// Drops index entries for WAL frames before this one.
-    pub(crate) fn forget_trails(&mut self, frame: u64) {
-        while self.totals.trails.first().is_some_and(|&(first, _)| first <= frame)
-            && let Some((_, id)) = self.totals.trails.pop_first()
+    pub(crate) fn trim_indexes(&mut self, frame: u64) {
+        while self.totals.indexed.first().is_some_and(|&(first, _)| first <= frame)
+            && let Some((_, id)) = self.totals.indexed.pop_first()
         {
-            self.count(id, |partition| partition.tail.forget_trail(frame));
+            self.count(id, |partition| partition.tail.trim_index(frame));
         }
     }
 
@@ -534,7 +536,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_comes_as_a_merge_goes_on_and_never_more_than_there_is() {
+    fn the_memtable_limit_rises_with_flush_progress_up_to_the_budget() {
         let progress = Progress::of(100);
         progress.from_bytes.set(800);
         let mut rooms = Vec::new();
@@ -557,8 +559,8 @@ mod tests {
         partitions.begin_progress(&one);
         partitions.begin_progress(&other);
         partitions.end_progress(&one);
-        assert!(partitions.merging.is_some());
+        assert!(partitions.flushing.is_some());
         partitions.end_progress(&other);
-        assert!(partitions.merging.is_none());
+        assert!(partitions.flushing.is_none());
     }
 }

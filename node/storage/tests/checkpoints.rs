@@ -12,7 +12,7 @@ use evenkeel_storage::CheckpointError;
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 #[test]
-fn a_checkpoint_lets_the_log_go_round_and_is_found_again() {
+fn a_checkpoint_recycles_the_wal_and_is_recovered() {
     let (runtime, disk, engine) = started_with(config());
     let mut model = std::collections::BTreeMap::new();
     for slot in 1..=400u64 {
@@ -44,23 +44,23 @@ fn a_checkpoint_lets_the_log_go_round_and_is_found_again() {
 }
 
 #[test]
-fn promises_alone_have_merges_made_before_the_log_is_full() {
+fn promises_alone_trigger_flushes_before_the_wal_is_full() {
     let (runtime, disk, engine) = started_with(short_log());
-    let (owner, is_told) = (engine.clone(), Rc::new(Cell::new(false)));
-    let told = Rc::clone(&is_told);
+    let (owner, is_reported) = (engine.clone(), Rc::new(Cell::new(false)));
+    let reported = Rc::clone(&is_reported);
     runtime.spawn(async move {
         owner.schedule().checkpoints_due().await;
-        told.set(true);
+        reported.set(true);
     });
     for round in 1..=22 {
-        assert!(round > 8 || !is_told.get(), "the log is nearly empty");
+        assert!(round > 8 || !is_reported.get(), "the log is nearly empty");
         runtime.block_on(&disk, engine.promise(P1, Ballot { round, replica: 1 }).unwrap()).unwrap();
     }
-    assert!(is_told.get(), "{:?}", engine.statistics());
+    assert!(is_reported.get(), "{:?}", engine.statistics());
 }
 
 #[test]
-fn no_checkpoint_is_due_that_could_let_nothing_go() {
+fn no_checkpoint_is_due_if_it_would_release_nothing() {
     let mut config = config();
     config.wal.wal_bytes_max = 8 * config.wal.segment_bytes;
     let (runtime, disk, engine) = started_with(config);
@@ -85,7 +85,7 @@ fn comes_back(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
 }
 
 #[test]
-fn a_merge_of_a_partition_that_went_and_came_back_is_of_no_use() {
+fn a_flush_is_discarded_if_its_partition_was_recreated() {
     let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
@@ -96,7 +96,7 @@ fn a_merge_of_a_partition_that_went_and_came_back_is_of_no_use() {
 }
 
 #[test]
-fn a_checkpoint_of_what_a_partition_was_lets_nothing_go_of_what_it_is() {
+fn a_checkpoint_of_an_old_incarnation_releases_nothing_of_the_new_one() {
     let (runtime, disk, engine) = started_with(short_log());
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"old")).unwrap()).unwrap();

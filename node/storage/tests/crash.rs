@@ -192,14 +192,14 @@ fn record_adopting(
             });
         }
         runtime.run_ready();
-        let flying = disk.in_flight();
+        let inflight = disk.in_flight();
         // Sometimes the later of two frames completes first.
-        if flying.len() == 2 && (cover || index + 1 < rounds.len()) {
+        if inflight.len() == 2 && (cover || index + 1 < rounds.len()) {
             if index % 3 == 0 {
-                disk.complete(flying[1]);
+                disk.complete(inflight[1]);
                 runtime.run_ready();
             }
-            disk.complete(flying[0]);
+            disk.complete(inflight[0]);
             runtime.run_ready();
         }
     }
@@ -232,11 +232,11 @@ fn first_run(cover: bool) -> Recording {
 fn second_run(cover: bool) -> Recording {
     let first = first_run(false);
     let end = first.end();
-    let flying = first.in_flight(end);
-    assert_eq!(flying.len(), 2);
+    let inflight = first.in_flight(end);
+    assert_eq!(inflight.len(), 2);
     let mut base = first.at(end);
-    write(&mut base, flying[0], 0..SECTOR_BYTES);
-    write(&mut base, flying[1], 0..flying[1].bytes.len());
+    write(&mut base, inflight[0], 0..SECTOR_BYTES);
+    write(&mut base, inflight[1], 0..inflight[1].bytes.len());
     record(base, first.script, ROUNDS, cover)
 }
 
@@ -253,14 +253,14 @@ fn check_every_cut(recording: &Recording) -> (u64, u64) {
     for time in 0..=recording.end() {
         let whole = recording.at(time);
         let acknowledged = recording.acknowledged(time);
-        let flying = recording.in_flight(time);
-        let first = flying.first().map_or_else(Vec::new, |append| tears(append));
-        let second = flying.get(1).map_or_else(Vec::new, |append| tears(append));
-        assert!(flying.len() <= 2);
+        let inflight = recording.in_flight(time);
+        let first = inflight.first().map_or_else(Vec::new, |append| tears(append));
+        let second = inflight.get(1).map_or_else(Vec::new, |append| tears(append));
+        assert!(inflight.len() <= 2);
         for one in first.iter().map(Some).chain(first.is_empty().then_some(None)) {
             for other in second.iter().map(Some).chain(second.is_empty().then_some(None)) {
                 let mut files = whole.clone();
-                for (append, part) in flying.iter().zip([one, other].into_iter().flatten()) {
+                for (append, part) in inflight.iter().zip([one, other].into_iter().flatten()) {
                     write(&mut files, append, part.clone());
                 }
                 let result = recording.check(&disk_of(&files), &acknowledged);
@@ -447,9 +447,9 @@ fn a_recovery_that_is_cut_short_again_and_again_changes_nothing() {
     let recording = second_run(false);
     let end = recording.end();
     let mut files = recording.at(end);
-    let flying = recording.in_flight(end);
-    write(&mut files, flying[0], 0..SECTOR_BYTES);
-    write(&mut files, flying[1], 0..flying[1].bytes.len());
+    let inflight = recording.in_flight(end);
+    write(&mut files, inflight[0], 0..SECTOR_BYTES);
+    write(&mut files, inflight[1], 0..inflight[1].bytes.len());
     let acknowledged = recording.acknowledged(end);
     let mut expected = None;
     for attempt in 0..12 {
@@ -474,7 +474,7 @@ fn a_recovery_that_is_cut_short_again_and_again_changes_nothing() {
 }
 
 #[test]
-fn a_process_that_is_killed_leaves_nothing_that_a_later_power_cut_takes_back() {
+fn data_recovered_after_a_kill_survives_a_later_power_cut() {
     let first = first_run(false);
     let disk = disk_of(&first.at(0));
     // Runs the script again on a disk whose last writes are only cached when the process is killed.
@@ -497,7 +497,7 @@ fn a_process_that_is_killed_leaves_nothing_that_a_later_power_cut_takes_back() {
 }
 
 #[test]
-fn a_frame_that_was_put_over_the_one_it_covers_is_no_end_of_the_log() {
+fn a_frame_misdirected_onto_the_one_it_covers_is_not_a_torn_tail() {
     let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "k", b"v")).unwrap()).unwrap();
     runtime.pass(&disk, Duration::from_millis(12));
@@ -552,7 +552,7 @@ fn a_wal_stays_readable_by_older_releases_until_it_is_upgraded() {
 }
 
 #[test]
-fn whenever_the_power_fails_while_the_version_changes_all_is_there_in_one_of_both() {
+fn a_power_cut_during_a_version_upgrade_loses_nothing() {
     let first = first_run(true);
     let base = of_the_earliest_version(&first.at(u64::MAX));
     for adopts_in in [0, 2] {
@@ -576,7 +576,7 @@ fn whenever_the_power_fails_while_the_version_changes_all_is_there_in_one_of_bot
 fn an_encrypted_wal_survives_every_cut_and_tear() {
     encrypted(every_cut_and_every_tear_of_a_run_behind_a_cut_keeps_all_that_was_acknowledged);
     encrypted(a_recovery_that_is_cut_short_again_and_again_changes_nothing);
-    encrypted(a_process_that_is_killed_leaves_nothing_that_a_later_power_cut_takes_back);
+    encrypted(data_recovered_after_a_kill_survives_a_later_power_cut);
 }
 
 #[test]
@@ -584,5 +584,5 @@ fn damage_to_an_encrypted_wal_is_never_a_key_error() {
     encrypted(every_flipped_byte_of_a_covered_frame_is_reported_and_no_other_loses_anything);
     encrypted(a_missing_segment_is_reported);
     encrypted(a_segment_that_is_there_twice_is_reported);
-    encrypted(a_frame_that_was_put_over_the_one_it_covers_is_no_end_of_the_log);
+    encrypted(a_frame_misdirected_onto_the_one_it_covers_is_not_a_torn_tail);
 }

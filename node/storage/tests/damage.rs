@@ -76,7 +76,7 @@ fn reads_flushes_and_scrubs_each_find_damage_and_report_it_once() {
 }
 
 #[test]
-fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() {
+fn installing_a_snapshot_repairs_a_partition_and_its_log_continues() {
     for written_meanwhile in [0, 1, 20] {
         let (runtime, disk, engine) = corrupt();
         let pinned = engine.reader().pin(P1).unwrap();
@@ -125,5 +125,5 @@ fn content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it() 
 #[test]
 fn encrypted_pages_are_found_damaged_and_repaired() {
     encrypted(reads_flushes_and_scrubs_each_find_damage_and_report_it_once);
-    encrypted(content_in_its_place_makes_a_partition_whole_and_the_log_goes_on_behind_it);
+    encrypted(installing_a_snapshot_repairs_a_partition_and_its_log_continues);
 }

@@ -49,7 +49,7 @@ fn operations_of_one_entry_are_applied_in_order() {
     runtime.block_on(&disk, engine.append_next(P1, entry(1, operations)).unwrap()).unwrap();
     engine.apply_to(P1, Slot(1));
     assert_eq!(items(&runtime, &disk, &engine, P1), [(b"k".to_vec(), b"22".to_vec())]);
-    assert_eq!(engine.statistics().table_bytes, 32 + 32 + MEMTABLE_ITEM_OVERHEAD_BYTES);
+    assert_eq!(engine.statistics().memtable_bytes, 32 + 32 + MEMTABLE_ITEM_OVERHEAD_BYTES);
 }
 
 #[test]

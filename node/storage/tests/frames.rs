@@ -47,13 +47,13 @@ fn two_frames_are_in_flight_and_acknowledged_in_order() {
         append_counted(&runtime, &engine, slot, 100, &done);
         runtime.run_ready();
     }
-    let flying = disk.in_flight();
-    assert_eq!(flying.len(), 2, "the third waits");
-    disk.complete(flying[1]);
+    let inflight = disk.in_flight();
+    assert_eq!(inflight.len(), 2, "the third waits");
+    disk.complete(inflight[1]);
     runtime.run_ready();
     assert_eq!(done.get(), 0, "frame N+1 is durable before N");
     assert_eq!(disk.in_flight().len(), 1, "nothing leaves before N is durable");
-    disk.complete(flying[0]);
+    disk.complete(inflight[0]);
     runtime.run_ready();
     assert_eq!(done.get(), 2);
     assert_eq!(disk.in_flight().len(), 1);
@@ -84,7 +84,7 @@ fn a_log_set_to_one_write_in_flight_keeps_to_it() {
 }
 
 #[test]
-fn beside_a_frame_with_several_records_only_one_that_is_worth_a_write_leaves() {
+fn a_second_write_beside_a_batched_frame_needs_a_minimum_size() {
     let mut config = config();
     config.wal.gathered_bytes_min = 4000;
     let (runtime, disk, engine) = started_with(config);
@@ -141,7 +141,7 @@ fn beyond_the_queue_appends_are_refused_as_busy_and_change_nothing() {
 }
 
 #[test]
-fn entries_that_come_together_do_not_make_the_queue_longer_without_end() {
+fn batched_entries_keep_the_queue_bounded() {
     let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     let append = |entry: Entry| {
@@ -170,11 +170,11 @@ fn entries_that_come_together_do_not_make_the_queue_longer_without_end() {
 }
 
 #[test]
-fn a_new_file_is_made_in_a_hurry_only_if_records_wait_for_it() {
+fn segment_creation_is_unpaced_only_if_records_wait() {
     let (runtime, disk, engine) = started_with(config());
     runtime.run_ready();
     disk.set_automatic(false);
-    disk.hold_everything();
+    disk.hold_all();
     let mut slot = 0;
     while engine.statistics().frames_queued == 0 {
         assert_eq!(disk.hurried(), None, "so far the log has room");
@@ -196,13 +196,13 @@ fn a_new_file_is_made_in_a_hurry_only_if_records_wait_for_it() {
 }
 
 #[test]
-fn a_failed_write_stops_the_log_for_all_that_wait_and_all_that_come() {
+fn a_failed_write_fails_all_pending_and_later_appends() {
     let (runtime, disk, engine) = started_with(config());
     disk.set_automatic(false);
     let waiting: Vec<_> =
         (1..=3).map(|slot| engine.append_next(P1, put(slot, "k", &[1; 6000])).unwrap()).collect();
     runtime.run_ready();
-    disk.break_down();
+    disk.fail_writes();
     for durable in waiting {
         assert!(matches!(runtime.block_on(&disk, durable), Err(WalFailed::Disk(_))));
     }

@@ -49,17 +49,17 @@ fn the_memtable_budget_counts_what_is_in_flight_and_admits_what_frees() {
     let left = max - 20 - 1004 - 256 + 1024;
     assert_eq!(append("b", Some(200)), full(left));
     engine.apply_to(P1, Slot(slot));
-    assert_eq!(engine.statistics().table_bytes, left);
+    assert_eq!(engine.statistics().memtable_bytes, left);
     assert_eq!(engine.statistics().pending_bytes, 0);
     assert_eq!(engine.statistics().refused_memtable_full, 5);
     runtime.block_on(&disk, engine.drop_partition(P1, G1)).unwrap();
-    assert_eq!(engine.statistics().table_bytes, 0);
+    assert_eq!(engine.statistics().memtable_bytes, 0);
     let statistics = {
         let disk = disk.cut_power(|_, _, _| false);
         let (engine, _) = open(&TestRuntime::new(2), &disk, config()).unwrap();
         engine.statistics()
     };
-    assert_eq!((statistics.table_bytes, statistics.partitions), (0, 0));
+    assert_eq!((statistics.memtable_bytes, statistics.partitions), (0, 0));
 }
 
 #[test]
@@ -70,18 +70,18 @@ fn recovery_counts_table_bytes_as_they_were() {
         let entry = if slot % 5 == 0 { delete(slot, &key) } else { put(slot, &key, &vec![1; slot as usize]) };
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
     }
-    let bytes = engine.statistics().table_bytes;
+    let bytes = engine.statistics().memtable_bytes;
     engine.apply_to(P1, Slot(50));
-    assert_eq!(engine.statistics().table_bytes, bytes);
+    assert_eq!(engine.statistics().memtable_bytes, bytes);
     let disk = disk.cut_power(|_, _, _| false);
     let (engine, _) = open(&TestRuntime::new(2), &disk, config()).unwrap();
-    assert_eq!(engine.statistics().table_bytes, bytes);
+    assert_eq!(engine.statistics().memtable_bytes, bytes);
     engine.apply_to(P1, Slot(50));
-    assert_eq!(engine.statistics().table_bytes, bytes);
+    assert_eq!(engine.statistics().memtable_bytes, bytes);
 }
 
 #[test]
-fn a_full_log_refuses_until_a_partition_is_dropped_and_then_goes_round() {
+fn a_full_wal_rejects_appends_until_a_partition_is_dropped() {
     let (runtime, disk, engine) = empty_engine(short_log());
     for round in 1..=20u32 {
         runtime.block_on(&disk, engine.create_partition(P1, Generation(round), b"m")).unwrap();
@@ -109,7 +109,7 @@ fn a_full_log_refuses_until_a_partition_is_dropped_and_then_goes_round() {
 }
 
 #[test]
-fn a_log_full_to_its_last_record_goes_round_once_a_checkpoint_lets_it() {
+fn a_completely_full_wal_is_recycled_after_a_checkpoint() {
     let (runtime, disk, engine) = started_with(short_log());
     let mut slot = 0;
     while let Ok(durable) = engine.append_next(P1, put(slot + 1, "k", &[1; 3000])) {
@@ -177,7 +177,7 @@ fn too_many_pending_entries_pause_only_busy_leaders() {
 }
 
 #[test]
-fn on_a_log_full_to_its_last_record_the_partition_that_keeps_it_full_can_be_dropped() {
+fn the_partition_that_pins_a_full_wal_can_be_dropped() {
     let (runtime, disk, engine) = started_with(short_log());
     fill(&runtime, &disk, &engine, 0);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"m")).unwrap();
@@ -198,7 +198,7 @@ fn on_a_log_full_to_its_last_record_the_partition_that_keeps_it_full_can_be_drop
 }
 
 #[test]
-fn a_full_disk_takes_deletions_and_starts_and_all_else_once_there_is_room() {
+fn a_full_disk_allows_only_deletes_and_restarts_until_space_returns() {
     let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.append_next(P1, put(1, "a", b"1")).unwrap()).unwrap();
     runtime.pass(&disk, Duration::from_millis(1));
@@ -239,7 +239,7 @@ fn a_full_disk_takes_deletions_and_starts_and_all_else_once_there_is_room() {
 }
 
 #[test]
-fn on_a_full_disk_the_log_goes_round_in_the_files_that_are_there() {
+fn on_a_full_disk_the_wal_recycles_existing_files() {
     let (runtime, disk, engine) = started_with(config());
     let (mut slot, mut rounds) = (0, 0);
     while slot < 30 {

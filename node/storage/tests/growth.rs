@@ -10,7 +10,7 @@ const ENTRIES: u64 = 40;
 const ITEMS_PER_ENTRY: u64 = 10;
 
 #[test]
-fn merges_write_where_others_have_given_up_pages_even_if_their_owner_does_not_checkpoint() {
+fn flushes_reuse_released_pages_without_an_explicit_commit() {
     let (runtime, disk, engine) = started_with(config());
     let mut slot = 0;
     let mut once = 0;

@@ -90,7 +90,7 @@ fn run(seed: u64, mutants: &'static [Mutant]) -> u64 {
         }
         for _ in 0..random.below(6) {
             shard.runtime.run_ready();
-            shard.runtime.move_on(&shard.disk);
+            shard.runtime.step(&shard.disk);
         }
         disk = shard.disk.power_off();
         shard.runtime.stop();

@@ -48,7 +48,7 @@ async fn load(engine: TestEngine, items: Items) -> Result<(), LoadError> {
 }
 
 #[test]
-fn a_crash_while_it_is_loaded_leaves_nothing_and_behind_it_all() {
+fn a_load_is_atomic_across_crashes() {
     let (mut absent, mut present) = (0, 0);
     let seeds = seeds(SEEDS);
     for seed in seeds.clone() {
@@ -60,11 +60,11 @@ fn a_crash_while_it_is_loaded_leaves_nothing_and_behind_it_all() {
         runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
         let items_loaded = content(&mut random);
         let outcome = Rc::new(RefCell::new(None));
-        let (told, loading) = (Rc::clone(&outcome), load(engine.clone(), items_loaded.clone()));
-        runtime.spawn(async move { *told.borrow_mut() = Some(loading.await) });
+        let (reported, loading) = (Rc::clone(&outcome), load(engine.clone(), items_loaded.clone()));
+        runtime.spawn(async move { *reported.borrow_mut() = Some(loading.await) });
         for _ in 0..random.below(50) {
             runtime.run_ready();
-            runtime.move_on(&disk);
+            runtime.step(&disk);
         }
         let done = outcome.borrow().clone();
         assert!(done.is_none() || done == Some(Ok(())), "{done:?}");

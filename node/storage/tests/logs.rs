@@ -5,7 +5,7 @@
 use crate::common::*;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{MemberKind, PartitionId, Slot, Timestamp};
-use evenkeel_storage::{Counts, EngineConfig, Entry, Position, RecoveredPartition, limits::KEPT_PART};
+use evenkeel_storage::{Counts, EngineConfig, Entry, Position, RecoveredPartition, limits::RESERVED_PART};
 use std::{ops::RangeInclusive, time::Duration};
 
 fn started(config: EngineConfig, kind: MemberKind) -> (TestRuntime, MemoryDisk, TestEngine) {
@@ -20,7 +20,7 @@ fn accept(engine: &TestEngine, slot: u64, bytes: usize) {
     drop(engine.append_next(P1, Entry { chosen: engine.applied(P1).slot, ..entry }).unwrap());
 }
 
-fn write_down(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
+fn flush_all(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
     flush_and_commit(runtime, disk, engine, P1, b"state");
     runtime.pass(disk, Duration::from_millis(50));
 }
@@ -33,13 +33,13 @@ fn slots(found: &RecoveredPartition) -> Vec<u64> {
 fn entries_wait_until_they_are_applied_and_leave_no_content() {
     let (runtime, disk, engine) = started(config(), MemberKind::Log);
     (1..=5).for_each(|slot| accept(&engine, slot, 100));
-    assert!(engine.statistics().table_bytes > 5 * 100, "they take memory");
-    assert_eq!(engine.waiting(P1).0, engine.statistics().table_bytes, "what small entries take is memory");
+    assert!(engine.statistics().memtable_bytes > 5 * 100, "they take memory");
+    assert_eq!(engine.waiting(P1).0, engine.statistics().memtable_bytes, "what small entries take is memory");
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((found.applied.slot, slots(&found)), (Slot(0), vec![1, 2, 3, 4, 5]));
 
     engine.apply_to(P1, Slot(3));
-    write_down(&runtime, &disk, &engine);
+    flush_all(&runtime, &disk, &engine);
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((found.applied.slot, found.begun.as_deref()), (Slot(3), Some(&b"state"[..])));
     assert_eq!(slots(&found), [4, 5]);
@@ -50,9 +50,9 @@ fn entries_wait_until_they_are_applied_and_leave_no_content() {
     assert_eq!(slots(&found), [5, 6], "the last entry says what was let go");
 
     engine.apply_to(P1, Slot(6));
-    write_down(&runtime, &disk, &engine);
+    flush_all(&runtime, &disk, &engine);
     let statistics = engine.statistics();
-    assert_eq!((statistics.table_bytes, statistics.table_items, statistics.pending_bytes), (0, 0, 0));
+    assert_eq!((statistics.memtable_bytes, statistics.memtable_items, statistics.pending_bytes), (0, 0, 0));
     assert_eq!((engine.counts(P1), items(&runtime, &disk, &engine, P1)), (Counts::default(), Vec::new()));
 }
 
@@ -72,7 +72,7 @@ fn logs_that_begin_at_the_same_time_share_a_frame() {
     assert!(frames <= 3, "{frames} frames, with empty ones that cover others");
 
     // A checkpointed log replica restarts in a new frame and is still recovered.
-    write_down(&runtime, &disk, &engine);
+    flush_all(&runtime, &disk, &engine);
     drop(engine.begin(P1, base, Timestamp(7), b"state").unwrap());
     runtime.block_on(&disk, engine.close()).unwrap();
     drop(engine);
@@ -84,7 +84,7 @@ fn logs_that_begin_at_the_same_time_share_a_frame() {
 }
 
 #[test]
-fn the_log_goes_round_although_entries_wait() {
+fn the_wal_is_recycled_despite_pending_entries() {
     let mut config = config();
     config.wal.wal_bytes_max = 16 * config.wal.segment_bytes;
     let (runtime, disk, engine) = started(config.clone(), MemberKind::Log);
@@ -97,7 +97,7 @@ fn the_log_goes_round_although_entries_wait() {
         if slot % 5 == 0 {
             engine.apply_to(P2, Slot(slot));
             runtime.block_on(&disk, engine.trees().checkpoint(P2, b"")).unwrap();
-            write_down(&runtime, &disk, &engine);
+            flush_all(&runtime, &disk, &engine);
         }
     }
     assert!(engine.statistics().segments_recycled > 16);
@@ -106,30 +106,30 @@ fn the_log_goes_round_although_entries_wait() {
 }
 
 #[test]
-fn a_log_that_others_need_is_kept_although_the_tree_has_it() {
+fn a_log_needed_by_followers_is_retained_after_a_flush() {
     let (runtime, disk, engine) = started(config(), MemberKind::Storage);
     for slot in 1..=20 {
         accept(&engine, slot, 4096);
         runtime.pass(&disk, Duration::from_millis(1));
     }
     engine.apply_to(P1, Slot(20));
-    engine.hold_behind(P1, Some(Slot(5)));
-    write_down(&runtime, &disk, &engine);
+    engine.retain_after(P1, Some(Slot(5)));
+    flush_all(&runtime, &disk, &engine);
     assert!(engine.statistics().segments_live > 3, "{:?}", engine.statistics());
     let read = runtime.block_on(&disk, engine.wal().read_back(P1, Slot(5), u64::MAX)).unwrap();
     assert_eq!(read.entries[0].0.slot, Slot(6));
 
-    engine.hold_behind(P1, None);
-    write_down(&runtime, &disk, &engine);
+    engine.retain_after(P1, None);
+    flush_all(&runtime, &disk, &engine);
     assert!(engine.statistics().segments_live < 3, "{:?}", engine.statistics());
 }
 
 #[test]
-fn a_log_that_others_need_gives_way_once_merges_are_due() {
+fn a_log_needed_by_followers_is_released_once_flushes_are_due() {
     let mut config = config();
     config.wal.wal_bytes_max = 16 * config.wal.segment_bytes;
     let (runtime, disk, engine) = started(config, MemberKind::Storage);
-    engine.hold_behind(P1, Some(Slot(0)));
+    engine.retain_after(P1, Some(Slot(0)));
     let mut slot = 0;
     while engine.statistics().segments_live < 10 {
         slot += 1;
@@ -137,17 +137,17 @@ fn a_log_that_others_need_gives_way_once_merges_are_due() {
         runtime.pass(&disk, Duration::from_millis(1));
     }
     engine.apply_to(P1, Slot(slot));
-    write_down(&runtime, &disk, &engine);
+    flush_all(&runtime, &disk, &engine);
     assert!(engine.statistics().segments_live < 3, "{:?}", engine.statistics());
 }
 
 #[test]
-fn no_merge_is_due_for_memory_that_only_others_can_free() {
+fn no_flush_is_due_for_memory_held_by_log_replicas() {
     let config = EngineConfig { table_bytes_max: 1 << 20, ..config() };
     let (runtime, disk, engine) = started(config, MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
     let mut slot = 0;
-    while engine.statistics().table_bytes < 600 << 10 {
+    while engine.statistics().memtable_bytes < 600 << 10 {
         slot += 1;
         accept(&engine, slot, 3800);
         runtime.pass(&disk, Duration::from_millis(1));
@@ -164,7 +164,7 @@ fn no_merge_is_due_for_memory_that_only_others_can_free() {
 }
 
 #[test]
-fn logs_that_wait_together_leave_room_to_write_them_once_more() {
+fn log_replicas_leave_wal_space_to_rewrite_their_entries() {
     let mut config = config();
     config.wal.wal_bytes_max = 16 * config.wal.segment_bytes;
     let (runtime, disk, engine) = started(config, MemberKind::Log);
@@ -181,13 +181,13 @@ fn logs_that_wait_together_leave_room_to_write_them_once_more() {
 }
 
 #[test]
-fn logs_that_hold_little_together_have_room_although_tables_have_filled_the_memory() {
+fn small_log_replicas_accept_entries_when_memtables_are_full() {
     let config = EngineConfig { table_bytes_max: 256 << 10, ..config() };
     let (runtime, disk, engine) = started(config, MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
     let alone = engine.waiting(P1).1;
     let mut slot = 0;
-    while engine.statistics().table_bytes < 200 << 10 {
+    while engine.statistics().memtable_bytes < 200 << 10 {
         slot += 1;
         drop(engine.append_next(P2, put(slot, &format!("k{slot}"), &[7; 3800])).unwrap());
         runtime.pass(&disk, Duration::from_millis(1));
@@ -200,13 +200,13 @@ fn logs_that_hold_little_together_have_room_although_tables_have_filled_the_memo
         engine.waiting(P1)
     };
     let (held, most) = hold(1..=5);
-    assert!(most == alone && held > (256 << 10) / KEPT_PART / 2, "more than a share: {held} of {most}");
+    assert!(most == alone && held > (256 << 10) / RESERVED_PART / 2, "more than a share: {held} of {most}");
     let (held, most) = hold(6..=20);
     assert!(held > 64 << 10 && most < alone / 4, "a quarter of the memory is enough: {held} of {most}");
 }
 
 #[test]
-fn a_log_takes_what_was_let_in_when_no_memory_is_left_and_others_still_have_their_share() {
+fn a_log_replica_accepts_admitted_entries_and_others_keep_their_share() {
     let config = EngineConfig { table_bytes_max: 64 << 10, ..config() };
     let (runtime, disk, engine) = started(config, MemberKind::Log);
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"busy")).unwrap();
@@ -215,7 +215,7 @@ fn a_log_takes_what_was_let_in_when_no_memory_is_left_and_others_still_have_thei
         runtime.pass(&disk, Duration::from_millis(1));
     }
     let statistics = engine.statistics();
-    assert!(statistics.table_bytes > statistics.table_bytes_max, "{statistics:?}");
+    assert!(statistics.memtable_bytes > statistics.table_bytes_max, "{statistics:?}");
     drop(engine.append_next(P2, put(1, "k", b"v")).unwrap());
     engine.apply_to(P2, Slot(1));
     assert!(is_due(&engine), "only a flush can free more space for it");

@@ -72,7 +72,7 @@ fn a_page_is_read_back_after_a_flush_and_its_blocks_are_kept_by_a_checkpoint() {
     });
     let disk = disk.cut_power(|_, _, _| false);
     let (runtime, pages, opened) = open(&disk, config()).unwrap();
-    assert_eq!((opened.sequence, opened.copies_healed), (1, 0));
+    assert_eq!((opened.sequence, opened.copies_repaired), (1, 0));
     assert_eq!(pages.used().used_blocks, 104 + pages.manifest_blocks());
     let read = runtime.block_on(&disk, pages.read_from_device(large)).unwrap();
     assert_eq!(read[..], page(3, 101));

@@ -115,11 +115,11 @@ fn a_quarantined_partition_survives_three_times_the_wal_and_is_released_unchange
     assert_eq!((before.0.pending.len(), before.0.promised.round, before.0.lasting.len()), (2, 9, 5));
     for _ in 0..2 {
         shard = shard.spilled();
-        assert_eq!(shard.engine.statistics().table_bytes, 0);
+        assert_eq!(shard.engine.statistics().memtable_bytes, 0);
         shard.cycle_wal();
         shard.flush(&[P1, P2]);
         shard = shard.restart(&[P1]);
-        assert_eq!((shard.due.len(), shard.engine.statistics().table_bytes), (0, 0));
+        assert_eq!((shard.due.len(), shard.engine.statistics().memtable_bytes), (0, 0));
         shard = shard.restart(&[]);
         assert!(shard.state(P1) == before);
         shard.run(shard.engine.until_written()).unwrap();
@@ -142,7 +142,7 @@ fn a_power_cut_at_any_step_of_a_spill_or_a_release_loses_nothing() {
             let (before, items) = shard.state(P1);
             let shard = if is_release { shard.spilled().restart(&[]) } else { shard.restart(&[P1]) };
             shard.disk.set_automatic(false);
-            shard.disk.hold_everything();
+            shard.disk.hold_all();
             let engine = shard.engine.clone();
             shard.runtime.spawn(async move {
                 engine.trees().checkpoint(P1, b"state").await.unwrap();
@@ -189,7 +189,7 @@ fn the_child_of_a_split_is_quarantined_without_its_sibling() {
     let shard = shard.restart(&[]);
     let [left, right] = ids.map(|id| shard.state(id));
     let shard = shard.restart(&ids[1..]);
-    assert_eq!(shard.engine.trees().uncut().len(), 1);
+    assert_eq!(shard.engine.trees().unsplit().len(), 1);
     shard.run(shard.engine.trees().cut(P1, &[Rc::default(), Rc::default()])).unwrap();
     shard.cycle_wal();
     let shard = shard.restart(&[]);

@@ -148,7 +148,7 @@ fn what_is_read_back_is_what_was_chosen() {
 
 #[test]
 #[should_panic(expected = "not the chosen entry")]
-fn that_a_rival_is_read_back_is_noticed() {
+fn reading_back_an_overwritten_entry_is_detected() {
     for seed in 0..20 {
         run(seed, &[RIVAL_READ_BACK]);
     }

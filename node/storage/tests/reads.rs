@@ -97,7 +97,7 @@ fn a_point_read_is_one_device_read_once_inner_pages_are_in_memory_and_shared_if_
     }
     while found.get() < 20 {
         runtime.run_ready();
-        runtime.move_on(&disk);
+        runtime.step(&disk);
     }
     assert_eq!(reads() - before, 1);
     assert!(engine.pages().cache_counts().shared_reads >= 19);
@@ -185,7 +185,7 @@ fn a_scan_that_goes_on_finds_its_next_leaves_and_its_first_page_reads_none_of_th
 }
 
 #[test]
-fn items_of_the_largest_size_go_through_log_table_and_tree() {
+fn largest_items_pass_through_wal_memtable_and_tree() {
     let mut config = config();
     config.wal.segment_bytes = SEGMENT_BYTES_MIN;
     config.wal.wal_bytes_max = 8 * SEGMENT_BYTES_MIN;

@@ -31,7 +31,7 @@ fn keys(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) -> Vec<St
 }
 
 #[test]
-fn an_entry_that_takes_a_slot_anew_drops_what_stood_there_and_behind() {
+fn overwriting_a_slot_truncates_the_log_from_there() {
     let (runtime, disk, engine) = started_with(config());
     for slot in 1..=4 {
         accept(&engine, accepted(1, 0, put(slot, &format!("k{slot}"), b"old")));
@@ -41,21 +41,21 @@ fn an_entry_that_takes_a_slot_anew_drops_what_stood_there_and_behind() {
     let newest = |key: &[u8]| runtime.block_on(&disk, engine.reader().newest(P1, key)).unwrap();
     assert_eq!(newest(b"k3").image.as_deref(), Some(&b"new"[..]));
     assert_eq!(newest(b"k4").image, None, "what was dropped is not pending any more");
-    let bytes = engine.statistics().table_bytes;
+    let bytes = engine.statistics().memtable_bytes;
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
     assert_eq!((found.last_slot, found.applied.slot, found.promised), (Slot(3), Slot(1), ballot(2)));
     let pending: Vec<(u64, u64)> =
         found.pending.iter().map(|(entry, _)| (entry.slot.0, entry.ballot.round)).collect();
     assert_eq!(pending, [(2, 2), (3, 2)], "accepting an entry accepts all before it");
     assert_eq!(keys(&runtime, &disk, &engine), ["k1=old"], "only what is known to be chosen is applied");
-    assert_eq!(engine.statistics().table_bytes, bytes);
+    assert_eq!(engine.statistics().memtable_bytes, bytes);
     engine.apply_to(P1, Slot(3));
     assert_eq!(keys(&runtime, &disk, &engine), ["k1=old", "k2=old", "k3=new"]);
     assert_eq!(engine.statistics().pending_bytes, 0);
 }
 
 #[test]
-fn a_promise_in_the_frame_in_which_a_merge_began_outlives_two_starts() {
+fn a_promise_in_the_frame_where_a_flush_began_survives_two_restarts() {
     let (runtime, disk, engine) = started_with(config());
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"meta")).unwrap();
     accept(&engine, accepted(1, 0, put(1, "k", b"v")));
@@ -94,7 +94,7 @@ fn promises_and_acceptances_come_back_as_they_were_written() {
 }
 
 #[test]
-fn notes_come_back_for_a_while_and_the_last_lasting_one_of_each_kind_for_ever() {
+fn recovery_returns_recent_metadata_and_the_last_lasting_of_each_kind() {
     let (runtime, disk, engine) = started_with(config());
     for slot in 1..=5u64 {
         let mut entry = put(slot, "k", b"v");
@@ -128,7 +128,7 @@ fn prepared(
 }
 
 #[test]
-fn a_snapshot_is_there_as_a_whole_or_not_at_all() {
+fn a_snapshot_is_installed_atomically() {
     for steps in 0..=3 {
         let (runtime, disk, engine) = started_with(config());
         accept(&engine, accepted(1, 0, put(1, "k1", b"old")));
@@ -161,7 +161,7 @@ fn a_snapshot_is_there_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn what_continues_a_snapshot_stays_and_what_contradicts_it_goes() {
+fn an_install_keeps_only_entries_that_chain_to_the_snapshot() {
     for (has_content, same, last) in [(true, true, 4), (true, false, 2), (false, true, 4), (false, false, 2)]
     {
         let (runtime, disk, engine) = started_with(config());
@@ -188,7 +188,7 @@ fn what_continues_a_snapshot_stays_and_what_contradicts_it_goes() {
 }
 
 #[test]
-fn an_install_waits_for_a_merge_and_lets_none_begin_before_its_owner_knows() {
+fn an_install_waits_for_the_running_flush_and_blocks_new_ones() {
     let (runtime, disk, engine) = started_with(config());
     accept(&engine, accepted(1, 0, put(1, "k1", b"old")));
     engine.apply_to(P1, Slot(1));
@@ -248,7 +248,7 @@ fn applied_entries_are_kept_for_others_up_to_a_size() {
 }
 
 #[test]
-fn kept_entries_of_all_partitions_give_way_to_tables_the_oldest_first() {
+fn cached_entries_are_evicted_for_memtables_oldest_first() {
     let disk = MemoryDisk::automatic();
     let (runtime, max) = (TestRuntime::new(1), 64 * 1024);
     let (engine, _) = open(&runtime, &disk, EngineConfig { table_bytes_max: max, ..config() }).unwrap();
@@ -260,7 +260,7 @@ fn kept_entries_of_all_partitions_give_way_to_tables_the_oldest_first() {
         drop(engine.append_next(id, put(slot, key, &[7; 1000])).unwrap());
         engine.apply_to(id, Slot(slot));
         let statistics = engine.statistics();
-        assert!(statistics.table_bytes + statistics.recent_bytes <= max, "{statistics:?}");
+        assert!(statistics.memtable_bytes + statistics.recent_bytes <= max, "{statistics:?}");
         runtime.run_ready();
     };
     let first = |id| (1..).find(|&slot| engine.entry(id, Slot(slot)).is_some()).unwrap();
@@ -385,7 +385,7 @@ fn come_back(applied: u64, more: u64) -> (TestRuntime, MemoryDisk, TestEngine) {
 }
 
 #[test]
-fn a_partition_that_comes_back_in_its_generation_has_nothing_of_its_former_life() {
+fn a_recreated_partition_inherits_nothing_from_its_old_incarnation() {
     for (applied, more) in [(0, 0), (0, 2), (1, 0), (2, 2), (6, 0), (6, 1)] {
         let (runtime, disk, engine) = come_back(applied, more);
         let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
@@ -401,7 +401,7 @@ fn a_partition_that_comes_back_in_its_generation_has_nothing_of_its_former_life(
 }
 
 #[test]
-fn what_was_written_behind_installed_content_goes_with_its_partition() {
+fn entries_after_a_snapshot_are_dropped_with_their_partition() {
     let (runtime, disk, engine) = started_with(config());
     // Pins the WAL from its start.
     runtime.block_on(&disk, engine.create_partition(P2, G1, b"other")).unwrap();
@@ -418,7 +418,7 @@ fn what_was_written_behind_installed_content_goes_with_its_partition() {
 }
 
 #[test]
-fn a_merge_ends_at_the_mark_with_what_its_owner_knew_there() {
+fn a_flush_ends_at_the_consistency_point_with_its_caller_state() {
     let (runtime, disk, engine) = started_with(config());
     for slot in 1..=5 {
         accept(&engine, accepted(1, slot - 1, put(slot, &format!("k{slot}"), b"v")));
@@ -463,7 +463,7 @@ fn a_merge_ends_at_the_mark_with_what_its_owner_knew_there() {
 }
 
 #[test]
-fn content_that_takes_the_place_of_a_partitions_own_leaves_no_mark_behind() {
+fn installing_a_snapshot_clears_the_consistency_point() {
     let (runtime, disk, engine) = started_with(config());
     for slot in 1..=2 {
         accept(&engine, accepted(1, slot - 1, put(slot, "k", b"v")));

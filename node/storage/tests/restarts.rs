@@ -33,15 +33,18 @@ fn a_full_disk_survives_many_power_cuts_and_the_wal_is_recycled_afterwards() {
     for seed in 1..=4 {
         println!("seed={seed}");
         let mut disk = pinned(long_segments(16));
-        let (mut life, mut acknowledged, mut reported) = (0, Slot(0), Vec::new());
+        let (mut incarnation, mut acknowledged, mut reported) = (0, Slot(0), Vec::new());
         for start in 0..24 {
             let runtime = TestRuntime::new(100 * seed + start);
             disk.set_full(true);
             let (engine, recovery) = open(&runtime, &disk, long_segments(16)).unwrap();
-            assert!(recovery.life > life && engine.end(P1).slot >= acknowledged, "start {start}");
-            assert!(reported.iter().all(|&end| engine.has_come_to(end)));
-            assert!(!reported.iter().any(|&end| engine.has_come_to(LogEnd { frame: end.frame + 5, ..end })));
-            (life, acknowledged) = (recovery.life, engine.end(P1).slot.next());
+            assert!(
+                recovery.incarnation > incarnation && engine.end(P1).slot >= acknowledged,
+                "start {start}"
+            );
+            assert!(reported.iter().all(|&end| engine.has_reached(end)));
+            assert!(!reported.iter().any(|&end| engine.has_reached(LogEnd { frame: end.frame + 5, ..end })));
+            (incarnation, acknowledged) = (recovery.incarnation, engine.end(P1).slot.next());
             let append = || engine.append_next(P1, put(engine.end(P1).slot.0 + 1, "k", &[1; 5000])).unwrap();
             runtime.block_on(&disk, append()).unwrap();
             if start == 20 {
@@ -77,7 +80,7 @@ fn no_segment_is_resumed_while_the_disk_has_space_so_that_a_rollback_works() {
 
 #[test]
 fn a_salvaged_wal_restarts_on_a_full_disk() {
-    let (mut disk, mut life) = (pinned(long_segments(16)), 0);
+    let (mut disk, mut incarnation) = (pinned(long_segments(16)), 0);
     disk.rot(FileId::Segment(0), 2000, 0);
     for slot in 1..10 {
         let runtime = TestRuntime::new(slot + 1);
@@ -85,8 +88,8 @@ fn a_salvaged_wal_restarts_on_a_full_disk() {
         assert!(matches!(open(&runtime, &disk, long_segments(16)), Err(OpenError::Corrupt { .. })));
         let salvage = Engine::salvage(disk.clone(), runtime.clone(), long_segments(16));
         let (engine, recovery) = runtime.block_on(&disk, salvage).unwrap();
-        assert!(recovery.life > life);
-        life = recovery.life;
+        assert!(recovery.incarnation > incarnation);
+        incarnation = recovery.incarnation;
         runtime.block_on(&disk, engine.append_next(P1, put(slot, "k", b"v")).unwrap()).unwrap();
         runtime.stop();
         disk = disk.cut_power(|_, _, _| false);

@@ -126,9 +126,9 @@ impl World {
     /// Whether a partition must count as damaged once this frame is lost with everything in it.
     fn is_damaged(&self, id: PartitionId, frame: u64) -> bool {
         let Written { created, entries, flipped } = &self.written[&id];
-        let is_vouched_for = entries.last().is_some_and(|last| *last > frame);
+        let is_verified = entries.last().is_some_and(|last| *last > frame);
         let is_its_own = *created == frame || entries.contains(&frame);
-        *flipped <= frame && *created <= frame && (is_its_own || !is_vouched_for)
+        *flipped <= frame && *created <= frame && (is_its_own || !is_verified)
     }
 
     /// All entries of a partition without those in a frame, unless they are in a tree.
@@ -187,7 +187,7 @@ fn check(world: &World, disk: &MemoryDisk, lost: &FrameHeader) {
 }
 
 #[test]
-fn a_lost_frame_damages_those_whose_log_does_not_reach_over_it_and_no_others() {
+fn a_lost_frame_damages_only_partitions_that_do_not_chain_across_it() {
     let world = World::new();
     let frames = world.frames();
     assert!(frames.iter().map(|(file, _)| *file).collect::<BTreeSet<_>>().len() > 2);
@@ -218,10 +218,10 @@ fn what_is_missing_is_named() {
     assert_eq!(missing, Missing { slots: Some((Slot(8), Slot(8))), ..Missing::default() });
     assert_eq!(missing.to_string(), "slot 8 of its log");
     let idle = lost(busy.entries[7])[&IDLE];
-    assert_eq!(idle, Missing { behind_end: true, ..Missing::default() });
+    assert_eq!(idle, Missing { after_end: true, ..Missing::default() });
     assert_eq!(idle.to_string(), "any writes after its last intact entry");
-    let nameless = lost(world.written[&LATE].created)[&LATE];
-    assert_eq!(nameless, Missing { description: true, ..Missing::default() });
+    let unnamed = lost(world.written[&LATE].created)[&LATE];
+    assert_eq!(unnamed, Missing { description: true, ..Missing::default() });
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_r
 }
 
 #[test]
-fn another_life_takes_the_place_of_a_damaged_one_or_nothing_happens() {
+fn a_damaged_partition_is_replaced_atomically() {
     let world = World::new();
     let busy = world.written[&BUSY].entries[7];
     let (file, header) = world.frames().into_iter().find(|(_, header)| header.sequence == busy).unwrap();
@@ -278,8 +278,8 @@ fn another_life_takes_the_place_of_a_damaged_one_or_nothing_happens() {
 
 #[test]
 fn an_encrypted_wal_is_salvaged() {
-    encrypted(a_lost_frame_damages_those_whose_log_does_not_reach_over_it_and_no_others);
+    encrypted(a_lost_frame_damages_only_partitions_that_do_not_chain_across_it);
     encrypted(what_is_missing_is_named);
     encrypted(a_damaged_partition_stays_so_when_the_log_shows_no_gap_any_more_until_it_is_repaired);
-    encrypted(another_life_takes_the_place_of_a_damaged_one_or_nothing_happens);
+    encrypted(a_damaged_partition_is_replaced_atomically);
 }

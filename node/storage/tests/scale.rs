@@ -23,7 +23,7 @@ fn a_checkpoint_writes_what_has_changed() {
             shard.put(id, 0, 10);
             shard.run(shard.engine.trees().checkpoint(id, b"")).unwrap();
         }
-        shard.engine.write_down(&[7; 1000]);
+        shard.engine.write_memo(&[7; 1000]);
         shard.commit();
         let written = || shard.engine.statistics().checkpoint_bytes;
         let mut sizes = [(); 60].map(|()| {
@@ -187,7 +187,7 @@ fn a_snapshot_holds_its_pages_after_children_have_inherited_them() {
         let pinned = shard.engine.reader().pin(P1).unwrap();
         let children = [P2, PartitionId(9)].map(|id| Child { id, generation: G1, meta: b"" });
         shard.run(shard.engine.split(P1, b"00090", children).unwrap()).unwrap();
-        let parent = shard.engine.trees().uncut()[0].parent;
+        let parent = shard.engine.trees().unsplit()[0].parent;
         shard.run(shard.engine.trees().cut(parent, &[[].into(), [].into()])).unwrap();
         (0..3).for_each(|_| shard.fill(P2, 180));
         assert_eq!(shard.run(pinned.items_from(b"", usize::MAX)).is_ok(), mutants.is_empty());

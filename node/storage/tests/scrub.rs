@@ -66,9 +66,9 @@ impl World {
 
     /// Checks everything once; returns the reported faults.
     fn scrub(&self) -> Vec<ScrubFault> {
-        let mut told = Vec::new();
-        self.run(self.engine.scrubber().scrub_once(PACE, |fault| told.push(fault.clone())));
-        told
+        let mut reported = Vec::new();
+        self.run(self.engine.scrubber().scrub_once(PACE, |fault| reported.push(fault.clone())));
+        reported
     }
 
     /// The leaves' locations and keys.
@@ -113,7 +113,7 @@ impl World {
 }
 
 #[test]
-fn a_scrub_without_a_pace_rests_until_it_has_one() {
+fn a_scrub_pauses_until_it_has_a_rate() {
     let world = World::new();
     let pace = Rc::new(Cell::new(0));
     let (engine, asked) = (world.engine.clone(), pace.clone());
@@ -144,7 +144,7 @@ fn intact_data_is_scrubbed_without_a_report() {
 }
 
 #[test]
-fn a_log_with_a_single_frame_is_whole() {
+fn a_wal_with_a_single_frame_is_intact() {
     let (runtime, disk, engine) = empty_engine(config());
     let world = World { disk, runtime, engine };
     assert_eq!(world.engine.statistics().frame_durable, 1);
@@ -152,7 +152,7 @@ fn a_log_with_a_single_frame_is_whole() {
 }
 
 #[test]
-fn a_log_whose_only_segment_is_just_being_begun_is_whole() {
+fn a_wal_whose_only_segment_is_being_opened_is_intact() {
     let (runtime, disk, engine) = empty_engine(config());
     let world = World { disk, runtime, engine };
     // With the first frame these fill a segment of eight blocks, and leave nothing in it that is needed.
@@ -177,8 +177,10 @@ fn a_corrupt_page_is_reported_once_and_only_its_keys_are_refused() {
     for (block, keys) in world.leaves() {
         world.rot(FileId::Pages, block);
         world = world.reopened();
-        let told = world.scrub();
-        let [ScrubFault::Page { partition: P1, block: found, fault }] = &told[..] else { panic!("{told:?}") };
+        let reported = world.scrub();
+        let [ScrubFault::Page { partition: P1, block: found, fault }] = &reported[..] else {
+            panic!("{reported:?}")
+        };
         assert_eq!(*found, block);
         let Fault::Unreadable(TreeError::Page(PageError::Corrupt { expected, found, .. })) = fault else {
             panic!("{fault:?}")
@@ -187,7 +189,7 @@ fn a_corrupt_page_is_reported_once_and_only_its_keys_are_refused() {
         assert_eq!(world.scrub(), [], "it is reported once");
         assert_eq!(
             (world.engine.scrubber().scrub_counts().bad_pages, world.engine.scrubber().scrub_faults()),
-            (1, told)
+            (1, reported)
         );
         for number in 1..=ITEMS {
             let read = world.get(P1, &key(number));
@@ -211,28 +213,28 @@ fn a_corrupt_frame_is_reported_with_its_place() {
     let newest = world.engine.statistics().frame_durable;
     let frames = world.frames();
     let oldest_segment = frames.iter().map(|(.., header)| header.oldest_segment).max().unwrap();
-    let mut looked = 0;
+    let mut checked = 0;
     for (file, block, header) in frames {
         if header.segment < oldest_segment || header.sequence >= newest {
             continue;
         }
         world.rot(file, block);
-        let told = world.scrub();
+        let reported = world.scrub();
         let place = |fault: &ScrubFault| match fault {
             ScrubFault::Frame { file, block, .. } => (*file, *block),
             ScrubFault::Page { .. } => panic!("{fault}"),
         };
-        assert_eq!(told.iter().map(place).collect::<Vec<_>>(), [(file, block)], "{told:?}");
+        assert_eq!(reported.iter().map(place).collect::<Vec<_>>(), [(file, block)], "{reported:?}");
         assert_eq!(world.engine.scrubber().scrub_counts().bad_frames, 1);
         world.rot(file, block);
-        looked += 1;
+        checked += 1;
     }
-    assert!(looked > 10, "{looked} frames");
+    assert!(checked > 10, "{checked} frames");
     assert_eq!(world.scrub(), []);
 }
 
 #[test]
-fn a_merge_that_meets_a_bad_page_fails_alone_and_loses_nothing() {
+fn a_flush_that_hits_a_corrupt_page_fails_alone_and_loses_nothing() {
     let world = World::new();
     let (block, keys) = world.leaves().swap_remove(2);
     world.rot(FileId::Pages, block);

@@ -7,7 +7,7 @@ use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime, seeds};
 use evenkeel_model::{PartitionId, Slot};
 use evenkeel_storage::{
     EngineConfig, Refused, SharedResource,
-    limits::{KEPT_PART, MEMTABLE_ITEM_OVERHEAD_BYTES},
+    limits::{MEMTABLE_ITEM_OVERHEAD_BYTES, RESERVED_PART},
 };
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ fn no_partition_is_rejected_below_its_share() {
         let mut config = EngineConfig { table_bytes_max: TABLE_BYTES_MAX, ..config() };
         config.wal.wal_bytes_max = 1024 * config.wal.segment_bytes;
         let mut world = World::new(count, config);
-        let share = TABLE_BYTES_MAX / KEPT_PART / count;
+        let share = TABLE_BYTES_MAX / RESERVED_PART / count;
         for _ in 0..1500 {
             let id = if random.once_in(2) { HOG } else { PartitionId(1 + random.below(count)) };
             let bytes = random.below(900) as usize;
@@ -92,7 +92,7 @@ fn no_partition_is_rejected_below_its_share() {
                 }
             }
             let all: u64 = world.partitions.values().map(|(_, used)| used).sum();
-            assert_eq!(world.engine.statistics().table_bytes, all);
+            assert_eq!(world.engine.statistics().memtable_bytes, all);
             assert!(all <= TABLE_BYTES_MAX);
         }
         assert!(world.engine.statistics().refused_above_share > 0);
@@ -103,7 +103,7 @@ fn no_partition_is_rejected_below_its_share() {
 }
 
 #[test]
-fn the_last_of_the_log_is_kept_for_those_who_take_little() {
+fn the_wal_reserve_is_kept_for_partitions_within_their_share() {
     let mut config = config();
     config.wal.wal_bytes_max = 32 * config.wal.segment_bytes;
     let mut world = World::new(4, config);

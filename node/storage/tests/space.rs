@@ -142,7 +142,7 @@ impl World {
     }
 
     /// Rewrites a part of one partition's tree again and again, and sometimes gives up half-way.
-    async fn merge_for_ever(self, partition: u64) {
+    async fn flush_forever(self, partition: u64) {
         loop {
             self.nap().await;
             match self.merge(partition).await {
@@ -189,7 +189,7 @@ impl World {
         Ok(())
     }
 
-    async fn checkpoint_for_ever(self) {
+    async fn checkpoint_forever(self) {
         loop {
             self.nap().await;
             self.nap().await;
@@ -218,7 +218,7 @@ impl World {
         }
     }
 
-    async fn read_for_ever(self) {
+    async fn read_forever(self) {
         loop {
             self.nap().await;
             let pin = self.rules.pins.then(|| self.pages.pin());
@@ -258,11 +258,11 @@ impl World {
 
     fn start(&self) {
         for partition in 0..PARTITIONS {
-            self.runtime.spawn(self.clone().merge_for_ever(partition));
+            self.runtime.spawn(self.clone().flush_forever(partition));
         }
-        self.runtime.spawn(self.clone().checkpoint_for_ever());
+        self.runtime.spawn(self.clone().checkpoint_forever());
         for _ in 0..3 {
-            self.runtime.spawn(self.clone().read_for_ever());
+            self.runtime.spawn(self.clone().read_forever());
         }
     }
 }
@@ -322,7 +322,7 @@ fn reopen(
         assert!(!rules.honest && copies >= 3, "checkpoint {} of {}", opened.sequence, model.durable);
         model.tally.stale_opens += 1;
     }
-    model.tally.healed += opened.copies_healed as u64;
+    model.tally.healed += opened.copies_repaired as u64;
     let used = pages.used();
     let blocks: u64 = trees.values().map(Tree::blocks).sum();
     assert_eq!(used.used_blocks, blocks + pages.manifest_blocks(), "no block leaks");
@@ -373,7 +373,7 @@ fn run(seed: u64, faults: Faults, crashes: u64, rules: Rules) -> (Tally, FaultCo
         world.start();
         let step = || {
             world.runtime.run_ready();
-            assert!(world.runtime.move_on(&disk));
+            assert!(world.runtime.step(&disk));
         };
         (0..random.below(1000)).for_each(|_| step());
         // Half of the crashes hit a superblock that is being written.

@@ -65,7 +65,7 @@ fn meta(id: PartitionId) -> Vec<u8> {
 }
 
 /// The caller's state for a partition.
-fn knows(id: PartitionId) -> Rc<[u8]> {
+fn state_of(id: PartitionId) -> Rc<[u8]> {
     Rc::from(format!("{id} knows").as_bytes())
 }
 
@@ -142,7 +142,7 @@ impl World {
         for _ in 0..steps {
             self.steps_left = self.steps_left.checked_sub(1)?;
             self.runtime.run_ready();
-            self.runtime.move_on(&self.disk);
+            self.runtime.step(&self.disk);
         }
         self.runtime.run_ready();
         Some(())
@@ -151,10 +151,10 @@ impl World {
     /// Waits for a part of the engine's work; `None` if the power is cut meanwhile.
     fn finish(&mut self, work: impl Future<Output = Result<(), CheckpointError>> + 'static) -> Option<()> {
         let is_done = Rc::new(Cell::new(false));
-        let told = Rc::clone(&is_done);
+        let reported = Rc::clone(&is_done);
         self.runtime.spawn(async move {
             work.await.unwrap();
-            told.set(true);
+            reported.set(true);
         });
         while !is_done.get() {
             self.pass(1)?;
@@ -168,14 +168,15 @@ impl World {
     }
 
     fn checkpoint(&mut self, id: PartitionId) -> Option<()> {
-        self.finish(self.engine.trees().checkpoint(id, &knows(id)))?;
+        self.finish(self.engine.trees().checkpoint(id, &state_of(id)))?;
         self.commit_checkpoint()
     }
 
     /// Runs all pending physical splits, as the partition layer does.
-    fn cut_all(&mut self) -> Option<()> {
-        while let Some(PendingTreeSplit { parent, parts }) = self.engine.trees().uncut().into_iter().next() {
-            let states: Vec<_> = parts.into_iter().map(knows).collect();
+    fn split_all(&mut self) -> Option<()> {
+        while let Some(PendingTreeSplit { parent, parts }) = self.engine.trees().unsplit().into_iter().next()
+        {
+            let states: Vec<_> = parts.into_iter().map(state_of).collect();
             self.finish(self.engine.trees().cut(parent, &states))?;
         }
         self.commit_checkpoint()
@@ -245,7 +246,7 @@ fn play(world: &mut World) -> Option<()> {
     world.split(RIGHT, 100, [NEAR, FAR]);
     world.write(FAR, 100..130, 4);
     world.pass(4)?;
-    world.cut_all()?;
+    world.split_all()?;
     world.write(NEAR, 70..80, 5);
     world.checkpoint(LEFT)?;
     world.pass(20)
@@ -260,7 +261,7 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
         let is_over = play(&mut world).is_some();
         let recovery = world.cut_power();
         let ids = recovery.partitions.iter().map(|found| found.id).collect();
-        *seen.entry((ids, world.engine.trees().uncut().len())).or_default() += 1;
+        *seen.entry((ids, world.engine.trees().unsplit().len())).or_default() += 1;
         // Resume: finish the remaining logical and physical splits.
         world.steps_left = u64::MAX;
         for (id, at, children) in [(P1, 70, [LEFT, RIGHT]), (RIGHT, 100, [NEAR, FAR])] {
@@ -268,16 +269,16 @@ fn a_power_cut_at_any_step_leaves_the_parent_or_both_children() {
                 world.split(id, at, children);
             }
         }
-        world.cut_all().unwrap();
+        world.split_all().unwrap();
         world.check();
         world.cut_power();
-        assert_eq!((world.engine.trees().uncut(), world.listed()), (vec![], vec![LEFT, NEAR, FAR]));
+        assert_eq!((world.engine.trees().unsplit(), world.listed()), (vec![], vec![LEFT, NEAR, FAR]));
         if is_over {
             break;
         }
     }
-    let (halves, thirds) = (vec![RIGHT, LEFT], vec![LEFT, NEAR, FAR]);
-    for expected in [(vec![P1], 0), (halves, 1), (thirds.clone(), 1), (thirds, 0)] {
+    let (pair, thirds) = (vec![RIGHT, LEFT], vec![LEFT, NEAR, FAR]);
+    for expected in [(vec![P1], 0), (pair, 1), (thirds.clone(), 1), (thirds, 0)] {
         assert!(seen.contains_key(&expected), "{expected:?} never happened: {seen:?}");
     }
 }
@@ -325,13 +326,13 @@ fn children_that_share_everything_show_only_what_is_theirs() {
 }
 
 #[test]
-fn a_cut_copies_one_way_down_the_tree_and_the_leaves_that_change() {
+fn a_tree_split_copies_one_path_and_the_changed_leaves() {
     let mut world = World::new(1, u64::MAX);
     world.write(P1, 0..1500, 1);
     world.checkpoint(P1).unwrap();
     world.split(P1, 700, [LEFT, RIGHT]);
     let before = world.engine.pages().write_counts().pages;
-    world.cut_all().unwrap();
+    world.split_all().unwrap();
     // Two of the pages hold caller state.
     let written = world.engine.pages().write_counts().pages - before - 2;
     let leaves: Vec<_> = world.inspect().manifest.iter().map(|(_, walked)| walked.leaves).collect();
@@ -340,7 +341,7 @@ fn a_cut_copies_one_way_down_the_tree_and_the_leaves_that_change() {
 }
 
 #[test]
-fn who_does_not_need_the_parent_any_more_does_not_keep_it() {
+fn a_child_that_no_longer_needs_its_parent_releases_it() {
     for (dropped, installed) in [(vec![LEFT], None), (vec![RIGHT], Some(LEFT)), (vec![LEFT, RIGHT], None)] {
         let mut world = World::new(2, u64::MAX);
         world.write(P1, 0..200, 1);
@@ -363,18 +364,19 @@ fn who_does_not_need_the_parent_any_more_does_not_keep_it() {
             assert_eq!(base.slot, Slot(slot));
             world.run(async {
                 let content = engine.trees().load_content(id, async || copy.next()).await.unwrap();
-                let prepared = engine.trees().prepare(id, content, &knows(id)).await.unwrap();
-                assert!(engine.trees().uncut().is_empty(), "a cut waits for the copy");
+                let prepared = engine.trees().prepare(id, content, &state_of(id)).await.unwrap();
+                assert!(engine.trees().unsplit().is_empty(), "a cut waits for the copy");
                 prepared.install(base, Timestamp(1)).unwrap().until_durable().await.unwrap();
             });
         }
         let rest: BTreeSet<_> = world.state().keys().copied().collect();
-        let parts: Vec<_> = world.engine.trees().uncut().into_iter().flat_map(|uncut| uncut.parts).collect();
+        let parts: Vec<_> =
+            world.engine.trees().unsplit().into_iter().flat_map(|unsplit| unsplit.parts).collect();
         let sharing: Vec<_> = rest.iter().copied().filter(|id| installed != Some(*id)).collect();
         assert_eq!(parts, sharing);
         world.cut_power();
         world.check();
-        world.cut_all().unwrap();
+        world.split_all().unwrap();
         world.check();
         world.cut_power();
         assert_eq!(world.listed(), rest.into_iter().collect::<Vec<_>>());
@@ -382,21 +384,21 @@ fn who_does_not_need_the_parent_any_more_does_not_keep_it() {
 }
 
 #[test]
-fn a_merge_that_began_before_the_split_serves_both_children() {
+fn a_flush_that_began_before_the_split_serves_both_children() {
     for steps in [0, 2] {
         let mut world = World::new(steps, u64::MAX);
         world.write(P1, 0..200, 1);
         world.checkpoint(P1).unwrap();
         world.write(P1, 50..150, 2);
         let merged = Rc::new(Cell::new(None));
-        let (told, merging) = (Rc::clone(&merged), world.engine.trees().checkpoint(P1, &knows(P1)));
-        world.runtime.spawn(async move { told.set(Some(merging.await)) });
+        let (reported, flushing) = (Rc::clone(&merged), world.engine.trees().checkpoint(P1, &state_of(P1)));
+        world.runtime.spawn(async move { reported.set(Some(flushing.await)) });
         world.pass(steps).unwrap();
         world.write(P1, 90..110, 3);
         world.split(P1, 100, [LEFT, RIGHT]);
-        assert!(world.engine.trees().uncut().is_empty(), "the merge comes first");
+        assert!(world.engine.trees().unsplit().is_empty(), "the merge comes first");
         world.write(LEFT, 60..70, 4);
-        let before = world.engine.statistics().table_bytes;
+        let before = world.engine.statistics().memtable_bytes;
         let result = loop {
             if let Some(result) = merged.take() {
                 break result;
@@ -404,41 +406,44 @@ fn a_merge_that_began_before_the_split_serves_both_children() {
             world.pass(1).unwrap();
         };
         assert_eq!(result, Ok(()));
-        assert!(world.engine.statistics().table_bytes < before / 2, "the tables have less to keep");
+        assert!(world.engine.statistics().memtable_bytes < before / 2, "the tables have less to keep");
         world.check();
         world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
-        assert_eq!(world.engine.trees().uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
-        world.cut_all().unwrap();
+        assert_eq!(
+            world.engine.trees().unsplit(),
+            [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]
+        );
+        world.split_all().unwrap();
         world.cut_power();
         assert_eq!(world.listed(), [RIGHT, LEFT]);
     }
 }
 
 #[test]
-fn a_cut_is_for_the_parts_that_the_owner_knows() {
+fn a_tree_split_applies_only_to_the_reported_children() {
     let mut world = World::new(4, u64::MAX);
     world.write(P1, 0..100, 1);
     world.split(P1, 50, [LEFT, RIGHT]);
     assert_eq!(world.run(world.engine.trees().cut(P2, &[])), Err(CheckpointError::Gone { id: P2 }));
-    let states = [knows(LEFT), knows(RIGHT)];
+    let states = [state_of(LEFT), state_of(RIGHT)];
     let unasked = world.run(world.engine.trees().cut(P1, &states));
     assert_eq!(unasked, Err(CheckpointError::InProgress { id: P1 }));
-    assert_eq!(world.engine.trees().uncut(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
+    assert_eq!(world.engine.trees().unsplit(), [PendingTreeSplit { parent: P1, parts: vec![LEFT, RIGHT] }]);
     world.split(LEFT, 20, [NEAR, FAR]);
     let outdated = world.run(world.engine.trees().cut(P1, &states));
     assert_eq!(outdated, Err(CheckpointError::InProgress { id: P1 }));
     assert_eq!(
-        world.engine.trees().uncut(),
+        world.engine.trees().unsplit(),
         [PendingTreeSplit { parent: P1, parts: vec![NEAR, FAR, RIGHT] }]
     );
-    assert_eq!(world.run(world.engine.trees().cut(P1, &[NEAR, FAR, RIGHT].map(knows))), Ok(()));
+    assert_eq!(world.run(world.engine.trees().cut(P1, &[NEAR, FAR, RIGHT].map(state_of))), Ok(()));
     world.check();
 }
 
 #[test]
-fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
+fn a_child_split_during_a_tree_split_shares_its_new_pages() {
     const LAST: PartitionId = PartitionId(9);
     for is_dropped in [false, true] {
         let mut world = World::new(7, u64::MAX);
@@ -446,8 +451,8 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
         world.checkpoint(P1).unwrap();
         world.write(P1, 0..100, 2);
         world.split(P1, 50, [LEFT, RIGHT]);
-        assert_eq!(world.engine.trees().uncut().len(), 1);
-        let cutting = world.engine.trees().cut(P1, &[LEFT, RIGHT].map(knows));
+        assert_eq!(world.engine.trees().unsplit().len(), 1);
+        let splitting = world.engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of));
         world.write(RIGHT, 90..110, 3);
         world.split(RIGHT, 100, [NEAR, FAR]);
         world.write(FAR, 100..120, 4);
@@ -463,16 +468,16 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
             world.acknowledged.set(world.states.len() - 1);
             expected.parent = P1;
         }
-        assert!(world.engine.trees().uncut().is_empty());
+        assert!(world.engine.trees().unsplit().is_empty());
         let result = if is_dropped { Err(CheckpointError::Gone { id: P1 }) } else { Ok(()) };
-        assert_eq!(world.run(cutting), result);
+        assert_eq!(world.run(splitting), result);
         world.check();
-        assert_eq!(world.engine.trees().uncut(), [expected.clone()]);
+        assert_eq!(world.engine.trees().unsplit(), [expected.clone()]);
         world.commit_checkpoint().unwrap();
         world.cut_power();
         world.check();
-        assert_eq!(world.engine.trees().uncut(), [expected]);
-        world.cut_all().unwrap();
+        assert_eq!(world.engine.trees().unsplit(), [expected]);
+        world.split_all().unwrap();
         world.check();
         world.cut_power();
         let rest: Vec<_> = world.state().keys().copied().collect();
@@ -481,28 +486,28 @@ fn what_is_split_while_it_is_cut_out_shares_the_pages_that_it_gets() {
 }
 
 #[test]
-fn an_owner_hears_of_what_is_to_be_cut() {
+fn pending_tree_splits_are_reported() {
     let mut world = World::new(5, u64::MAX);
     world.write(P1, 0..100, 1);
     world.commit_checkpoint().unwrap();
-    let (engine, heard) = (world.engine.clone(), Rc::new(Cell::new(0)));
-    let told = Rc::clone(&heard);
+    let (engine, notified) = (world.engine.clone(), Rc::new(Cell::new(0)));
+    let reported = Rc::clone(&notified);
     world.runtime.spawn(async move {
         while let Some(due) = engine.schedule().checkpoints_due().await {
             assert!(due.is_empty(), "the tables are far from full");
-            told.set(told.get() + 1);
-            for PendingTreeSplit { parent, parts } in engine.trees().uncut() {
-                let states: Vec<_> = parts.into_iter().map(knows).collect();
+            reported.set(reported.get() + 1);
+            for PendingTreeSplit { parent, parts } in engine.trees().unsplit() {
+                let states: Vec<_> = parts.into_iter().map(state_of).collect();
                 engine.trees().cut(parent, &states).await.unwrap();
             }
             engine.committer().commit_checkpoint().await.unwrap();
         }
     });
     world.pass(20).unwrap();
-    let before = heard.get();
+    let before = notified.get();
     world.split(P1, 50, [LEFT, RIGHT]);
     world.pass(200).unwrap();
-    assert!(heard.get() > before && world.engine.trees().uncut().is_empty());
+    assert!(notified.get() > before && world.engine.trees().unsplit().is_empty());
     world.engine.stop_checkpoints();
     world.cut_power();
     assert_eq!(world.listed(), [RIGHT, LEFT]);
@@ -515,7 +520,7 @@ fn noted(slot: u64, note: &str, lasting: bool) -> Entry {
 }
 
 #[test]
-fn both_children_know_what_the_parent_has_noted_until_they_are_cut() {
+fn both_children_recover_the_parents_metadata_until_the_tree_split() {
     let World { disk, runtime, engine, .. } = World::new(6, u64::MAX);
     for entry in [noted(1, "1 members", true), noted(2, "2 settings", true), noted(3, "outcome", false)] {
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
@@ -541,15 +546,15 @@ fn both_children_know_what_the_parent_has_noted_until_they_are_cut() {
     }
     engine.apply_to(RIGHT, Slot(5));
     runtime.block_on(&disk, async {
-        assert_eq!(engine.trees().uncut().len(), 1);
-        engine.trees().cut(P1, &[LEFT, RIGHT].map(knows)).await.unwrap();
+        assert_eq!(engine.trees().unsplit().len(), 1);
+        engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of)).await.unwrap();
         engine.committer().commit_checkpoint().await.unwrap();
     });
     let (disk, runtime) = (disk.power_off(), TestRuntime::new(8));
     let (_, recovery) = open(&runtime, &disk, roomy()).unwrap();
     assert_eq!(recovery.partitions.len(), 2);
     for found in recovery.partitions {
-        assert_eq!((found.begun.as_deref(), found.lasting.len()), (Some(&knows(found.id)[..]), 0));
+        assert_eq!((found.begun.as_deref(), found.lasting.len()), (Some(&state_of(found.id)[..]), 0));
     }
 }
 
@@ -567,12 +572,12 @@ fn a_damaged_page_damages_all_who_share_it() {
     }
     let runtime = TestRuntime::new(9);
     let (engine, _) = open(&runtime, &world.disk, roomy()).unwrap();
-    assert_eq!(engine.trees().uncut().len(), 1);
-    let cut = runtime.block_on(&world.disk, engine.trees().cut(P1, &[LEFT, RIGHT].map(knows)));
+    assert_eq!(engine.trees().unsplit().len(), 1);
+    let cut = runtime.block_on(&world.disk, engine.trees().cut(P1, &[LEFT, RIGHT].map(state_of)));
     assert!(matches!(cut, Err(CheckpointError::Tree(_))), "{cut:?}");
     assert!([LEFT, RIGHT].iter().all(|id| matches!(engine.damage().damage(*id), Some(Damage::Page(_)))));
     assert_eq!(runtime.block_on(&world.disk, engine.damage().damaged()), Some(vec![LEFT, RIGHT]));
-    assert!(engine.trees().uncut().is_empty(), "it is tried again after a while");
+    assert!(engine.trees().unsplit().is_empty(), "it is tried again after a while");
 }
 
 /// Checks that a partition's midpoint balances both sides to within one item.
@@ -599,10 +604,10 @@ fn the_middle_bisects_the_bytes_wherever_they_are() {
     let between = world.state()[&P1].1.range(lower.clone()..upper.clone());
     let bytes: u64 = between.map(|(_, image)| stored_item_bytes(image)).sum();
     assert!(bytes > 0);
-    assert_eq!(world.run(world.engine.reader().weigh(P1, &lower, &upper)), Ok(bytes));
+    assert_eq!(world.run(world.engine.reader().measure(P1, &lower, &upper)), Ok(bytes));
     world.split(P1, 300, [LEFT, RIGHT]);
     [LEFT, RIGHT].into_iter().for_each(|id| check_middle(&world, id));
-    world.cut_all().unwrap();
+    world.split_all().unwrap();
     [LEFT, RIGHT].into_iter().for_each(|id| check_middle(&world, id));
 }
 

@@ -69,7 +69,7 @@ impl Shard {
 
     /// Physically splits the only parent.
     fn cut(&self) -> impl Future<Output = Result<(), CheckpointError>> + use<> {
-        let [PendingTreeSplit { parent, parts }] = &self.engine.trees().uncut()[..] else {
+        let [PendingTreeSplit { parent, parts }] = &self.engine.trees().unsplit()[..] else {
             panic!("there is one")
         };
         let states = vec![Rc::default(); parts.len()];
@@ -107,7 +107,7 @@ fn loaded() -> NewPartition<'static> {
 }
 
 #[test]
-fn who_comes_back_does_not_hide_what_it_was_split_into() {
+fn a_recreated_parent_does_not_hide_its_children() {
     let shard = Shard::new(MemoryDisk::automatic());
     shard.create(P1, G1, "abcdef");
     shard.split(P1, "c", [LEFT, RIGHT]);
@@ -131,7 +131,7 @@ fn who_comes_back_does_not_hide_what_it_was_split_into() {
         assert_eq!(shard.keys(), all);
         shard.run(shard.cut()).unwrap();
         let shard = shard.restarted();
-        assert_eq!((shard.keys(), shard.engine.trees().uncut()), (all.clone(), vec![]));
+        assert_eq!((shard.keys(), shard.engine.trees().unsplit()), (all.clone(), vec![]));
         shard.run(shard.engine.trees().checkpoint(RIGHT, b"")).unwrap();
         shard.run(shard.engine.committer().commit_checkpoint()).unwrap();
         assert_eq!(shard.restarted().keys(), all);
@@ -139,7 +139,7 @@ fn who_comes_back_does_not_hide_what_it_was_split_into() {
 }
 
 #[test]
-fn a_half_is_left_out_only_once_its_end_is_durable() {
+fn a_child_is_omitted_only_once_its_removal_is_durable() {
     for is_written in [false, true] {
         let shard = Shard::new(MemoryDisk::held());
         shard.create(P1, G1, "abcdef");
@@ -148,10 +148,10 @@ fn a_half_is_left_out_only_once_its_end_is_durable() {
         shard.write(RIGHT, "g");
         let dropped = shard.engine.drop_partition(LEFT, G2);
         let is_cut = Rc::new(Cell::new(false));
-        let (told, cut) = (Rc::clone(&is_cut), shard.cut());
+        let (reported, cut) = (Rc::clone(&is_cut), shard.cut());
         shard.runtime.spawn(async move {
             cut.await.unwrap();
-            told.set(true);
+            reported.set(true);
         });
         for _ in 0..100 {
             shard.runtime.run_ready();
@@ -174,7 +174,7 @@ fn a_half_is_left_out_only_once_its_end_is_durable() {
 }
 
 #[test]
-fn a_half_that_is_lost_is_missed() {
+fn a_lost_child_is_detected() {
     let shard = Shard::new(MemoryDisk::automatic());
     let mut items = "abcdef".bytes().map(|key| (Rc::from([key]), Rc::from([7; 9])));
     shard.run(shard.engine.trees().load(loaded(), async || items.next())).unwrap();

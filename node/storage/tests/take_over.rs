@@ -32,7 +32,7 @@ fn keys(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) -> Vec<St
 }
 
 #[test]
-fn what_is_applied_stays_and_what_was_promised_is_void() {
+fn a_takeover_keeps_applied_entries_and_discards_promises() {
     let (runtime, disk, engine) = left();
     let other = engine.take_over(P1, Generation(2), b"present");
     assert!(matches!(other, Err(PartitionError::Unknown { .. })));
@@ -54,11 +54,11 @@ fn what_is_applied_stays_and_what_was_promised_is_void() {
 }
 
 #[test]
-fn a_merge_that_began_for_the_former_replica_does_not_bring_it_back() {
+fn a_flush_of_the_former_replica_does_not_resurrect_it() {
     let (runtime, disk, engine) = left();
-    let merging = engine.trees().checkpoint(P1, b"state");
+    let flushing = engine.trees().checkpoint(P1, b"state");
     let taken = engine.take_over(P1, G1, b"present").unwrap();
-    runtime.block_on(&disk, merging).unwrap();
+    runtime.block_on(&disk, flushing).unwrap();
     runtime.block_on(&disk, taken).unwrap();
     runtime.block_on(&disk, engine.committer().commit_checkpoint()).unwrap();
     let (runtime, disk, engine, found) = restarted(&runtime, &disk, engine);
@@ -68,9 +68,9 @@ fn a_merge_that_began_for_the_former_replica_does_not_bring_it_back() {
 }
 
 #[test]
-fn the_log_that_the_former_replica_kept_for_others_goes() {
+fn a_takeover_releases_the_log_retained_for_followers() {
     let (runtime, disk, engine) = left();
-    engine.hold_behind(P1, Some(Slot(0)));
+    engine.retain_after(P1, Some(Slot(0)));
     let taken = engine.take_over(P1, G1, b"present").unwrap();
     runtime.block_on(&disk, taken).unwrap();
     for slot in 4..=24 {

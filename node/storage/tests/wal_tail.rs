@@ -51,7 +51,7 @@ impl RecordSummary {
     }
 
     /// A record without entry or ballot.
-    fn of_life(kind: RecordKind, id: PartitionId, generation: Generation, payload: &[u8]) -> RecordSummary {
+    fn lifecycle(kind: RecordKind, id: PartitionId, generation: Generation, payload: &[u8]) -> RecordSummary {
         let (ballot, slot, checksum, payload) = (Ballot::default(), Slot(0), 0, payload.to_vec());
         RecordSummary { kind, id, generation, ballot, slot, checksum, payload }
     }
@@ -90,18 +90,18 @@ impl KnownLog {
         let generation = Generation(self.lives);
         let created = self.engine.create_partition(id, generation, b"meta");
         self.runtime.block_on(&self.disk, created).unwrap();
-        self.note_durable(RecordSummary::of_life(RecordKind::Created, id, generation, b"meta"));
+        self.note_durable(RecordSummary::lifecycle(RecordKind::Created, id, generation, b"meta"));
     }
 
     fn remove(&mut self, id: PartitionId, generation: Generation) {
         let (last, dropped) = (self.engine.end(id), self.engine.drop_partition(id, generation));
         self.runtime.block_on(&self.disk, dropped).unwrap();
-        let said = RecordSummary::of_life(RecordKind::Dropped, id, generation, b"");
-        self.note_durable(RecordSummary { slot: last.slot, checksum: last.checksum, ..said });
+        let summary = RecordSummary::lifecycle(RecordKind::Dropped, id, generation, b"");
+        self.note_durable(RecordSummary { slot: last.slot, checksum: last.checksum, ..summary });
     }
 
-    fn note_durable(&mut self, said: RecordSummary) {
-        self.written.push(said);
+    fn note_durable(&mut self, summary: RecordSummary) {
+        self.written.push(summary);
         self.durable.set(self.written.len());
     }
 
@@ -164,7 +164,7 @@ impl KnownLog {
             self.next.0 = frame;
             let Some(first) = shown.first() else { continue };
             let begin = self.next.1.unwrap_or_else(|| {
-                let begin = self.written.iter().position(|said| said == first);
+                let begin = self.written.iter().position(|summary| summary == first);
                 begin.filter(|&begin| begin <= self.held.1).expect("the log was held from there")
             });
             let end = begin + shown.len();
@@ -208,7 +208,7 @@ impl KnownLog {
             (10..=15, _) => self.runtime.pass(&self.disk, Duration::from_millis(self.random.below(30))),
             (16..=21, _) => self.read(),
             (22..=24, _) => self.hold(),
-            (25..=26, _) => self.engine.wal().keep_fresh(self.random.below(40_000) as usize),
+            (25..=26, _) => self.engine.wal().cache_tail(self.random.below(40_000) as usize),
             (_, Some(generation)) => self.append(id, generation),
         }
         if self.engine.wal().log_bytes_from(self.held.0) > 3 * SEGMENT_BYTES {
@@ -244,13 +244,13 @@ fn fill(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine, slot: u64
 #[test]
 fn a_reader_that_keeps_up_needs_no_disk() {
     let (runtime, disk, engine) = started_with(followed(32));
-    engine.wal().keep_fresh(16_000);
+    engine.wal().cache_tail(16_000);
     let (mut next, mut slot) = (engine.wal().next_frame(), 0);
     // The first ones are too many, and come from the disk.
     for (puts, is_wiped) in [(6, false), (2, true), (4, true)] {
         let wanted: Vec<u64> = (slot + 1..=slot + puts).collect();
         slot = fill(&runtime, &disk, &engine, slot, puts);
-        runtime.block_on(&disk, engine.wal().until_fresh());
+        runtime.block_on(&disk, engine.wal().wait_for_tail());
         for file in disk.file_ids().into_iter().filter(|_| is_wiped) {
             disk.set_content(file, vec![0; disk.content(file).len()]);
         }
@@ -264,19 +264,19 @@ fn a_reader_that_keeps_up_needs_no_disk() {
 }
 
 /// Checkpoints the partition, so it needs no WAL records.
-fn write_down(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
+fn flush_all(runtime: &TestRuntime, disk: &MemoryDisk, engine: &TestEngine) {
     engine.apply_to(P1, engine.end(P1).slot);
     flush_and_commit(runtime, disk, engine, P1, b"");
     runtime.pass(disk, Duration::from_millis(30));
 }
 
 #[test]
-fn a_reader_that_stands_still_holds_a_quarter_and_no_more() {
+fn a_stalled_reader_retains_at_most_a_quarter_of_the_wal() {
     let (runtime, disk, engine) = started_with(followed(16));
     let mut slot = 0;
     for segments in [3, 4, 4, 4] {
         slot = fill(&runtime, &disk, &engine, slot, 20);
-        write_down(&runtime, &disk, &engine);
+        flush_all(&runtime, &disk, &engine);
         assert_eq!(engine.statistics().segments_live, segments, "slot {slot}");
     }
     engine.wal().hold_log(engine.wal().next_frame());
@@ -299,17 +299,17 @@ fn no_write_is_refused_for_a_reader() {
         engine.apply_to(P1, engine.end(P1).slot);
         // As in production, flush only when due.
         if is_due(&engine) {
-            write_down(&runtime, &disk, &engine);
+            flush_all(&runtime, &disk, &engine);
         }
     }
     assert!(engine.statistics().segments_recycled > 16);
 }
 
 #[test]
-fn on_a_full_disk_the_log_goes_round_in_what_a_reader_has_held() {
+fn on_a_full_disk_the_wal_recycles_segments_held_by_a_reader() {
     let (runtime, disk, engine) = started_with(followed(64));
     let slot = fill(&runtime, &disk, &engine, 0, 40);
-    write_down(&runtime, &disk, &engine);
+    flush_all(&runtime, &disk, &engine);
     assert!(engine.statistics().segments_live > 4, "{:?}", engine.statistics());
     disk.set_full(true);
     let last = fill(&runtime, &disk, &engine, slot, 1000);
@@ -319,7 +319,7 @@ fn on_a_full_disk_the_log_goes_round_in_what_a_reader_has_held() {
 }
 
 #[test]
-fn behind_a_damaged_frame_the_log_is_read_on() {
+fn reading_continues_after_a_corrupt_frame() {
     let (runtime, disk, engine) = started_with(followed(64));
     fill(&runtime, &disk, &engine, 0, 40);
     // In the second segment, after its first few frames.

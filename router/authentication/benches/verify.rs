@@ -1,7 +1,7 @@
 //! The cost of verifying a request: a GetItem as an SDK signs it, with bodies of several sizes.
 //! `cargo bench -p evenkeel-authentication`.
 
-use evenkeel_authentication::{AccessKey, BodyHash, DayKeys, SignedRequest, sign};
+use evenkeel_authentication::{AccessKey, BodyHash, SignedRequest, SigningKeys, sign};
 use http::Request;
 use std::hint::black_box;
 use std::time::Instant;
@@ -23,7 +23,7 @@ fn main() {
             .into_parts()
             .0;
         sign(&mut parts, &body, &key, None, "us-east-1", NOW_S).expect("plain characters");
-        let mut days = DayKeys::default();
+        let mut days = SigningKeys::default();
         let rounds = if body_bytes > 100_000 { ROUNDS / 100 } else { ROUNDS };
         let began = Instant::now();
         for _ in 0..rounds {

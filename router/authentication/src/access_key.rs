@@ -142,11 +142,11 @@ mod tests {
     }
 
     #[test]
-    fn a_session_comes_back_from_its_token() {
+    fn session_token_round_trips() {
         let (key, session) = (sealing_key(), Session::begin("ann\nof the sea", 1_700_000_000));
         let token = session.token(&key);
         assert_eq!(Session::open(&key, &token), Ok(session));
-        assert_eq!(Session::open(&sealing_key(), &token), Err(SealError::OtherKey));
+        assert_eq!(Session::open(&sealing_key(), &token), Err(SealError::WrongKey));
         assert_eq!(Session::open(&key, "not base64!"), Err(SealError::Malformed));
         let sealed = AccessKey::generate().seal(&key, "ann");
         assert_eq!(Session::open(&key, &BASE64.encode(sealed)), Err(SealError::Forged));

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_ordered_and_encoded_in_one_way() {
+    fn queries_are_canonicalized() {
         let cases = [
             ("", ""),
             ("b=2&a=1", "a=1&b=2"),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_known_without_its_port() {
+    fn port_is_stripped_from_host() {
         let cases = [
             ("127.0.0.1:8000", Some("127.0.0.1")),
             ("db.example:443", Some("db.example")),

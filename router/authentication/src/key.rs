@@ -11,26 +11,26 @@ pub const TERMINATOR: &str = "aws4_request";
 
 /// The signing key for one access key, date and region.
 #[derive(Clone, Debug)]
-pub struct DayKey(hmac::Key);
+pub struct SigningKey(hmac::Key);
 
-impl DayKey {
+impl SigningKey {
     /// Derives the key of a day (`YYYYMMDD`) from a secret access key.
-    pub fn derive(secret: &str, date: &str, region: &str) -> DayKey {
-        DayKey::derive_for(SERVICE, secret, date, region)
+    pub fn derive(secret: &str, date: &str, region: &str) -> SigningKey {
+        SigningKey::derive_for(SERVICE, secret, date, region)
     }
 
     /// The same for another service.
-    pub fn derive_for(service: &str, secret: &str, date: &str, region: &str) -> DayKey {
+    pub fn derive_for(service: &str, secret: &str, date: &str, region: &str) -> SigningKey {
         let first = Zeroizing::new([b"AWS4", secret.as_bytes()].concat());
         let mut key = hmac::Key::new(hmac::HMAC_SHA256, &first);
         for part in [date, region, service, TERMINATOR] {
             key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
         }
-        DayKey(key)
+        SigningKey(key)
     }
 
     /// Verifies the `signature` of `text` in constant time.
-    pub fn is_signature(&self, text: &[u8], signature: &[u8]) -> bool {
+    pub fn verify_mac(&self, text: &[u8], signature: &[u8]) -> bool {
         hmac::verify(&self.0, text, signature).is_ok()
     }
 
@@ -44,15 +44,15 @@ impl DayKey {
 
 /// A bounded cache of signing keys, so that secrets are rarely needed. Cleared when full.
 #[derive(Debug, Default)]
-pub struct DayKeys {
-    keys: Vec<DayKey>,
+pub struct SigningKeys {
+    keys: Vec<SigningKey>,
     /// Indexes into `keys`.
     by_name: HashMap<Vec<u8>, usize>,
     /// Scratch buffer for map keys.
     name: Vec<u8>,
 }
 
-impl DayKeys {
+impl SigningKeys {
     /// Maximum number of cached keys.
     pub const MAX: usize = 4096;
 
@@ -68,7 +68,7 @@ impl DayKeys {
         date: &str,
         region: &str,
         secret: impl FnOnce() -> Result<Zeroizing<String>, E>,
-    ) -> Result<&DayKey, E> {
+    ) -> Result<&SigningKey, E> {
         self.name.clear();
         for part in [date, "/", region, "/", access_key_id, "/"] {
             self.name.extend_from_slice(part.as_bytes());
@@ -77,7 +77,7 @@ impl DayKeys {
         if let Some(&index) = self.by_name.get(&self.name) {
             return Ok(&self.keys[index]);
         }
-        let key = DayKey::derive(&secret()?, date, region);
+        let key = SigningKey::derive(&secret()?, date, region);
         if self.keys.len() >= Self::MAX {
             self.keys.clear();
             self.by_name.clear();
@@ -92,20 +92,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_asked_for_once_and_the_keys_kept_are_bounded() {
-        let mut keys = DayKeys::default();
-        let mut asked = 0;
-        for id in 0..2 * DayKeys::MAX {
+    fn signing_keys_are_cached_and_bounded() {
+        let mut keys = SigningKeys::default();
+        let mut calls = 0;
+        for id in 0..2 * SigningKeys::MAX {
             for _ in 0..2 {
                 let secret = || {
-                    asked += 1;
+                    calls += 1;
                     Ok::<_, ()>(Zeroizing::new("secret".to_owned()))
                 };
                 keys.get(&id.to_string(), b"", "20150830", "us-east-1", secret).unwrap();
             }
-            assert!(keys.keys.len() <= DayKeys::MAX);
+            assert!(keys.keys.len() <= SigningKeys::MAX);
         }
-        assert_eq!(asked, 2 * DayKeys::MAX);
+        assert_eq!(calls, 2 * SigningKeys::MAX);
         assert!(keys.get("new", b"", "20150830", "us-east-1", || Err(())).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Request authentication: AWS Signature Version 4 and access keys.
 //!
-//! - [`request`] parses a signature from a header or the query string and verifies it with a [`key::DayKey`];
+//! - [`request`] parses a signature from a header or the query string and verifies it with a [`key::SigningKey`];
 //!   `canonical` builds the canonical request.
 //! - [`sign()`] is the client side, for tools and tests.
 //! - [`access_key`] creates permanent and temporary access keys; [`seal`] encrypts their secrets with a key file, so
@@ -29,8 +29,8 @@ pub use access_key::{AccessKey, Session};
 pub use canonical::{BodyHash, percent_decode};
 pub use error::AuthenticationError;
 pub use head::RequestHead;
-pub use key::{DayKey, DayKeys};
-pub use password::{hash_of_pass, new_pass};
+pub use key::{SigningKey, SigningKeys};
+pub use password::{hash_password, new_password};
 pub use request::{SignedRequest, claimed_region};
 pub use seal::{KeyFileError, SealError, SealingKey};
 pub use sign::{sign, sign_with};

@@ -9,7 +9,7 @@ use crate::canonical::{
 use crate::canonical::{BodyHash, SIGNATURE_PARAMETER};
 use crate::error::AuthenticationError;
 use crate::head::{RequestHead, ascii};
-use crate::key::{DayKey, SERVICE, TERMINATOR};
+use crate::key::{SERVICE, SigningKey, TERMINATOR};
 use crate::timestamp::Timestamp;
 use ring::digest::Digest;
 use std::borrow::Cow;
@@ -203,13 +203,13 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
     ///
     /// # Errors
     /// If the signature is wrong.
-    pub fn verify(&self, key: &DayKey, body: &BodyHash) -> Result<(), AuthenticationError> {
+    pub fn verify(&self, key: &SigningKey, body: &BodyHash) -> Result<(), AuthenticationError> {
         let given = unhex(&self.claim.signature);
         let is_of = |signed_host: Option<&str>, signature: &[u8; 32]| {
             let canonical = canonical::hash(self.head, &self.claim.signed_headers, signed_host, body);
             let mut text = Text::new();
             push_string_to_sign(&mut text, &self.claim.date, self.claim.credential.scope(), &canonical);
-            key.is_signature(&text, signature)
+            key.verify_mac(&text, signature)
         };
         let verified = given.is_some_and(|signature| {
             is_of(None, &signature)

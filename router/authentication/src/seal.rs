@@ -96,7 +96,7 @@ pub enum SealError {
     Malformed,
     /// The input was encrypted with another key.
     #[error("the secret was encrypted with another key file")]
-    OtherKey,
+    WrongKey,
     /// The input was modified, or is bound to another owner.
     #[error("the secret was changed, or belongs to another user")]
     Forged,
@@ -232,7 +232,7 @@ impl SealingKey {
         if head[0] != VERSION {
             return Err(SealError::Malformed);
         }
-        let key = keys.find(|key| head[1..=NAME_BYTES] == key.name()).ok_or(SealError::OtherKey)?;
+        let key = keys.find(|key| head[1..=NAME_BYTES] == key.name()).ok_or(SealError::WrongKey)?;
         let nonce =
             Nonce::try_assume_unique_for_key(&head[1 + NAME_BYTES..]).expect("the head is as long as it is");
         let mut text = Zeroizing::new(text.to_vec());
@@ -280,17 +280,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_opens_for_its_owner_only() {
+    fn decryption_requires_the_same_owner() {
         let (key, other) = (new_key(), new_key());
         let sealed = key.seal("ann", b"secret");
         assert_eq!(key.open("ann", &sealed).unwrap().as_slice(), b"secret");
         assert_eq!(key.open("bob", &sealed), Err(SealError::Forged));
-        assert_eq!(other.open("ann", &sealed), Err(SealError::OtherKey));
+        assert_eq!(other.open("ann", &sealed), Err(SealError::WrongKey));
         assert_ne!(key.seal("ann", b"secret"), sealed, "a nonce is used once");
     }
 
     #[test]
-    fn a_sealed_text_that_was_changed_anywhere_does_not_open() {
+    fn modified_ciphertext_is_rejected() {
         let key = new_key();
         let sealed = key.seal("ann", b"secret");
         for at in 0..sealed.len() {
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_is_made_once_and_closed_to_others() {
+    fn key_file_is_private_and_never_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("users.key");
         let sealed = SealingKey::create(&path).unwrap().seal("ann", b"secret");

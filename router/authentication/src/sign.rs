@@ -4,7 +4,7 @@
 use crate::access_key::AccessKey;
 use crate::canonical::BodyHash;
 use crate::canonical::{self, Text, hex};
-use crate::key::{DayKeys, SERVICE, TERMINATOR};
+use crate::key::{SERVICE, SigningKeys, TERMINATOR};
 use crate::request::{ALGORITHM, push_string_to_sign};
 use crate::timestamp::Timestamp;
 use http::header::{AUTHORIZATION, HeaderName, HeaderValue, InvalidHeaderValue};
@@ -27,7 +27,7 @@ pub fn sign(
     region: &str,
     at_s: i64,
 ) -> Result<(), InvalidHeaderValue> {
-    sign_with(&mut DayKeys::default(), parts, body, key, session_token, region, at_s)
+    sign_with(&mut SigningKeys::default(), parts, body, key, session_token, region, at_s)
 }
 
 /// Like [`sign()`], but caches the derived signing keys.
@@ -35,7 +35,7 @@ pub fn sign(
 /// # Errors
 /// As [`sign()`].
 pub fn sign_with(
-    day_keys: &mut DayKeys,
+    day_keys: &mut SigningKeys,
     parts: &mut Parts,
     body: &[u8],
     key: &AccessKey,

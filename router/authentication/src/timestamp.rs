@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_read_and_written_in_one_form() {
+    fn timestamps_round_trip() {
         for (text, seconds) in [
             ("19700101T000000Z", 0),
             ("20150830T123600Z", 1_440_938_160),
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_moment_is_refused() {
+    fn invalid_timestamps_are_rejected() {
         let wrong = [
             "",
             "20150830",

@@ -1,7 +1,8 @@
 //! Tests against signatures created by botocore 1.x at a fixed time, and invalid variants of them.
 
 use evenkeel_authentication::{
-    AccessKey, AuthenticationError, BodyHash, DayKey, DayKeys, SignedRequest, claimed_region, sign, sign_with,
+    AccessKey, AuthenticationError, BodyHash, SignedRequest, SigningKey, SigningKeys, claimed_region, sign,
+    sign_with,
 };
 use http::Request;
 use http::request::Parts;
@@ -49,11 +50,11 @@ fn with_header(authorization: &str) -> Parts {
 fn verify(parts: &Parts, now_s: i64, secret: &str, body: &[u8]) -> Result<(), AuthenticationError> {
     let signed = SignedRequest::read(parts)?;
     signed.check(now_s)?;
-    signed.verify(&DayKey::derive(secret, signed.date(), signed.region()), &BodyHash::of(body))
+    signed.verify(&SigningKey::derive(secret, signed.date(), signed.region()), &BodyHash::of(body))
 }
 
 #[test]
-fn what_botocore_signs_is_believed_in_both_forms_with_and_without_a_token() {
+fn botocore_signatures_verify_in_all_forms() {
     let token = ("x-amz-security-token", "a/token+==");
     let date = ("x-amz-date", "20261123T150000Z");
     let cases = [
@@ -75,7 +76,7 @@ fn what_botocore_signs_is_believed_in_both_forms_with_and_without_a_token() {
 }
 
 #[test]
-fn a_request_changed_after_it_was_signed_is_not_believed() {
+fn tampered_requests_are_rejected() {
     let mut target = with_header(PLAIN);
     target.headers.insert("x-amz-target", "DynamoDB_20120810.DeleteTable".parse().unwrap());
     let mut host = with_header(PLAIN);
@@ -92,7 +93,7 @@ fn a_request_changed_after_it_was_signed_is_not_believed() {
 }
 
 #[test]
-fn a_signature_holds_a_quarter_of_an_hour_and_a_presigned_one_as_long_as_it_says() {
+fn signatures_expire_after_15_minutes_or_the_presigned_expiry() {
     let cases = [
         (with_header(PLAIN), BODY, -900, None),
         (with_header(PLAIN), BODY, 900, None),
@@ -208,9 +209,9 @@ fn missing_or_malformed_parts_get_the_messages_of_aws() {
 }
 
 #[test]
-fn what_is_signed_here_is_what_botocore_signs() {
+fn signatures_match_botocore() {
     let key = AccessKey { id: "AKEVEXAMPLE".to_owned(), secret: Zeroizing::new(SECRET.to_owned()) };
-    let mut day_keys = DayKeys::default();
+    let mut day_keys = SigningKeys::default();
     // The second iteration uses the cached signing key.
     for _ in 0..2 {
         let mut parts = request("/", &[]);
@@ -230,7 +231,7 @@ fn sent_to(signed: &str, sent: &str) -> Parts {
 }
 
 #[test]
-fn a_host_signed_without_its_port_is_believed_and_no_other() {
+fn signed_host_may_omit_only_the_port() {
     for (signed, sent, good) in [
         ("127.0.0.1", "127.0.0.1:8000", true),
         ("::1", "[::1]:8000", true),
@@ -262,7 +263,7 @@ fn the_region_is_that_of_the_credential_in_either_form() {
 
 proptest! {
     #[test]
-    fn what_is_signed_is_believed_and_nothing_else(
+    fn only_correctly_signed_requests_verify(
         path in "/[a-z%./ 0-9]{0,20}",
         query in "[a-z=&%+0-9]{0,20}",
         value in "[ -~]{0,20}",
@@ -282,7 +283,7 @@ proptest! {
     }
 
     #[test]
-    fn no_header_and_no_query_makes_it_stop(header in ".{0,200}", tail in "[ -~]{0,120}", at in 0..PLAIN.len()) {
+    fn arbitrary_headers_and_queries_never_panic(header in ".{0,200}", tail in "[ -~]{0,120}", at in 0..PLAIN.len()) {
         let mangled = format!("{}{tail}", &PLAIN[..at]);
         for text in [header.as_str(), mangled.as_str()] {
             if let Ok(value) = http::HeaderValue::from_str(text) {

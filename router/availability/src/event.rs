@@ -1,6 +1,6 @@
 //! Events that may have affected availability.
 
-use crate::{DAY_S, DAYS_KEPT, shortened};
+use crate::{DAY_S, RETENTION_DAYS, shortened};
 use serde::{Deserialize, Serialize};
 
 /// The kind of event.
@@ -64,7 +64,7 @@ impl EventRow {
             until_s,
             kind,
             text,
-            ends_s: from_s + DAYS_KEPT * DAY_S,
+            ends_s: from_s + RETENTION_DAYS * DAY_S,
         }
     }
 
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_stored_as_ever() {
+    fn event_format_is_stable() {
         let row = EventRow::new(EventKind::Node, 1_800_000_300, Some(1_800_000_400), "node 3 was down");
         let text = "{\"day\":20833,\"at\":\"e001800000300 node node 3 was down\",\"from_s\":1800000300,\
                     \"until_s\":1800000400,\"kind\":\"node\",\"text\":\"node 3 was down\",\"ends_s\":1803110700}";
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_has_one_place_however_long_its_text_and_whether_it_has_ended() {
+    fn event_key_is_bounded_and_independent_of_end_time() {
         let text = "€".repeat(1000);
         let begun = EventRow::new(EventKind::Alarm, 7, None, &text);
         let ended = EventRow::new(EventKind::Alarm, 7, Some(9), &begun.text);

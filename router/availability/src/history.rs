@@ -8,7 +8,7 @@ use std::mem::take;
 use std::ops::Range;
 
 /// How many of the worst windows are kept.
-const COSTLY_MAX: usize = 20;
+const WORST_MAX: usize = 20;
 
 /// The subject of a report line.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +59,7 @@ pub struct Summary {
 /// Aggregates window rows.
 #[derive(Clone, Debug)]
 pub struct History {
-    stretch_s: Range<u64>,
+    period_s: Range<u64>,
     /// The current window, and its totals over all reporters so far.
     began_s: u64,
     window: BTreeMap<Subject, [Tally; 2]>,
@@ -79,7 +79,7 @@ impl History {
     pub fn new(from_s: u64, until_s: u64) -> History {
         let (from_s, until_s) = (from_s.div_ceil(WINDOW_S) * WINDOW_S, until_s - until_s % WINDOW_S);
         History {
-            stretch_s: from_s..until_s,
+            period_s: from_s..until_s,
             began_s: from_s,
             window: BTreeMap::new(),
             measured_s: from_s,
@@ -89,7 +89,7 @@ impl History {
 
     /// Adds a row. Rows must be in window order, as queries return them; those outside the range are ignored.
     pub fn take(&mut self, row: &WindowRow) {
-        if !self.stretch_s.contains(&row.began_s) {
+        if !self.period_s.contains(&row.began_s) {
             return;
         }
         if row.began_s != self.began_s {
@@ -115,7 +115,7 @@ impl History {
     /// Returns the summary.
     pub fn end(mut self) -> Summary {
         self.close();
-        self.measured(self.stretch_s.end, self.stretch_s.end);
+        self.measured(self.period_s.end, self.period_s.end);
         self.summary
     }
 
@@ -147,7 +147,7 @@ impl History {
         costly.sort_by(|one, other| {
             one.share().total_cmp(&other.share()).then_with(|| lost(other).cmp(&lost(one)))
         });
-        costly.truncate(COSTLY_MAX);
+        costly.truncate(WORST_MAX);
     }
 }
 
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_canaries_tell_is_a_line_of_its_own_and_what_they_miss_is_named() {
+    fn canaries_are_reported_separately_with_their_gaps() {
         let mut history = History::new(0, 1500);
         for began_s in [300, 300, 1200] {
             history.take(&row(ReporterKind::Canary, began_s, CANARY_TABLE, 300, 0));
@@ -193,12 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_windows_come_first_and_there_are_only_so_many() {
+    fn worst_windows_are_sorted_and_bounded() {
         let mut history = History::new(0, 300 * 100);
         for number in 0..100 {
             history.take(&row(ReporterKind::Router, 300 * number, "orders", 200 - number, 1));
         }
         let costly = history.end().costly;
-        assert_eq!((costly.len(), costly[0].began_s), (COSTLY_MAX, 300 * 99));
+        assert_eq!((costly.len(), costly[0].began_s), (WORST_MAX, 300 * 99));
     }
 }

@@ -26,7 +26,7 @@ pub const CANARY_TABLE: &str = "evenkeel-canary";
 /// The table used by game days. Their clients count as an application, since they observe what one would.
 pub const GAMEDAY_TABLE: &str = "evenkeel-gameday";
 /// Retention, in days.
-pub const DAYS_KEPT: u64 = 36;
+pub const RETENTION_DAYS: u64 = 36;
 /// Seconds per day.
 pub const DAY_S: u64 = 86_400;
 

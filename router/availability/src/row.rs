@@ -2,7 +2,7 @@
 
 use crate::tally::{Tally, sum, trimmed};
 use crate::window::{OTHERS, Window};
-use crate::{DAY_S, DAYS_KEPT, shortened};
+use crate::{DAY_S, RETENTION_DAYS, shortened};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -78,14 +78,14 @@ impl WindowRow {
             teller: teller.clone(),
             all: window.all,
             latency: [trimmed(&window.latency[0]), trimmed(&window.latency[1])],
-            tables: told(&window.tables),
-            ends_s: began_s + DAYS_KEPT * DAY_S,
+            tables: top_tables(&window.tables),
+            ends_s: began_s + RETENTION_DAYS * DAY_S,
         }
     }
 }
 
 /// Keeps as many tables as fit in a row, and sums the rest.
-fn told(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally; 2]> {
+fn top_tables(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally; 2]> {
     if tables.len() <= TABLES_LISTED_MAX {
         return tables.clone();
     }
@@ -93,12 +93,12 @@ fn told(tables: &BTreeMap<String, [Tally; 2]>) -> BTreeMap<String, [Tally; 2]> {
     by_rank.sort_by_key(|(_, [reads, writes])| {
         (Reverse(reads.failed + writes.failed), Reverse(reads.done + writes.done))
     });
-    let mut told = BTreeMap::new();
+    let mut top_tables = BTreeMap::new();
     for (rank, (name, became)) in by_rank.into_iter().enumerate() {
         let name = if rank < TABLES_LISTED_MAX { name.as_str() } else { OTHERS };
-        sum(told.entry(name.to_owned()).or_default(), *became);
+        sum(top_tables.entry(name.to_owned()).or_default(), *became);
     }
-    told
+    top_tables
 }
 
 #[cfg(test)]
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_stored_as_ever() {
+    fn row_format_is_stable() {
         let mut window = Window::default();
         let reads = Tally { done: 40, failed: 2, lost: 1, ..Tally::default() };
         window.add(Some("orders"), [reads, Tally { done: 3, ..Tally::default() }]);

@@ -51,8 +51,8 @@ impl Tally {
 
     /// The success ratio; `None` if no request completed or failed.
     pub fn share(self) -> Option<f64> {
-        let asked = self.done as f64 + self.failed as f64;
-        (asked > 0.0).then(|| self.done as f64 / asked)
+        let total = self.done as f64 + self.failed as f64;
+        (total > 0.0).then(|| self.done as f64 / total)
     }
 
     /// Whether there is nothing to report.
@@ -69,7 +69,7 @@ impl From<Tally> for Vec<u64> {
 
 impl From<Vec<u64>> for Tally {
     fn from(numbers: Vec<u64>) -> Tally {
-        let at = |place: usize| numbers.get(place).copied().unwrap_or(0);
+        let at = |index: usize| numbers.get(index).copied().unwrap_or(0);
         Tally { done: at(0), failed: at(1), lost: at(2), throttled: at(3), repeated: at(4) }
     }
 }

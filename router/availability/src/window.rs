@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn own_tables_count_by_name_only() {
+    fn internal_tables_are_excluded_from_totals() {
         let mut window = Window::default();
         for (table, count) in [(Some("orders"), 1), (Some(CANARY_TABLE), 10), (None, 100)] {
             window.add(table, done(count));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_tables_the_last_ones_are_counted_together() {
+    fn excess_tables_are_aggregated() {
         let mut window = Window::default();
         (0..TABLES_MAX + 5).for_each(|number| window.add(Some(&format!("table-{number}")), done(1)));
         window.add(Some("table-0"), done(1));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_windows_the_oldest_is_given_up() {
+    fn oldest_window_is_evicted_when_full() {
         let mut windows = Windows::default();
         for number in 0..=WINDOWS_MAX as u64 {
             windows.at(number * WINDOW_S + 7).add(None, done(number));

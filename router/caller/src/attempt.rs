@@ -81,11 +81,11 @@ impl<T: Transport> Caller<'_, T> {
         hint: &mut Hint,
         reply: Result<Frame, Failure>,
     ) -> Result<Frame, Failure> {
-        let asked = T::peer(link);
-        let avoid = || Hint { avoid: Some(asked.clone()), ..Hint::default() };
+        let peer = T::peer(link);
+        let avoid = || Hint { avoid: Some(peer.clone()), ..Hint::default() };
         let (outcome, message) = match reply {
             Ok(frame) if frame.header.kind == Kind::Redirect as u16 => {
-                let (next, members) = self.redirect_targets(&frame, asked);
+                let (next, members) = self.redirect_targets(&frame, peer);
                 let unreachable = decode::<Redirect>(&frame)
                     .ok()
                     .and_then(named_leader)
@@ -96,9 +96,9 @@ impl<T: Transport> Caller<'_, T> {
             }
             Ok(frame) if frame.header.kind == Kind::LookupResponse as u16 => {
                 let named = decode::<LookupResponse>(&frame).ok();
-                let owner = named.and_then(|named| lock(self.0.cache()).take_owner(named));
+                let owner = named.and_then(|named| lock(self.0.cache()).apply_owner(named));
                 let next =
-                    named.zip(owner.as_ref()).and_then(|(named, owner)| self.leader_of(named, owner, asked));
+                    named.zip(owner.as_ref()).and_then(|(named, owner)| self.leader_of(named, owner, peer));
                 let unreachable =
                     owner.as_ref().map(|owner| owner.replicas.first().place).filter(|_| next.is_none());
                 *hint = Hint { next, owner, unreachable, ..avoid() };
@@ -125,21 +125,21 @@ impl<T: Transport> Caller<'_, T> {
     }
 
     /// The usable leader in a redirect. The replica's address for it may be newer than the metadata server's.
-    fn leader_of(self, named: &ArchivedLookupResponse<'_>, owner: &Route, asked: &Target) -> Option<Target> {
+    fn leader_of(self, named: &ArchivedLookupResponse<'_>, owner: &Route, peer: &Target) -> Option<Target> {
         let known = owner.replicas.first();
         let node = named.nodes.iter().find(|node| NodeId::from(&node.id) == known.place.node);
-        let heard = node.and_then(|node| Target::at(&NodeAddress::from(node), known.place.shard));
-        let mut leader = heard.into_iter().chain([known.clone()]);
-        leader.find(|leader| leader.place != asked.place && self.0.is_usable(leader))
+        let reported = node.and_then(|node| Target::at(&NodeAddress::from(node), known.place.shard));
+        let mut leader = reported.into_iter().chain([known.clone()]);
+        leader.find(|leader| leader.place != peer.place && self.0.is_usable(leader))
     }
 
     /// The leader named in a redirect, if it is usable and not the replica just tried; and all members.
-    fn redirect_targets(self, redirect: &Frame, asked: &Target) -> (Option<Target>, Vec<Target>) {
+    fn redirect_targets(self, redirect: &Frame, peer: &Target) -> (Option<Target>, Vec<Target>) {
         let Ok(redirect) = decode::<Redirect>(redirect) else { return Default::default() };
         let descriptors = redirect.members.descriptors.iter();
         let members: Vec<Target> =
             descriptors.filter_map(|descriptor| self.0.address(ShardAddr::from(&descriptor.place))).collect();
-        let leader = named_leader(redirect).filter(|place| *place != asked.place);
+        let leader = named_leader(redirect).filter(|place| *place != peer.place);
         let next = leader.and_then(|leader| members.iter().find(|member| member.place == leader).cloned());
         (next.filter(|target| self.0.is_usable(target)), members)
     }

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_time_earn_retries_up_to_what_may_be_saved() {
+    fn requests_and_time_earn_retries_up_to_capacity() {
         let policy =
             BudgetPolicy { retries_per_thousand_requests: 100, retries_per_second: 10, retries_saved_max: 3 };
         type Case = (&'static str, &'static [(u64, u64)], &'static [bool]);

@@ -31,15 +31,15 @@ pub struct RouteCache {
     routes_max: usize,
     routes: ClockCache<Arc<Route>>,
     /// Each has a route.
-    tables: FxHashMap<TableId, KnownTable>,
+    tables: FxHashMap<TableId, CachedTable>,
     /// Users choose the names, so their hash is keyed.
     names: HashMap<String, TableId>,
-    nodes: FxHashMap<NodeId, KnownNode>,
+    nodes: FxHashMap<NodeId, CachedNode>,
     /// Scratch space for the tables of one response.
     rows: Vec<Option<Arc<TableRow>>>,
 }
 
-struct KnownTable {
+struct CachedTable {
     row: Arc<TableRow>,
     /// The encoded row, so that an identical one need not be decoded.
     stored: Vec<u8>,
@@ -47,7 +47,7 @@ struct KnownTable {
     routes: BTreeMap<Vec<u8>, usize>,
 }
 
-struct KnownNode {
+struct CachedNode {
     address: NodeAddress,
     /// Its shards that routes refer to, so that routes share the address strings.
     cores: FxHashMap<ShardId, Target>,
@@ -81,12 +81,12 @@ impl RouteCache {
         self.routes_max = routes_max;
         // Free ring slots would be scanned on every later miss.
         if is_less && self.routes.capacity() > routes_max {
-            self.forget_tables();
+            self.clear_tables();
         }
     }
 
     /// Removes all tables and routes.
-    pub fn forget_tables(&mut self) {
+    pub fn clear_tables(&mut self) {
         self.routes = ClockCache::new();
         self.tables = FxHashMap::default();
         self.names = HashMap::new();
@@ -151,30 +151,30 @@ impl RouteCache {
         answer: &ArchivedLookupResponse<'_>,
     ) -> Vec<LookupOutcome> {
         for node in answer.nodes.iter() {
-            self.learn(node);
+            self.record_node(node);
         }
         // Many queries share a table, so process each row once.
         let mut rows = mem::take(&mut self.rows);
         rows.resize(answer.tables.len(), None);
         let mut take = |name: &str, at: Option<usize>, route: Option<&ArchivedPartitionLocation>| {
-            let Some((row, told)) = at.and_then(|at| Some((rows.get_mut(at)?, answer.tables.get(at)?)))
+            let Some((row, wire)) = at.and_then(|at| Some((rows.get_mut(at)?, answer.tables.get(at)?)))
             else {
-                self.lose_table(name);
+                self.mark_absent(name);
                 return LookupOutcome::default();
             };
-            let stored: &[u8] = &told.row;
+            let stored: &[u8] = &wire.row;
             if row.is_none() {
-                *row = self.take_table(name, stored);
+                *row = self.apply_table(name, stored);
             }
             let Some(row) = row.clone() else { return LookupOutcome::default() };
             let route = route.filter(|route| TableId::from(&route.table) == row.id);
-            let route = route.and_then(|route| self.take_route(route, Some((&row, stored))));
+            let route = route.and_then(|route| self.apply_route(route, Some((&row, stored))));
             LookupOutcome { table: Some(row), route }
         };
         let answers = names.into_iter().zip(answer.answers.iter());
-        let taken = answers.map(|(name, told)| {
-            let at = told.table.as_ref().map(|&at| u32::from(at) as usize);
-            take(name, at, told.route.as_ref())
+        let taken = answers.map(|(name, wire)| {
+            let at = wire.table.as_ref().map(|&at| u32::from(at) as usize);
+            take(name, at, wire.route.as_ref())
         });
         let outcomes = taken.collect();
         rows.clear();
@@ -183,16 +183,16 @@ impl RouteCache {
     }
 
     /// Caches the owner named in a node's redirect. Returns `None` if there is none, or a newer one is cached.
-    pub fn take_owner(&mut self, answer: &ArchivedLookupResponse<'_>) -> Option<Arc<Route>> {
+    pub fn apply_owner(&mut self, answer: &ArchivedLookupResponse<'_>) -> Option<Arc<Route>> {
         for node in answer.nodes.iter() {
             // Node addresses from metadata servers take precedence.
             if !self.nodes.contains_key(&NodeId::from(&node.id)) {
-                self.learn(node);
+                self.record_node(node);
             }
         }
-        let told = answer.answers.first()?.route.as_ref()?;
-        let route = self.take_route(told, None)?;
-        let leader = told.copies.first().map(ShardAddr::from);
+        let wire = answer.answers.first()?.route.as_ref()?;
+        let route = self.apply_route(wire, None)?;
+        let leader = wire.copies.first().map(ShardAddr::from);
         let targets = route.replicas.targets();
         if let Some(leader) = targets.iter().find(|target| Some(target.place) == leader) {
             route.replicas.prefer(leader);
@@ -202,36 +202,36 @@ impl RouteCache {
     }
 
     /// Records a node's address. If it has changed, drops the routes to that node.
-    fn learn(&mut self, told: &ArchivedNodeAddress) {
-        let id = NodeId::from(&told.id);
-        if self.nodes.get(&id).is_some_and(|known| known.is_at(told)) {
+    fn record_node(&mut self, wire: &ArchivedNodeAddress) {
+        let id = NodeId::from(&wire.id);
+        if self.nodes.get(&id).is_some_and(|known| known.is_at(wire)) {
             return;
         }
-        let node = KnownNode { address: NodeAddress::from(told), cores: FxHashMap::default() };
+        let node = CachedNode { address: NodeAddress::from(wire), cores: FxHashMap::default() };
         if self.nodes.insert(id, node).is_some() {
             let leads_there = |route: &Route| route.replicas.targets().iter().any(|own| own.place.node == id);
             let there = self.routes.iter().filter(|(_, route)| leads_there(route));
             let there: Vec<usize> = there.map(|(place, _)| place).collect();
-            there.into_iter().for_each(|place| self.forget(place));
+            there.into_iter().for_each(|place| self.remove(place));
         }
     }
 
     /// Records that the table does not exist.
-    fn lose_table(&mut self, name: &str) {
+    fn mark_absent(&mut self, name: &str) {
         if let Some(&id) = self.names.get(name) {
             self.drop_table(id);
         }
     }
 
     /// Returns the table in a response, or a newer cached one of the same name.
-    fn take_table(&mut self, name: &str, stored: &[u8]) -> Option<Arc<TableRow>> {
+    fn apply_table(&mut self, name: &str, stored: &[u8]) -> Option<Arc<TableRow>> {
         let known = self.names.get(name).and_then(|id| self.tables.get(id));
         if let Some(known) = known.filter(|known| known.stored == stored) {
             return Some(known.row.clone());
         }
         let row = TableRow::from_attributes(&ItemView::parse(stored).ok()?.to_attributes()).ok()?;
         if let Some(known) = known.map(|known| known.row.clone()) {
-            if is_overtaken(&row, &known) {
+            if is_superseded(&row, &known) {
                 return Some(known);
             }
             if row.id != known.id {
@@ -250,30 +250,30 @@ impl RouteCache {
     }
 
     /// Returns the route in a response, merged with cached state. Caches it if its table is cached or in the response.
-    fn take_route(
+    fn apply_route(
         &mut self,
-        told: &ArchivedPartitionLocation,
+        wire: &ArchivedPartitionLocation,
         table: Option<(&Arc<TableRow>, &[u8])>,
     ) -> Option<Arc<Route>> {
-        if let Some(known) = self.equal(told) {
+        if let Some(known) = self.equal(wire) {
             return Some(known);
         }
-        let route = Arc::new(Route::new(PartitionLocation::from(told), |place| self.target(place))?);
+        let route = Arc::new(Route::new(PartitionLocation::from(wire), |place| self.target(place))?);
         if let Some((row, stored)) = table.filter(|(row, _)| row.status == TableStatus::Active) {
-            let known = || KnownTable { row: row.clone(), stored: stored.to_vec(), routes: BTreeMap::new() };
+            let known = || CachedTable { row: row.clone(), stored: stored.to_vec(), routes: BTreeMap::new() };
             self.tables.entry(row.id).or_insert_with(known);
             self.names.insert(row.name.clone(), row.id);
         }
-        self.keep(&route);
+        self.store(&route);
         Some(route)
     }
 
     /// The identical cached route, if any.
-    fn equal(&self, told: &ArchivedPartitionLocation) -> Option<Arc<Route>> {
-        let table = self.tables.get(&TableId::from(&told.table))?;
-        let known = self.routes.get(*table.routes.get(told.lower.as_slice())?);
-        let upper = told.upper.as_ref().map(|upper| upper.as_slice());
-        (known.word() == RouteVersion::from(&told.word) && known.upper.as_deref() == upper)
+    fn equal(&self, wire: &ArchivedPartitionLocation) -> Option<Arc<Route>> {
+        let table = self.tables.get(&TableId::from(&wire.table))?;
+        let known = self.routes.get(*table.routes.get(wire.lower.as_slice())?);
+        let upper = wire.upper.as_ref().map(|upper| upper.as_slice());
+        (known.word() == RouteVersion::from(&wire.word) && known.upper.as_deref() == upper)
             .then(|| known.clone())
     }
 
@@ -290,21 +290,21 @@ impl RouteCache {
     }
 
     /// Caches a route if its table is cached and no overlapping route is at least as new.
-    fn keep(&mut self, route: &Arc<Route>) {
+    fn store(&mut self, route: &Arc<Route>) {
         let overlapped = self.overlapped(route);
         let is_passed_over = overlapped.iter().any(|&place| self.routes.get(place).word() >= route.word());
         if is_passed_over || !self.tables.contains_key(&route.table) {
             return;
         }
         for place in overlapped {
-            self.cut(place, route);
+            self.subtract(place, route);
         }
         self.attach(route.clone());
-        self.make_room();
+        self.evict();
     }
 
     /// Subtracts a newer route's range from an older one.
-    fn cut(&mut self, place: usize, newer: &Route) {
+    fn subtract(&mut self, place: usize, newer: &Route) {
         let older = self.detach(place);
         if older.lower < newer.lower {
             self.attach(Arc::new(Route { upper: Some(newer.lower.clone()), ..Route::clone(&older) }));
@@ -331,7 +331,7 @@ impl RouteCache {
         route
     }
 
-    fn forget(&mut self, place: usize) {
+    fn remove(&mut self, place: usize) {
         let table = self.detach(place).table;
         if self.tables[&table].routes.is_empty() {
             self.drop_table(table);
@@ -348,25 +348,25 @@ impl RouteCache {
         }
     }
 
-    fn make_room(&mut self) {
+    fn evict(&mut self) {
         while self.routes.count() > self.routes_max {
             let place = self.routes.least_used();
-            self.forget(place);
+            self.remove(place);
         }
     }
 }
 
 /// Whether the cached row is newer than `row`. Tables created later have greater IDs.
-fn is_overtaken(row: &TableRow, known: &TableRow) -> bool {
+fn is_superseded(row: &TableRow, known: &TableRow) -> bool {
     let was_before = row.id == known.id && row.status == TableStatus::Creating;
     was_before || (row.id, row.version) < (known.id, known.version)
 }
 
-impl KnownNode {
+impl CachedNode {
     /// Ignores the shard count: routes stay valid when a node grows.
-    fn is_at(&self, told: &ArchivedNodeAddress) -> bool {
+    fn is_at(&self, wire: &ArchivedNodeAddress) -> bool {
         let NodeAddress { zone, host, port_base, .. } = &self.address;
-        zone == told.zone.as_str() && host == told.host.as_str() && *port_base == u16::from(told.port_base)
+        zone == wire.zone.as_str() && host == wire.host.as_str() && *port_base == u16::from(wire.port_base)
     }
 
     fn core(&mut self, shard: ShardId) -> Option<Target> {

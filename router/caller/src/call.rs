@@ -119,19 +119,19 @@ pub struct Call {
     redirected: bool,
     moved: bool,
     /// Whether a replica has reported a corrupt page.
-    damaged: bool,
+    corrupt: bool,
     /// The number of redirects with and without a known leader.
-    led: u32,
-    unled: u32,
+    redirects: u32,
+    leaderless: u32,
     /// Whether an attempt may have changed something.
     uncertain: bool,
 }
 
 /// Maximum redirects followed without backoff.
-const LEADS_FREE_MAX: u32 = 3;
+const FREE_REDIRECTS_MAX: u32 = 3;
 /// The first and the longest wait while there is no leader; half of it is jitter.
-const UNLED_FIRST_US: u64 = 20_000;
-const UNLED_MAX_US: u64 = 200_000;
+const NO_LEADER_FIRST_US: u64 = 20_000;
+const NO_LEADER_MAX_US: u64 = 200_000;
 
 impl Call {
     /// A call whose first attempt begins now and that must end by `deadline_us`.
@@ -143,9 +143,9 @@ impl Call {
             attempts: 1,
             redirected: false,
             moved: false,
-            damaged: false,
-            led: 0,
-            unled: 0,
+            corrupt: false,
+            redirects: 0,
+            leaderless: 0,
             uncertain: false,
         }
     }
@@ -187,7 +187,7 @@ impl Call {
             }
             Outcome::Refusal(RefusalCode::Unknown) => self.lost(true, budget, requests_total, now_us, random),
             Outcome::Refusal(RefusalCode::Failed) => self.lost(true, budget, requests_total, now_us, random),
-            Outcome::Refusal(RefusalCode::Damaged) => self.leave_damaged(now_us),
+            Outcome::Refusal(RefusalCode::Damaged) => self.retry_corrupt(now_us),
             Outcome::Refusal(RefusalCode::Forgotten) => {
                 self.uncertain = true;
                 Decision::GiveUp(GiveUpReason::Refused)
@@ -229,24 +229,24 @@ impl Call {
     }
 
     /// Another replica may have an intact page and be allowed to serve the read.
-    fn leave_damaged(&mut self, now_us: u64) -> Decision {
-        if self.damaged || self.effect != Effect::Read || self.time_left_us(now_us) == 0 {
+    fn retry_corrupt(&mut self, now_us: u64) -> Decision {
+        if self.corrupt || self.effect != Effect::Read || self.time_left_us(now_us) == 0 {
             return Decision::GiveUp(GiveUpReason::Refused);
         }
-        self.damaged = true;
+        self.corrupt = true;
         self.attempts += 1;
         Decision::Retry { after_us: 0, refresh_route: false }
     }
 
     /// Follows a redirect, or waits for a leader.
     fn follow(&mut self, known: bool, now_us: u64, random: u64) -> Decision {
-        let after_us = if known && self.led < LEADS_FREE_MAX {
-            self.led += 1;
+        let after_us = if known && self.redirects < FREE_REDIRECTS_MAX {
+            self.redirects += 1;
             0
         } else {
-            let doubled = UNLED_FIRST_US << self.unled.min(16);
-            self.unled += 1;
-            let half_us = doubled.min(UNLED_MAX_US) / 2;
+            let doubled = NO_LEADER_FIRST_US << self.leaderless.min(16);
+            self.leaderless += 1;
+            let half_us = doubled.min(NO_LEADER_MAX_US) / 2;
             half_us + random % (half_us + 1)
         };
         if after_us >= self.time_left_us(now_us) {
@@ -314,7 +314,7 @@ mod tests {
         let end = Decision::GiveUp;
         let unknown = end(GiveUpReason::OutcomeUnknown);
         let refused = end(GiveUpReason::Refused);
-        let waits = Decision::Retry { after_us: UNLED_FIRST_US / 2, refresh_route: false };
+        let waits = Decision::Retry { after_us: NO_LEADER_FIRST_US / 2, refresh_route: false };
         let cases = [
             (Redirect { known: true }, retry, retry),
             (Redirect { known: false }, waits, waits),
@@ -385,14 +385,14 @@ mod tests {
     }
 
     #[test]
-    fn the_way_to_a_leader_is_free_and_waits_grow_until_the_deadline() {
+    fn leader_redirects_are_free_and_backoff_grows_until_the_deadline() {
         let mut none = budget(0);
         let mut follow = call(Write);
         let mut go = |call: &mut Call, known, now_us, random| {
             call.handle_outcome(Outcome::Redirect { known }, &mut none, 0, now_us, random)
         };
         let retry = |after_us| Decision::Retry { after_us, refresh_route: false };
-        for _ in 0..LEADS_FREE_MAX {
+        for _ in 0..FREE_REDIRECTS_MAX {
             assert_eq!(go(&mut follow, true, 0, 0), retry(0));
         }
         assert_eq!(go(&mut follow, true, 0, 0), retry(10_000), "two that name each other are asked seldom");
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_double_up_to_the_longest_and_jitter_covers_them_whole() {
+    fn backoff_doubles_to_its_limit_with_full_jitter() {
         let mut budget = budget(100);
         let (mut shortest, mut longest) = (call(Read), call(Read));
         let busy = Outcome::Refusal(RefusalCode::Overloaded);
@@ -437,10 +437,10 @@ mod tests {
     }
 
     #[test]
-    fn a_read_leaves_a_damaged_page_once() {
-        let damaged = Outcome::Refusal(RefusalCode::Damaged);
+    fn a_read_retries_a_corrupt_page_once() {
+        let corrupt = Outcome::Refusal(RefusalCode::Damaged);
         let (mut call, mut budget) = (call(Read), budget(0));
-        let mut ask = || call.handle_outcome(damaged, &mut budget, 0, 0, 0);
+        let mut ask = || call.handle_outcome(corrupt, &mut budget, 0, 0, 0);
         assert_eq!(ask(), Decision::Retry { after_us: 0, refresh_route: false });
         assert_eq!(ask(), Decision::GiveUp(GiveUpReason::Refused));
     }

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_used_since_the_hand_came_by_stays() {
+    fn recently_used_entries_survive_the_sweep() {
         let mut ring = ClockCache::new();
         let entries: Vec<usize> = (0..4).map(|value| ring.insert(value)).collect();
         ring.touch(entries[1]);

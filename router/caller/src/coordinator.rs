@@ -31,15 +31,15 @@ use std::time::Duration;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Maximum retries after a rejected timestamp or stale grouping.
-const MISFITS_MAX: u32 = 5;
+const STALE_RETRIES_MAX: u32 = 5;
 /// Maximum retries after a conflict with another transaction, which should finish soon.
 const CONFLICTS_MAX: u32 = 3;
 /// Initial backoff. It doubles each time, and half of it is jitter.
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// Maximum backoff.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Margin over the latest write's timestamp, per attempt rejected as too old, since other writes continue.
-const AHEAD_NS: u64 = 1_000_000;
+const MARGIN_NS: u64 = 1_000_000;
 
 /// One action of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -184,8 +184,8 @@ pub async fn transact<H: TransactionHost>(
         Some(TransactName { token, hash }) => RequestName { token, hash },
         None => RequestName { token: unique_id(host.caller().0), hash: 0 },
     };
-    let (is_named, items_max) = (name.is_some(), TRANSACTION_ITEMS_MAX);
-    Coordinator { host, options, actions, is_named, request, times: Vec::new(), items_max, were_apart: false }
+    let (has_token, items_max) = (name.is_some(), TRANSACTION_ITEMS_MAX);
+    Coordinator { host, options, actions, has_token, request, times: Vec::new(), items_max, was_split: false }
         .run()
         .await
 }
@@ -196,20 +196,20 @@ struct Coordinator<'a, H: TransactionHost> {
     options: Options<'a, H::Transport>,
     actions: &'a [Transact],
     /// Whether the caller supplied the token, so that other requests may share it.
-    is_named: bool,
+    has_token: bool,
     request: RequestName,
     /// The timestamp of each action in the next attempt; empty until a partition has rejected the wall clock.
     times: Vec<u64>,
     /// Maximum items per group.
     items_max: usize,
     /// Whether a group of the last attempt spanned several partitions.
-    were_apart: bool,
+    was_split: bool,
 }
 
 impl<'a, H: TransactionHost> Coordinator<'a, H> {
     async fn run(self) -> Result<TransactOutcome, Error> {
         let (mut claim, mut first) = (None, None);
-        if self.is_named {
+        if self.has_token {
             if self.host.caller().is_stretched() {
                 first = Some(self.begin().await?);
             }
@@ -246,7 +246,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
     }
 
     async fn run_attempts(mut self, mut first: Option<Attempt<'a, H>>) -> Result<TransactOutcome, Error> {
-        let (mut misfits, mut conflicts, mut backoff) = (0, 0, Backoff::default());
+        let (mut stale_retries, mut conflicts, mut backoff) = (0, 0, Backoff::default());
         loop {
             let mut attempt = match first.take() {
                 Some(begun) => begun,
@@ -256,30 +256,30 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             let refused = match verdict {
                 Verdict::Committed => return Ok(attempt.done()),
                 // The token was generated here, so this was an earlier attempt whose response was lost.
-                Verdict::Before if !self.is_named => return Ok(attempt.done()),
+                Verdict::Before if !self.has_token => return Ok(attempt.done()),
                 Verdict::Before => return Ok(TransactOutcome::Before),
                 Verdict::OtherRequest => return Ok(TransactOutcome::OtherRequest),
                 Verdict::Unknown => return Err(attempt.unknown()),
                 Verdict::InProgress => TransactOutcome::InProgress,
                 Verdict::Refused => TransactOutcome::Cancelled(attempt.reasons()?),
                 Verdict::OtherTime | Verdict::Apart => {
-                    misfits += 1;
-                    if misfits == MISFITS_MAX {
+                    stale_retries += 1;
+                    if stale_retries == STALE_RETRIES_MAX {
                         let message = "the items of the transaction keep being written or moved concurrently";
                         return Err(Error::Overloaded { message: message.to_owned() });
                     }
-                    self.were_apart = verdict == Verdict::Apart;
-                    if self.were_apart {
+                    self.was_split = verdict == Verdict::Apart;
+                    if self.was_split {
                         self.times.clear();
                         self.items_max = attempt.largest().div_ceil(2);
                     } else {
-                        self.times = attempt.next_times(u64::from(misfits) * AHEAD_NS);
+                        self.times = attempt.next_times(u64::from(stale_retries) * MARGIN_NS);
                     }
                     continue;
                 }
             };
-            let may_pass = conflicts < CONFLICTS_MAX && is_conflict(&refused);
-            if !may_pass || !backoff.wait(self.host.caller(), self.options.deadline).await {
+            let may_retry = conflicts < CONFLICTS_MAX && is_conflict(&refused);
+            if !may_retry || !backoff.wait(self.host.caller(), self.options.deadline).await {
                 return Ok(refused);
             }
             conflicts += 1;
@@ -289,8 +289,7 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
     /// Starts an attempt with a fresh ID, so that late messages of earlier attempts cannot affect it.
     async fn begin(&self) -> Result<Attempt<'a, H>, Error> {
         let parts: Vec<Part<'_>> = self.actions.iter().map(Transact::part).collect();
-        let groups =
-            self.host.caller().grouped(&parts, self.items_max, self.options, self.were_apart).await?;
+        let groups = self.host.caller().grouped(&parts, self.items_max, self.options, self.was_split).await?;
         let mut attempt =
             Attempt::new(self.host, self.options, self.actions, groups, self.request, &self.times);
         let caller = self.host.caller();
@@ -377,7 +376,7 @@ pub struct Backoff {
 
 impl Default for Backoff {
     fn default() -> Self {
-        Backoff { next: PAUSE_FIRST, max: PAUSE_MAX }
+        Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX }
     }
 }
 

@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_application_is_to_blame_for_is_tried_again_only_if_waiting_helps() {
+    fn application_errors_are_retryable_only_if_transient() {
         let numbers = 1..=u16::MAX;
         for code in numbers.map_while(RefusalCode::from_number) {
             let error = Error::refused(Some(code), String::new());

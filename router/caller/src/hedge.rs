@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Gets per sampling window.
 const WINDOW: usize = 1000;
 /// The cost of a hedged request; each get earns [`HedgePolicy::extra_percent`].
-const PRICE: u64 = 100;
+const COST: u64 = 100;
 
 /// When to also send a slow get to a second replica. The first response wins. Applies only to eventually consistent
 /// gets, which any replica can serve.
@@ -34,7 +34,7 @@ pub struct Hedging {
     policy: HedgePolicy,
     recent: Vec<Duration>,
     /// The previous window's percentile; `None` during the first window.
-    usual: Option<Duration>,
+    threshold: Option<Duration>,
     earned: u64,
 }
 
@@ -45,7 +45,7 @@ impl Hedging {
             let message = format!("hedge.percentile is {}; it must be from 0 to 100", policy.percentile);
             return Err(Error::invalid(message));
         }
-        Ok(Hedging { policy, recent: Vec::with_capacity(WINDOW), usual: None, earned: 0 })
+        Ok(Hedging { policy, recent: Vec::with_capacity(WINDOW), threshold: None, earned: 0 })
     }
 
     /// Records the start of a get and returns the hedge delay, if known.
@@ -53,12 +53,12 @@ impl Hedging {
         let extra = u64::from(self.policy.extra_percent);
         // Cap the budget at one window's worth, so that quiet hours cannot fund a flood when a replica slows down.
         self.earned = (self.earned + extra).min(extra * WINDOW as u64);
-        self.usual
+        self.threshold
     }
 
     /// Withdraws one hedged request from the budget, if available.
-    pub(crate) fn may_ask_again(&mut self) -> bool {
-        let rest = self.earned.checked_sub(PRICE);
+    pub(crate) fn try_hedge(&mut self) -> bool {
+        let rest = self.earned.checked_sub(COST);
         self.earned = rest.unwrap_or(self.earned);
         rest.is_some()
     }
@@ -68,8 +68,8 @@ impl Hedging {
         self.recent.push(took);
         if self.recent.len() == WINDOW {
             let rank = (self.policy.percentile * WINDOW as f64 / 100.0).ceil() as usize;
-            let (_, usual, _) = self.recent.select_nth_unstable(rank.saturating_sub(1));
-            self.usual = Some(*usual);
+            let (_, threshold, _) = self.recent.select_nth_unstable(rank.saturating_sub(1));
+            self.threshold = Some(*threshold);
             self.recent.clear();
         }
     }
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_usual_is_the_percentile_of_the_latest_thousand() {
+    fn hedge_delay_is_the_percentile_of_the_last_window() {
         for (percentile, usual_us) in
             [(0.0, 1), (0.05, 1), (50.0, 500), (95.0, 950), (99.9, 999), (100.0, 1000)]
         {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn second_requests_are_earned_by_gets_and_not_saved_for_long() {
+    fn gets_earn_a_bounded_hedge_budget() {
         // Extra percent, gets, and how many of them may be sent twice.
         for (extra_percent, gets, expected) in
             [(0, 5000, 0), (5, 19, 0), (5, 20, 1), (5, 9000, 50), (100, 7, 7)]
@@ -119,13 +119,13 @@ mod tests {
             for _ in 0..gets {
                 hedging.begin();
             }
-            let allowed = (0..gets).take_while(|_| hedging.may_ask_again()).count();
+            let allowed = (0..gets).take_while(|_| hedging.try_hedge()).count();
             assert_eq!(allowed, expected, "{extra_percent} % of {gets}");
         }
     }
 
     #[test]
-    fn a_percentile_that_is_none_is_refused() {
+    fn invalid_percentiles_are_rejected() {
         for percentile in [-1.0, 100.1, f64::NAN] {
             let refused = Hedging::new(HedgePolicy { percentile, extra_percent: 5 });
             let Err(Error::Invalid { message }) = refused else { panic!("{percentile} is accepted") };

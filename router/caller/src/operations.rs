@@ -89,7 +89,7 @@ impl<T: Transport> Caller<'_, T> {
 
 /// Extracts the item, if `wanted`, and its size from a write response. Otherwise the response holds only the size,
 /// encoded as an item.
-fn parted(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<StoredItem>, Option<u64>) {
+fn item_and_size(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<StoredItem>, Option<u64>) {
     (stored(frame, item.filter(|_| wanted)), item.map(stored_item_bytes))
 }
 
@@ -190,7 +190,7 @@ impl Request for WriteItem<'_> {
         }
     }
 
-    fn encode_again(&self, route: &Route, out: RequestWriter<'_>) {
+    fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
         let terms = WriteOptions { attempt: self.terms.attempt.again(), ..self.terms };
         WriteItem { terms, ..*self }.encode(route, out);
     }
@@ -199,15 +199,17 @@ impl Request for WriteItem<'_> {
         if frame.header.kind == Kind::ConditionFailed as u16 {
             let failed = decode::<ConditionFailed>(frame)?;
             let is_wanted = self.terms.return_old_on_failure;
-            let (old, old_bytes) = parted(frame, failed.old.as_deref(), is_wanted);
+            let (old, old_bytes) = item_and_size(frame, failed.old.as_deref(), is_wanted);
             // If the item was requested but not returned, it does not exist.
             let charged_bytes = old_bytes.or(is_wanted.then_some(0));
             return Ok(Err(Error::ConditionFailed { old, charged_bytes }));
         }
         let written = decode::<message::Written>(frame)?;
         let WriteOptions { return_old, return_new, .. } = self.terms;
-        let (old, old_bytes) = parted(frame, written.old.as_deref(), return_old != ReturnContent::Nothing);
-        let (new, new_bytes) = parted(frame, written.new.as_deref(), return_new != ReturnContent::Nothing);
+        let (old, old_bytes) =
+            item_and_size(frame, written.old.as_deref(), return_old != ReturnContent::Nothing);
+        let (new, new_bytes) =
+            item_and_size(frame, written.new.as_deref(), return_new != ReturnContent::Nothing);
         let charged_bytes = charged_bytes(&self.terms, old_bytes, new_bytes);
         Ok(Ok(Written { old, new, charged_bytes }))
     }

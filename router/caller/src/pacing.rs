@@ -20,11 +20,11 @@ impl<T: Transport> Caller<'_, T> {
         deadline: T::Instant,
     ) -> Result<(), Error> {
         let waiting = Arc::clone(&self.0.state().waiting_writes);
-        let is_hopeless = Arc::strong_count(&waiting) > PACED_WRITES_MAX + 1
+        let must_shed = Arc::strong_count(&waiting) > PACED_WRITES_MAX + 1
             && credit.overload_wait_us(self.0.microseconds(self.0.now())) > OVERLOAD_WAIT_US_MAX;
         let late =
             |_| Error::Expired { message: "earlier writes to the partition have not completed".to_owned() };
-        if !is_hopeless && self.0.timeout_at(deadline, permit.granted()).await.map_err(late)? {
+        if !must_shed && self.0.timeout_at(deadline, permit.granted()).await.map_err(late)? {
             return Ok(());
         }
         Err(Error::Overloaded {

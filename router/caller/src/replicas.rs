@@ -158,12 +158,12 @@ mod tests {
         let node = NodeAddress { id: NodeId(1), zone, host, port_base: u16::MAX, shards: 2 };
         let address = |shard| Target::of(&node, ShardId(shard)).map(|target| target.address);
         assert_eq!((address(0).as_deref(), address(1), address(2)), (Some("[fd00::2]:65535"), None, None));
-        let stranger = ShardAddr { node: NodeId(2), shard: ShardId(0) };
-        assert_eq!(Target::find(&[node], stranger), None);
+        let non_member = ShardAddr { node: NodeId(2), shard: ShardId(0) };
+        assert_eq!(Target::find(&[node], non_member), None);
     }
 
     #[test]
-    fn who_was_said_to_lead_is_asked_first() {
+    fn the_reported_leader_is_tried_first() {
         let replicas = three();
         assert_eq!(replicas.first().place.node, NodeId(1));
         replicas.prefer(&target(3, "elsewhere"));

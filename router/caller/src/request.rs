@@ -36,7 +36,7 @@ pub trait Request {
     /// Encodes the frame.
     fn encode(&self, route: &Route, out: RequestWriter<'_>);
     /// Encodes the frame of a retry, after an attempt that may have arrived.
-    fn encode_again(&self, route: &Route, out: RequestWriter<'_>) {
+    fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
         self.encode(route, out);
     }
     /// Decodes a reply that is neither a rejection nor a redirect.
@@ -100,7 +100,7 @@ impl<'a> Destination<'a> {
     }
 
     /// Whether a look-up has found this table, and not another one of the same name.
-    pub(crate) fn is_known_to(&self, answered: &LookupOutcome) -> bool {
+    pub(crate) fn matches_table(&self, answered: &LookupOutcome) -> bool {
         answered.table.as_ref().is_some_and(|table| table.id == self.table.id)
     }
 

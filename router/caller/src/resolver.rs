@@ -160,7 +160,7 @@ impl<T: Transport> Caller<'_, T> {
         let answered = self.look_up(LookupMode::Consistent, to.query(), deadline, call).await?;
         match self.newest_route(to, &answered) {
             Some(route) => Ok(route),
-            None if to.is_known_to(&answered) => {
+            None if to.matches_table(&answered) => {
                 let message =
                     format!("table {} has no partitions: it is being created or deleted", to.table.name);
                 Err(Error::TableInUse { message })
@@ -249,7 +249,7 @@ impl<T: Transport> Caller<'_, T> {
         {
             match self.newest_route(to, &answered) {
                 Some(route) if route.word() != stale.word() => return Ok(route),
-                _ if !to.is_known_to(&answered) => mode = LookupMode::Consistent,
+                _ if !to.matches_table(&answered) => mode = LookupMode::Consistent,
                 _ => {}
             }
         }
@@ -264,7 +264,7 @@ impl<T: Transport> Caller<'_, T> {
             };
             // Without a newer route, the retry goes to another replica of the old one.
             let Some(answered) = answered else { return Ok(stale) };
-            if to.is_known_to(&answered) {
+            if to.matches_table(&answered) {
                 return Ok(self.newest_route(to, &answered).unwrap_or(stale));
             }
             if mode.is_consistent() {

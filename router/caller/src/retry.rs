@@ -124,7 +124,7 @@ impl<'t, T: Transport> Caller<'t, T> {
             if let Ok(result) = self.0.timeout_at(self.0.now() + delay, first.as_mut()).await {
                 return result;
             }
-            let hint = self.hedge_replica(request, &route).filter(|_| lock(hedging).may_ask_again());
+            let hint = self.hedge_replica(request, &route).filter(|_| lock(hedging).try_hedge());
             let Some(hint) = hint else { return first.await };
             let call = self.new_call(request.effect(), options.deadline);
             let options = Options { now: None, ..options };
@@ -211,7 +211,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         }
         let encode = |out: RequestWriter<'_>| match call.is_uncertain() {
             false => request.encode(&resolved.route, out),
-            true => request.encode_again(&resolved.route, out),
+            true => request.encode_retry(&resolved.route, out),
         };
         match self.detour(link, hint, request.lane(), encode, options.deadline).await.unwrap_or(Err(failure))
         {
@@ -231,7 +231,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         let (route, is_repeated, trace) = (&*resolved.route, call.is_uncertain(), options.trace);
         let untraced = move |out: RequestWriter<'_>| match is_repeated {
             false => request.encode(route, out),
-            true => request.encode_again(route, out),
+            true => request.encode_retry(route, out),
         };
         let encode = move |out: RequestWriter<'_>| match trace {
             Some(trace) => T::trace_frame(trace, out, untraced),

@@ -29,8 +29,11 @@ pub struct Route {
 impl Route {
     /// Builds a route, omitting replicas whose address `find` cannot resolve. Returns `None` if none remain or the key
     /// range is empty.
-    pub fn new(told: PartitionLocation, mut find: impl FnMut(ShardAddr) -> Option<Target>) -> Option<Route> {
-        let PartitionLocation { table, lower, upper, word, copies, logs } = told;
+    pub fn new(
+        location: PartitionLocation,
+        mut find: impl FnMut(ShardAddr) -> Option<Target>,
+    ) -> Option<Route> {
+        let PartitionLocation { table, lower, upper, word, copies, logs } = location;
         let RouteVersion { partition, generation, version, ballot } = word;
         let mut found = |places: Vec<ShardAddr>| places.into_iter().filter_map(&mut find).collect::<Vec<_>>();
         let (copies, logs) = (found(copies), found(logs));
@@ -44,14 +47,14 @@ impl Route {
 
     /// Like [`Route::new`], from a catalogue row.
     pub fn of_row(row: PartitionRow, find: impl FnMut(ShardAddr) -> Option<Target>) -> Option<Route> {
-        let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+        let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
             row.replicas
                 .iter()
                 .filter(|descriptor| descriptor.kind == kind)
                 .map(|descriptor| descriptor.place)
                 .collect()
         };
-        let (copies, logs) = (that_keep(MemberKind::Storage), that_keep(MemberKind::Log));
+        let (copies, logs) = (of_kind(MemberKind::Storage), of_kind(MemberKind::Log));
         let (version, ballot) = (0, Ballot::default());
         let word = RouteVersion { partition: row.id, generation: row.generation, version, ballot };
         let PartitionRow { table, lower, upper, .. } = row;
@@ -91,7 +94,7 @@ mod tests {
         (place.node.0 <= 3).then_some(target)
     }
 
-    fn told(copies: &[u32], logs: &[u32]) -> PartitionLocation {
+    fn location(copies: &[u32], logs: &[u32]) -> PartitionLocation {
         let places = |nodes: &[u32]| nodes.iter().copied().map(place).collect();
         let (lower, upper) = (b"b".to_vec(), Some(b"d".to_vec()));
         let (copies, logs) = (places(copies), places(logs));
@@ -101,19 +104,19 @@ mod tests {
     #[test]
     fn replicas_on_unknown_nodes_are_left_out_and_one_must_be_left() {
         let replicas = |copies: &[u32], logs: &[u32]| {
-            let route = Route::new(told(copies, logs), find)?;
+            let route = Route::new(location(copies, logs), find)?;
             let nodes: Vec<u32> = route.replicas.targets().iter().map(|target| target.place.node.0).collect();
             Some((nodes, route.replicas.copies().len()))
         };
         assert_eq!(replicas(&[2, 9, 1], &[3]), Some((vec![2, 1, 3], 2)));
         assert_eq!((replicas(&[9], &[3]), replicas(&[9], &[8])), (Some((vec![3], 0)), None));
-        let empty = PartitionLocation { upper: Some(b"b".to_vec()), ..told(&[1], &[]) };
+        let empty = PartitionLocation { upper: Some(b"b".to_vec()), ..location(&[1], &[]) };
         assert_eq!(Route::new(empty, find), None);
     }
 
     #[test]
     fn a_request_finds_its_partition_from_either_end_of_its_range() {
-        let route = Route::new(told(&[1], &[]), find).unwrap();
+        let route = Route::new(location(&[1], &[]), find).unwrap();
         let last = Route { upper: None, ..route.clone() };
         let keys: [&[u8]; 5] = [b"a", b"b", b"c", b"d", b"e"];
         let sought = |route: &Route, sought| keys.map(|key| route.is_sought(sought, key));

@@ -18,13 +18,13 @@ use std::mem;
 #[derive(Clone, Debug)]
 pub struct Transaction {
     /// Each group's response.
-    said: Vec<Option<StepOutcome>>,
+    votes: Vec<Option<StepOutcome>>,
     /// Runnable steps not yet handed out.
     next: Vec<Step>,
     /// Groups that have not applied the decision yet.
     unfinished: usize,
     /// Whether a group may have missed the decision.
-    is_left: bool,
+    needs_recovery: bool,
     verdict: Option<Verdict>,
 }
 
@@ -100,10 +100,10 @@ impl Transaction {
         assert!(groups > 0, "a transaction has actions");
         let first = if groups == 1 { Step::Prepare(0) } else { Step::Open };
         Transaction {
-            said: vec![None; groups],
+            votes: vec![None; groups],
             next: vec![first],
             unfinished: groups,
-            is_left: false,
+            needs_recovery: false,
             verdict: None,
         }
     }
@@ -128,25 +128,25 @@ impl Transaction {
     }
 
     /// Handles the result of a step.
-    pub fn hear(&mut self, step: Step, heard: StepOutcome) {
+    pub fn on_outcome(&mut self, step: Step, outcome: StepOutcome) {
         match step {
-            Step::Open if heard == StepOutcome::Done => self.next = self.all_groups(Step::Prepare),
+            Step::Open if outcome == StepOutcome::Done => self.next = self.all_groups(Step::Prepare),
             Step::Open => {
                 self.verdict = Some(Verdict::Refused);
                 // If the response was lost, the row may exist.
-                self.next = if heard == StepOutcome::Lost { vec![Step::Close] } else { Vec::new() };
+                self.next = if outcome == StepOutcome::Lost { vec![Step::Close] } else { Vec::new() };
             }
             Step::Prepare(group) => {
-                self.said[group] = Some(heard);
-                let said: Option<Vec<StepOutcome>> = self.said.iter().copied().collect();
-                if let Some(said) = said {
-                    self.all_have_said(&said);
+                self.votes[group] = Some(outcome);
+                let votes: Option<Vec<StepOutcome>> = self.votes.iter().copied().collect();
+                if let Some(votes) = votes {
+                    self.all_responded(&votes);
                 }
             }
-            Step::Decide => self.hear_decision(heard),
+            Step::Decide => self.on_decision(outcome),
             Step::Finish(_, true) => {
                 self.unfinished -= 1;
-                self.is_left |= heard != StepOutcome::Done;
+                self.needs_recovery |= outcome != StepOutcome::Done;
                 if self.unfinished == 0 {
                     self.end_commit();
                 }
@@ -162,21 +162,21 @@ impl Transaction {
     }
 
     fn all_groups(&self, step: impl Fn(usize) -> Step) -> Vec<Step> {
-        (0..self.said.len()).map(step).collect()
+        (0..self.votes.len()).map(step).collect()
     }
 
-    fn all_have_said(&mut self, said: &[StepOutcome]) {
-        let is_alone = said.len() == 1;
-        match (refusal(said), said) {
+    fn all_responded(&mut self, votes: &[StepOutcome]) {
+        let is_alone = votes.len() == 1;
+        match (refusal(votes), votes) {
             (_, [StepOutcome::Prepared(PreparedState::Done)]) => self.verdict = Some(Verdict::Committed),
             (_, [StepOutcome::Lost]) => self.verdict = Some(Verdict::Unknown),
             (None, _) if !is_alone => self.next = vec![Step::Decide],
             (refusal, _) => {
                 self.verdict = Some(refusal.unwrap_or(Verdict::Refused));
-                let may_wait = |heard: &StepOutcome| {
-                    matches!(heard, StepOutcome::Prepared(PreparedState::Ready) | StepOutcome::Lost)
+                let may_wait = |outcome: &StepOutcome| {
+                    matches!(outcome, StepOutcome::Prepared(PreparedState::Ready) | StepOutcome::Lost)
                 };
-                let waiting = said.iter().enumerate().filter(|(_, heard)| may_wait(heard));
+                let waiting = votes.iter().enumerate().filter(|(_, outcome)| may_wait(outcome));
                 self.next = waiting.map(|(group, _)| Step::Finish(group, false)).collect();
                 if !is_alone {
                     // No decision was sent, so a missing row cannot be mistaken for a commit.
@@ -186,12 +186,12 @@ impl Transaction {
         }
     }
 
-    fn hear_decision(&mut self, heard: StepOutcome) {
-        if heard == StepOutcome::Decided(true) {
+    fn on_decision(&mut self, outcome: StepOutcome) {
+        if outcome == StepOutcome::Decided(true) {
             self.next = self.all_groups(|group| Step::Finish(group, true));
             return;
         }
-        self.verdict = Some(match heard {
+        self.verdict = Some(match outcome {
             // Recovery timed out waiting for the decision and cancelled the transaction.
             StepOutcome::Decided(_) => Verdict::OtherTime,
             StepOutcome::Refused => Verdict::Refused,
@@ -204,7 +204,7 @@ impl Transaction {
     }
 
     fn end_commit(&mut self) {
-        if self.is_left {
+        if self.needs_recovery {
             self.verdict = Some(Verdict::Unknown);
         } else {
             self.verdict = Some(Verdict::Committed);
@@ -215,18 +215,18 @@ impl Transaction {
 
 /// The reason to abort, if any. The checks are in priority order: a request is known to be already committed only when
 /// no group reports it in progress.
-fn refusal(said: &[StepOutcome]) -> Option<Verdict> {
+fn refusal(votes: &[StepOutcome]) -> Option<Verdict> {
     use PreparedState::{Apart, Before, InProgress, OtherRequest, OtherTime, Ready};
-    let has = |state| said.contains(&StepOutcome::Prepared(state));
-    let is_silent = |heard: &StepOutcome| !matches!(heard, StepOutcome::Prepared(_));
+    let has = |state| votes.contains(&StepOutcome::Prepared(state));
+    let is_silent = |outcome: &StepOutcome| !matches!(outcome, StepOutcome::Prepared(_));
     let verdicts = [
         (has(OtherRequest), Verdict::OtherRequest),
         (has(InProgress), Verdict::InProgress),
-        (said.iter().any(is_silent), Verdict::Refused),
+        (votes.iter().any(is_silent), Verdict::Refused),
         (has(Apart), Verdict::Apart),
         (has(Before), Verdict::Before),
         (has(OtherTime), Verdict::OtherTime),
-        (said.iter().any(|heard| *heard != StepOutcome::Prepared(Ready)), Verdict::Refused),
+        (votes.iter().any(|outcome| *outcome != StepOutcome::Prepared(Ready)), Verdict::Refused),
     ];
     verdicts.into_iter().find(|(is_so, _)| *is_so).map(|(_, verdict)| verdict)
 }
@@ -247,17 +247,17 @@ mod tests {
     fn answered(answers: [(usize, StepOutcome); 3]) -> (Option<Verdict>, Vec<Step>) {
         let mut transaction = Transaction::new(3);
         assert_eq!(transaction.steps(), [Step::Open]);
-        transaction.hear(Step::Open, StepOutcome::Done);
+        transaction.on_outcome(Step::Open, StepOutcome::Done);
         assert_eq!(transaction.steps(), [0, 1, 2].map(Step::Prepare));
-        for (group, heard) in answers {
+        for (group, outcome) in answers {
             assert_eq!((transaction.verdict(), transaction.steps()), (None, vec![]), "others may still wait");
-            transaction.hear(Step::Prepare(group), heard);
+            transaction.on_outcome(Step::Prepare(group), outcome);
         }
         (transaction.verdict(), transaction.steps())
     }
 
     #[test]
-    fn what_counts_is_what_groups_answer_and_not_in_which_order() {
+    fn the_verdict_is_independent_of_response_order() {
         let (ready, refused) = (prepared(Ready), prepared(PreparedState::Refused));
         let cases = [
             ([ready, ready, ready], None),
@@ -270,17 +270,17 @@ mod tests {
             ([prepared(InProgress), StepOutcome::Lost, prepared(Before)], Some(Verdict::InProgress)),
             ([prepared(InProgress), prepared(OtherRequest), refused], Some(Verdict::OtherRequest)),
         ];
-        for (said, verdict) in cases {
+        for (votes, verdict) in cases {
             let expected = match verdict {
                 None => vec![Step::Decide],
                 Some(_) => {
-                    let may_wait = |group: &usize| [ready, StepOutcome::Lost].contains(&said[*group]);
+                    let may_wait = |group: &usize| [ready, StepOutcome::Lost].contains(&votes[*group]);
                     let finish = (0..3).filter(may_wait).map(|group| Step::Finish(group, false));
                     finish.chain([Step::Close]).collect()
                 }
             };
             for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-                let answers = order.map(|group| (group, said[group]));
+                let answers = order.map(|group| (group, votes[group]));
                 assert_eq!(answered(answers), (verdict, expected.clone()), "{answers:?}");
             }
         }
@@ -300,11 +300,11 @@ mod tests {
             (StepOutcome::Refused, Verdict::Refused, vec![]),
             (StepOutcome::Lost, Verdict::Unknown, vec![]),
         ];
-        for (heard, verdict, steps) in cases {
+        for (outcome, verdict, steps) in cases {
             let mut transaction = Transaction::new(1);
             assert_eq!(transaction.steps(), [Step::Prepare(0)]);
-            transaction.hear(Step::Prepare(0), heard);
-            assert_eq!((transaction.verdict(), transaction.steps()), (Some(verdict), steps), "{heard:?}");
+            transaction.on_outcome(Step::Prepare(0), outcome);
+            assert_eq!((transaction.verdict(), transaction.steps()), (Some(verdict), steps), "{outcome:?}");
         }
     }
 
@@ -341,10 +341,10 @@ mod tests {
         for at in 0..open.len() {
             let mut others = open.clone();
             let step = others.remove(at);
-            for heard in ends(step) {
+            for outcome in ends(step) {
                 let mut next = transaction.clone();
-                next.hear(step, heard);
-                past.push((step, heard));
+                next.on_outcome(step, outcome);
+                past.push((step, outcome));
                 ways += walk(next, others.clone(), past);
                 past.pop();
             }
@@ -372,8 +372,9 @@ mod tests {
     fn check_end(verdict: Verdict, past: &[(Step, StepOutcome)]) {
         let (decided, lost) = (StepOutcome::Decided(true), (Step::Decide, StepOutcome::Lost));
         let is_written = past.contains(&(Step::Decide, decided));
-        let all_are_done =
-            past.iter().all(|(step, heard)| !matches!(step, Step::Finish(..)) || *heard == StepOutcome::Done);
+        let all_are_done = past
+            .iter()
+            .all(|(step, outcome)| !matches!(step, Step::Finish(..)) || *outcome == StepOutcome::Done);
         let expected = match verdict {
             Verdict::Committed => is_written && all_are_done,
             Verdict::Unknown => past.contains(&lost) || is_written && !all_are_done,
@@ -383,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_decision_lets_groups_write_whatever_happens_in_whatever_order() {
+    fn groups_commit_only_after_a_decision_in_every_interleaving() {
         let ways = walk(Transaction::new(2), Vec::new(), &mut Vec::new());
         assert!(ways > 1000, "{ways}");
     }
@@ -396,8 +397,8 @@ mod tests {
             (Some(State::Cancelled), Some(StepOutcome::Decided(false))),
             (None, Some(StepOutcome::Decided(true))),
         ];
-        for (row, heard) in cases {
-            assert_eq!(StepOutcome::of_row(row), heard);
+        for (row, outcome) in cases {
+            assert_eq!(StepOutcome::of_row(row), outcome);
         }
     }
 }

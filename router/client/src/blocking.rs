@@ -33,7 +33,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 /// Grace period for connections to notify nodes that they are closing.
-const FAREWELL: Duration = Duration::from_millis(100);
+const CLOSE_GRACE: Duration = Duration::from_millis(100);
 
 /// A blocking client. Clones share connections, which close when the last clone is dropped, even if derived handles
 /// remain.
@@ -48,7 +48,7 @@ pub struct Client {
 struct Driver {
     runtime: Handle,
     /// The thread ends when this is dropped.
-    _wanted: oneshot::Sender<Infallible>,
+    _stop: oneshot::Sender<Infallible>,
 }
 
 impl Driver {
@@ -63,11 +63,11 @@ impl Driver {
             runtime.block_on(async {
                 // Nothing is ever sent.
                 let _ = unwanted.await;
-                sleep(FAREWELL).await;
+                sleep(CLOSE_GRACE).await;
             });
         };
         thread::Builder::new().name("evenkeel-client".to_owned()).spawn(run).map_err(failed)?;
-        Ok(Driver { runtime: handle, _wanted: wanted })
+        Ok(Driver { runtime: handle, _stop: wanted })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::admin::local_index_counts::IndexSample;
 use crate::admin::secrets::poll_revocations;
-use crate::admin::user_cache::{UserCache, run_asker, run_follower};
+use crate::admin::user_cache::{UserCache, run_refresher, run_watcher};
 use crate::api::streams::{FeedShard, StreamId};
 use crate::audit::Delegation;
 use crate::config::ClientConfig;
@@ -12,8 +12,8 @@ use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
 use crate::routing::catalogue::CatalogueReplicas;
 use crate::routing::fan_out_cache::FanOutCache;
 use crate::routing::lookups::Lookups;
-use crate::routing::metadata_servers::run_finder;
-use crate::telemetry::availability::{AvailabilityRecorder, run_teller};
+use crate::routing::metadata_servers::run_discovery;
+use crate::telemetry::availability::{AvailabilityRecorder, run_reporter};
 use crate::telemetry::latency::{OperationLatencies, Timing};
 use crate::telemetry::trace::Trace;
 use crate::transport::connection::{Dialer, quic_config};
@@ -48,7 +48,7 @@ pub struct Client {
     /// The route prefetched for the next request.
     pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
     /// Whether table look-ups must be consistent.
-    pub(crate) is_sure: bool,
+    pub(crate) is_strong: bool,
     /// The user for whom a router makes changes.
     pub(crate) delegation: Option<Arc<Delegation>>,
 }
@@ -93,7 +93,7 @@ pub(crate) struct Inner {
     pub(crate) index_samples: FanOutCache<IndexSample>,
     /// For [`Client::catalogue_version`].
     pub(crate) tables_as_of: AtomicU64,
-    pub(crate) mirror: UserCache,
+    pub(crate) user_cache: UserCache,
     pub(crate) state: CallerState,
     pub(crate) timing: Timing,
     pub(crate) started: Instant,
@@ -137,7 +137,7 @@ impl Client {
                 counts: FanOutCache::default(),
                 index_samples: FanOutCache::default(),
                 tables_as_of: AtomicU64::new(0),
-                mirror: UserCache::new(),
+                user_cache: UserCache::new(),
                 state: CallerState {
                     retry: config.retry,
                     budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
@@ -160,23 +160,25 @@ impl Client {
                 inner.close();
                 return Err(error);
             }
-            let mut tasks =
-                vec![tokio::spawn(run_finder(inner.clone())), tokio::spawn(poll_revocations(inner.clone()))];
+            let mut tasks = vec![
+                tokio::spawn(run_discovery(inner.clone())),
+                tokio::spawn(poll_revocations(inner.clone())),
+            ];
             if inner.config.follow_users {
-                tasks.push(tokio::spawn(run_asker(inner.clone())));
-                tasks.push(tokio::spawn(run_follower(inner.clone())));
+                tasks.push(tokio::spawn(run_refresher(inner.clone())));
+                tasks.push(tokio::spawn(run_watcher(inner.clone())));
             }
             let tasks = tasks.iter().map(JoinHandle::abort_handle).collect();
             let client = Client::of(Arc::new(Owner { inner, tasks }));
             if client.inner().observed.is_some() {
-                tokio::spawn(run_teller(client.weak()));
+                tokio::spawn(run_reporter(client.weak()));
             }
             Ok(client)
         })
     }
 
     fn of(owner: Arc<Owner>) -> Client {
-        Client { owner, trace: None, max_wait: None, prefetched: None, is_sure: false, delegation: None }
+        Client { owner, trace: None, max_wait: None, prefetched: None, is_strong: false, delegation: None }
     }
 
     /// A weak handle that returns the client while any clone exists.
@@ -292,12 +294,12 @@ impl Inner {
         self.catalogue(None).await?;
         let leader = self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await?;
         self.find_servers(leader.version).await;
-        if self.config.follow_users { self.first_users().await } else { Ok(()) }
+        if self.config.follow_users { self.load_users().await } else { Ok(()) }
     }
 
     fn close(&self) {
         self.state.closed.store(true, Ordering::Relaxed);
-        self.mirror.close();
+        self.user_cache.close();
         self.links.dialer().endpoint().close();
     }
 }
@@ -306,8 +308,8 @@ impl Inner {
 #[derive(Default)]
 pub(crate) struct InFlight {
     count: AtomicUsize,
-    is_ending: AtomicBool,
-    none_left: Notify,
+    is_closing: AtomicBool,
+    drained: Notify,
 }
 
 /// A guard for one in-flight operation.
@@ -322,19 +324,19 @@ impl InFlight {
         // Increment before checking, so that either `end` waits for the operation or the operation sees the shutdown.
         self.count.fetch_add(1, Ordering::SeqCst);
         let begun = InFlightGuard(self);
-        if self.is_ending.load(Ordering::SeqCst) { Err(Error::Closed) } else { Ok(begun) }
+        if self.is_closing.load(Ordering::SeqCst) { Err(Error::Closed) } else { Ok(begun) }
     }
 
     /// Rejects new operations and waits for those in flight.
     async fn end(&self) {
-        self.is_ending.store(true, Ordering::SeqCst);
+        self.is_closing.store(true, Ordering::SeqCst);
         loop {
-            let mut none_left = pin!(self.none_left.notified());
-            none_left.as_mut().enable();
+            let mut drained = pin!(self.drained.notified());
+            drained.as_mut().enable();
             if self.count.load(Ordering::SeqCst) == 0 {
                 return;
             }
-            none_left.await;
+            drained.await;
         }
     }
 }
@@ -342,8 +344,8 @@ impl InFlight {
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         let was_last = self.0.count.fetch_sub(1, Ordering::SeqCst) == 1;
-        if was_last && self.0.is_ending.load(Ordering::SeqCst) {
-            self.0.none_left.notify_waiters();
+        if was_last && self.0.is_closing.load(Ordering::SeqCst) {
+            self.0.drained.notify_waiters();
         }
     }
 }

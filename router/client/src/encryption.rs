@@ -6,7 +6,7 @@ use crate::admin::control::{Control, control_requests};
 use crate::client::Client;
 use crate::erased::AnyMessage;
 use crate::limits::CONNECT_TIMEOUT;
-use crate::transport::exchange::ask_within;
+use crate::transport::exchange::call_within;
 use evenkeel_caller::{Error, join_all};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_wire::message::AskEncryption;
@@ -37,15 +37,15 @@ pub async fn describe(client: &Client) -> Result<EncryptionState, Error> {
 
 /// The keyrings of these nodes.
 pub async fn node_keys(client: &Client, nodes: &[NodeId]) -> Result<NodeKeys, Error> {
-    ask_all(client, nodes, &AskEncryption { is_cluster_wide: false }, CONNECT_TIMEOUT).await
+    call_all(client, nodes, &AskEncryption { is_cluster_wide: false }, CONNECT_TIMEOUT).await
 }
 
 /// Sends a change to each of these nodes.
 pub async fn change_keys(client: &Client, nodes: &[NodeId], change: ChangeKeys) -> Result<NodeKeys, Error> {
-    ask_all(client, nodes, &change, CHANGE_TIMEOUT).await
+    call_all(client, nodes, &change, CHANGE_TIMEOUT).await
 }
 
-async fn ask_all(
+async fn call_all(
     client: &Client,
     nodes: &[NodeId],
     request: &dyn AnyMessage,
@@ -57,10 +57,10 @@ async fn ask_all(
         let target =
             targets.iter().find(|target| target.place.node == node).ok_or("it has left the cluster")?;
         let frame =
-            ask_within(&client.inner().links.link(target), request, Kind::EncryptionState, timeout).await?;
+            call_within(&client.inner().links.link(target), request, Kind::EncryptionState, timeout).await?;
         let state = decode::<EncryptionState>(&frame).map_err(|error| error.to_string())?;
         EncryptionState::from(state).node.ok_or_else(|| "it is not encrypted".to_owned())
     };
-    let asking: Vec<_> = nodes.iter().map(|&node| ask(node)).collect();
-    Ok(nodes.iter().copied().zip(join_all(asking).await).collect())
+    let calls: Vec<_> = nodes.iter().map(|&node| ask(node)).collect();
+    Ok(nodes.iter().copied().zip(join_all(calls).await).collect())
 }

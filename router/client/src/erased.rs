@@ -64,8 +64,8 @@ impl<Q: Request<Answer: Any + Send + Sync>> Request for Erased<'_, Q> {
         self.0.encode(route, out);
     }
 
-    fn encode_again(&self, route: &Route, out: RequestWriter<'_>) {
-        self.0.encode_again(route, out);
+    fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
+        self.0.encode_retry(route, out);
     }
 
     fn read(&self, route: &Route, frame: &Frame) -> Result<AnyAnswer, DecodeError> {

@@ -158,7 +158,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, ClientFileError> {
 mod tests {
     use super::*;
 
-    const WHOLE: &str = r#"
+    const COMPLETE: &str = r#"
         seeds = ["127.0.0.1:7101"]
         cluster = "00112233445566778899aabbccddeeff"
         [tls]
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn a_whole_file_is_read() {
         let path = Path::new("client.toml");
-        let file = parse(path, WHOLE).unwrap();
+        let file = parse(path, COMPLETE).unwrap();
         assert_eq!(file.seeds, ["127.0.0.1:7101"]);
         assert_eq!(file.tls.key, Path::new("certs/client.key"));
         let id = cluster_id(path, file.cluster.unwrap()).unwrap();
@@ -178,12 +178,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_the_file() {
+    fn errors_name_the_file() {
         let cases = [
-            (WHOLE.replace("ca =", "cacert ="), "unknown field `cacert`"),
-            (WHOLE.replace("seeds", "seed"), "unknown field `seed`"),
-            (WHOLE.replace("\"127.0.0.1:7101\"", ""), "seeds is empty"),
-            (WHOLE.replace("[tls]", "[tls"), "TOML parse error"),
+            (COMPLETE.replace("ca =", "cacert ="), "unknown field `cacert`"),
+            (COMPLETE.replace("seeds", "seed"), "unknown field `seed`"),
+            (COMPLETE.replace("\"127.0.0.1:7101\"", ""), "seeds is empty"),
+            (COMPLETE.replace("[tls]", "[tls"), "TOML parse error"),
         ];
         for (text, expected) in cases {
             let error = parse(Path::new("a/client.toml"), &text).unwrap_err().to_string();
@@ -202,12 +202,12 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_stands_for_the_file_in_it() {
+    fn a_directory_resolves_to_its_client_file() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("client.toml");
         std::fs::write(&file, "seeds = []\n[tls]\nca = \"\"\ncertificate = \"\"\nkey = \"\"").unwrap();
-        let said = |path: &Path| ClientConfig::from_file(path).expect_err("it has no seeds").to_string();
-        assert!(said(&file).contains("seeds is empty"), "{}", said(&file));
-        assert_eq!(said(directory.path()), said(&file));
+        let text = |path: &Path| ClientConfig::from_file(path).expect_err("it has no seeds").to_string();
+        assert!(text(&file).contains("seeds is empty"), "{}", text(&file));
+        assert_eq!(text(directory.path()), text(&file));
     }
 }

@@ -152,19 +152,19 @@ impl Drop for Cluster {
 
 /// The server and client TLS configurations.
 fn identities() -> (ServerConfig, Arc<rustls::ClientConfig>) {
-    let made =
+    let issued =
         rcgen::generate_simple_self_signed(vec![SERVER_NAME.to_owned()]).expect("the name is a host's");
-    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("it was made just now");
+    let key = PrivateKeyDer::try_from(issued.signing_key.serialize_der()).expect("it was made just now");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut server = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("ring has its ciphers")
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![issued.cert.der().clone()], key)
         .expect("they belong together");
     server.alpn_protocols = vec![ALPN.to_vec()];
     let crypto = QuicServerConfig::try_from(Arc::new(server)).expect("TLS 1.3 has the cipher of QUIC");
-    let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
     let client = tls::client_config(certificate.as_bytes(), certificate.as_bytes(), key.as_bytes());
     (ServerConfig::with_crypto(Arc::new(crypto)), client.expect("they belong together"))
 }

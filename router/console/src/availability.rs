@@ -1,7 +1,8 @@
 //! Availability per window, as reported by routers, native clients and canaries.
 
 use evenkeel_availability::{
-    BUCKETS, BUCKETS_US, DAY_S, DAYS_KEPT, EventRow, READS, ReporterKind, Tally, WINDOW_S, WRITES, WindowRow,
+    BUCKETS, BUCKETS_US, DAY_S, EventRow, READS, RETENTION_DAYS, ReporterKind, Tally, WINDOW_S, WRITES,
+    WindowRow,
 };
 use evenkeel_client::{AvailabilityRecord, Client, Error};
 use serde_json::{Value, json};
@@ -10,11 +11,11 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// Cache lifetimes in seconds for today and yesterday. Reports can arrive up to a day late.
-const KEPT_S: [u64; 2] = [60, 600];
+const TTL_S: [u64; 2] = [60, 600];
 /// Cached days: a week, its partial first day, and today before its first reported window.
 const DAYS_MAX: usize = 9;
 /// Seconds after a window's end by which all live processes have reported it.
-const TOLD_WITHIN_S: u64 = 60;
+const REPORT_LAG_S: u64 = 60;
 /// The latency percentiles shown, in thousandths.
 const PERMILLES: [u64; 3] = [500, 990, 999];
 
@@ -64,11 +65,11 @@ impl Days {
     /// # Errors
     /// Those of [`Client::told_of`].
     pub async fn last_hours(&self, client: &Client, hours: u64, now_s: u64) -> Result<Value, Error> {
-        let until_s = told_until(now_s);
+        let until_s = complete_until(now_s);
         let from_s = until_s - hours * 3600;
         let first_day = from_s / DAY_S;
         // A node may have been down for days.
-        let earlier = client.events_of(first_day.saturating_sub(DAYS_KEPT)..first_day).await?;
+        let earlier = client.events_of(first_day.saturating_sub(RETENTION_DAYS)..first_day).await?;
         let (mut windows, mut events) = (Vec::new(), since(&earlier, from_s));
         for day in first_day..=now_s / DAY_S {
             let day = self.day(client, day, now_s).await?;
@@ -105,13 +106,13 @@ impl Days {
         if let Some((read_s, known)) = days.get(&day) {
             let age = usize::try_from(now_s / DAY_S - day).unwrap_or(usize::MAX);
             let is_final = *read_s >= (day + 2) * DAY_S;
-            let keeps_s = KEPT_S.get(age).or(KEPT_S.last()).copied().unwrap_or_default();
+            let keeps_s = TTL_S.get(age).or(TTL_S.last()).copied().unwrap_or_default();
             if is_final || now_s.saturating_sub(*read_s) < keeps_s {
                 return Ok(known.clone());
             }
         }
         let mut reading = DayReader { now_s, windows: BTreeMap::new(), day: Day::default() };
-        client.told_of(day, |told| reading.take(told)).await?;
+        client.told_of(day, |record| reading.take(record)).await?;
         let read = Arc::new(reading.end());
         days.insert(day, (now_s, read.clone()));
         if days.len() > DAYS_MAX {
@@ -123,14 +124,14 @@ impl Days {
 
 /// The end of the latest window that was fully reported when today was last read, in Unix seconds. Later windows would
 /// appear unmeasured.
-fn told_until(now_s: u64) -> u64 {
-    let read_s = now_s.saturating_sub(KEPT_S[0] + TOLD_WITHIN_S);
+fn complete_until(now_s: u64) -> u64 {
+    let read_s = now_s.saturating_sub(TTL_S[0] + REPORT_LAG_S);
     read_s - read_s % WINDOW_S
 }
 
 impl DayReader {
-    fn take(&mut self, told: AvailabilityRecord) {
-        match told {
+    fn take(&mut self, record: AvailabilityRecord) {
+        match record {
             AvailabilityRecord::Event(event) => self.day.events.push(event),
             AvailabilityRecord::Window(row) => self.count(&row),
         }
@@ -146,7 +147,7 @@ impl DayReader {
         add(&mut applications.all, &row.all);
         applications.time(row);
         let last = &mut self.day.last;
-        if row.began_s + WINDOW_S + TOLD_WITHIN_S > self.now_s || row.began_s < last.began_s {
+        if row.began_s + WINDOW_S + REPORT_LAG_S > self.now_s || row.began_s < last.began_s {
             return;
         }
         if row.began_s > last.began_s {
@@ -232,8 +233,8 @@ mod tests {
     }
 
     #[test]
-    fn applications_and_canaries_are_told_apart_and_tables_by_the_last_whole_window() {
-        let now_s = 3 * WINDOW_S + TOLD_WITHIN_S - 1;
+    fn canaries_are_separate_and_tables_use_the_last_complete_window() {
+        let now_s = 3 * WINDOW_S + REPORT_LAG_S - 1;
         let mut reading = DayReader { now_s, windows: BTreeMap::new(), day: Day::default() };
         let event = EventRow::new(EventKind::Node, 7, None, "node 3 was down");
         reading.take(AvailabilityRecord::Event(event));
@@ -252,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_shown_when_everybody_has_told_it() {
-        let told = KEPT_S[0] + TOLD_WITHIN_S;
-        let until = [0, told - 1, told, WINDOW_S].map(|later_s| told_until(9 * WINDOW_S + later_s));
+    fn window_is_shown_once_fully_reported() {
+        let lag_s = TTL_S[0] + REPORT_LAG_S;
+        let until = [0, lag_s - 1, lag_s, WINDOW_S].map(|later_s| complete_until(9 * WINDOW_S + later_s));
         assert_eq!(until, [8, 8, 9, 9].map(|windows| windows * WINDOW_S));
     }
 
     #[test]
-    fn a_latency_is_the_bound_that_so_many_answers_kept() {
+    fn percentiles_are_bucket_bounds() {
         let mut counts = [0; BUCKETS];
         assert_eq!(latencies(&counts), None);
         (counts[1], counts[4], counts[BUCKETS - 1]) = (990, 9, 1);

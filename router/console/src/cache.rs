@@ -11,29 +11,29 @@ use tokio::sync::Mutex;
 /// Maximum cached arguments per query.
 const ARGUMENTS_MAX: usize = 32;
 /// Maximum lifetime of a cached error. Errors are cached because a failing query can take seconds.
-const FAILURE_KEPT: Duration = Duration::from_secs(2);
+const ERROR_TTL: Duration = Duration::from_secs(2);
 
 /// JSON or an error message.
 pub type Answer = Result<Bytes, String>;
 
 /// The cached result of one query.
 pub struct Cached {
-    keeps: Duration,
+    ttl: Duration,
     last: Mutex<Option<(Instant, Answer)>>,
 }
 
 impl Cached {
     /// Creates a cache with this lifetime.
-    pub fn new(keeps: Duration) -> Cached {
-        Cached { keeps, last: Mutex::new(None) }
+    pub fn new(ttl: Duration) -> Cached {
+        Cached { ttl, last: Mutex::new(None) }
     }
 
     /// Returns the cached result, or refreshes it if expired. Concurrent callers share the refresh.
     pub async fn get<E: Display>(&self, ask: impl Future<Output = Result<Value, E>>) -> Answer {
         let mut last = self.last.lock().await;
         if let Some((at, answer)) = &*last {
-            let keeps = if answer.is_ok() { self.keeps } else { self.keeps.min(FAILURE_KEPT) };
-            if at.elapsed() < keeps {
+            let ttl = if answer.is_ok() { self.ttl } else { self.ttl.min(ERROR_TTL) };
+            if at.elapsed() < ttl {
                 return answer.clone();
             }
         }
@@ -48,29 +48,29 @@ impl Cached {
 
 /// An LRU cache of one query's results by argument, such as a table name.
 pub struct CachedByKey {
-    keeps: Duration,
-    answers: std::sync::Mutex<VecDeque<(String, Arc<Cached>)>>,
+    ttl: Duration,
+    entries: std::sync::Mutex<VecDeque<(String, Arc<Cached>)>>,
 }
 
 impl CachedByKey {
     /// Creates a cache with this lifetime per entry.
-    pub fn new(keeps: Duration) -> CachedByKey {
-        CachedByKey { keeps, answers: std::sync::Mutex::default() }
+    pub fn new(ttl: Duration) -> CachedByKey {
+        CachedByKey { ttl, entries: std::sync::Mutex::default() }
     }
 
     /// The entry for this argument.
-    pub fn about(&self, argument: &str) -> Arc<Cached> {
-        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = answers.iter().position(|(known, _)| known == argument);
-        let about = known
-            .and_then(|at| answers.remove(at))
-            .unwrap_or_else(|| (argument.to_owned(), Arc::new(Cached::new(self.keeps))));
-        let kept = about.1.clone();
-        answers.push_back(about);
-        if answers.len() > ARGUMENTS_MAX {
-            answers.pop_front();
+    pub fn entry(&self, argument: &str) -> Arc<Cached> {
+        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = entries.iter().position(|(known, _)| known == argument);
+        let entry = known
+            .and_then(|at| entries.remove(at))
+            .unwrap_or_else(|| (argument.to_owned(), Arc::new(Cached::new(self.ttl))));
+        let cache = entry.1.clone();
+        entries.push_back(entry);
+        if entries.len() > ARGUMENTS_MAX {
+            entries.pop_front();
         }
-        kept
+        cache
     }
 }
 
@@ -80,40 +80,43 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     /// Returns its call count after a short delay.
-    async fn count(asked: &AtomicU64) -> Result<Value, String> {
+    async fn count(calls: &AtomicU64) -> Result<Value, String> {
         tokio::task::yield_now().await;
-        Ok(Value::from(asked.fetch_add(1, Ordering::Relaxed) + 1))
+        Ok(Value::from(calls.fetch_add(1, Ordering::Relaxed) + 1))
     }
 
     #[tokio::test]
-    async fn two_askers_cause_one_question() {
-        let (kept, asked) = (Cached::new(Duration::from_secs(3600)), AtomicU64::new(0));
-        let both = tokio::join!(kept.get(count(&asked)), kept.get(count(&asked)));
+    async fn concurrent_requests_share_one_query() {
+        let (cache, calls) = (Cached::new(Duration::from_secs(3600)), AtomicU64::new(0));
+        let both = tokio::join!(cache.get(count(&calls)), cache.get(count(&calls)));
         assert_eq!(both, (Ok(Bytes::from("1")), Ok(Bytes::from("1"))));
-        let kept = Cached::new(Duration::ZERO);
-        assert_eq!(kept.get(count(&asked)).await, Ok(Bytes::from("2")));
-        assert_eq!(kept.get(count(&asked)).await, Ok(Bytes::from("3")), "the last one is too old");
+        let cache = Cached::new(Duration::ZERO);
+        assert_eq!(cache.get(count(&calls)).await, Ok(Bytes::from("2")));
+        assert_eq!(cache.get(count(&calls)).await, Ok(Bytes::from("3")), "the last one is too old");
     }
 
     #[tokio::test]
     async fn a_failure_is_shared_too() {
-        let kept = Cached::new(Duration::from_secs(3600));
-        assert_eq!(kept.get(async { Err::<Value, _>("nobody leads") }).await, Err("nobody leads".to_owned()));
-        let asked = AtomicU64::new(0);
-        assert_eq!(kept.get(count(&asked)).await, Err("nobody leads".to_owned()));
+        let cache = Cached::new(Duration::from_secs(3600));
+        assert_eq!(
+            cache.get(async { Err::<Value, _>("nobody leads") }).await,
+            Err("nobody leads".to_owned())
+        );
+        let calls = AtomicU64::new(0);
+        assert_eq!(cache.get(count(&calls)).await, Err("nobody leads".to_owned()));
     }
 
     #[test]
-    fn of_many_arguments_those_asked_for_last_are_kept() {
-        let kept = CachedByKey::new(Duration::ZERO);
-        let first = kept.about("0");
-        (1..ARGUMENTS_MAX).for_each(|number| drop(kept.about(&number.to_string())));
-        assert!(Arc::ptr_eq(&first, &kept.about("0")));
-        let second = kept.about("2");
-        (0..ARGUMENTS_MAX - 2).for_each(|number| drop(kept.about(&format!("more-{number}"))));
-        assert!(Arc::ptr_eq(&first, &kept.about("0")) && Arc::ptr_eq(&second, &kept.about("2")));
-        kept.about("another");
-        kept.about("yet another");
-        assert_eq!(kept.answers.lock().unwrap().len(), ARGUMENTS_MAX);
+    fn least_recently_used_entries_are_evicted() {
+        let cache = CachedByKey::new(Duration::ZERO);
+        let first = cache.entry("0");
+        (1..ARGUMENTS_MAX).for_each(|number| drop(cache.entry(&number.to_string())));
+        assert!(Arc::ptr_eq(&first, &cache.entry("0")));
+        let second = cache.entry("2");
+        (0..ARGUMENTS_MAX - 2).for_each(|number| drop(cache.entry(&format!("more-{number}"))));
+        assert!(Arc::ptr_eq(&first, &cache.entry("0")) && Arc::ptr_eq(&second, &cache.entry("2")));
+        cache.entry("another");
+        cache.entry("yet another");
+        assert_eq!(cache.entries.lock().unwrap().len(), ARGUMENTS_MAX);
     }
 }

@@ -55,7 +55,7 @@ pub struct Console {
     client: Arc<OnceLock<Client>>,
     /// For contacting the nodes directly during an outage.
     config: ClientConfig,
-    is_guarded: bool,
+    requires_auth: bool,
     outage: Cached,
     cluster: Cached,
     versions: Cached,
@@ -107,7 +107,7 @@ impl Console {
             overviews: CachedByKey::new(seconds(1)),
             live_tables: Cached::new(seconds(1)),
             config,
-            is_guarded: guard.is_some(),
+            requires_auth: guard.is_some(),
             outage: Cached::new(seconds(2)),
             cluster: Cached::new(seconds(2)),
             versions: Cached::new(seconds(60)),
@@ -131,7 +131,7 @@ impl Console {
                 let text = argument(uri, "minutes")?;
                 let minutes = text.parse().ok().filter(|minutes| (1..=MINUTES_MAX).contains(minutes));
                 let minutes = minutes.ok_or(DataError::Argument("minutes must be between 1 and 15"))?;
-                self.overviews.about(text).get(self.live.overview(minutes)).await
+                self.overviews.entry(text).get(self.live.overview(minutes)).await
             }
             "/data/live/tables" => self.live_tables.get(self.live.tables(self.client.get())).await,
             "/data/versions" => self.versions.get(versions(client()?)).await,
@@ -139,21 +139,21 @@ impl Console {
             "/data/slowest" => self.slowest.get(slow_requests::slowest(client()?)).await,
             "/data/heat" => {
                 let table = argument(uri, "table")?;
-                self.heat.about(table).get(heat::heat(client()?, table)).await
+                self.heat.entry(table).get(heat::heat(client()?, table)).await
             }
             "/data/copies" => {
                 let table = argument(uri, "table")?;
-                self.copies.about(table).get(heat::copies(client()?, table)).await
+                self.copies.entry(table).get(heat::copies(client()?, table)).await
             }
             "/data/trace" => {
                 let id = argument(uri, "id")?;
-                self.traces.about(id).get(slow_requests::trace(client()?, id)).await
+                self.traces.entry(id).get(slow_requests::trace(client()?, id)).await
             }
             "/data/availability" => {
                 let text = argument(uri, "hours")?;
                 let hours = text.parse::<u64>().ok().filter(|hours| HOURS.contains(hours));
                 let hours = hours.ok_or(DataError::Argument("hours must be between 1 and 168"))?;
-                self.availability.about(text).get(availability(client()?, &self.days, hours)).await
+                self.availability.entry(text).get(availability(client()?, &self.days, hours)).await
             }
             _ => return Err(DataError::Unknown),
         };
@@ -167,16 +167,15 @@ impl Console {
 }
 
 impl Site for Console {
-    async fn answer(&self, asked: RequestHead) -> Response<Full<Bytes>> {
-        let mut response = if !self.is_guarded && !names_this_machine(&asked.headers) {
+    async fn answer(&self, head: RequestHead) -> Response<Full<Bytes>> {
+        let mut response = if !self.requires_auth && !is_local_host(&head.headers) {
             let how = "open the console by the address of this machine, or as localhost\n";
             plain(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", how.into())
-        } else if let (&Method::POST, Some(operation)) =
-            (&asked.method, asked.uri.path().strip_prefix("/api/"))
+        } else if let (&Method::POST, Some(operation)) = (&head.method, head.uri.path().strip_prefix("/api/"))
         {
-            let (status, json) = self.table_browser.respond(operation, &asked.headers).await;
+            let (status, json) = self.table_browser.respond(operation, &head.headers).await;
             plain(status, "application/json", json)
-        } else if asked.method != Method::GET {
+        } else if head.method != Method::GET {
             let mut refused = plain(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "text/plain; charset=utf-8",
@@ -184,14 +183,14 @@ impl Site for Console {
             );
             refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
             refused
-        } else if let Some(page) = pages::find(asked.uri.path()) {
-            page.answer(&asked.headers)
+        } else if let Some(page) = pages::find(head.uri.path()) {
+            page.answer(&head.headers)
         } else {
-            match self.data(&asked.uri).await {
+            match self.data(&head.uri).await {
                 Ok(json) => plain(StatusCode::OK, "application/json", json),
                 Err(fault) => {
                     let mut body = json!({ "error": fault.to_string() });
-                    if asked.uri.path() == "/data/cluster" {
+                    if head.uri.path() == "/data/cluster" {
                         body["outage"] = self.outage().await.into();
                     }
                     plain(fault.status(), "application/json", body.to_string().into())
@@ -223,7 +222,7 @@ fn plain(status: StatusCode, kind: &'static str, body: Bytes) -> Response<Full<B
     response
 }
 
-fn names_this_machine(headers: &HeaderMap) -> bool {
+fn is_local_host(headers: &HeaderMap) -> bool {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Uri>().ok());
     host.as_ref().and_then(Uri::host).is_some_and(|host| {
         host.eq_ignore_ascii_case("localhost") || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
@@ -295,14 +294,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_browsers_that_name_this_machine_are_answered_without_a_guard() {
+    fn unauthenticated_access_requires_a_local_host() {
         let names = |host: &'static str| {
-            names_this_machine(&[(HOST, HeaderValue::from_static(host))].into_iter().collect())
+            is_local_host(&[(HOST, HeaderValue::from_static(host))].into_iter().collect())
         };
         let own = ["localhost:8080", "LOCALHOST", "127.0.0.1:8080", "[::1]:8080", "10.0.0.1"];
         assert!(own.into_iter().all(names));
         let others = ["evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example", "", "/"];
-        assert!(!others.into_iter().any(names) && !names_this_machine(&HeaderMap::new()));
+        assert!(!others.into_iter().any(names) && !is_local_host(&HeaderMap::new()));
     }
 
     #[test]

@@ -105,14 +105,14 @@ mod tests {
     use evenkeel_model::{Number, PartitionId, Units};
 
     #[test]
-    fn partitions_stand_where_their_keys_are() {
+    fn partition_positions_follow_their_keys() {
         let bounds: Vec<f64> = even_bounds(4).iter().map(|bound| position(bound)).collect();
         let is_near = |(found, expected): (&f64, f64)| (found - expected).abs() < 1e-9;
         assert!(bounds.iter().zip([0.0, 0.25, 0.5, 0.75]).all(is_near), "{bounds:?}");
     }
 
     #[test]
-    fn keys_are_shown_as_people_write_them() {
+    fn keys_are_formatted_readably() {
         let key = encode_key(&KeyValue::S("Aurora".to_owned()), Some(&KeyValue::N(Number::from(7))));
         let keys = vec![
             HotKey { key: key.clone(), is_whole: true, permille: 820 },

@@ -13,7 +13,7 @@ pub fn present(state: &ClusterState) -> impl Iterator<Item = &NodeState> {
 }
 
 /// Whether the cluster has too few zones for more than one replica per partition.
-pub fn has_single_copies(state: &ClusterState) -> bool {
+pub fn is_unreplicated(state: &ClusterState) -> bool {
     let [_, _, two, three] = state.partitions;
     state.copies_wanted == 1 && two + three == 0
 }
@@ -23,7 +23,7 @@ pub fn awaited(state: &ClusterState, node: &NodeState) -> Option<String> {
     let zone = node.address.zone.as_str();
     let up = state.nodes.iter().filter(|other| other.life == NodeStatus::Up);
     let zones: BTreeSet<&str> = up.map(|other| other.address.zone.as_str()).collect();
-    if has_single_copies(state) {
+    if is_unreplicated(state) {
         Some("there are nodes in three zones".to_owned())
     } else if zones.contains(zone) || zones.len() > 2 {
         // A partition's other two replicas use two zones, so one is left for the third.
@@ -150,11 +150,11 @@ mod tests {
             waiting: Vec::new(),
             replace_after_ms: 300_000,
         };
-        let told = |last| cluster(&state(last), &[])["nodes"].clone();
-        let alone = told(node(4, "b", NodeStatus::Up));
+        let view = |last| cluster(&state(last), &[])["nodes"].clone();
+        let alone = view(node(4, "b", NodeStatus::Up));
         assert_eq!([&alone[0]["leads"], &alone[2]["leads"]], [4, 0]);
         assert_eq!([&alone[0]["requests_per_second"], &alone[2]["requests_per_second"]], [10, 0]);
         assert_eq!(alone[2]["awaited"], "another node of zone c is up");
-        assert_eq!(told(node(4, "c", NodeStatus::Up))[2]["awaited"], Value::Null);
+        assert_eq!(view(node(4, "c", NodeStatus::Up))[2]["awaited"], Value::Null);
     }
 }

@@ -39,7 +39,7 @@ pub async fn slowest(client: &Client) -> Result<Value, Error> {
 /// Those of [`Client::find_trace`].
 pub async fn trace(client: &Client, id: &str) -> Result<Value, Error> {
     let parts = client.find_trace(id).await?.parts;
-    let TimeBreakdown { router, network, node, disks } = spent(&parts);
+    let TimeBreakdown { router, network, node, disks } = breakdown(&parts);
     Ok(json!({
         "parts": parts.iter().map(json_view::part).collect::<Vec<_>>(),
         "spent_ns": { "router": router, "network": network, "node": node, "disks": disks },
@@ -48,18 +48,18 @@ pub async fn trace(client: &Client, id: &str) -> Result<Value, Error> {
 
 /// Derives the breakdown from the step texts written by `client::trace` and `server::service::trace`. Times of
 /// concurrent nodes are summed, up to the time available.
-fn spent(parts: &[TracePart]) -> TimeBreakdown {
-    let mut spent = TimeBreakdown::default();
+fn breakdown(parts: &[TracePart]) -> TimeBreakdown {
+    let mut breakdown = TimeBreakdown::default();
     let Some((origin, nodes)) = parts.split_first().filter(|(origin, _)| origin.is_origin) else {
-        return spent;
+        return breakdown;
     };
     let (mut since_ns, mut awaited) = (0, 0u32);
     for step in &origin.steps {
         let took_ns = step.after_ns.saturating_sub(since_ns);
         if awaited > 0 {
-            spent.network += took_ns
+            breakdown.network += took_ns
         } else {
-            spent.router += took_ns
+            breakdown.router += took_ns
         }
         since_ns = step.after_ns;
         match step.what.as_str() {
@@ -76,12 +76,12 @@ fn spent(parts: &[TracePart]) -> TimeBreakdown {
         };
         let written = after_ns("it goes to the log").zip(after_ns("most members have it"));
         let disks = written.map_or(0, |(from_ns, until_ns)| until_ns.saturating_sub(from_ns));
-        let here = part.steps.last().map_or(0, |step| step.after_ns).min(spent.network);
-        spent.network -= here;
-        spent.disks += disks.min(here);
-        spent.node += here.saturating_sub(disks);
+        let here = part.steps.last().map_or(0, |step| step.after_ns).min(breakdown.network);
+        breakdown.network -= here;
+        breakdown.disks += disks.min(here);
+        breakdown.node += here.saturating_sub(disks);
     }
-    spent
+    breakdown
 }
 
 #[cfg(test)]
@@ -119,11 +119,14 @@ mod tests {
                 (700, "response sent, 90 bytes"),
             ],
         );
-        let whole = spent(&[router.clone(), node.clone()]);
+        let whole = breakdown(&[router.clone(), node.clone()]);
         assert_eq!(whole, TimeBreakdown { router: 100, network: 200, node: 150, disks: 550 });
-        assert_eq!(spent(&[router]), TimeBreakdown { router: 100, network: 900, ..TimeBreakdown::default() });
         assert_eq!(
-            spent(&[node]),
+            breakdown(&[router]),
+            TimeBreakdown { router: 100, network: 900, ..TimeBreakdown::default() }
+        );
+        assert_eq!(
+            breakdown(&[node]),
             TimeBreakdown::default(),
             "without its origin nobody knows how long it took"
         );

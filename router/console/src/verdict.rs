@@ -1,6 +1,6 @@
 //! A one-sentence health summary with remedies: the first thing that an on-call operator reads.
 
-use crate::json_view::{has_single_copies, present};
+use crate::json_view::{is_unreplicated, present};
 use crate::problems::{CLOCK, PATH, SLOW, lines, stuck_transaction};
 use crate::regions;
 use evenkeel_client::global_tables::GlobalTableRow;
@@ -79,7 +79,7 @@ impl Verdict {
 
 /// Summarizes the health of a cluster and its metadata servers.
 pub fn verdict(state: &ClusterState, servers: &[MetadataReport]) -> Verdict {
-    let away: Vec<&NodeState> = present(state).filter(|node| is_away(node)).collect();
+    let away: Vec<&NodeState> = present(state).filter(|node| is_offline(node)).collect();
     let faulty: Vec<String> = servers.iter().filter_map(|server| fault(state, server)).collect();
     let (urgency, says) = worst(state, &away, &faulty);
     let down = away.iter().filter(|node| node.life == NodeStatus::Down).take(NODES_NAMED_MAX);
@@ -108,10 +108,10 @@ fn worst(state: &ClusterState, away: &[&NodeState], faulty: &[String]) -> (Urgen
         let says = format!("At least {} cannot be written: no quorum.", partitions(stuck));
         return (Urgency::Now, says);
     }
-    if let Some(says) = silence(state, away) {
+    if let Some(says) = unreachable_nodes(state, away) {
         return (Urgency::Soon, says);
     }
-    if one + two > 0 && !has_single_copies(state) {
+    if one + two > 0 && !is_unreplicated(state) {
         let says = format!(
             "Replicas of {} are missing; the cluster rebuilds them automatically.",
             partitions(one + two)
@@ -122,7 +122,7 @@ fn worst(state: &ClusterState, away: &[&NodeState], faulty: &[String]) -> (Urgen
         return (Urgency::Soon, format!("All nodes are up, but {fault}."));
     }
     let nodes = present(state).count();
-    let copies = if has_single_copies(state) { "one replica" } else { "three replicas" };
+    let copies = if is_unreplicated(state) { "one replica" } else { "three replicas" };
     (Urgency::Never, format!("All is well: {nodes} nodes are up, and each partition has {copies}."))
 }
 
@@ -131,7 +131,7 @@ fn partitions(count: u64) -> String {
 }
 
 /// Describes the unreachable nodes, if any.
-fn silence(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
+fn unreachable_nodes(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
     let named: Vec<String> =
         away.iter().take(NODES_NAMED_MAX).map(|node| node.address.id.to_string()).collect();
     let says = match (&named[..], away.len()) {
@@ -144,21 +144,21 @@ fn silence(state: &ClusterState, away: &[&NodeState]) -> Option<String> {
     // Members on newly unreachable nodes still count as present.
     let is_counted = away.len() == 1 || away.iter().all(|node| node.life == NodeStatus::Down);
     let goes_on = " Requests are still served: every partition has a quorum.";
-    Some(says + if is_counted && !has_single_copies(state) { goes_on } else { "" })
+    Some(says + if is_counted && !is_unreplicated(state) { goes_on } else { "" })
 }
 
-fn is_away(node: &NodeState) -> bool {
+fn is_offline(node: &NodeState) -> bool {
     matches!(node.life, NodeStatus::Suspect | NodeStatus::Down)
 }
 
 /// A metadata server's problem, unless its node is already reported as unreachable.
-fn fault(state: &ClusterState, MetadataReport { server, state: said }: &MetadataReport) -> Option<String> {
+fn fault(state: &ClusterState, MetadataReport { server, state: report }: &MetadataReport) -> Option<String> {
     let node = server.place.map(|place| place.node);
-    if present(state).any(|known| Some(known.address.id) == node && is_away(known)) {
+    if present(state).any(|known| Some(known.address.id) == node && is_offline(known)) {
         return None;
     }
-    let fault = match said {
-        Ok(said) if said.is_whole => return None,
+    let fault = match report {
+        Ok(report) if report.is_whole => return None,
         Ok(_) => "has not loaded all tables yet".to_owned(),
         Err(reason) => format!("does not answer ({reason})"),
     };
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_is_said_and_what_helps() {
+    fn verdict_reports_the_worst_finding_and_remedies() {
         use NodeStatus::{Down, Suspect, Up};
         let well = state([Up; 3], [0, 0, 0, 7]);
         let cases = [
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_gets_its_first_copies_has_a_quorum() {
+    fn partition_being_created_has_a_quorum() {
         let growing =
             ClusterState { endangered: endangered(1, &[]), ..state([NodeStatus::Up; 3], [0, 7, 0, 0]) };
         assert_eq!(verdict(&growing, &[]).urgency, Urgency::Soon);
@@ -244,7 +244,7 @@ mod tests {
         let down = state([NodeStatus::Down, NodeStatus::Up, NodeStatus::Up], [0, 0, 7, 0]);
         assert_eq!(verdict(&down, &[server(Some(1))]).todo, ["Restart node 1: db1:7101"]);
         let well = verdict(&state([NodeStatus::Up; 3], [0, 0, 0, 7]), &[server(None)]);
-        let told = "metadata server m1:7100 does not answer (no answer within 2s)";
-        assert_eq!((well.urgency, well.says), (Urgency::Soon, format!("All nodes are up, but {told}.")));
+        let expected = "metadata server m1:7100 does not answer (no answer within 2s)";
+        assert_eq!((well.urgency, well.says), (Urgency::Soon, format!("All nodes are up, but {expected}.")));
     }
 }

@@ -1,6 +1,6 @@
 //! Attribute values in DynamoDB's JSON, decoded straight into the model.
 
-use crate::decode::{BATCH_MARK, Flag, TOO_DEEP, VALIDATION_MARK};
+use crate::decode::{BATCH_TAG, Flag, TOO_DEEP, VALIDATION_TAG};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use evenkeel_model::limits::{ATTRIBUTE_NAME_BYTES_MAX, NESTING_LEVELS_MAX, NESTING_LEVELS_READ_MAX};
@@ -15,7 +15,7 @@ const SEVERAL: &str = "Supplied AttributeValue has more than one datatypes set, 
 const INVALID_VALUES: &str = "One or more parameter values were invalid: ";
 
 fn invalid<E: Error>(text: impl fmt::Display) -> E {
-    E::custom(format_args!("{VALIDATION_MARK}{text}"))
+    E::custom(format_args!("{VALIDATION_TAG}{text}"))
 }
 
 fn invalid_values<E: Error>(text: impl fmt::Display) -> E {
@@ -215,10 +215,10 @@ fn string_set<E: Error>(texts: Vec<String>) -> Result<AttributeValue, E> {
         return Err(invalid_values("An string set  may not be empty"));
     }
     let fault = |texts: &[String]| {
-        let usual: Vec<String> = told(texts).into_iter().map(|text| quoted(text)).collect();
+        let usual: Vec<String> = error_order(texts).into_iter().map(|text| quoted(text)).collect();
         let text =
             |members: String| format!("{INVALID_VALUES}Input collection [{members}] contains duplicates.");
-        format!("{}{BATCH_MARK}{}", text(usual.join(", ")), text(texts.join(", ")))
+        format!("{}{BATCH_TAG}{}", text(usual.join(", ")), text(texts.join(", ")))
     };
     sorted_set(texts, fault).map(AttributeValue::Ss)
 }
@@ -230,7 +230,7 @@ fn number_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
     let numbers = texts.iter().map(|text| number(text)).collect::<Result<Vec<Number>, E>>()?;
     let fault = |_: &[Number]| {
         let text = "Input collection contains duplicates";
-        format!("{INVALID_VALUES}{text}.{BATCH_MARK}{text}")
+        format!("{INVALID_VALUES}{text}.{BATCH_TAG}{text}")
     };
     sorted_set(numbers, fault).map(AttributeValue::Ns)
 }
@@ -241,11 +241,12 @@ fn binary_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
     }
     let blobs = texts.iter().map(|text| binary(text)).collect::<Result<Vec<Vec<u8>>, E>>()?;
     let fault = |blobs: &[Vec<u8>]| {
-        let usual: Vec<String> = told(blobs).into_iter().map(|blob| quoted(&STANDARD.encode(blob))).collect();
+        let usual: Vec<String> =
+            error_order(blobs).into_iter().map(|blob| quoted(&STANDARD.encode(blob))).collect();
         let text = |members: String| {
             format!("{INVALID_VALUES}Input collection [{members}]of type BS contains duplicates.")
         };
-        format!("{}{BATCH_MARK}{}", text(usual.join(",")), text(texts.join(", ")))
+        format!("{}{BATCH_TAG}{}", text(usual.join(",")), text(texts.join(", ")))
     };
     sorted_set(blobs, fault).map(AttributeValue::Bs)
 }
@@ -261,7 +262,7 @@ fn sorted_set<T: Ord + Clone, E: Error>(sent: Vec<T>, fault: impl Fn(&[T]) -> St
 }
 
 /// Orders members like DynamoDB's duplicate error: sorted up to the duplicate, then as sent.
-fn told<T: Ord>(sent: &[T]) -> Vec<&T> {
+fn error_order<T: Ord>(sent: &[T]) -> Vec<&T> {
     let mut read = BTreeSet::new();
     let count = sent.iter().take_while(|member| read.insert(*member)).count();
     read.into_iter().chain(&sent[count..]).collect()

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 /// Collects a request's constraint violations.
 #[derive(Default)]
 pub struct Constraints {
-    broken: Vec<String>,
+    violation: Vec<String>,
     /// The prefix of member names.
     path: &'static str,
 }
@@ -20,32 +20,32 @@ impl Constraints {
     }
 
     /// Records a violation; `value` is formatted as DynamoDB prints it.
-    pub fn broken(&mut self, value: &str, member: &str, constraint: &str) {
+    pub fn violation(&mut self, value: &str, member: &str, constraint: &str) {
         let path = self.path;
-        self.broken
+        self.violation
             .push(format!("Value {value} at '{path}{member}' failed to satisfy constraint: {constraint}"));
     }
 
     /// Records a violation without the value.
-    pub fn unmet(&mut self, member: &str, constraint: &str) {
+    pub fn violated(&mut self, member: &str, constraint: &str) {
         let path = self.path;
-        self.broken.push(format!("Value at '{path}{member}' failed to satisfy constraint: {constraint}"));
+        self.violation.push(format!("Value at '{path}{member}' failed to satisfy constraint: {constraint}"));
     }
 
     /// Records a number below its minimum, without the value.
     pub fn too_small(&mut self, member: &str, least: i64) {
-        self.unmet(member, &format!("Member must have value greater than or equal to {least}"));
+        self.violated(member, &format!("Member must have value greater than or equal to {least}"));
     }
 
     /// Records a violation for which DynamoDB names no member.
-    pub fn broken_anywhere(&mut self, constraint: &str) {
-        self.broken.push(format!("Failed to satisfy constraint: {constraint}"));
+    pub fn bare_violation(&mut self, constraint: &str) {
+        self.violation.push(format!("Failed to satisfy constraint: {constraint}"));
     }
 
     /// Checks a required member.
     pub fn required<T>(&mut self, member: &str, value: Option<T>) -> Option<T> {
         if value.is_none() {
-            self.broken("null", member, "Member must not be null");
+            self.violation("null", member, "Member must not be null");
         }
         value
     }
@@ -55,14 +55,14 @@ impl Constraints {
         let Some(value) = value else { return };
         let printed = format!("'{value}'");
         if value < least {
-            self.broken(
+            self.violation(
                 &printed,
                 member,
                 &format!("Member must have value greater than or equal to {least}"),
             );
         }
         if value > most {
-            self.broken(&printed, member, &format!("Member must have value less than or equal to {most}"));
+            self.violation(&printed, member, &format!("Member must have value less than or equal to {most}"));
         }
     }
 
@@ -70,7 +70,7 @@ impl Constraints {
     pub fn one_of(&mut self, member: &str, value: Option<&str>, words: &[&str]) {
         if let Some(value) = value.filter(|value| !words.contains(value)) {
             let set = words.join(", ");
-            self.broken(
+            self.violation(
                 &format!("'{value}'"),
                 member,
                 &format!("Member must satisfy enum value set: [{set}]"),
@@ -79,7 +79,7 @@ impl Constraints {
     }
 
     /// Checks a required, user-chosen resource name.
-    pub fn own_name(&mut self, member: &str, value: Option<&str>) {
+    pub fn resource_name(&mut self, member: &str, value: Option<&str>) {
         let Some(name) = self.required(member, value) else { return };
         self.length(member, name, TABLE_NAME_BYTES_MIN..=TABLE_NAME_BYTES_MAX);
         self.name_pattern(member, name);
@@ -87,15 +87,15 @@ impl Constraints {
 
     /// Checks a string's length in characters.
     pub fn length(&mut self, member: &str, text: &str, characters: RangeInclusive<usize>) {
-        if let Some(constraint) = broken_length(text, &characters) {
-            self.broken(&format!("'{text}'"), member, &constraint);
+        if let Some(constraint) = length_violation(text, &characters) {
+            self.violation(&format!("'{text}'"), member, &constraint);
         }
     }
 
     /// Checks an optional string's length, without quoting it in the error.
-    pub fn length_unmet(&mut self, member: &str, text: Option<&str>, characters: RangeInclusive<usize>) {
-        if let Some(constraint) = text.and_then(|text| broken_length(text, &characters)) {
-            self.unmet(member, &constraint);
+    pub fn length_unquoted(&mut self, member: &str, text: Option<&str>, characters: RangeInclusive<usize>) {
+        if let Some(constraint) = text.and_then(|text| length_violation(text, &characters)) {
+            self.violated(member, &constraint);
         }
     }
 
@@ -109,13 +109,13 @@ impl Constraints {
         let characters = name.chars().count();
         if characters == 0 {
             let text = "Value at 'TableName' failed to satisfy constraint: Member must have length greater than or equal to 1";
-            self.broken.push(text.to_owned());
+            self.violation.push(text.to_owned());
         } else if characters < TABLE_NAME_BYTES_MIN {
             let text = format!("Member must have length greater than or equal to {TABLE_NAME_BYTES_MIN}");
-            self.broken(&printed(), member, &text);
+            self.violation(&printed(), member, &text);
         } else if characters > TABLE_NAME_BYTES_MAX {
             let text = format!("Member must have length less than or equal to {TABLE_NAME_BYTES_MAX}");
-            self.broken(&printed(), member, &text);
+            self.violation(&printed(), member, &text);
         } else {
             self.name_pattern(member, &name);
         }
@@ -123,13 +123,13 @@ impl Constraints {
     }
 
     /// A table's name or ARN as a key of the map `requestItems`.
-    pub fn key_of_batch(&mut self, name: String) -> TableName {
+    pub fn batch_key(&mut self, name: String) -> TableName {
         if !is_arn(&name) {
             return self.table_name("requestItems", Some(name));
         }
         TableName::in_arn(name.clone()).unwrap_or_else(|_| {
             let format = arn_format();
-            self.broken(
+            self.violation(
                 &format!("'{name}'"),
                 "requestItems",
                 &format!("Map keys must satisfy constraint: [Valid resource name or resource arn must be given. Valid resource arn format is {format}]"),
@@ -168,7 +168,7 @@ impl Constraints {
     fn table_arn(&mut self, member: &str, arn: String) -> TableName {
         let printed = format!("'{arn}'");
         TableName::in_arn(arn).unwrap_or_else(|fault| {
-            self.broken(&printed, member, &fault);
+            self.violation(&printed, member, &fault);
             TableName::default()
         })
     }
@@ -176,24 +176,24 @@ impl Constraints {
     fn name_pattern(&mut self, member: &str, name: &str) {
         if !is_name(name) {
             let pattern = "Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+";
-            self.broken(&format!("'{name}'"), member, pattern);
+            self.violation(&format!("'{name}'"), member, pattern);
         }
     }
 
     /// Fails with only the first violation.
     pub fn check_first(mut self) -> Result<(), ApiError> {
-        self.broken.truncate(1);
+        self.violation.truncate(1);
         self.check()
     }
 
     /// Fails with all violations in one error.
     pub fn check(self) -> Result<(), ApiError> {
-        let count = self.broken.len();
+        let count = self.violation.len();
         match count {
             0 => Ok(()),
-            1 => Err(ApiError::validation(format!("1 validation error detected: {}", self.broken[0]))),
+            1 => Err(ApiError::validation(format!("1 validation error detected: {}", self.violation[0]))),
             _ => {
-                let all = self.broken.join("; ");
+                let all = self.violation.join("; ");
                 Err(ApiError::validation(format!("{count} validation errors detected: {all}")))
             }
         }
@@ -201,7 +201,7 @@ impl Constraints {
 }
 
 /// The length constraint that a string violates, if any.
-fn broken_length(text: &str, characters: &RangeInclusive<usize>) -> Option<String> {
+fn length_violation(text: &str, characters: &RangeInclusive<usize>) -> Option<String> {
     let (least, most) = (characters.start(), characters.end());
     match text.chars().count() {
         found if found < *least => Some(format!("Member must have length greater than or equal to {least}")),

@@ -1,6 +1,6 @@
 //! Decodes a body in one pass, and translates decoder errors to DynamoDB's.
 //!
-//! A validation failure inside a value travels as a custom decoder error prefixed with [`VALIDATION_MARK`]. Every other
+//! A validation failure inside a value travels as a custom decoder error prefixed with [`VALIDATION_TAG`]. Every other
 //! decoder error is a SerializationException.
 
 use crate::error::{ApiError, ErrorKind};
@@ -9,9 +9,9 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Unexpected, Visitor};
 use std::fmt;
 
 /// The prefix of a decoder error that is a ValidationException.
-pub(crate) const VALIDATION_MARK: char = '\u{E000}';
+pub(crate) const VALIDATION_TAG: char = '\u{E000}';
 /// Precedes BatchWriteItem's variant of the message.
-pub(crate) const BATCH_MARK: char = '\u{E001}';
+pub(crate) const BATCH_TAG: char = '\u{E001}';
 
 /// Decodes the body of a request.
 ///
@@ -35,9 +35,9 @@ fn decode_with<T: DeserializeOwned>(
     serde_json::from_slice(body).map_err(|error| {
         let text = error.to_string();
         let text = text.rsplit_once(" at line ").map_or(text.as_str(), |(text, _)| text);
-        if let Some(at) = text.find(VALIDATION_MARK) {
-            let text = &text[at + VALIDATION_MARK.len_utf8()..];
-            let (usual, batch) = text.split_once(BATCH_MARK).unwrap_or((text, text));
+        if let Some(at) = text.find(VALIDATION_TAG) {
+            let text = &text[at + VALIDATION_TAG.len_utf8()..];
+            let (usual, batch) = text.split_once(BATCH_TAG).unwrap_or((text, text));
             return ApiError::validation(choose(usual, batch));
         }
         if text.starts_with("recursion limit") {

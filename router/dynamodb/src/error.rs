@@ -230,7 +230,7 @@ impl ApiError {
     ///
     /// # Errors
     /// A ValidationException that names it.
-    pub fn refuse(parameters: &[(&str, bool)]) -> Result<(), ApiError> {
+    pub fn reject(parameters: &[(&str, bool)]) -> Result<(), ApiError> {
         match parameters.iter().find(|(_, given)| *given) {
             Some((name, _)) => Err(ApiError::unsupported(name)),
             None => Ok(()),
@@ -243,7 +243,7 @@ impl ApiError {
     }
 
     /// The error for an unsupported operation.
-    pub fn not_yet(operation: &str) -> ApiError {
+    pub fn unimplemented(operation: &str) -> ApiError {
         ApiError::new(ErrorKind::UnknownOperation, format!("The operation {operation} is not supported yet"))
     }
 
@@ -285,7 +285,7 @@ impl ApiError {
     }
 
     /// Adds a cause that appears only in the router's log.
-    pub fn because(self, cause: impl Into<String>) -> ApiError {
+    pub fn with_cause(self, cause: impl Into<String>) -> ApiError {
         ApiError { cause: Some(cause.into()), ..self }
     }
 

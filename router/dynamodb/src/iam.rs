@@ -74,7 +74,7 @@ impl<'a> IamAction<'a> {
     }
 
     /// Whether it is a write that returns item contents.
-    pub fn shows_written(&self) -> bool {
+    pub fn returns_item(&self) -> bool {
         self.context.return_values.iter().any(|values| *values != "NONE")
     }
 

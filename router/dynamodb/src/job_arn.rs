@@ -24,7 +24,7 @@ pub enum ArnKind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobArn {
     /// The whole ARN.
-    pub asked: String,
+    pub full: String,
     /// The name of its table, which may be gone.
     pub table: String,
     /// Its ID.
@@ -98,7 +98,7 @@ impl JobArn {
         }
         match id.parse() {
             Ok(id) if vendor == "dynamodb" && !region.is_empty() => {
-                Ok(JobArn { asked: arn.to_owned(), table: table.to_owned(), id })
+                Ok(JobArn { full: arn.to_owned(), table: table.to_owned(), id })
             }
             _ => Err(Fault::Part),
         }
@@ -110,13 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_is_found_by_the_arn_that_it_was_given() {
+    fn backup_arn_round_trips() {
         let id = JobId { ms: 1_489_602_797_149, random: 0x73d8_d5bc };
         let arn = ArnKind::Backup.arn("eu-west-1", "orders", id);
         let table = "arn:aws:dynamodb:eu-west-1:000000000000:table/orders";
         assert_eq!(arn, format!("{table}/backup/01489602797149-73d8d5bc"));
         let found = JobArn::of_backup(Some(&arn)).unwrap();
-        assert_eq!((found.table.as_str(), found.id, &found.asked), ("orders", id, &arn));
+        assert_eq!((found.table.as_str(), found.id, &found.full), ("orders", id, &arn));
         assert_eq!(JobArn::find(ArnKind::Export, &arn).unwrap_err().message, "Invalid Export ARN");
     }
 

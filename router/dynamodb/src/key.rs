@@ -24,7 +24,7 @@ pub use source::{Index, Source, no_such_index};
 /// # Errors
 /// A key attribute that is absent, of another type, empty or too long; an item that is too large.
 pub fn item_key(schema: &KeySchema, item: &Attributes) -> Result<Vec<u8>, ApiError> {
-    checked_item_key(schema, item, refused)
+    checked_item_key(schema, item, rejected)
 }
 
 /// Like [`item_key`], with the error messages of batch writes.
@@ -36,7 +36,7 @@ pub fn batch_item_key(schema: &KeySchema, item: &Attributes) -> Result<Vec<u8>, 
         KeyFault::Missing(_) | KeyFault::Type(..) => {
             ApiError::validation("The provided key element does not match the schema")
         }
-        fault => refused(fault),
+        fault => rejected(fault),
     })
 }
 
@@ -87,10 +87,10 @@ fn exact_values(schema: &KeySchema, key: &Attributes) -> Option<(KeyValue, Optio
 
 fn check_length(attribute: &KeyAttribute, key: &KeyValue, is_sort: bool) -> Result<(), ApiError> {
     let bytes_max = if is_sort { SORT_KEY_BYTES_MAX } else { PARTITION_KEY_BYTES_MAX };
-    attribute.check_length(key, bytes_max).map_err(refused)
+    attribute.check_length(key, bytes_max).map_err(rejected)
 }
 
-fn refused(fault: KeyFault<'_>) -> ApiError {
+fn rejected(fault: KeyFault<'_>) -> ApiError {
     match fault {
         KeyFault::Missing(KeyAttribute { name, .. }) => {
             ApiError::invalid_values(format_args!("Missing the key {name} in the item"))
@@ -116,11 +116,11 @@ fn refused(fault: KeyFault<'_>) -> ApiError {
 
 /// The attributes in the keys of a table and of its indexes, each once.
 pub fn key_attributes(table: &TableRow) -> Vec<&KeyAttribute> {
-    let (schema, duties) = (&table.schema, &table.duties);
-    let global = duties.global.iter().flat_map(|index| index.key.partition.iter().chain(&index.key.sort));
+    let (schema, features) = (&table.schema, &table.duties);
+    let global = features.global.iter().flat_map(|index| index.key.partition.iter().chain(&index.key.sort));
     let own = std::iter::once(&schema.partition).chain(&schema.sort);
     let mut attributes: Vec<&KeyAttribute> = Vec::new();
-    for attribute in own.chain(duties.local.iter().map(|index| &index.sort)).chain(global) {
+    for attribute in own.chain(features.local.iter().map(|index| &index.sort)).chain(global) {
         if !attributes.contains(&attribute) {
             attributes.push(attribute);
         }
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrong_keys_are_refused_with_dynamodbs_texts() {
+    fn invalid_keys_get_dynamodb_errors() {
         let schema = indexed_table().schema;
         let cases = [
             (

@@ -9,7 +9,7 @@ const API: &str = "DynamoDB_20120810.";
 const STREAMS: &str = "DynamoDBStreams_20120810.";
 
 /// The operations of the API that are not supported yet.
-const NOT_YET: &[&str] = &[
+const UNSUPPORTED: &[&str] = &[
     "CancelBulkOperation",
     "CreateGlobalTable",
     "DisableKinesisStreamingDestination",
@@ -236,7 +236,7 @@ impl Operation {
     }
 
     /// Whether it changes no items, and so can still be rejected after it has run.
-    pub fn only_reads(self) -> bool {
+    pub fn is_read_only(self) -> bool {
         matches!(
             self,
             Operation::GetItem
@@ -273,8 +273,8 @@ impl Operation {
         if let Some(operation) = Operation::ALL.iter().copied().find(is_asked) {
             return Ok(operation);
         }
-        match target.strip_prefix(API).filter(|name| NOT_YET.contains(name)) {
-            Some(name) => Err(ApiError::not_yet(name)),
+        match target.strip_prefix(API).filter(|name| UNSUPPORTED.contains(name)) {
+            Some(name) => Err(ApiError::unimplemented(name)),
             None => unknown(format!("There is no operation {target}")),
         }
     }
@@ -285,11 +285,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_is_found_and_what_is_not_is_reported_by_name() {
+    fn targets_resolve_or_are_reported_by_name() {
         for operation in Operation::ALL {
             let target = format!("{}{}", operation.api(), operation.name());
             assert_eq!(Operation::from_target(Some(&target)), Ok(*operation));
-            assert!(!NOT_YET.contains(&operation.name()), "{operation:?} is there");
+            assert!(!UNSUPPORTED.contains(&operation.name()), "{operation:?} is there");
         }
         let cases = [
             (Some("DynamoDB_20120810.SearchVectors"), "The operation SearchVectors is not supported yet"),

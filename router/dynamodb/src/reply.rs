@@ -185,7 +185,7 @@ pub fn write_get(
     stored: Option<&[u8]>,
     used: &CapacityParts,
 ) -> Result<(), ItemError> {
-    write_found(out, request.table.as_asked(), request.capacity, request.projection.as_ref(), stored, used)
+    write_found(out, request.table.as_given(), request.capacity, request.projection.as_ref(), stored, used)
 }
 
 /// Writes the response to a simple request. PutItem has no `stored` item.
@@ -220,7 +220,7 @@ fn write_found(
 }
 
 /// The result of a write.
-pub struct ItemWritten<'a> {
+pub struct WriteResult<'a> {
     /// The old item, if requested and present.
     pub old: Option<&'a [u8]>,
     /// The new item, if requested and present.
@@ -237,10 +237,10 @@ pub struct ItemWritten<'a> {
 ///
 /// # Errors
 /// A stored item that is malformed.
-pub fn write_written(
+pub fn write_mutation(
     out: &mut Vec<u8>,
     request: &WriteRequest,
-    written: &ItemWritten<'_>,
+    written: &WriteResult<'_>,
 ) -> Result<(), ItemError> {
     out.push(b'{');
     let (returned, projection) = match request.return_values {
@@ -261,7 +261,7 @@ pub fn write_written(
         member(out, "ItemCollectionMetrics");
         write_collection(out, collection);
     }
-    consumed(out, request.table.as_asked(), request.capacity, written.used);
+    consumed(out, request.table.as_given(), request.capacity, written.used);
     out.push(b'}');
     Ok(())
 }
@@ -321,7 +321,7 @@ pub fn write_page<'a>(
         member(out, "LastEvaluatedKey");
         write_model(out, next);
     }
-    consumed(out, request.table.as_asked(), request.capacity, reply.used);
+    consumed(out, request.table.as_given(), request.capacity, reply.used);
     out.push(b'}');
     Ok(())
 }
@@ -344,7 +344,7 @@ pub fn write_batch(
         });
     });
     write_collections(out, collections);
-    consumed_of_each(out, capacity, used);
+    consumed_by_table(out, capacity, used);
     out.push(b'}');
 }
 
@@ -365,60 +365,60 @@ pub struct BatchGetResult<I> {
 pub fn write_batch_get<I: std::ops::Deref<Target = [u8]>>(
     out: &mut Vec<u8>,
     capacity: Capacity,
-    asked: &[BatchKeys],
+    input: &[BatchKeys],
     got: &[BatchGetResult<I>],
 ) -> Result<(), ItemError> {
     out.extend_from_slice(b"{\"Responses\":{");
-    let tables = || asked.iter().zip(got);
-    for (index, (asked, got)) in tables().enumerate() {
+    let tables = || input.iter().zip(got);
+    for (index, (input, got)) in tables().enumerate() {
         if index > 0 {
             out.push(b',');
         }
-        write_string(out, asked.table.as_asked());
+        write_string(out, input.table.as_given());
         out.extend_from_slice(b":[");
         for (index, stored) in got.items.iter().enumerate() {
             if index > 0 {
                 out.push(b',');
             }
-            write_item(out, &ItemView::parse(stored)?, asked.projection.as_ref());
+            write_item(out, &ItemView::parse(stored)?, input.projection.as_ref());
         }
         out.push(b']');
     }
     out.extend_from_slice(b"},\"UnprocessedKeys\":");
     let left = tables().filter(|(_, got)| !got.left.is_empty());
-    write_list(out, *b"{}", left, |out, (asked, got)| {
-        write_string(out, asked.table.as_asked());
+    write_list(out, *b"{}", left, |out, (input, got)| {
+        write_string(out, input.table.as_given());
         out.extend_from_slice(b":{\"Keys\":");
-        write_list(out, *b"[]", &got.left, |out, left| write_model(out, &asked.keys[*left]));
-        push(out, format_args!(",\"ConsistentRead\":{}", asked.consistent));
-        write_asked_projection(out, &asked.asked);
+        write_list(out, *b"[]", &got.left, |out, left| write_model(out, &input.keys[*left]));
+        push(out, format_args!(",\"ConsistentRead\":{}", input.consistent));
+        echo_projection(out, &input.input);
         out.push(b'}');
     });
     if capacity != Capacity::None {
         member(out, "ConsumedCapacity");
-        write_list(out, *b"[]", tables(), |out, (asked, got)| {
+        write_list(out, *b"[]", tables(), |out, (input, got)| {
             let used = CapacityParts::of_table(got.half_units);
-            write_capacity(out, asked.table.as_asked(), capacity, &used)
+            write_capacity(out, input.table.as_given(), capacity, &used)
         });
     }
     out.push(b'}');
     Ok(())
 }
 
-fn write_asked_projection(out: &mut Vec<u8>, asked: &RequestedProjection) {
-    if let Some(expression) = &asked.expression {
+fn echo_projection(out: &mut Vec<u8>, input: &RequestedProjection) {
+    if let Some(expression) = &input.expression {
         member(out, "ProjectionExpression");
         write_string(out, expression);
     }
-    if !asked.names.is_empty() {
+    if !input.names.is_empty() {
         member(out, "ExpressionAttributeNames");
-        write_list(out, *b"{}", &asked.names, |out, (key, name)| {
+        write_list(out, *b"{}", &input.names, |out, (key, name)| {
             write_string(out, key);
             out.push(b':');
             write_string(out, name);
         });
     }
-    if let Some(attributes) = &asked.attributes {
+    if let Some(attributes) = &input.attributes {
         member(out, "AttributesToGet");
         write_list(out, *b"[]", attributes, |out, name| write_string(out, name));
     }
@@ -442,7 +442,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_the_same_wherever_its_escapes_stand() {
+    fn strings_are_escaped_at_any_offset() {
         for byte in (0..0x20).chain([b'"', b'\\', b'a', 0x7F]) {
             for before in [0, 1, BLOCK_BYTES - 2, BLOCK_BYTES - 1, BLOCK_BYTES, 3 * BLOCK_BYTES] {
                 let text = format!("{}{}é", "x".repeat(before), char::from(byte));

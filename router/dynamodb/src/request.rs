@@ -25,13 +25,13 @@ use crate::constraint::Constraints;
 use crate::error::ApiError;
 
 pub use absent_features::InsightsScope;
-pub use backups::{CreateBackup, ListBackups, OneBackup, UpdateContinuousBackups};
+pub use backups::{BackupRequest, CreateBackup, ListBackups, UpdateContinuousBackups};
 pub use batch::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem, RequestedProjection};
 pub use indexes::*;
-pub use policies::PolicyOfTable;
+pub use policies::PolicyRequest;
 pub use reads::{GetItem, Query, ReadPage, Scan, Segment};
 pub use replicas::{ReplicaAction, ReplicaUpdate};
-pub use resources::{DescribeOfTable, ListTagsOfResource, TagResource, UntagResource, too_many_tags};
+pub use resources::{DescribeFeature, ListTagsOfResource, TagResource, UntagResource, too_many_tags};
 pub use restores::{Overrides, RestoreTableFromBackup, RestoreTableToPointInTime, RestoredTable};
 pub use settings::{OnDemandThroughput, SseSpecification, WarmThroughput};
 pub use simple::{SimpleParser, SimpleRequest};

@@ -13,20 +13,20 @@ const ACCOUNT_DIGITS: usize = 12;
 /// A table name that retains its original form, since responses echo it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableName {
-    asked: String,
+    given: String,
     /// Where the name begins in the request's text.
     begin: usize,
 }
 
 impl TableName {
     /// The name or the ARN that the request has.
-    pub fn as_asked(&self) -> &str {
-        &self.asked
+    pub fn as_given(&self) -> &str {
+        &self.given
     }
 
     /// A name that is not an ARN.
     pub(crate) fn plain(name: String) -> TableName {
-        TableName { asked: name, begin: 0 }
+        TableName { given: name, begin: 0 }
     }
 
     /// The table that an ARN names.
@@ -35,7 +35,7 @@ impl TableName {
     /// The constraint that it breaks, in DynamoDB's words.
     pub(crate) fn in_arn(arn: String) -> Result<TableName, String> {
         let begin = arn.len() - name_in(&arn)?.len();
-        Ok(TableName { asked: arn, begin })
+        Ok(TableName { given: arn, begin })
     }
 }
 
@@ -43,7 +43,7 @@ impl Deref for TableName {
     type Target = str;
 
     fn deref(&self) -> &str {
-        &self.asked[self.begin..]
+        &self.given[self.begin..]
     }
 }
 
@@ -144,17 +144,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_found_in_its_arn_and_called_what_it_was_called() {
+    fn table_name_is_parsed_from_an_arn_and_keeps_its_form() {
         for arn in [
             "arn:aws:dynamodb:eu-west-1:000000000000:table/orders",
             "arn:aws:dynamodb:ddblocal:123456789012:table/orders",
             "arn:aws-cn:dynamodb:cn-north-1:123456789012:table/orders",
         ] {
             let name = TableName::in_arn(arn.to_owned()).unwrap();
-            assert_eq!((&*name, name.as_asked()), ("orders", arn));
+            assert_eq!((&*name, name.as_given()), ("orders", arn));
         }
         let plain = TableName::plain("orders".to_owned());
-        assert_eq!((&*plain, plain.as_asked()), ("orders", "orders"));
+        assert_eq!((&*plain, plain.as_given()), ("orders", "orders"));
     }
 
     #[test]

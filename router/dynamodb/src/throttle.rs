@@ -29,7 +29,7 @@ impl ApiError {
             Some(units) => Rates { read_units: Some(units.read_units), write_units: Some(units.write_units) },
             None => table.settings.on_demand_max,
         };
-        let (way, unit, limit) = match operation.only_reads() {
+        let (access, unit, limit) = match operation.is_read_only() {
             true => ("Read", "read", read_units),
             false => ("Write", "write", write_units),
         };
@@ -69,7 +69,7 @@ impl ApiError {
                 "MaxOnDemand",
                 format!(
                     "Throughput exceeds the maximum OnDemandThroughput configured on the table{limit}. Consider \
-                     increasing Max{way}RequestUnits with the UpdateTable API."
+                     increasing Max{access}RequestUnits with the UpdateTable API."
                 ),
             ),
         };
@@ -77,7 +77,7 @@ impl ApiError {
             Some(_) => ErrorKind::ThroughputExceeded,
             None => ErrorKind::Throttling,
         };
-        let reason = format!("{scope}{way}{what}ThroughputExceeded");
+        let reason = format!("{scope}{access}{what}ThroughputExceeded");
         let throttling = Box::new(ThrottlingReason { reason, resource: table_arn(region, &table.name) });
         ApiError { throttling: Some(throttling), ..ApiError::new(kind, message) }
     }

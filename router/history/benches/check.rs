@@ -20,7 +20,7 @@ struct Workload {
 
 enum Client {
     Idle,
-    Asked { id: u64, key: usize, request: Request },
+    Invoked { id: u64, key: usize, request: Request },
     Applied { id: u64, outcome: Outcome },
 }
 
@@ -41,9 +41,9 @@ fn record(workload: Workload, seed: u64) -> History {
                 let key = usize::try_from(random.below(workload.keys)).expect("few keys");
                 let request = request(&mut random, store[key], i64::try_from(time).expect("short"));
                 let id = history.invoke(time, client, &format!("key-{key}"), request);
-                Client::Asked { id, key, request }
+                Client::Invoked { id, key, request }
             }
-            Client::Asked { id, key, request } => {
+            Client::Invoked { id, key, request } => {
                 let unknown = random.below(100) < workload.unknown_percent;
                 let lost = unknown && random.below(2) == 0;
                 let outcome = if lost { Outcome::Unknown } else { apply(request, &mut store[key]) };

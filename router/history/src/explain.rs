@@ -75,7 +75,7 @@ fn by_end(spans: &[Span]) -> Vec<usize> {
 fn cut(spans: &[Span], ends: &[usize], count: usize) -> Vec<Span> {
     let mut prefix = spans.to_vec();
     for &index in &ends[count..] {
-        prefix[index] = Span { claim: spans[index].claim.forgotten(), ended: None, ..spans[index] };
+        prefix[index] = Span { claim: spans[index].claim.as_unknown(), ended: None, ..spans[index] };
     }
     prefix
 }
@@ -104,7 +104,7 @@ fn placed(
     let mut image = INITIAL;
     let place = |&index: &usize| {
         let claim = spans[index].claim;
-        let claim = if ended.contains(&index) { claim } else { claim.forgotten() };
+        let claim = if ended.contains(&index) { claim } else { claim.as_unknown() };
         image = claim.apply(image).expect("the order was found by the same rules");
         OrderedOperation { operation: operations[index].clone(), after: image }
     };
@@ -126,7 +126,7 @@ impl Contradiction {
     /// that began after the last end that counts.
     fn of(spans: Vec<Span>, until: u64) -> Contradiction {
         let plays =
-            |span: &Span| span.invoked <= until && (span.ended.is_some() || !span.claim.only_observes());
+            |span: &Span| span.invoked <= until && (span.ended.is_some() || !span.claim.is_read_only());
         let late = |span: Span| match span.invoked <= until {
             true => span,
             false => Span { claim: NOTHING, ..span },
@@ -165,7 +165,7 @@ impl Contradiction {
         let mentioned = |index: &usize| {
             let claim = &self.spans[*index].claim;
             let others = (0..shown.len()).filter(|other| shown[*other]);
-            written(claim).is_some_and(|value| others.into_iter().any(|other| self.speaks_of(other, value)))
+            written(claim).is_some_and(|value| others.into_iter().any(|other| self.mentions(other, value)))
         };
         let spared: Vec<usize> = indexes.iter().copied().filter(mentioned).collect();
         for &index in &spared {
@@ -178,7 +178,7 @@ impl Contradiction {
         true
     }
 
-    fn speaks_of(&self, index: usize, value: i64) -> bool {
+    fn mentions(&self, index: usize, value: i64) -> bool {
         observed(&self.spans[index].claim).contains(&Some(Image::Value(value)))
     }
 
@@ -186,8 +186,8 @@ impl Contradiction {
     fn weakened(&self, shown: &[bool]) -> Vec<Span> {
         let weaken = |(span, shown): (&Span, &bool)| match shown {
             true => Some(*span),
-            false if span.claim.only_observes() => None,
-            false => Some(Span { claim: span.claim.forgotten(), invoked: 0, ended: None }),
+            false if span.claim.is_read_only() => None,
+            false => Some(Span { claim: span.claim.as_unknown(), invoked: 0, ended: None }),
         };
         self.spans.iter().zip(shown).filter_map(weaken).collect()
     }
@@ -196,7 +196,7 @@ impl Contradiction {
 /// The number that a write stores, if its request names it.
 fn written(claim: &Claim) -> Option<i64> {
     match claim.request {
-        Request::Put { value } | Request::PutIf { value, .. } if !claim.only_observes() => Some(value),
+        Request::Put { value } | Request::PutIf { value, .. } if !claim.is_read_only() => Some(value),
         _ => None,
     }
 }

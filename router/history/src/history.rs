@@ -65,35 +65,35 @@ pub struct History {
 pub enum EventFault {
     /// The id is taken.
     #[error("operation {id} was invoked twice")]
-    BeganBefore {
+    DuplicateId {
         /// The operation.
         id: u64,
     },
     /// Nothing with this id has begun.
     #[error("operation {id} completed without an invocation")]
-    NeverBegan {
+    NotInvoked {
         /// The operation.
         id: u64,
     },
     /// It has ended before.
     #[error("operation {id} completed twice")]
-    EndedBefore {
+    AlreadyEnded {
         /// The operation.
         id: u64,
     },
     /// The response went to another client.
-    #[error("operation {id} of client {asked} is answered to client {answered}")]
+    #[error("operation {id} of client {invoker} is answered to client {receiver}")]
     OtherClient {
         /// The operation.
         id: u64,
         /// The invoking client.
-        asked: u64,
+        invoker: u64,
         /// The client that received the response.
-        answered: u64,
+        receiver: u64,
     },
     /// The response precedes the invocation.
     #[error("operation {id} began at {invoked} and ended earlier, at {responded}")]
-    TimeGoesBack {
+    TimeReversed {
         /// The operation.
         id: u64,
         /// When it began.
@@ -134,14 +134,14 @@ impl History {
     /// # Errors
     /// If it never began, has ended, ends before it began, or cannot end so.
     pub fn respond(&mut self, time: u64, id: u64, outcome: Outcome) -> Result<(), EventFault> {
-        let &index = self.by_id.get(&id).ok_or(EventFault::NeverBegan { id })?;
+        let &index = self.by_id.get(&id).ok_or(EventFault::NotInvoked { id })?;
         let operation = &mut self.operations[index];
         let (invoked, request) = (operation.invoked, operation.request);
         if operation.response.is_some() {
-            return Err(EventFault::EndedBefore { id });
+            return Err(EventFault::AlreadyEnded { id });
         }
         if time < invoked {
-            return Err(EventFault::TimeGoesBack { id, invoked, responded: time });
+            return Err(EventFault::TimeReversed { id, invoked, responded: time });
         }
         if !request.can_end_as(&outcome) {
             return Err(EventFault::WrongOutcome { id, request, outcome });
@@ -158,16 +158,16 @@ impl History {
         match event {
             Event::Invoke { time, client, id, key, request } => {
                 if self.by_id.contains_key(&id) {
-                    return Err(EventFault::BeganBefore { id });
+                    return Err(EventFault::DuplicateId { id });
                 }
                 self.begin(time, client, id, &key, request);
                 Ok(())
             }
             Event::Respond { time, client, id, outcome } => {
-                let asked = self.by_id.get(&id).map(|&index| self.operations[index].client);
-                match asked {
-                    Some(asked) if asked != client => {
-                        Err(EventFault::OtherClient { id, asked, answered: client })
+                let invoker = self.by_id.get(&id).map(|&index| self.operations[index].client);
+                match invoker {
+                    Some(invoker) if invoker != client => {
+                        Err(EventFault::OtherClient { id, invoker, receiver: client })
                     }
                     _ => self.respond(time, id, outcome),
                 }

@@ -34,12 +34,12 @@ impl Claim {
     }
 
     /// The same operation with an unknown outcome.
-    pub fn forgotten(self) -> Claim {
+    pub fn as_unknown(self) -> Claim {
         Claim { request: self.request, answer: Answer::None }
     }
 
     /// Whether it cannot have changed anything.
-    pub fn only_observes(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         !self.request.writes() || matches!(self.answer, Answer::ConditionFailed(_))
     }
 

@@ -54,7 +54,7 @@ impl fmt::Display for NonMonotonicRead {
 /// Finds reads, of any consistency, of a number that no started and possibly applied write produced.
 ///
 /// With increments of unknown result, a number counts as written if some of them could add up to it.
-pub fn unchosen(history: &History) -> Vec<UnwrittenRead> {
+pub fn unwritten(history: &History) -> Vec<UnwrittenRead> {
     let of_key = |key: &std::rc::Rc<str>| {
         let mut events: Vec<_> = history.of_key(key).collect();
         // Sort writes by invocation and reads by response: a read can see any write that started before it ended.
@@ -121,13 +121,13 @@ impl Written {
 
 /// Finds violations of monotonic session reads. A state is certainly older than another if every write that could have
 /// produced it ended before any write that could have produced the other began.
-pub fn went_back(history: &History) -> Vec<NonMonotonicRead> {
+pub fn non_monotonic(history: &History) -> Vec<NonMonotonicRead> {
     let mut found = Vec::new();
     for key in history.keys() {
         let operations: Vec<_> = history.of_key(&key).collect();
         let ages = Ages::of(&operations);
         let mut sessions: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
-        for operation in operations.into_iter().filter(|operation| promised(operation)) {
+        for operation in operations.into_iter().filter(|operation| in_session(operation)) {
             sessions.entry(operation.client).or_default().push(operation);
         }
         found.extend(sessions.into_values().flat_map(|reads| backward(&reads, &ages)));
@@ -136,7 +136,7 @@ pub fn went_back(history: &History) -> Vec<NonMonotonicRead> {
 }
 
 /// Whether a read counts in its session, and saw something.
-fn promised(operation: &Operation) -> bool {
+fn in_session(operation: &Operation) -> bool {
     let eventual = operation.request == Request::Get { consistency: Consistency::Eventual };
     !eventual && seen(operation).is_some()
 }
@@ -159,7 +159,7 @@ fn backward(reads: &[&Operation], ages: &Ages) -> Vec<NonMonotonicRead> {
 
 /// For each image of a key, the span from the first invocation to the last response of the writes that produce it.
 struct Ages {
-    made: BTreeMap<Image, (u64, u64)>,
+    spans: BTreeMap<Image, (u64, u64)>,
     /// The same for increments without a known result, which can make any number.
     any: Option<(u64, u64)>,
 }
@@ -167,7 +167,7 @@ struct Ages {
 impl Ages {
     fn of(operations: &[&Operation]) -> Ages {
         // A key is initially absent.
-        let mut ages = Ages { made: BTreeMap::from([(Image::Absent, (0, 0))]), any: None };
+        let mut ages = Ages { spans: BTreeMap::from([(Image::Absent, (0, 0))]), any: None };
         for write in operations.iter().filter(|operation| operation.may_have_written()) {
             let span = (write.invoked, write.ended().unwrap_or(u64::MAX));
             match (write.request, write.outcome()) {
@@ -184,15 +184,15 @@ impl Ages {
     }
 
     fn add(&mut self, image: Image, span: (u64, u64)) {
-        let joined = joined(self.made.get(&image).copied(), span);
-        self.made.insert(image, joined);
+        let joined = joined(self.spans.get(&image).copied(), span);
+        self.spans.insert(image, joined);
     }
 
     fn certainly_older(&self, image: Image, than: Image) -> bool {
         let span = |image: Image| {
-            let made = self.made.get(&image).copied();
+            let spans = self.spans.get(&image).copied();
             let any = self.any.filter(|_| image != Image::Absent);
-            made.map(|made| joined(any, made)).or(any)
+            spans.map(|spans| joined(any, spans)).or(any)
         };
         match (span(image), span(than)) {
             (Some((_, last_end)), Some((first_begin, _))) => image != than && last_end < first_begin,

@@ -134,7 +134,7 @@ impl<'a> Search<'a> {
         };
         let required = by_beginning(|span| span.ended.is_some());
         // An operation of unknown outcome that changes nothing belongs in no order.
-        let optional = by_beginning(|span| span.ended.is_none() && !span.claim.only_observes());
+        let optional = by_beginning(|span| span.ended.is_none() && !span.claim.is_read_only());
         let (next, previous) = links(spans, &required);
         Search {
             twins: twins(spans, &optional),
@@ -169,7 +169,7 @@ impl<'a> Search<'a> {
         let mut node = self.next[HEAD];
         while self.left > 0 && is_beginning(node) {
             let claim = self.claim(Choice::Required(number(node)));
-            if claim.only_observes() && claim.apply(self.image).is_some() {
+            if claim.is_read_only() && claim.apply(self.image).is_some() {
                 return Cursor::Only(number(node));
             }
             node = self.next[node];
@@ -227,7 +227,7 @@ impl<'a> Search<'a> {
         }
         self.memo.insert(self.node.as_slice().into());
         if let Choice::Required(number) = taken {
-            self.lift(number);
+            self.unlink(number);
         }
         self.stack.push(frame);
         true
@@ -235,7 +235,7 @@ impl<'a> Search<'a> {
 
     fn undo(&mut self, frame: Frame) -> Cursor {
         if let Choice::Required(number) = frame.taken {
-            self.put_back(number);
+            self.relink(number);
         }
         self.set(frame.taken, false);
         self.image = frame.before;
@@ -280,7 +280,7 @@ impl<'a> Search<'a> {
         self.node.extend(&self.required_done.words[window]);
     }
 
-    fn lift(&mut self, number: usize) {
+    fn unlink(&mut self, number: usize) {
         for node in [beginning(number), end(number)] {
             let (before, behind) = (self.previous[node], self.next[node]);
             self.next[before] = behind;
@@ -290,8 +290,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Undoes [`lift`](Self::lift). Must be called in reverse order.
-    fn put_back(&mut self, number: usize) {
+    /// Undoes [`unlink`](Self::unlink). Must be called in reverse order.
+    fn relink(&mut self, number: usize) {
         for node in [end(number), beginning(number)] {
             let (before, behind) = (self.previous[node], self.next[node]);
             self.next[before] = node;

@@ -31,11 +31,11 @@ pub struct Version {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dependency {
     /// Write-read: it wrote what the other read.
-    MadeWhatIsRead,
+    WriteRead,
     /// Write-write: it wrote what the other replaced.
-    Replaced,
+    WriteWrite,
     /// Read-write: it read what the other replaced.
-    ReadBefore,
+    ReadWrite,
 }
 
 /// A dependency edge.
@@ -44,7 +44,7 @@ pub struct Step {
     /// The operation.
     pub operation: u64,
     /// Why it precedes the next one.
-    pub way: Dependency,
+    pub kind: Dependency,
     /// The key involved.
     pub key: String,
 }
@@ -60,38 +60,38 @@ pub struct Cycle {
 type Successors<'a> = BTreeMap<u64, BTreeMap<u64, (Dependency, &'a str)>>;
 
 /// The shortest dependency cycle; `None` if the history is serializable.
-pub fn circle(chains: &[Chain]) -> Option<Cycle> {
+pub fn cycle(chains: &[Chain]) -> Option<Cycle> {
     let mut behind = Successors::new();
     for chain in chains {
-        follow(chain, &mut behind);
+        add_edges(chain, &mut behind);
     }
-    let circles = behind.keys().filter_map(|&operation| way_back(operation, &behind));
-    circles.min_by_key(|circle| circle.steps.len())
+    let circles = behind.keys().filter_map(|&operation| cycle_through(operation, &behind));
+    circles.min_by_key(|cycle| cycle.steps.len())
 }
 
 /// Adds one key's dependency edges.
-fn follow<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
-    let mut note = |one: u64, other: u64, way: Dependency| {
+fn add_edges<'a>(chain: &'a Chain, behind: &mut Successors<'a>) {
+    let mut note = |one: u64, other: u64, kind: Dependency| {
         if one != other {
-            behind.entry(one).or_default().entry(other).or_insert((way, chain.key.as_str()));
+            behind.entry(one).or_default().entry(other).or_insert((kind, chain.key.as_str()));
         }
     };
     let (mut writer, mut readers) = (None, Vec::new());
     for version in &chain.versions {
         if let Some(next) = version.writer {
-            writer.into_iter().for_each(|before| note(before, next, Dependency::Replaced));
-            readers.drain(..).for_each(|reader| note(reader, next, Dependency::ReadBefore));
+            writer.into_iter().for_each(|before| note(before, next, Dependency::WriteWrite));
+            readers.drain(..).for_each(|reader| note(reader, next, Dependency::ReadWrite));
             writer = Some(next);
         }
         for &reader in &version.readers {
-            writer.into_iter().for_each(|before| note(before, reader, Dependency::MadeWhatIsRead));
+            writer.into_iter().for_each(|before| note(before, reader, Dependency::WriteRead));
             readers.push(reader);
         }
     }
 }
 
 /// The shortest cycle through an operation.
-fn way_back(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
+fn cycle_through(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
     let (mut from, mut next) = (BTreeMap::new(), VecDeque::from([first]));
     while let Some(operation) = next.pop_front() {
         for &other in behind.get(&operation).into_iter().flat_map(BTreeMap::keys) {
@@ -100,7 +100,7 @@ fn way_back(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
             }
             from.insert(other, operation);
             if other == first {
-                return Some(circle_of(first, &from, behind));
+                return Some(cycle_of(first, &from, behind));
             }
             next.push_back(other);
         }
@@ -108,12 +108,12 @@ fn way_back(first: u64, behind: &Successors<'_>) -> Option<Cycle> {
     None
 }
 
-fn circle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Successors<'_>) -> Cycle {
+fn cycle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Successors<'_>) -> Cycle {
     let (mut steps, mut other) = (Vec::new(), first);
     loop {
         let operation = from[&other];
-        let (way, key) = behind[&operation][&other];
-        steps.push(Step { operation, way, key: key.to_owned() });
+        let (kind, key) = behind[&operation][&other];
+        steps.push(Step { operation, kind, key: key.to_owned() });
         if operation == first {
             steps.reverse();
             return Cycle { steps };
@@ -125,9 +125,9 @@ fn circle_of(first: u64, from: &BTreeMap<u64, u64>, behind: &Successors<'_>) -> 
 impl fmt::Display for Dependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Dependency::MadeWhatIsRead => "wrote what the next one read",
-            Dependency::Replaced => "wrote what the next one replaced",
-            Dependency::ReadBefore => "read what the next one replaced",
+            Dependency::WriteRead => "wrote what the next one read",
+            Dependency::WriteWrite => "wrote what the next one replaced",
+            Dependency::ReadWrite => "read what the next one replaced",
         })
     }
 }
@@ -135,8 +135,8 @@ impl fmt::Display for Dependency {
 impl fmt::Display for Cycle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "dependency cycle:")?;
-        for Step { operation, way, key } in &self.steps {
-            write!(f, " operation {operation} {way} under key {key:?};")?;
+        for Step { operation, kind, key } in &self.steps {
+            write!(f, " operation {operation} {kind} under key {key:?};")?;
         }
         Ok(())
     }
@@ -156,17 +156,17 @@ mod tests {
     }
 
     fn operations(chains: &[Chain]) -> Vec<u64> {
-        let circle = circle(chains);
-        circle.map_or(Vec::new(), |circle| circle.steps.iter().map(|step| step.operation).collect())
+        let cycle = cycle(chains);
+        cycle.map_or(Vec::new(), |cycle| cycle.steps.iter().map(|step| step.operation).collect())
     }
 
     #[test]
-    fn a_reader_that_saw_half_of_a_transaction_has_no_place() {
+    fn fractured_read_is_not_serializable() {
         let whole = [chain("x", &[(0, &[]), (1, &[2])]), chain("y", &[(0, &[]), (1, &[2])])];
         let half = [chain("x", &[(0, &[2]), (1, &[])]), chain("y", &[(0, &[]), (1, &[2])])];
-        assert_eq!(circle(&whole), None);
+        assert_eq!(cycle(&whole), None);
         assert_eq!(operations(&half), [1, 2]);
-        let text = circle(&half).unwrap().to_string();
+        let text = cycle(&half).unwrap().to_string();
         assert!(text.ends_with(
             "operation 1 wrote what the next one read under key \"y\"; operation 2 read what the next one \
              replaced under key \"x\";"
@@ -174,17 +174,17 @@ mod tests {
     }
 
     #[test]
-    fn two_that_each_overlook_the_other_have_no_order() {
+    fn write_skew_is_not_serializable() {
         let skewed = [chain("x", &[(0, &[2]), (1, &[])]), chain("y", &[(0, &[1]), (2, &[])])];
         assert_eq!(operations(&skewed), [1, 2]);
         let in_turn = [chain("x", &[(0, &[]), (1, &[2])]), chain("y", &[(0, &[1]), (2, &[])])];
-        assert_eq!(circle(&in_turn), None);
+        assert_eq!(cycle(&in_turn), None);
         let crossed = [chain("x", &[(1, &[]), (2, &[])]), chain("y", &[(2, &[]), (0, &[]), (1, &[])])];
         assert_eq!(operations(&crossed), [1, 2], "others may have written between them");
     }
 
     #[test]
-    fn the_shortest_circle_is_shown() {
+    fn shortest_cycle_is_reported() {
         let long = [
             chain("a", &[(1, &[]), (2, &[])]),
             chain("b", &[(2, &[]), (3, &[])]),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_was_done_one_after_the_other_has_an_order() {
+    fn serial_histories_are_serializable() {
         // Operation n reads one of four keys and writes two.
         let mut chains: Vec<Chain> = (0..4).map(|key| chain(&key.to_string(), &[(0, &[])])).collect();
         for operation in 1..200_u64 {
@@ -207,6 +207,6 @@ mod tests {
                 chains[at].versions.push(Version { writer: Some(operation), readers: Vec::new() });
             }
         }
-        assert_eq!(circle(&chains), None);
+        assert_eq!(cycle(&chains), None);
     }
 }

@@ -110,7 +110,7 @@ struct Running {
 }
 
 /// A correct history: each operation applies between invocation and response; abandoned ones at any time or never.
-fn right_history(random: &mut Random) -> History {
+fn valid_history(random: &mut Random) -> History {
     let (mut history, mut there) = (History::new(), Image::Absent);
     let clients = 2 + random.below(2);
     let unknown_once_in = random.pick(&[2, 8, 8, 8]);
@@ -251,7 +251,7 @@ fn the_checker_and_the_search_of_all_orders_agree() {
     let (mut right, mut wrong, mut unknown, mut shortened) = (0, 0, 0, 0);
     for number in 0..HISTORIES {
         let mut random = Random(seed.wrapping_mul(0x2545_F491_4F6C_DD1D).wrapping_add(number));
-        let mut history = right_history(&mut random);
+        let mut history = valid_history(&mut random);
         let untouched = random.once_in(3);
         if !untouched {
             history = mutated(&mut random, &history);

@@ -30,7 +30,7 @@ fn violates(operations: &[Line]) -> bool {
 }
 
 #[test]
-fn every_kind_of_violation_is_found_and_its_right_neighbour_is_not() {
+fn violations_are_found_and_similar_valid_histories_pass() {
     let cases: &[(&str, &[Line], &[Line])] = &[
         (
             "stale read",
@@ -157,7 +157,7 @@ fn eventual_and_session_reads_are_not_held_to_real_time() {
 }
 
 #[test]
-fn keys_are_checked_apart_and_the_wrong_one_is_named() {
+fn keys_are_checked_independently() {
     let mut history = History::new();
     for key in ["a", "b", "c"] {
         let seen = if key == "b" { ABSENT } else { saw(1) };
@@ -168,7 +168,7 @@ fn keys_are_checked_apart_and_the_wrong_one_is_named() {
 }
 
 #[test]
-fn without_steps_nothing_is_decided_and_nothing_is_wrong() {
+fn exhausted_step_budget_is_undecided() {
     let wrong = history(&[(1, 0, 1, put(1), OK), (2, 2, 3, GET, ABSENT)]);
     let verdict = check(&wrong, Limits { steps_per_key: 1 });
     assert_eq!(verdict, Verdict::Undecided { keys: vec!["k".into()] });
@@ -199,7 +199,7 @@ fn an_explanation_shows_the_few_operations_that_contradict_each_other() {
 }
 
 #[test]
-fn an_acknowledged_write_that_the_end_does_not_know_is_lost() {
+fn acknowledged_write_missing_from_the_final_state_is_lost() {
     let state = |image: Option<i64>| {
         let named = image.map(|value| ("k".to_owned(), Image::Value(value)));
         final_state::FinalState::from_iter(named)
@@ -258,20 +258,20 @@ fn an_eventual_read_sees_only_possibly_written_values() {
         (&[(1, 0, 1, INCREMENT, OK), (1, 2, 3, INCREMENT, UNKNOWN), (2, 4, 5, get, saw(3))], false),
     ];
     for (lines, right) in cases {
-        let unchosen = reads::unchosen(&history(lines));
-        assert_eq!(unchosen.is_empty(), *right, "{lines:?}: {unchosen:?}");
+        let unwritten = reads::unwritten(&history(lines));
+        assert_eq!(unwritten.is_empty(), *right, "{lines:?}: {unwritten:?}");
     }
 }
 
 #[test]
-fn a_session_never_goes_back() {
+fn session_reads_are_monotonic() {
     let session = Request::Get { consistency: Consistency::Session };
     let eventual = Request::Get { consistency: Consistency::Eventual };
     let writes = [(1, 0, 1, put(1), OK), (1, 2, 3, put(2), OK)];
     let reads = |first: Line, second: Line| {
         let mut lines = writes.to_vec();
         lines.extend([first, second]);
-        reads::went_back(&history(&lines))
+        reads::non_monotonic(&history(&lines))
     };
     assert!(reads((2, 4, 5, session, saw(1)), (2, 6, 7, session, saw(2))).is_empty());
     assert!(reads((2, 4, 5, session, saw(2)), (3, 6, 7, session, saw(1))).is_empty(), "another session");

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_its_reason() {
+    fn invalid_addresses_are_rejected() {
         let cases = [
             ("localhost:8000", "expected a scheme"),
             ("ftp://h", "available: quic, http, https, redis, etcd"),

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use tokio_rustls::TlsConnector;
 
 /// How the response of a TLS port to plain HTTP begins.
-const SPEAKS_TLS: &[u8] = b"this port speaks TLS";
+const TLS_REPLY_PREFIX: &[u8] = b"this port speaks TLS";
 
 /// How to reach admin endpoints.
 pub struct AdminClient {
@@ -43,7 +43,7 @@ impl AdminClient {
         let is_anonymous = credentials.is_none() && host == endpoint;
         let probe = if is_anonymous { path } else { "/livez" };
         let response = get(&format!("http://{host}{probe}"), None, self.bytes_max).await?;
-        if response.status() == StatusCode::BAD_REQUEST && response.body().starts_with(SPEAKS_TLS) {
+        if response.status() == StatusCode::BAD_REQUEST && response.body().starts_with(TLS_REPLY_PREFIX) {
             self.get_over_tls(endpoint, path).await
         } else if is_anonymous {
             Ok(response)

@@ -2,7 +2,7 @@
 
 use crate::{Address, Connection, Fault, FaultKind, Protocol};
 use bytes::Bytes;
-use evenkeel_authentication::{AccessKey, DayKeys, sign_with};
+use evenkeel_authentication::{AccessKey, SigningKeys, sign_with};
 use http::header::{CONTENT_TYPE, HOST, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, Request};
 use http_body_util::Full;
@@ -28,17 +28,17 @@ const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0")
 const OWN_HEADERS_MAX: usize = 7;
 const REGION_DEFAULT: &str = "us-east-1";
 /// Debian's CA bundle.
-const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
-const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
+const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an operation on tables may take.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const MANAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum characters of a response quoted in errors.
 const SHOWN_CHARACTERS_MAX: usize = 300;
 /// DynamoDB's throttling errors.
 const THROTTLES: [&str; 3] =
     ["ProvisionedThroughputExceededException", "ThrottlingException", "RequestLimitExceeded"];
 /// Transient 4xx errors: the table is being created, or another request is changing the item.
-const PASSING: [&str; 3] =
+const TRANSIENT: [&str; 3] =
     ["ResourceInUseException", "TransactionCanceledException", "TransactionConflictException"];
 
 /// A TLS configuration, and the name that the server's certificate must have.
@@ -159,18 +159,18 @@ impl Endpoint {
         headers: &HeaderMap,
         bytes_max: usize,
     ) -> Result<Answer, Fault> {
-        let request = self.request(operation, body, headers, &mut DayKeys::default())?;
+        let request = self.request(operation, body, headers, &mut SigningKeys::default())?;
         let response = self.connect().await?.send(request, bytes_max).await.map_err(|error| lost(&error))?;
         let (head, body) = response.into_parts();
         Ok(Answer { status: head.status.as_u16(), headers: head.headers, body })
     }
 
     async fn connect(&self) -> Result<Connection, Fault> {
-        let connected = timeout(CONNECTED_WITHIN, Connection::open(&self.authority, self.tls.as_ref())).await;
-        connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| self.unreached(&error))
+        let connected = timeout(CONNECT_TIMEOUT, Connection::open(&self.authority, self.tls.as_ref())).await;
+        connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| self.connect_error(&error))
     }
 
-    fn unreached(&self, error: &std::io::Error) -> Fault {
+    fn connect_error(&self, error: &std::io::Error) -> Fault {
         let message = format!("{}: {error}", self.authority);
         Fault { kind: FaultKind::Unanswered, code: error.kind().to_string(), message }
     }
@@ -180,7 +180,7 @@ impl Endpoint {
         operation: &str,
         body: Bytes,
         headers: &HeaderMap,
-        day_keys: &mut DayKeys,
+        signing_keys: &mut SigningKeys,
     ) -> Result<Request<Full<Bytes>>, Fault> {
         let (mut parts, ()) = Request::new(()).into_parts();
         parts.method = Method::POST;
@@ -194,7 +194,7 @@ impl Endpoint {
             let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let at_s = i64::try_from(since_1970.as_secs()).unwrap_or(i64::MAX);
             let token = session_token.as_deref();
-            let signed = sign_with(day_keys, &mut parts, &body, key, token, region, at_s);
+            let signed = sign_with(signing_keys, &mut parts, &body, key, token, region, at_s);
             signed.map_err(|error| Fault {
                 kind: FaultKind::Refused,
                 code: "not signed".to_owned(),
@@ -228,7 +228,7 @@ pub(crate) fn tls(host: &str, ca: Option<&Path>) -> Result<Tls, EndpointError> {
 /// The CAs in a file; by default those of the environment or the system.
 pub(crate) fn roots(ca: Option<&Path>) -> Result<RootCertStore, EndpointError> {
     let named = || ["AWS_CA_BUNDLE", "SSL_CERT_FILE"].into_iter().find_map(std::env::var_os);
-    let system = || named().map_or(PathBuf::from(AUTHORITIES), PathBuf::from);
+    let system = || named().map_or(PathBuf::from(CA_BUNDLE), PathBuf::from);
     let file = ca.map_or_else(system, Path::to_owned);
     let refuse = |reason: String| EndpointError::Ca(file.clone(), reason);
     let pem = std::fs::read(&file).map_err(|error| refuse(error.to_string()))?;
@@ -257,8 +257,8 @@ fn lost(error: &std::io::Error) -> Fault {
 pub struct Connections {
     endpoint: Endpoint,
     idle: RefCell<Vec<Connection>>,
-    room: Semaphore,
-    day_keys: RefCell<DayKeys>,
+    permits: Semaphore,
+    signing_keys: RefCell<SigningKeys>,
 }
 
 impl Connections {
@@ -275,8 +275,8 @@ impl Connections {
 
     /// Connects with the first request.
     pub fn lazy(endpoint: Endpoint, connections_max: u32) -> Connections {
-        let room = Semaphore::new(connections_max as usize);
-        Connections { endpoint, idle: RefCell::default(), room, day_keys: RefCell::default() }
+        let permits = Semaphore::new(connections_max as usize);
+        Connections { endpoint, idle: RefCell::default(), permits, signing_keys: RefCell::default() }
     }
 
     /// Sends an operation and returns the response, whatever its status.
@@ -297,9 +297,9 @@ impl Connections {
         body: impl Into<Bytes>,
         headers: &HeaderMap,
     ) -> Result<Answer, Fault> {
-        let _room = self.room.acquire().await.expect("it is never closed");
+        let _permit = self.permits.acquire().await.expect("it is never closed");
         let request =
-            self.endpoint.request(operation, body.into(), headers, &mut self.day_keys.borrow_mut())?;
+            self.endpoint.request(operation, body.into(), headers, &mut self.signing_keys.borrow_mut())?;
         let mut connection = self.connection().await?;
         let response = connection.send(request, usize::MAX).await.map_err(|error| lost(&error))?;
         let (head, body) = response.into_parts();
@@ -321,14 +321,14 @@ impl Connections {
     /// # Errors
     /// As [`Connections::ask`].
     pub async fn manage(&self, operation: &str, body: &Value) -> Result<Value, Fault> {
-        let answered = timeout(ANSWERED_WITHIN, self.ask(operation, body.to_string())).await;
+        let answered = timeout(MANAGE_TIMEOUT, self.ask(operation, body.to_string())).await;
         let no_answer = || Fault {
             kind: FaultKind::Unanswered,
             code: "timeout".to_owned(),
-            message: format!("{operation} timed out after {ANSWERED_WITHIN:?}"),
+            message: format!("{operation} timed out after {MANAGE_TIMEOUT:?}"),
         };
         let answer = answered.unwrap_or_else(|_| Err(no_answer()))?;
-        crate::json::parse(&answer).map_err(|_| refusal(200, &answer))
+        crate::json::parse(&answer).map_err(|_| classify(200, &answer))
     }
 
     /// Closes all idle connections.
@@ -355,7 +355,7 @@ impl Answer {
     /// # Errors
     /// If it is an error response.
     pub fn success(self) -> Result<Bytes, Fault> {
-        if self.status == 200 { Ok(self.body) } else { Err(refusal(self.status, &self.body)) }
+        if self.status == 200 { Ok(self.body) } else { Err(classify(self.status, &self.body)) }
     }
 }
 
@@ -365,20 +365,20 @@ pub fn is_throttled(error_type: &str) -> bool {
 }
 
 /// Classifies an error response.
-fn refusal(status: u16, body: &[u8]) -> Fault {
+fn classify(status: u16, body: &[u8]) -> Fault {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let code = match json["__type"].as_str() {
         Some(name) => name.rsplit('#').next().unwrap_or(name).to_owned(),
         None => format!("status {status}"),
     };
     // Serialization errors spell it with a capital.
-    let said = json["message"].as_str().or_else(|| json["Message"].as_str()).map(str::to_owned);
-    let message = said.unwrap_or_else(|| String::from_utf8_lossy(body).into_owned());
+    let detail = json["message"].as_str().or_else(|| json["Message"].as_str()).map(str::to_owned);
+    let message = detail.unwrap_or_else(|| String::from_utf8_lossy(body).into_owned());
     let kind = match status {
         _ if is_throttled(&code) => FaultKind::Throttled,
         // Proxies return these on timeout or overload.
         408 | 429 => FaultKind::Refused,
-        400..=499 if !PASSING.contains(&&*code) => FaultKind::Final,
+        400..=499 if !TRANSIENT.contains(&&*code) => FaultKind::Final,
         _ => FaultKind::Refused,
     };
     Fault { kind, code, message: message.chars().take(SHOWN_CHARACTERS_MAX).collect() }
@@ -398,9 +398,9 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_counted_by_their_type_and_throttles_apart() {
+    fn errors_are_classified_by_type_and_throttling() {
         let of = |body: &str| {
-            let fault = refusal(400, body.as_bytes());
+            let fault = classify(400, body.as_bytes());
             (fault.kind, fault.code, fault.message)
         };
         let throttled =
@@ -412,15 +412,15 @@ mod tests {
     }
 
     #[test]
-    fn refusals_that_may_pass_are_not_final() {
+    fn transient_errors_are_retryable() {
         let in_use = r#"{"__type":"com.amazonaws.dynamodb.v20120810#ResourceInUseException"}"#;
         for (status, body) in [(400, in_use), (429, ""), (500, "{}"), (503, "<html>")] {
-            assert_eq!(refusal(status, body.as_bytes()).kind, FaultKind::Refused, "{status} {body}");
+            assert_eq!(classify(status, body.as_bytes()).kind, FaultKind::Refused, "{status} {body}");
         }
     }
 
     #[test]
-    fn half_an_access_key_is_refused() {
+    fn incomplete_access_key_is_rejected() {
         let with = |set: &[&str]| {
             let set: Vec<String> = set.iter().map(|name| (*name).to_owned()).collect();
             Signer::find(move |name| set.iter().any(|other| other == name).then(|| "x".to_owned()))
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_over_tls_is_answered_if_the_authority_is_trusted() {
+    async fn tls_requires_a_trusted_ca() {
         let directory = tempfile::tempdir().unwrap();
         let issued = rcgen::generate_simple_self_signed(["node.evenkeel".to_owned()]).unwrap();
         let ca = directory.path().join("ca.pem");

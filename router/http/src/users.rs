@@ -32,7 +32,7 @@ fn sealed_key(sealing: &SealingKey, user: &str) -> (AccessKey, NewAccessKey) {
 ///
 /// # Errors
 /// Those of the cluster.
-pub async fn give_key(
+pub async fn add_user_key(
     client: &Client,
     sealing: &SealingKey,
     user: &str,
@@ -60,7 +60,7 @@ pub async fn create_with(
 }
 
 /// Returns a user's newest access key. A missing user is created with these permissions, or with all.
-pub async fn known_or_new_key(
+pub async fn get_or_add_key(
     client: &Client,
     sealing: &SealingKey,
     user: &str,
@@ -74,6 +74,6 @@ pub async fn known_or_new_key(
     }
     Ok(match rights {
         Some(rights) => create_with(client, sealing, user, rights).await?,
-        None => give_key(client, sealing, user, UserAction::Create).await?,
+        None => add_user_key(client, sealing, user, UserAction::Create).await?,
     })
 }

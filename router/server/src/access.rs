@@ -7,13 +7,15 @@ use crate::config::AuthenticationMode;
 use crate::head::Head;
 use crate::offload::sized;
 use crate::permissions::{Caller, Signer};
-use crate::response::told;
+use crate::response::error_text;
 use crate::settings::LiveSettings;
 use crate::sts::RoleSession;
 use bytes::Bytes;
 use evenkeel_authentication::access_key::open_secret;
-use evenkeel_authentication::key::{DayKey, SERVICE};
-use evenkeel_authentication::{AuthenticationError, BodyHash, DayKeys, SealingKey, Session, SignedRequest};
+use evenkeel_authentication::key::{SERVICE, SigningKey};
+use evenkeel_authentication::{
+    AuthenticationError, BodyHash, SealingKey, Session, SignedRequest, SigningKeys,
+};
 use evenkeel_client::{Client, KnownKey, sessions};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_model::catalogue::SecurityRows;
@@ -58,16 +60,16 @@ pub struct Access {
     key: Option<Arc<SealingKey>>,
     /// The key file's generation when the caches below were last cleared.
     generation: Cell<u64>,
-    days: RefCell<DayKeys>,
+    days: RefCell<SigningKeys>,
     /// By token. Cleared when full.
-    sessions: RefCell<HashMap<Box<str>, KnownSession>>,
+    sessions: RefCell<HashMap<Box<str>, CachedSession>>,
     /// The latest security rows, and the policies compiled from them.
     policies: RefCell<(Arc<SecurityRows>, Arc<Policies>)>,
     verdicts: [Cell<u64>; Verdict::ALL.len()],
 }
 
 /// The content of a valid session token, without its secret.
-struct KnownSession {
+struct CachedSession {
     user: Arc<str>,
     role: Option<Arc<RoleSession>>,
     access_key_id: String,
@@ -78,7 +80,7 @@ struct KnownSession {
 }
 
 /// Why a request is rejected.
-enum Refused {
+enum Rejection {
     Signature(AuthenticationError),
     /// The catalogue could not be read.
     Cluster(evenkeel_client::Error),
@@ -86,9 +88,9 @@ enum Refused {
     Secret(String),
 }
 
-impl From<AuthenticationError> for Refused {
-    fn from(error: AuthenticationError) -> Refused {
-        Refused::Signature(error)
+impl From<AuthenticationError> for Rejection {
+    fn from(error: AuthenticationError) -> Rejection {
+        Rejection::Signature(error)
     }
 }
 
@@ -146,23 +148,23 @@ impl Access {
         origin: Origin,
         now_s: i64,
     ) -> Result<Caller<'_>, ApiError> {
-        let is_held = self.live.is_enforced();
+        let is_enforced = self.live.is_enforced();
         let forbidden = &self.verdicts[Verdict::Forbidden as usize];
         let Some(key) = self.key.as_ref().filter(|_| self.mode != AuthenticationMode::Off) else {
-            return Ok(Caller { origin, signer: None, is_held, forbidden });
+            return Ok(Caller { origin, signer: None, is_enforced, forbidden });
         };
         let result = self.verify(client, key, service, head, body, now_s).await;
         let verdict = match &result {
             Ok(_) => Verdict::Verified,
-            Err(Refused::Signature(AuthenticationError::Missing)) => Verdict::Missing,
-            Err(Refused::Signature(_)) => Verdict::Wrong,
-            Err(Refused::Cluster(_) | Refused::Secret(_)) => Verdict::Unchecked,
+            Err(Rejection::Signature(AuthenticationError::Missing)) => Verdict::Missing,
+            Err(Rejection::Signature(_)) => Verdict::Wrong,
+            Err(Rejection::Cluster(_) | Rejection::Secret(_)) => Verdict::Unchecked,
         };
         let count = &self.verdicts[verdict as usize];
         count.set(count.get() + 1);
         match result {
-            Err(refused) if is_held => Err(refused.into_api_error()),
-            result => Ok(Caller { origin, signer: result.ok(), is_held, forbidden }),
+            Err(refused) if is_enforced => Err(refused.into_api_error()),
+            result => Ok(Caller { origin, signer: result.ok(), is_enforced, forbidden }),
         }
     }
 
@@ -176,10 +178,11 @@ impl Access {
         user: Option<&str>,
         region: &str,
     ) -> Result<Caller<'_>, ApiError> {
-        let (is_checked, is_held) = (self.mode != AuthenticationMode::Off, self.live.is_enforced());
+        let (is_checked, is_enforced) = (self.mode != AuthenticationMode::Off, self.live.is_enforced());
         let mut signer = None;
         if let Some(user) = user.filter(|_| is_checked) {
-            let known = client.user(user).await.map_err(|error| Refused::Cluster(error).into_api_error())?;
+            let known =
+                client.user(user).await.map_err(|error| Rejection::Cluster(error).into_api_error())?;
             signer = known.map(|known| Signer {
                 session: None,
                 user: user.into(),
@@ -187,7 +190,7 @@ impl Access {
                 policies: self.policies(client),
             });
         }
-        if signer.is_none() && is_checked && is_held {
+        if signer.is_none() && is_checked && is_enforced {
             let text = match user {
                 Some(user) => format!(
                     "Region {region} has no user {user}; create one there with `evenkeel user create`"
@@ -201,7 +204,7 @@ impl Access {
         Ok(Caller {
             origin: Origin::default(),
             signer,
-            is_held,
+            is_enforced,
             forbidden: &self.verdicts[Verdict::Forbidden as usize],
         })
     }
@@ -214,7 +217,7 @@ impl Access {
         head: &Head<'_>,
         body: &Bytes,
         now_s: i64,
-    ) -> Result<Signer, Refused> {
+    ) -> Result<Signer, Rejection> {
         let generation = key.generation();
         if self.generation.replace(generation) != generation {
             self.sessions.take();
@@ -228,7 +231,7 @@ impl Access {
             None => match client.access_key(id).await {
                 Ok(Some(known)) => Owner::User(known),
                 Ok(None) => return Err(AuthenticationError::Unrecognized.into()),
-                Err(error) => return Err(Refused::Cluster(error)),
+                Err(error) => return Err(Rejection::Cluster(error)),
             },
         };
         // Before the next await, during which the user may be deleted with its policies.
@@ -236,7 +239,7 @@ impl Access {
         let secret = || match &owner {
             Owner::Session(token, _) => Ok(open_session(key, token)?.key.secret),
             Owner::User(known) => open_secret(key, &known.user, id, &known.sealed_secret)
-                .map_err(|error| Refused::Secret(format!("the secret of {id}: {error}"))),
+                .map_err(|error| Rejection::Secret(format!("the secret of {id}: {error}"))),
         };
         let hashed = body.clone();
         let hash = sized(body.len(), move || BodyHash::of(&hashed)).await;
@@ -250,9 +253,8 @@ impl Access {
                 self.days.borrow_mut().get(id, version, signed.date(), signed.region(), secret)?,
                 &hash,
             ),
-            _ => {
-                signed.verify(&DayKey::derive_for(service, &secret()?, signed.date(), signed.region()), &hash)
-            }
+            _ => signed
+                .verify(&SigningKey::derive_for(service, &secret()?, signed.date(), signed.region()), &hash),
         }?;
         Ok(match owner {
             Owner::User(known) => {
@@ -270,7 +272,7 @@ impl Access {
         id: &str,
         token: &str,
         now_s: i64,
-    ) -> Result<Signer, Refused> {
+    ) -> Result<Signer, Rejection> {
         let settings = client.known_security();
         let (user, session) = self.session_user(key, id, token, now_s, &settings)?;
         if let Some(assumed) = &session {
@@ -292,10 +294,10 @@ impl Access {
             if let Some(signer) = find() {
                 return Ok(signer);
             }
-            Box::pin(client.refresh_security()).await.map_err(Refused::Cluster)?;
+            Box::pin(client.refresh_security()).await.map_err(Rejection::Cluster)?;
             return Ok(find().ok_or(AuthenticationError::Unrecognized)?);
         }
-        let known = client.user(&user).await.map_err(Refused::Cluster)?;
+        let known = client.user(&user).await.map_err(Rejection::Cluster)?;
         let rights = known.ok_or(AuthenticationError::Unrecognized)?.rights;
         let latest = client.known_security();
         if !Arc::ptr_eq(&settings, &latest) {
@@ -329,7 +331,7 @@ impl Access {
             Some(known) => known,
             None => {
                 let Session { user, key, ends_s, generation } = open_session(key, token)?;
-                if sessions.len() >= DayKeys::MAX {
+                if sessions.len() >= SigningKeys::MAX {
                     sessions.clear();
                 }
                 let (user, details) =
@@ -337,7 +339,7 @@ impl Access {
                 let role = details.map(|json| serde_json::from_str(json).map(Arc::new)).transpose();
                 let role = role.map_err(|_| AuthenticationError::Unrecognized)?;
                 let setting = sessions::setting(user);
-                let known = KnownSession {
+                let known = CachedSession {
                     user: user.into(),
                     role,
                     access_key_id: key.id,
@@ -371,19 +373,19 @@ fn open_session(key: &SealingKey, token: &str) -> Result<Session, Authentication
     Session::open(key, token).map_err(|_| AuthenticationError::Unrecognized)
 }
 
-impl Refused {
+impl Rejection {
     fn into_api_error(self) -> ApiError {
         match self {
-            Refused::Signature(error) => {
+            Rejection::Signature(error) => {
                 ApiError::new(ErrorKind::Authentication(error.type_name()), error.to_string())
             }
-            Refused::Cluster(error) => {
-                let text = format!("The signature cannot be verified: {}", told(&error));
-                ApiError::new(ErrorKind::ServiceUnavailable, text).because(error.to_string())
+            Rejection::Cluster(error) => {
+                let text = format!("The signature cannot be verified: {}", error_text(&error));
+                ApiError::new(ErrorKind::ServiceUnavailable, text).with_cause(error.to_string())
             }
-            Refused::Secret(reason) => {
+            Rejection::Secret(reason) => {
                 let text = "The signature cannot be verified at the moment, try again later";
-                ApiError::new(ErrorKind::ServiceUnavailable, text).because(reason)
+                ApiError::new(ErrorKind::ServiceUnavailable, text).with_cause(reason)
             }
         }
     }

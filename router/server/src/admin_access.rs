@@ -1,9 +1,9 @@
 //! Admin endpoint authentication. A non-loopback address requires the password of a user with read permission on all
 //! tables. A loopback address is open, since its callers are local.
 
-use crate::audit::{keep_delivering, now_ms};
+use crate::audit::{delivery_loop, now_ms};
 use evenkeel_audit::{Event, Identity, Outcome, Queue, Source};
-use evenkeel_authentication::hash_of_pass;
+use evenkeel_authentication::hash_password;
 use evenkeel_client::Client;
 use evenkeel_model::catalogue::{Permission, SecurityRows};
 use evenkeel_policy::{Decision, Policies, Resource};
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub type UserSource = Arc<OnceLock<Client>>;
 
 /// Whether an admin endpoint at this address requires authentication.
-pub fn are_asked(listen: SocketAddr) -> bool {
+pub fn requires_auth(listen: SocketAddr) -> bool {
     !listen.ip().to_canonical().is_loopback()
 }
 
@@ -32,14 +32,14 @@ pub fn guard(listen: SocketAddr, users: UserSource) -> Option<Guard> {
         }
         result
     };
-    are_asked(listen).then(|| -> Guard { Arc::new(check) })
+    requires_auth(listen).then(|| -> Guard { Arc::new(check) })
 }
 
 fn authorize(users: &UserSource, visit: &Visit<'_>) -> Result<(), AccessDenied> {
     let (name, pass) = visit.credentials.ok_or(AccessDenied::Unknown)?;
-    let client = users.get().ok_or(AccessDenied::NotYet)?;
+    let client = users.get().ok_or(AccessDenied::NotReady)?;
     let user = client.known_user(name);
-    let user = user.filter(|user| user.pass == Some(hash_of_pass(pass))).ok_or(AccessDenied::Unknown)?;
+    let user = user.filter(|user| user.pass == Some(hash_password(pass))).ok_or(AccessDenied::Unknown)?;
     match user.rights.allow_everywhere(Permission::Read)
         && !shows_denied_keys(&client.known_security(), name, visit)
     {
@@ -67,7 +67,7 @@ fn shows_denied_keys(rows: &SecurityRows, user: &str, visit: &Visit<'_>) -> bool
 /// The audit event of a rejected request. An anonymous health probe gets its answer, and has none.
 fn denial(visit: &Visit<'_>, denied: AccessDenied) -> Option<Event> {
     let (sender, code) = match (denied, visit.credentials) {
-        (AccessDenied::NotYet, _) => return None,
+        (AccessDenied::NotReady, _) => return None,
         (_, None) if visit.is_probe => return None,
         (_, None) => (Identity::unknown(None), "MissingAuthentication"),
         (AccessDenied::Unknown, Some((name, _))) => (Identity::unknown(Some(name)), "FailedAuthentication"),
@@ -83,7 +83,7 @@ fn denial(visit: &Visit<'_>, denied: AccessDenied) -> Option<Event> {
 async fn deliver(queue: Arc<Queue>, users: UserSource) {
     loop {
         match users.get() {
-            Some(client) => keep_delivering(&queue, client).await,
+            Some(client) => delivery_loop(&queue, client).await,
             None => tokio::time::sleep(Duration::from_secs(1)).await,
         }
     }
@@ -138,7 +138,7 @@ mod tests {
         for open in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "[fe80::1]:1"] {
             let guard = asked(open).unwrap_or_else(|| panic!("{open}"));
             let visit = Visit { credentials: Some(("ann", "pass")), ..Visit::default() };
-            assert_eq!(guard(&visit), Err(AccessDenied::NotYet), "nobody is known yet");
+            assert_eq!(guard(&visit), Err(AccessDenied::NotReady), "nobody is known yet");
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A response beyond the limit becomes a 503, since this is overload and not a table quota.
 
-use crate::offload::AT_ONCE_BYTES_MAX;
+use crate::offload::INLINE_BYTES_MAX;
 use crate::response::ApiResponse;
 use bytes::Bytes;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
@@ -19,7 +19,7 @@ pub struct Admission {
 /// A response that holds memory budget until it is sent.
 struct BufferedResponse {
     body: Bytes,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for BufferedResponse {
@@ -39,12 +39,12 @@ impl Admission {
     /// Reserves memory for a read response until it is sent, or returns an error response instead.
     pub fn answer(&self, answer: ApiResponse) -> ApiResponse {
         let bytes = answer.body.len().min(self.answer_bytes_max);
-        if answer.body.len() <= AT_ONCE_BYTES_MAX {
+        if answer.body.len() <= INLINE_BYTES_MAX {
             return answer;
         }
         match self.answers.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX)) {
-            Ok(room) => ApiResponse {
-                body: Bytes::from_owner(BufferedResponse { body: answer.body, _room: room }),
+            Ok(permit) => ApiResponse {
+                body: Bytes::from_owner(BufferedResponse { body: answer.body, _permit: permit }),
                 ..answer
             },
             Err(_) => refused("Not enough memory for more large responses").into(),
@@ -64,13 +64,13 @@ mod tests {
     const LARGE: usize = 1 << 20;
 
     #[test]
-    fn large_answers_take_memory_until_they_are_sent() {
+    fn large_responses_hold_memory_until_sent() {
         let admission = Admission::new(2 * LARGE);
         let answer = |bytes: usize| admission.answer(ApiResponse::done(vec![b'x'; bytes]));
         let (first, second) = (answer(LARGE), answer(LARGE));
         assert_eq!((first.status, &first.body[..]), (200, &vec![b'x'; LARGE][..]));
         assert_eq!(answer(LARGE).status, 503);
-        assert_eq!(answer(AT_ONCE_BYTES_MAX).status, 200, "small ones always pass");
+        assert_eq!(answer(INLINE_BYTES_MAX).status, 200, "small ones always pass");
         let sent = second.body.slice(LARGE - 1..);
         drop(second);
         assert_eq!(answer(LARGE).status, 503, "the last byte is under way");

@@ -23,9 +23,9 @@ const BACKUPS_MAX: usize = 50;
 /// Maximum concurrent exports and imports. Each uses a thread and some memory.
 const JOBS_MAX: usize = 4;
 /// Objects that a request reads at the same time.
-const READ_AT_ONCE: usize = 16;
+const PARALLEL_READS: usize = 16;
 /// Partitions whose chains are checked concurrently.
-const CHECKS_AT_ONCE: usize = 64;
+const PARALLEL_CHECKS: usize = 64;
 /// The nodes of a new cluster create the marker within this time.
 const MARKER_GRACE: Duration = Duration::from_secs(1);
 /// The longest pause between two listings of the keyring.
@@ -88,13 +88,13 @@ impl Archive {
         let marker = Marker::required_once_seen(names::marker(cluster));
         let store = open(&section.store())?.guarded(marker.clone());
         let store = EncryptedStore::new(store, Arc::new(Keyring::new(cluster, root_key)));
-        let places = |count| Arc::new(Semaphore::new(count));
+        let slots = |count| Arc::new(Semaphore::new(count));
         let shared = Shared {
             section,
             marker,
             has_seen_marker: false.into(),
-            backups: places(BACKUPS_MAX),
-            jobs: places(JOBS_MAX),
+            backups: slots(BACKUPS_MAX),
+            jobs: slots(JOBS_MAX),
             labels: Mutex::default(),
             stop,
         };
@@ -102,7 +102,7 @@ impl Archive {
     }
 
     /// Creates a separate handle for another thread, since connections belong to the thread that opened them.
-    pub fn another(&self) -> Result<Archive, StoreError> {
+    pub fn new_handle(&self) -> Result<Archive, StoreError> {
         let store = open(&self.shared.section.store())?.guarded(self.shared.marker.clone());
         let store = EncryptedStore::new(store, self.store.keyring().clone());
         Ok(Archive { cluster: self.cluster, store, shared: self.shared.clone() })
@@ -114,7 +114,7 @@ impl Archive {
         if let Err(error) = root.keep_token_alive() {
             tracing::warn!("the Vault token will not be renewed: {error}");
         }
-        let (store, mut stop) = (self.another()?.store, self.shared.stop.clone());
+        let (store, mut stop) = (self.new_handle()?.store, self.shared.stop.clone());
         let thread = apart("archive-keys".to_owned(), move |_| async move {
             let watch = async {
                 let mut pause = Duration::from_secs(1);
@@ -135,7 +135,7 @@ impl Archive {
     }
 
     /// Enables archiving on nodes that archive only on demand.
-    pub async fn switch_on(&self, client: &Client) -> Result<(), ApiError> {
+    pub async fn enable(&self, client: &Client) -> Result<(), ApiError> {
         if !self.is_recognised().await? && nodes_archive(client).await? {
             // This may be an empty mount point.
             return Ok(());
@@ -157,7 +157,7 @@ impl Archive {
         }
         let marker = names::marker(self.cluster);
         let reason = format!("{marker} is missing: mount the archive on this router, or correct archive.url");
-        Err(store_error(ObjectError::Away(reason)))
+        Err(store_error(ObjectError::Transient(reason)))
     }
 
     /// Whether the store has the marker, or objects from nodes of a release without markers.
@@ -180,7 +180,7 @@ impl Archive {
     /// # Errors
     /// A ContinuousBackupsUnavailableException that names what is missing, or an error of the store.
     pub async fn check_restorable(&self, parts: &[Part]) -> Result<(), ApiError> {
-        for chunk in parts.chunks(CHECKS_AT_ONCE) {
+        for chunk in parts.chunks(PARALLEL_CHECKS) {
             let checks = chunk.iter().map(|part| async {
                 check_chain(
                     &self.store,
@@ -188,7 +188,7 @@ impl Archive {
                 )
                 .await
             });
-            match at_most(CHECKS_AT_ONCE, checks).await.into_iter().find_map(Result::err) {
+            match at_most(PARALLEL_CHECKS, checks).await.into_iter().find_map(Result::err) {
                 None => {}
                 Some(RebuildError::Store(error)) => return Err(store_error(error)),
                 Some(error) => {
@@ -206,14 +206,14 @@ impl Archive {
     ///
     /// # Errors
     /// A LimitExceededException if there is none.
-    pub fn place_for_backup(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let full =
             || limit(format!("This router runs at most {BACKUPS_MAX} backups at a time; try again later"));
         self.shared.backups.clone().try_acquire_owned().map_err(|_| full())
     }
 
     /// Lists a job in [`Archive::running_jobs`] until the result is dropped.
-    pub fn list_job(&self, description: String) -> Arc<str> {
+    pub fn track_job(&self, description: String) -> Arc<str> {
         let label = Arc::from(description);
         let mut labels = self.shared.labels.lock().unwrap_or_else(PoisonError::into_inner);
         labels.retain(|label| label.strong_count() > 0);
@@ -236,7 +236,7 @@ impl Archive {
     ///
     /// # Errors
     /// A LimitExceededException if there is none.
-    pub fn place_for_job(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    pub fn job_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         let full = || {
             limit(format!(
                 "This router runs at most {JOBS_MAX} exports and imports at a time; try again later"
@@ -278,13 +278,13 @@ impl JobFilter<'_> {
         let goes_on = listed.more && ids.last().is_some_and(is_early);
         ids.retain(is_early);
         let mut found = Vec::new();
-        for (at, some) in ids.chunks(READ_AT_ONCE).enumerate() {
-            let results = at_most(READ_AT_ONCE, some.iter().map(|id| read(*id))).await;
-            for (place, result) in results.into_iter().enumerate() {
+        for (at, some) in ids.chunks(PARALLEL_READS).enumerate() {
+            let results = at_most(PARALLEL_READS, some.iter().map(|id| read(*id))).await;
+            for (index, result) in results.into_iter().enumerate() {
                 found.extend(result?);
                 if found.len() == limit {
-                    let is_last = at * READ_AT_ONCE + place + 1 == ids.len();
-                    return Ok((found, (goes_on || !is_last).then_some(some[place])));
+                    let is_last = at * PARALLEL_READS + index + 1 == ids.len();
+                    return Ok((found, (goes_on || !is_last).then_some(some[index])));
                 }
             }
         }
@@ -319,7 +319,7 @@ pub fn store_error(error: ObjectError) -> ApiError {
         ObjectError::Key(_) => "This router cannot decrypt the archive",
         _ => "The archive's object store is unavailable; try again later",
     };
-    ApiError::new(ErrorKind::ServiceUnavailable, format!("{text} ({error})")).because(error.to_string())
+    ApiError::new(ErrorKind::ServiceUnavailable, format!("{text} ({error})")).with_cause(error.to_string())
 }
 
 #[cfg(test)]
@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_router_does_so_much_at_a_time_and_only_what_its_file_allows() {
+    fn jobs_are_limited_by_permits_and_configuration() {
         let directory = tempfile::tempdir().unwrap();
         let section = ArchiveSection {
             url: format!("file://{}", directory.path().display()),
@@ -337,11 +337,11 @@ mod tests {
         };
         let (_stop, stopped) = watch::channel(false);
         let archive = Archive::open(ClusterId(1), section, None, stopped).unwrap();
-        let other = archive.another().unwrap();
-        let in_flight: Vec<_> = (0..JOBS_MAX).map(|_| archive.place_for_job().unwrap()).collect();
-        assert_eq!(other.place_for_job().unwrap_err().kind, ErrorKind::LimitExceeded);
+        let other = archive.new_handle().unwrap();
+        let in_flight: Vec<_> = (0..JOBS_MAX).map(|_| archive.job_permit().unwrap()).collect();
+        assert_eq!(other.job_permit().unwrap_err().kind, ErrorKind::LimitExceeded);
         drop(in_flight);
-        assert!(other.place_for_job().is_ok());
+        assert!(other.job_permit().is_ok());
         let refused = archive.bucket("files").unwrap_err();
         assert_eq!(refused.kind, ErrorKind::ContinuousBackupsUnavailable);
         assert!(

@@ -5,7 +5,7 @@
 
 use crate::availability::RequestTarget;
 use crate::head::Head;
-use crate::offload::AT_ONCE_BYTES_MAX;
+use crate::offload::INLINE_BYTES_MAX;
 use crate::permissions::Caller;
 use crate::request_id::RequestId;
 use crate::sts::RoleSession;
@@ -43,12 +43,12 @@ impl Audit {
                 self.selection.replace(Arc::new(Selection::new(&rows.borrow_and_update())));
             }
         };
-        tokio::join!(follow, keep_delivering(&self.queue, client));
+        tokio::join!(follow, delivery_loop(&self.queue, client));
     }
 }
 
 /// Delivers events as they arrive. Never returns.
-pub async fn keep_delivering(queue: &Queue, client: &Client) {
+pub async fn delivery_loop(queue: &Queue, client: &Client) {
     loop {
         queue.filled().await;
         tokio::time::sleep(deliver(queue, client).await).await;
@@ -85,7 +85,7 @@ fn class(operation: Operation) -> Class {
     match operation {
         PutItem | UpdateItem | DeleteItem | BatchWriteItem | TransactWriteItems => Class::WritesItems,
         ExecuteStatement | BatchExecuteStatement | ExecuteTransaction | GetShardIterator => Class::ReadsItems,
-        _ if operation.only_reads() => Class::ReadsItems,
+        _ if operation.is_read_only() => Class::ReadsItems,
         _ if ["Describe", "List", "Get"].iter().any(|verb| operation.name().starts_with(verb)) => {
             Class::ReadsSettings
         }
@@ -284,7 +284,7 @@ impl Drop for AuditedRequest<'_> {
 /// The fields of a body that is short enough to parse on the worker.
 fn parameters(body: &[u8]) -> Map<String, Value> {
     let fields: Option<BTreeMap<String, &RawValue>> =
-        (body.len() <= AT_ONCE_BYTES_MAX).then(|| serde_json::from_slice(body).ok()).flatten();
+        (body.len() <= INLINE_BYTES_MAX).then(|| serde_json::from_slice(body).ok()).flatten();
     // `Value` rejects some valid JSON, which must not hide the other fields.
     let parse = |raw: &RawValue| serde_json::from_str(raw.get()).unwrap_or_else(|_| raw.get().into());
     fields.into_iter().flatten().map(|(name, raw)| (name, parse(raw))).collect()

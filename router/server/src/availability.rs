@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A disconnect before this counts as a cancellation, and a later one as a timeout.
-const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
+const CANCEL_WINDOW: Duration = Duration::from_secs(1);
 /// The label for requests whose table is unknown; not a valid table name.
 const UNKNOWN: &str = "(unknown)";
 
@@ -94,8 +94,8 @@ pub struct TableAvailability {
 }
 
 impl TableAvailability {
-    fn count(&self, way: AccessKind, one: Tally) {
-        let cell = &self.tallies[way as usize];
+    fn count(&self, access: AccessKind, one: Tally) {
+        let cell = &self.tallies[access as usize];
         let mut tally = cell.get();
         tally.add(one);
         cell.set(tally);
@@ -103,13 +103,13 @@ impl TableAvailability {
 
     /// Takes what was counted, if there is any.
     pub fn take(&self) -> Option<[Tally; 2]> {
-        let became = self.tallies.each_ref().map(Cell::take);
-        became.iter().any(|tally| !tally.is_empty()).then_some(became)
+        let result = self.tallies.each_ref().map(Cell::take);
+        result.iter().any(|tally| !tally.is_empty()).then_some(result)
     }
 
     /// Adds this to the metrics of a table.
-    fn show(&self, table: &str, became: &[Tally; 2]) {
-        for ((way, tally), handles) in ["read", "write"].into_iter().zip(became).zip(&self.handles) {
+    fn publish(&self, table: &str, result: &[Tally; 2]) {
+        for ((access, tally), handles) in ["read", "write"].into_iter().zip(result).zip(&self.handles) {
             if tally.done + tally.failed == 0 {
                 continue;
             }
@@ -118,7 +118,7 @@ impl TableAvailability {
                 ["done", "failed"].map(|outcome| {
                     metric::TABLE_REQUESTS.register_counter(vec![
                         Label::new("table", table.to_owned()),
-                        Label::new("way", way),
+                        Label::new("way", access),
                         Label::new("outcome", outcome),
                     ])
                 })
@@ -161,23 +161,23 @@ impl WorkerAvailability {
         self.activity.outcomes.replace(named.chain(unknown.map(|tallies| (None, tallies))).collect());
         let mut windows = windows.lock().unwrap_or_else(PoisonError::into_inner);
         let window = windows.at(now_s);
-        for (counts, became) in &tables {
-            window.add(Some(&counts.name), *became);
+        for (counts, result) in &tables {
+            window.add(Some(&counts.name), *result);
             if !counts.is_own {
-                self.show(&counts.observed, &counts.name, became);
+                self.publish(&counts.observed, &counts.name, result);
             }
         }
-        if let Some(became) = unknown {
-            window.add(None, became);
-            self.show(&self.unknown, UNKNOWN, &became);
+        if let Some(result) = unknown {
+            window.add(None, result);
+            self.publish(&self.unknown, UNKNOWN, &result);
         }
         self.take_latency(window);
     }
 
-    fn show(&self, observed: &TableAvailability, table: &str, became: &[Tally; 2]) {
-        observed.show(table, became);
-        self.repeated.increment(became.iter().map(|tally| tally.repeated).sum());
-        self.lost.increment(became.iter().map(|tally| tally.lost).sum());
+    fn publish(&self, observed: &TableAvailability, table: &str, result: &[Tally; 2]) {
+        observed.publish(table, result);
+        self.repeated.increment(result.iter().map(|tally| tally.repeated).sum());
+        self.lost.increment(result.iter().map(|tally| tally.lost).sum());
     }
 
     fn take_latency(&self, window: &mut Window) {
@@ -190,70 +190,70 @@ impl WorkerAvailability {
 /// An in-flight item request. Being dropped without a response means that the client disconnected.
 pub struct InFlight<'a> {
     consumption: &'a Consumption,
-    asked: &'a RequestTarget,
-    way: AccessKind,
+    subject: &'a RequestTarget,
+    access: AccessKind,
     attempts: Attempts,
     since: Instant,
-    is_over: bool,
+    is_done: bool,
 }
 
 impl<'a> InFlight<'a> {
     /// Starts tracking a request; `None` if it is not an item request.
     pub fn begin(
         consumption: &'a Consumption,
-        asked: &'a RequestTarget,
+        subject: &'a RequestTarget,
         operation: Operation,
         attempts: Attempts,
         since: Instant,
     ) -> Option<InFlight<'a>> {
-        let way = way(operation)?;
-        Some(InFlight { consumption, asked, way, attempts, since, is_over: false })
+        let access = access(operation)?;
+        Some(InFlight { consumption, subject, access, attempts, since, is_done: false })
     }
 
     /// Whether a client that has disconnected by `now` counts as timed out.
     pub fn is_late(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.since) >= GIVEN_UP_AFTER
+        now.saturating_duration_since(self.since) >= CANCEL_WINDOW
     }
 
     /// Records the response.
-    pub fn end(mut self, became: RequestOutcome, took: Latency) {
-        self.is_over = true;
-        let became = if self.asked.throttled.get() { RequestOutcome::Throttled } else { became };
-        let is_of_applications = self.count(became);
+    pub fn end(mut self, result: RequestOutcome, took: Latency) {
+        self.is_done = true;
+        let result = if self.subject.throttled.get() { RequestOutcome::Throttled } else { result };
+        let is_of_applications = self.count(result);
         let activity = &self.consumption.observed.activity;
-        activity.rejected.set(activity.rejected.get() + u64::from(became == RequestOutcome::Refused));
-        if is_of_applications && matches!(became, RequestOutcome::Done | RequestOutcome::Failed) {
-            let count = &self.consumption.observed.latency[self.way() as usize]
+        activity.rejected.set(activity.rejected.get() + u64::from(result == RequestOutcome::Refused));
+        if is_of_applications && matches!(result, RequestOutcome::Done | RequestOutcome::Failed) {
+            let count = &self.consumption.observed.latency[self.access() as usize]
                 [usize::from(took.availability_bucket)];
             count.set(count.get() + 1);
             activity.record_latency(took);
         }
     }
 
-    fn way(&self) -> AccessKind {
-        if self.asked.writes.get() { AccessKind::Write } else { self.way }
+    fn access(&self) -> AccessKind {
+        if self.subject.writes.get() { AccessKind::Write } else { self.access }
     }
 
     /// Counts it once for each of its tables; returns whether one of them is an application's, or may be.
-    fn count(&self, became: RequestOutcome) -> bool {
-        let one = became.tally(self.attempts);
+    fn count(&self, result: RequestOutcome) -> bool {
+        let one = result.tally(self.attempts);
         let mut is_of_applications = false;
         let mut count = |counts: Option<Rc<TableCounts>>| {
             is_of_applications |= counts.as_ref().is_none_or(|counts| !counts.is_own);
             let observed =
                 counts.as_ref().map_or(&self.consumption.observed.unknown, |counts| &counts.observed);
-            observed.count(self.way(), one);
+            observed.count(self.access(), one);
         };
-        let (tables, unopened) = (self.asked.tables.borrow(), self.asked.unopened.borrow());
-        for (place, table) in tables.iter().enumerate() {
+        let (tables, unopened) = (self.subject.tables.borrow(), self.subject.unopened.borrow());
+        for (index, table) in tables.iter().enumerate() {
             // A batch may name a table by both name and ARN. An index read also opens the base table.
-            if !is_hidden(&table.name) && tables[..place].iter().all(|earlier| earlier.id != table.id) {
+            if !is_hidden(&table.name) && tables[..index].iter().all(|earlier| earlier.id != table.id) {
                 count(Some(self.consumption.of(table)));
             }
         }
-        for (place, name) in unopened.iter().enumerate() {
+        for (index, name) in unopened.iter().enumerate() {
             let is_counted = is_hidden(name)
-                || unopened[..place].contains(name)
+                || unopened[..index].contains(name)
                 || tables.iter().any(|table| table.name == *name);
             if !is_counted {
                 count(self.consumption.named(name));
@@ -268,14 +268,14 @@ impl<'a> InFlight<'a> {
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if !self.is_over && self.is_late(Instant::now()) {
+        if !self.is_done && self.is_late(Instant::now()) {
             self.count(RequestOutcome::Failed);
         }
     }
 }
 
 /// Whether an item operation reads or writes; `None` for table operations. Statements default to reads.
-fn way(operation: Operation) -> Option<AccessKind> {
+fn access(operation: Operation) -> Option<AccessKind> {
     match operation {
         Operation::PutItem
         | Operation::UpdateItem
@@ -285,6 +285,6 @@ fn way(operation: Operation) -> Option<AccessKind> {
         Operation::ExecuteStatement | Operation::BatchExecuteStatement | Operation::ExecuteTransaction => {
             Some(AccessKind::Read)
         }
-        operation => operation.only_reads().then_some(AccessKind::Read),
+        operation => operation.is_read_only().then_some(AccessKind::Read),
     }
 }

@@ -288,7 +288,7 @@ impl RouterConfig {
     ///
     /// # Errors
     /// A value that cannot be compared, such as a path that is not UTF-8. Then nothing is taken.
-    pub fn take_over(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
+    pub fn apply_reload(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
         let mut now = self.clone();
         now.http.connections_max = new.http.connections_max;
         now.http.shutdown_delay_seconds = new.http.shutdown_delay_seconds;
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_the_live_keys_are_taken_over() {
+    fn only_reloadable_keys_are_applied() {
         let mut config = load(GOOD).unwrap();
         let mut new = config.clone();
         new.http.connections_max += 1;
@@ -378,13 +378,13 @@ mod tests {
         let live = KEYS.iter().flat_map(|section| {
             section.keys.iter().filter(|key| key.is_live).map(|key| section.path(key.name))
         });
-        let changes = config.take_over(&new).unwrap();
+        let changes = config.apply_reload(&new).unwrap();
         assert_eq!(
             (changes.taken, changes.waiting),
             (live.collect::<Vec<_>>(), vec!["http.workers".to_owned()])
         );
         new.authentication.mode = AuthenticationMode::Off;
-        let changes = config.take_over(&new).unwrap();
+        let changes = config.apply_reload(&new).unwrap();
         assert_eq!(changes.waiting, ["http.workers", "authentication.mode"]);
         assert_eq!((changes.taken, config.authentication.mode), (Vec::new(), AuthenticationMode::Warn));
     }

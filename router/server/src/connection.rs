@@ -44,9 +44,9 @@ const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an idle connection stays open after the listener closes, for a request that is already in transit.
 const CLOSE_GRACE: Duration = Duration::from_millis(250);
 /// Ping interval for idle HTTP/2 peers.
-const PING_EVERY: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// The response to a connection over the limit.
-const TURNED_AWAY: &[u8] =
+const OVER_LIMIT: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nretry-after: 1\r\nconnection: close\r\n\r\n";
 
 /// The connection limit and timeouts, shared by all workers.
@@ -82,8 +82,8 @@ impl ConnectionSlots {
 
     /// Acquires a permit, if available.
     fn take(&self) -> Option<ConnectionSlot> {
-        let place = ConnectionSlot(self.taken.clone());
-        (self.taken.fetch_add(1, Ordering::Relaxed) < self.max.load(Ordering::Relaxed)).then_some(place)
+        let slot = ConnectionSlot(self.taken.clone());
+        (self.taken.fetch_add(1, Ordering::Relaxed) < self.max.load(Ordering::Relaxed)).then_some(slot)
     }
 }
 
@@ -96,9 +96,9 @@ impl Drop for ConnectionSlot {
 /// The body of a request.
 pub enum Content {
     /// Fully received.
-    Whole(Bytes),
+    Complete(Bytes),
     /// Possibly still arriving.
-    Coming(Incoming),
+    Streaming(Incoming),
 }
 
 pub trait Handler: 'static {
@@ -131,15 +131,15 @@ pub async fn serve<A: Handler>(
     stream: TcpStream,
     https: Option<Https>,
     answerer: Rc<A>,
-    places: ConnectionSlots,
+    slots: ConnectionSlots,
     stop: watch::Receiver<bool>,
     _drained: tokio::sync::mpsc::Sender<()>,
 ) {
-    let Some(_place) = places.take() else {
+    let Some(_place) = slots.take() else {
         answerer.counts().ended(CloseReason::TooMany);
         if https.is_none() {
             // The text fits into the socket's buffer; if not, it is not worth waiting for.
-            let _ = stream.try_write(TURNED_AWAY);
+            let _ = stream.try_write(OVER_LIMIT);
         }
         return;
     };
@@ -149,8 +149,8 @@ pub async fn serve<A: Handler>(
         return;
     }
     let Some(https) = https else {
-        let stream = TimeoutStream::new(stream, places.unread_timeout);
-        return serve_http(stream.peer().clone(), stream, &answerer, &places, &stop).await;
+        let stream = TimeoutStream::new(stream, slots.unread_timeout);
+        return serve_http(stream.peer().clone(), stream, &answerer, &slots, &stop).await;
     };
     let mut first = [0];
     tokio::select! {
@@ -159,20 +159,20 @@ pub async fn serve<A: Handler>(
         peeked = stream.peek(&mut first) => if peeked.is_err() {
             return;
         },
-        () = sleep(places.head_timeout) => return answerer.counts().ended(CloseReason::NoRequest),
+        () = sleep(slots.head_timeout) => return answerer.counts().ended(CloseReason::NoRequest),
         () = closing(&stop) => return,
     }
-    let handshake = https.greet(stream, |stream| TimeoutStream::new(stream, places.unread_timeout));
-    match timeout(places.head_timeout, handshake).await {
+    let handshake = https.accept(stream, |stream| TimeoutStream::new(stream, slots.unread_timeout));
+    match timeout(slots.head_timeout, handshake).await {
         Ok(Ok(stream)) => {
             let (socket, session) = stream.get_ref();
             let peer = socket.peer().clone();
             if session.alpn_protocol() == Some(b"h2") {
-                let activity = Activity::new(&peer, places.idle_timeout);
+                let activity = Activity::new(&peer, slots.idle_timeout);
                 let stream = Rewound { unread: Bytes::new(), stream };
-                return converse(stream, activity, &answerer, places.idle_timeout, &stop).await;
+                return serve_hyper(stream, activity, &answerer, slots.idle_timeout, &stop).await;
             }
-            serve_http(peer, stream, &answerer, &places, &stop).await;
+            serve_http(peer, stream, &answerer, &slots, &stop).await;
         }
         // Load balancer health checks connect and send nothing.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
@@ -189,15 +189,15 @@ async fn serve_http<A: Handler>(
     peer: Rc<Peer>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     answerer: &Rc<A>,
-    places: &ConnectionSlots,
+    slots: &ConnectionSlots,
     stop: &watch::Receiver<bool>,
 ) {
-    match fast_path::serve(&mut stream, &peer, &**answerer, places.idle_timeout, stop).await {
+    match fast_path::serve(&mut stream, &peer, &**answerer, slots.idle_timeout, stop).await {
         Ok(FastPathExit::Ended) => {}
-        Ok(FastPathExit::Silent) => answerer.counts().ended(CloseReason::NoRequest),
+        Ok(FastPathExit::Idle) => answerer.counts().ended(CloseReason::NoRequest),
         Ok(FastPathExit::Other(unread)) => {
-            let activity = Activity::new(&peer, places.head_timeout);
-            converse(Rewound { unread, stream }, activity, answerer, places.idle_timeout, stop).await;
+            let activity = Activity::new(&peer, slots.head_timeout);
+            serve_hyper(Rewound { unread, stream }, activity, answerer, slots.idle_timeout, stop).await;
         }
         Err(error) => count(answerer.counts(), &error),
     }
@@ -282,7 +282,7 @@ impl Drop for ActiveRequest {
 }
 
 /// Serves any HTTP requests on a stream until either side closes it.
-async fn converse<A: Handler>(
+async fn serve_hyper<A: Handler>(
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     activity: Rc<Activity>,
     answerer: &Rc<A>,
@@ -301,7 +301,7 @@ async fn converse<A: Handler>(
     builder
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(PING_EVERY)
+        .keep_alive_interval(PING_INTERVAL)
         .max_header_list_size(HEAD_BYTES_MAX as u32);
     let service = service_fn(|request: Request<Incoming>| {
         let active = ActiveRequest::begin(&activity, request.version(), idle_timeout);
@@ -316,9 +316,13 @@ async fn converse<A: Handler>(
             let head =
                 Head { method: &parts.method, uri: &parts.uri, version: parts.version, headers: &headers };
             // Boxed, because hyper moves this future.
-            let response =
-                Box::pin(answerer.answer(&head, Content::Coming(body), &active.activity.peer, &mut scratch))
-                    .await;
+            let response = Box::pin(answerer.answer(
+                &head,
+                Content::Streaming(body),
+                &active.activity.peer,
+                &mut scratch,
+            ))
+            .await;
             drop(active);
             Ok::<_, Infallible>(response.into_hyper(scratch.send))
         }
@@ -411,12 +415,12 @@ mod tests {
         answer_bytes: usize,
         peer: impl FnOnce(SocketAddr) -> Run,
     ) -> Vec<u64> {
-        let places = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, SHORT) };
-        counted_with(places, https, answer_bytes, peer)
+        let slots = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, SHORT) };
+        counted_with(slots, https, answer_bytes, peer)
     }
 
     fn counted_with<Run: Future>(
-        places: ConnectionSlots,
+        slots: ConnectionSlots,
         https: Option<Https>,
         answer_bytes: usize,
         peer: impl FnOnce(SocketAddr) -> Run,
@@ -435,9 +439,9 @@ mod tests {
                 async move {
                     loop {
                         let (stream, _) = listener.accept().await.unwrap();
-                        let (answerer, places) = (answerer.clone(), places.clone());
+                        let (answerer, slots) = (answerer.clone(), slots.clone());
                         let serving =
-                            serve(stream, https.clone(), answerer, places, stopped.clone(), drained.clone());
+                            serve(stream, https.clone(), answerer, slots, stopped.clone(), drained.clone());
                         ended.borrow_mut().push(tokio::task::spawn_local(serving));
                     }
                 }
@@ -449,12 +453,12 @@ mod tests {
             for serving in ended.take() {
                 timeout(LONG, serving).await.expect("the server ends the connection").unwrap();
             }
-            answerer.counts().ended_so_far()
+            answerer.counts().close_counts()
         })
     }
 
     /// Sends this and reads until the server ends the connection.
-    async fn talk(address: SocketAddr, bytes: &[u8]) -> String {
+    async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         let mut answer = Vec::new();
@@ -463,10 +467,10 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_sends_no_whole_head_is_cut_off_and_counted() {
+    fn incomplete_head_times_out_and_is_counted() {
         for sent in ["", "P", "POST / HTTP/1.1\r\nhost: me\r\n"] {
             let ended = counted(None, 1, |address| async move {
-                assert_eq!(talk(address, sent.as_bytes()).await, "", "{sent:?}");
+                assert_eq!(exchange(address, sent.as_bytes()).await, "", "{sent:?}");
             });
             assert_eq!(ended, [0, 1, 0, 0], "{sent:?}");
         }
@@ -475,8 +479,8 @@ mod tests {
     #[test]
     fn a_peer_that_does_not_read_is_cut_off_and_counted() {
         for header in ["host: me", "content-length: 0"] {
-            let places = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, LONG) };
-            let ended = counted_with(places, None, 64 << 20, |address| async move {
+            let slots = ConnectionSlots { unread_timeout: SHORT, ..ConnectionSlots::new(1, LONG) };
+            let ended = counted_with(slots, None, 64 << 20, |address| async move {
                 let mut stream = TcpStream::connect(address).await.unwrap();
                 let request = format!("POST / HTTP/1.1\r\n{header}\r\n\r\n");
                 stream.write_all(request.as_bytes()).await.unwrap();
@@ -488,10 +492,11 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_asks_no_more_is_cut_off_and_counted() {
+    fn idle_connection_is_closed_and_counted() {
         for header in ["host: me", "content-length: 0"] {
             let ended = counted(None, 3, |address| async move {
-                let answer = talk(address, format!("POST / HTTP/1.1\r\n{header}\r\n\r\n").as_bytes()).await;
+                let answer =
+                    exchange(address, format!("POST / HTTP/1.1\r\n{header}\r\n\r\n").as_bytes()).await;
                 assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("\r\n\r\nxxx"), "{answer:?}");
             });
             assert_eq!(ended, [0, 1, 0, 0], "{header}");
@@ -499,12 +504,12 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_come_together_are_answered_in_turn_whatever_their_kind() {
+    fn mixed_pipelined_requests_are_answered_in_order() {
         counted(None, 3, |address| async move {
             let post = |header: &str| format!("POST / HTTP/1.1\r\ncontent-length: 2\r\n{header}\r\n{{}}");
             let requests =
                 [post(""), post(""), post("expect: it\r\n"), post("connection: close\r\n")].concat();
-            let answers = talk(address, requests.as_bytes()).await;
+            let answers = exchange(address, requests.as_bytes()).await;
             assert_eq!(answers.matches("HTTP/1.1 200 OK\r\n").count(), 4, "{answers:?}");
             assert_eq!(answers.matches("\r\n\r\nxxx").count(), 4, "{answers:?}");
         });
@@ -543,8 +548,8 @@ mod tests {
 
     #[test]
     fn an_idle_http2_connection_is_closed_and_counted() {
-        let places = ConnectionSlots { head_timeout: LONG, ..ConnectionSlots::new(1, SHORT) };
-        let ended = counted_with(places, None, 0, |address| async move {
+        let slots = ConnectionSlots { head_timeout: LONG, ..ConnectionSlots::new(1, SHORT) };
+        let ended = counted_with(slots, None, 0, |address| async move {
             let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
             let (mut sender, connection) =
                 hyper::client::conn::http2::handshake(Local, stream).await.unwrap();
@@ -556,10 +561,10 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_limit_connections_are_told_to_come_again() {
+    fn excess_connections_get_a_retryable_error() {
         let ended = counted(None, 1, |address| async move {
             let first = TcpStream::connect(address).await.unwrap();
-            assert!(talk(address, b"").await.starts_with("HTTP/1.1 503 "));
+            assert!(exchange(address, b"").await.starts_with("HTTP/1.1 503 "));
             drop(first);
         });
         assert_eq!(ended[0], 1);
@@ -570,7 +575,7 @@ mod tests {
         counted(None, 1, |address| async move {
             let long = "x".repeat(4 * HEAD_BYTES_MAX);
             let head = format!("POST / HTTP/1.1\r\nhost: me\r\nx-long: {long}\r\n\r\n");
-            let answer = talk(address, head.as_bytes()).await;
+            let answer = exchange(address, head.as_bytes()).await;
             assert!(answer.starts_with("HTTP/1.1 431 "), "{answer:?}");
         });
     }
@@ -594,15 +599,15 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_no_tls_is_told_so_and_counted() {
+    fn plaintext_on_a_tls_port_is_rejected_and_counted() {
         let https = Https::new(&pem(), PROTOCOLS).unwrap();
         let ended = counted(Some(https.clone()), 1, |address| async move {
-            let answer = talk(address, b"POST / HTTP/1.1\r\nhost: me\r\n\r\n").await;
+            let answer = exchange(address, b"POST / HTTP/1.1\r\nhost: me\r\n\r\n").await;
             assert!(answer.starts_with("HTTP/1.1 400 ") && answer.ends_with("in the URL\n"), "{answer:?}");
         });
         assert_eq!(ended, [0, 0, 0, 1]);
         let ended = counted(Some(https), 1, |address| async move {
-            assert_eq!(talk(address, b"").await, "", "a peer that says nothing is cut off");
+            assert_eq!(exchange(address, b"").await, "", "a peer that says nothing is cut off");
         });
         assert_eq!(ended, [0, 1, 0, 0]);
     }

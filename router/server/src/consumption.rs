@@ -33,7 +33,7 @@ impl LabelledTables {
 
 /// The counters of all tables.
 pub struct Consumption {
-    shown: LabelledTables,
+    labelled: LabelledTables,
     tables: RefCell<FxHashMap<TableId, Rc<TableCounts>>>,
     /// The last table of each name.
     ids: RefCell<HashMap<String, TableId>>,
@@ -68,11 +68,11 @@ struct Handles {
 }
 
 impl Consumption {
-    /// Creates a worker's counters. `shown` is shared by all workers.
-    pub fn new(shown: LabelledTables) -> Consumption {
+    /// Creates a worker's counters. `labelled` is shared by all workers.
+    pub fn new(labelled: LabelledTables) -> Consumption {
         let others = Rc::new(TableCounts::of(OTHERS));
         let (tables, ids) = (RefCell::default(), RefCell::default());
-        Consumption { shown, tables, ids, others, observed: WorkerAvailability::new() }
+        Consumption { labelled, tables, ids, others, observed: WorkerAvailability::new() }
     }
 
     pub fn of(&self, table: &TableRow) -> Rc<TableCounts> {
@@ -94,7 +94,7 @@ impl Consumption {
         let former = self.ids.borrow_mut().insert(table.name.clone(), table.id);
         let counts = match former.and_then(|id| tables.remove(&id)) {
             Some(counts) => counts,
-            None if is_own(&table.name) || self.shown.take(&table.name) => {
+            None if is_own(&table.name) || self.labelled.take(&table.name) => {
                 Rc::new(TableCounts::of(&table.name))
             }
             None => self.others.clone(),
@@ -121,14 +121,14 @@ impl TableCounts {
     }
 
     /// Counts consumed units; a negative amount is a refund.
-    pub fn consume(&self, way: AccessKind, units: Units) {
-        let consumed = &self.consumed[way as usize];
+    pub fn consume(&self, access: AccessKind, units: Units) {
+        let consumed = &self.consumed[access as usize];
         consumed.set(consumed.get() + units);
     }
 
     /// Counts a throttled item.
-    pub fn throttle(&self, way: AccessKind) {
-        let throttled = &self.throttled[way as usize];
+    pub fn throttle(&self, access: AccessKind) {
+        let throttled = &self.throttled[access as usize];
         throttled.set(throttled.get() + 1);
     }
 
@@ -138,8 +138,8 @@ impl TableCounts {
 
     /// Consumed units not yet published.
     #[cfg(test)]
-    pub fn consumed(&self, way: AccessKind) -> Units {
-        self.consumed[way as usize].get()
+    pub fn consumed(&self, access: AccessKind) -> Units {
+        self.consumed[access as usize].get()
     }
 
     fn report(&self) {
@@ -200,15 +200,15 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     #[test]
-    fn halves_of_units_come_together_and_are_shown_when_they_are_whole() {
+    fn half_units_accumulate_into_whole_units() {
         let counts = TableCounts::of("orders");
-        let shown: Vec<u64> = [500_000, 500_000, 2_700_000, -900_000, 300_000]
+        let labelled: Vec<u64> = [500_000, 500_000, 2_700_000, -900_000, 300_000]
             .map(|units| {
                 counts.consume(AccessKind::Read, Units(units));
                 whole(&counts.consumed[0])
             })
             .to_vec();
-        assert_eq!(shown, [0, 1, 2, 0, 0], "what was not used after all is made up for later");
+        assert_eq!(labelled, [0, 1, 2, 0, 0], "what was not used after all is made up for later");
         assert_eq!(counts.consumed[0].get(), Units(100_000));
     }
 
@@ -219,9 +219,9 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_its_own_numbers_unless_there_are_too_many() {
-        let shown = LabelledTables::default();
-        let (consumption, other) = (Consumption::new(shown.clone()), Consumption::new(shown));
+    fn per_table_metrics_are_bounded() {
+        let labelled = LabelledTables::default();
+        let (consumption, other) = (Consumption::new(labelled.clone()), Consumption::new(labelled));
         let row = |id: u64, name: &str| {
             let mut row = table(None);
             (row.id, row.name) = (TableId(id), name.to_owned());
@@ -278,11 +278,11 @@ mod tests {
     }
 
     #[test]
-    fn all_workers_show_a_table_together_and_its_throughput_as_it_was_heard_last() {
+    fn workers_share_table_metrics_and_publish_the_latest_throughput() {
         let series = Series::default();
         with_local_recorder(&series, || {
-            let shown = LabelledTables::default();
-            let workers = [(); 18].map(|()| Consumption::new(shown.clone()));
+            let labelled = LabelledTables::default();
+            let workers = [(); 18].map(|()| Consumption::new(labelled.clone()));
             let report = |worker: &Consumption, read_units| {
                 let counts = worker.of(&table(Some(Throughput { read_units, write_units: 0 })));
                 counts.consume(AccessKind::Read, Units::whole(2));

@@ -64,7 +64,7 @@ impl Counts {
 
     /// How many connections the router has ended, by reason.
     #[cfg(test)]
-    pub fn ended_so_far(&self) -> Vec<u64> {
+    pub fn close_counts(&self) -> Vec<u64> {
         self.ended.iter().map(Cell::get).collect()
     }
 

@@ -1,7 +1,7 @@
 //! Decodes bodies: clients may compress them, and say so in `Content-Encoding`.
 
 use crate::head::Head;
-use crate::offload::elsewhere;
+use crate::offload::on_pool;
 use bytes::Bytes;
 use evenkeel_authentication::RequestHead;
 use evenkeel_dynamodb::{ApiError, ErrorKind};
@@ -24,7 +24,7 @@ pub async fn decoded(head: &Head<'_>, body: &Bytes) -> Result<Option<Bytes>, Api
     }
     let body = body.clone();
     // Its size is known only afterwards, so this may be large work.
-    elsewhere(move || inflate(&body, REQUEST_BODY_BYTES_MAX)).await.map(Some)
+    on_pool(move || inflate(&body, REQUEST_BODY_BYTES_MAX)).await.map(Some)
 }
 
 fn is_compressed(head: &Head<'_>) -> Result<bool, ApiError> {
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_come_back_whole_or_with_a_reason() {
+    fn bodies_decompress_fully_or_fail() {
         let plain = b"{}".repeat(500);
         let whole = gzip(&plain);
         assert_eq!(inflate(&whole, 1000).unwrap(), plain);

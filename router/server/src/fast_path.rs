@@ -37,7 +37,7 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 pub enum FastPathExit {
     Ended,
     /// No request came for too long.
-    Silent,
+    Idle,
     /// Another kind of request has begun with these bytes.
     Other(Bytes),
 }
@@ -84,11 +84,11 @@ pub async fn serve<A: Handler>(
                 *connection.partial_since.get_or_insert_with(Instant::now) + REST_TIMEOUT.min(idle_timeout)
             }
         };
-        if let Some(exit) = connection.read(reach(timer.as_mut(), until), stopping.as_mut()).await? {
+        if let Some(exit) = connection.read(wait_until(timer.as_mut(), until), stopping.as_mut()).await? {
             break exit;
         }
         if connection.input.len() >= connection.needed_bytes
-            && let Some(exit) = connection.answer_all(peer, handler).await?
+            && let Some(exit) = connection.handle_all(peer, handler).await?
         {
             break exit;
         }
@@ -112,10 +112,10 @@ struct Connection<'a, S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
-    /// Waits for more bytes, at most until `late`. The library deals with requests that stay incomplete.
+    /// Waits for more bytes, at most until `deadline`. The library deals with requests that stay incomplete.
     async fn read(
         &mut self,
-        late: impl Future<Output = ()>,
+        deadline: impl Future<Output = ()>,
         stopping: Pin<&mut impl Future<Output = ()>>,
     ) -> io::Result<Option<FastPathExit>> {
         let is_idle = self.input.is_empty();
@@ -130,13 +130,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 Ok(0) | Err(_) => FastPathExit::Ended,
             },
             () = stopping, if is_idle => FastPathExit::Ended,
-            () = late => FastPathExit::Silent,
+            () = deadline => FastPathExit::Idle,
         };
         Ok(Some(if is_idle { exit } else { FastPathExit::Other(self.input.split().freeze()) }))
     }
 
     /// Answers the complete requests in the input, one after another.
-    async fn answer_all(&mut self, peer: &Peer, handler: &impl Handler) -> io::Result<Option<FastPathExit>> {
+    async fn handle_all(&mut self, peer: &Peer, handler: &impl Handler) -> io::Result<Option<FastPathExit>> {
         let read = self.input.split().freeze();
         let mut rest = &read[..];
         self.needed_bytes = 1;
@@ -160,7 +160,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 version: Version::HTTP_11,
                 headers: plain.headers,
             };
-            let body = Content::Whole(read.slice_ref(&rest[plain.body.clone()]));
+            let body = Content::Complete(read.slice_ref(&rest[plain.body.clone()]));
             rest = &rest[plain.body.end..];
             let response =
                 self.output.wait_for(pin!(handler.answer(&head, body, peer, &mut self.scratch))).await?;
@@ -241,7 +241,7 @@ impl<S: AsyncWrite + Unpin> Output<'_, S> {
 }
 
 /// Resolves at `time`. A timer set for earlier is left to fire, to avoid resetting it on every request.
-async fn reach(mut timer: Pin<&mut Sleep>, time: Instant) {
+async fn wait_until(mut timer: Pin<&mut Sleep>, time: Instant) {
     if timer.deadline() > time {
         timer.as_mut().reset(time);
     }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_unusual_is_left_to_the_library() {
+    fn unusual_requests_fall_back_to_hyper() {
         let length = "content-length: 2\r\n";
         let with_length = |header: &str| post(&format!("{length}{header}\r\n"), "{}");
         let others = [
@@ -323,7 +323,7 @@ mod tests {
             _: &Peer,
             scratch: &mut Scratch,
         ) -> Response {
-            let Content::Whole(mut body) = content else { unreachable!() };
+            let Content::Complete(mut body) = content else { unreachable!() };
             match head.text("mode") {
                 Some("slow") => drop(self.0.subscribe().wait_for(|writes| !writes.is_empty()).await),
                 Some("buffered") => {
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_answer_in_flight_when_the_router_stops_is_the_last_and_says_so() {
+    async fn response_in_flight_at_shutdown_closes_the_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         peer.write_all(post("content-length: 0\r\n", "").as_bytes()).await.unwrap();

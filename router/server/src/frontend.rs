@@ -61,7 +61,7 @@ pub struct Frontend {
     pub throughput: Throughput,
     pub counts: Counts,
     pub ids: RefCell<RequestIds>,
-    pub follower: TraceSampler,
+    pub tracer: TraceSampler,
     /// The cached `Date` header.
     pub date: Date,
     pub archive: Option<Archive>,
@@ -77,7 +77,7 @@ struct Request<'a> {
     id: RequestId,
     began: Instant,
     attempts: Attempts,
-    followed: Option<TracedRequest>,
+    traced: Option<TracedRequest>,
 }
 
 impl Handler for Frontend {
@@ -90,8 +90,8 @@ impl Handler for Frontend {
     ) -> Response {
         let began = Instant::now();
         let id = self.ids.borrow_mut().next();
-        let followed = (head.method == Method::POST).then(|| self.follower.begin(head, &id, began)).flatten();
-        let request = Request { head, id, began, attempts: Attempts::of(head), followed };
+        let traced = (head.method == Method::POST).then(|| self.tracer.begin(head, &id, began)).flatten();
+        let request = Request { head, id, began, attempts: Attempts::of(head), traced };
         let has_host = has_one_host(head);
         let mut response = match (head.method, content_type(head)) {
             _ if !has_host => self.bad_host(began, &id),
@@ -105,12 +105,12 @@ impl Handler for Frontend {
                 health(head, head.uri.path() == "/livez" || self.health.check(began), &id)
             }
             (&Method::OPTIONS, _) => preflight(head),
-            _ => self.not_of_the_api(began, &id),
+            _ => self.unsupported(began, &id),
         };
         response.closes |= head.version < Version::HTTP_2 && (!has_host || self.health.is_draining());
-        if let Some(followed) = request.followed {
-            followed.trace.note(format_args!("answered with status {}", response.status.as_u16()));
-            self.follower.keep(&self.client, followed);
+        if let Some(traced) = request.traced {
+            traced.trace.note(format_args!("answered with status {}", response.status.as_u16()));
+            self.tracer.keep(&self.client, traced);
         }
         response.date = Some(self.date.text(*response.ready_at.get_or_insert_with(Instant::now)));
         response.allows_origins |= head.has("origin");
@@ -135,8 +135,8 @@ impl Frontend {
         let operation = Operation::from_target(head.text("x-amz-target"));
         let counted = operation.as_ref().ok().copied();
         let (body, received) = match content {
-            Content::Whole(body) => (body, began),
-            Content::Coming(body) => match read_body(head, body).await {
+            Content::Complete(body) => (body, began),
+            Content::Streaming(body) => match read_body(head, body).await {
                 Ok(body) => (body, Instant::now()),
                 Err(error) => {
                     let answer = ApiResponse::from(error);
@@ -154,15 +154,15 @@ impl Frontend {
                 }
             },
         };
-        let asked = RequestTarget::default();
+        let subject = RequestTarget::default();
         let in_flight = counted.and_then(|operation| {
-            InFlight::begin(self.throughput.consumption(), &asked, operation, attempts, received)
+            InFlight::begin(self.throughput.consumption(), &subject, operation, attempts, received)
         });
         let result = match operation {
             Ok(operation) => {
                 let (audit, address, progress) = (&self.audit, peer.address, Default::default());
                 let mut audited =
-                    AuditedRequest { audit, operation, head, id, address, target: &asked, progress };
+                    AuditedRequest { audit, operation, head, id, address, target: &subject, progress };
                 let result = self.run(&mut audited, request, &body, received, peer, scratch).await;
                 audited.end(&body, result.as_ref().err()).await;
                 result
@@ -177,7 +177,7 @@ impl Frontend {
             ApiResponse::from(error)
         });
         let answer = match counted {
-            Some(operation) if operation.only_reads() => self.admission.answer(answer),
+            Some(operation) if operation.is_read_only() => self.admission.answer(answer),
             _ => answer,
         };
         let (now, bytes) = (Instant::now(), (body.len(), scratch.send.body_or(&answer.body).len()));
@@ -203,9 +203,9 @@ impl Frontend {
         peer: &Peer,
         scratch: &mut Scratch,
     ) -> Result<ApiResponse, ApiError> {
-        let (operation, asked) = (audited.operation, audited.target);
-        let (head, followed) = (request.head, request.followed.as_ref());
-        let client = followed.map(|TracedRequest { trace, .. }| {
+        let (operation, subject) = (audited.operation, audited.target);
+        let (head, traced) = (request.head, request.traced.as_ref());
+        let client = traced.map(|TracedRequest { trace, .. }| {
             trace.note(format_args!("{} has arrived, {} bytes", operation.name(), body.len()));
             self.client.traced(trace.clone())
         });
@@ -215,7 +215,7 @@ impl Frontend {
             .access
             .check(&self.client, SERVICE, head, body, self.origin(peer), self.date.second(received))
             .await?;
-        followed.into_iter().for_each(TracedRequest::pass);
+        traced.into_iter().for_each(TracedRequest::pass);
         let decoded = decoded(head, body).await?;
         let body = decoded.as_ref().unwrap_or(body);
         let bulk = if decoded.is_some() { self.bulk.classify(operation, body)? } else { bulk };
@@ -223,7 +223,7 @@ impl Frontend {
             Some(bulk) => Some(self.bulk.admit(bulk, peer).await?),
             None => None,
         };
-        followed.into_iter().for_each(|followed| followed.trace.note("admitted"));
+        traced.into_iter().for_each(|traced| traced.trace.note("admitted"));
         let region = claimed_region(head).unwrap_or(Cow::Borrowed(&self.region));
         let client = audited.begin(&caller, body, client.as_ref().unwrap_or(&self.client)).or(client);
         let call = Call {
@@ -238,7 +238,7 @@ impl Frontend {
             invocation: Invocation::of(head, request.attempts),
             accept_without_effect: self.live.accepts_without_effect(),
             consistent_index_reads: self.live.consistent_index_reads(),
-            asked,
+            subject,
             archive: self.archive.as_ref(),
         };
         let running = std::pin::pin!(operations::run(&call, scratch));
@@ -255,11 +255,11 @@ impl Frontend {
     async fn sts(&self, request: &Request<'_>, content: Content, peer: &Peer) -> Response {
         let &Request { head, ref id, began, .. } = request;
         let body = match content {
-            Content::Whole(body) => Some(body),
-            Content::Coming(body) => read_body(head, body).await.ok(),
+            Content::Complete(body) => Some(body),
+            Content::Streaming(body) => read_body(head, body).await.ok(),
         };
         let Some(body) = body.filter(|body| body.len() <= sts::BODY_BYTES_MAX) else {
-            return Response { closes: true, ..self.not_of_the_api(began, id) };
+            return Response { closes: true, ..self.unsupported(began, id) };
         };
         let call = StsCall {
             front: self,
@@ -268,7 +268,7 @@ impl Frontend {
             origin: self.origin(peer),
             now_s: self.date.second(Instant::now()),
         };
-        let Some(response) = call.respond(&body).await else { return self.not_of_the_api(began, id) };
+        let Some(response) = call.respond(&body).await else { return self.unsupported(began, id) };
         self.counts.answered(
             None,
             response.status.as_u16(),
@@ -286,7 +286,7 @@ impl Frontend {
     }
 
     /// The response to an unsupported method or content type.
-    fn not_of_the_api(&self, began: Instant, id: &RequestId) -> Response {
+    fn unsupported(&self, began: Instant, id: &RequestId) -> Response {
         const BODY: &[u8] = b"<UnknownOperationException/>\n";
         let status = StatusCode::NOT_FOUND;
         self.counts.answered(None, status.as_u16(), Latency::of(began.elapsed()), (0, BODY.len()));

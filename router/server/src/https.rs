@@ -24,9 +24,9 @@ pub(crate) mod tests {
 
     /// A fresh certificate for `localhost` and its key.
     pub(crate) fn pem() -> Pem {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        let result = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
         let (certificate, key) =
-            (made.cert.pem().into_bytes(), made.signing_key.serialize_pem().into_bytes());
+            (result.cert.pem().into_bytes(), result.signing_key.serialize_pem().into_bytes());
         Pem { ca: Vec::new(), certificate, key }
     }
 
@@ -49,33 +49,33 @@ pub(crate) mod tests {
     }
 
     /// Whether the handshake succeeds.
-    async fn greets(https: &Https, connector: &TlsConnector) -> bool {
+    async fn handshakes(https: &Https, connector: &TlsConnector) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         let client = connector.connect("localhost".try_into().unwrap(), stream);
-        let (server, client) = tokio::join!(https.greet(accepted, |stream| stream), client);
+        let (server, client) = tokio::join!(https.accept(accepted, |stream| stream), client);
         server.is_ok() && client.is_ok()
     }
 
     #[tokio::test]
-    async fn a_renewed_certificate_counts_from_the_next_connection_on_and_a_broken_one_never() {
+    async fn only_valid_renewed_certificates_apply_to_new_connections() {
         let (former, renewed) = (pem(), pem());
         let https = Https::new(&former, PROTOCOLS).unwrap();
-        assert!(greets(&https, &connector(&former)).await);
-        assert!(!greets(&https, &connector(&renewed)).await, "it trusts another one");
+        assert!(handshakes(&https, &connector(&former)).await);
+        assert!(!handshakes(&https, &connector(&renewed)).await, "it trusts another one");
         https.renew(&Pem { key: pem().key, ..pem() }).unwrap_err();
         let refused = https.renew(&expired()).unwrap_err().to_string();
         assert!(refused.ends_with("valid only from 1975-01-01 to 2020-01-01"), "{refused}");
-        assert!(greets(&https, &connector(&former)).await, "the former one stays");
+        assert!(handshakes(&https, &connector(&former)).await, "the former one stays");
         https.renew(&renewed).unwrap();
-        assert!(greets(&https, &connector(&renewed)).await);
+        assert!(handshakes(&https, &connector(&renewed)).await);
         https.check_time(now_s()).unwrap();
         Https::new(&expired(), PROTOCOLS).unwrap().check_time(now_s()).unwrap_err();
     }
 
     #[test]
-    fn what_cannot_be_used_is_named_with_its_key() {
+    fn unusable_files_are_reported_with_their_config_key() {
         let why = |certificate: &[u8], key: &[u8]| {
             let pem = Pem { ca: Vec::new(), certificate: certificate.to_vec(), key: key.to_vec() };
             Https::new(&pem, PROTOCOLS)

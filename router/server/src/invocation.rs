@@ -14,7 +14,7 @@ const ID: &str = "amz-sdk-invocation-id";
 const REQUEST: &str = "amz-sdk-request";
 
 /// The default attempt limit, as in the SDKs' standard retry mode.
-const ATTEMPTS_USUAL: u32 = 3;
+const ATTEMPTS_DEFAULT: u32 = 3;
 
 /// Which attempt of a request this is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Attempts {
         };
         field("attempt").map_or_else(Attempts::default, |number| Attempts {
             number,
-            max: field("max").unwrap_or(ATTEMPTS_USUAL),
+            max: field("max").unwrap_or(ATTEMPTS_DEFAULT),
         })
     }
 
@@ -85,7 +85,7 @@ impl<'a> Invocation<'a> {
 
 impl Writes {
     /// Whether the writes have tokens.
-    pub fn are_named(&self) -> bool {
+    pub fn has_tokens(&self) -> bool {
         self.session.is_some()
     }
 
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_of_one_request_share_their_names_and_nothing_else_does() {
+    fn only_retries_of_one_request_share_tokens() {
         let first = attempt("a", "attempt=1; max=3", "{}", 0).unwrap();
         assert!(matches!(first, Attempt::First(_)));
         assert_eq!(attempt("a", "ttl=20261218T170000Z; attempt=2; max=3", "{}", 0), Some(first.again()));

@@ -64,7 +64,7 @@ pub const KEYS: &[Section] = &[
 
 const HTTP: &[Key] = &[
     Key::required("listen", ValueKind::Text, "HOST:PORT to listen on. Port 0 picks a free port."),
-    Key::usually(
+    Key::default(
         "region",
         ValueKind::Text,
         "\"us-east-1\"",
@@ -76,7 +76,7 @@ const HTTP: &[Key] = &[
         "2",
         "Worker threads, or \"auto\" for one per CPU. If omitted, one per CPU but at most 4.",
     ),
-    Key::usually(
+    Key::default(
         "connections_max",
         ValueKind::Number,
         "8192",
@@ -99,20 +99,20 @@ const HTTP: &[Key] = &[
          5 if the API port got a health check in the last minute, else 0.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "answer_bytes_max",
         ValueKind::Number,
         "134217728",
         "Memory limit for large responses that clients have not read yet. Beyond it, reads fail with status 503.",
     ),
-    Key::usually(
+    Key::default(
         "accept_without_effect",
-        ValueKind::Switch,
+        ValueKind::Bool,
         "false",
         "Accept and show an SSESpecification or resource policy that cannot take effect.",
     )
     .live(),
-    Key::usually(
+    Key::default(
         "trace_every",
         ValueKind::Number,
         "0",
@@ -130,9 +130,9 @@ const HTTP_TLS: &[Key] = &[
     Key::required("key", ValueKind::Text, "The certificate's private key."),
 ];
 
-const ADMISSION: &[Key] = &[Key::usually(
+const ADMISSION: &[Key] = &[Key::default(
     "throttle",
-    ValueKind::Switch,
+    ValueKind::Bool,
     "true",
     "Throttle requests that exceed a table's throughput. Usage is metered either way.",
 )
@@ -152,7 +152,7 @@ const CLUSTER: &[Key] = &[
         "The router's availability zone. Eventually consistent reads go to replicas in this zone, or to \
          leaders if it is not set. In a stretched cluster, its region.", ),
     Key::optional("source_address", ValueKind::Text, "\"10.0.0.5\"", "The local IP address of connections to nodes. By default the kernel chooses."),
-    Key::usually(
+    Key::default(
         "cached_routes",
         ValueKind::Number,
         "100000",
@@ -161,7 +161,7 @@ const CLUSTER: &[Key] = &[
     .live(),
     Key::optional(
         "consistent_index_reads",
-        ValueKind::Switch,
+        ValueKind::Bool,
         "false",
         "For tests: a global index read first waits for all earlier writes, at one request per table partition. \
          Off by default.",
@@ -183,7 +183,7 @@ const ARCHIVE: &[Key] = &[
 ];
 
 const AUTHENTICATION: &[Key] = &[
-    Key::usually(
+    Key::default(
         "mode",
         ValueKind::Text,
         "\"enforce\"",
@@ -232,7 +232,7 @@ mod tests {
     use evenkeel_process::keys::check;
 
     /// A minimal file, plus the section that has its own defaults.
-    const LEAST: &str = r#"
+    const MINIMAL: &str = r#"
         http = { listen = "127.0.0.1:8000" }
         admin = { listen = "127.0.0.1:8001" }
         cluster = { id = "0123456789abcdef0123456789abcdef", seeds = ["db1:7101"] }
@@ -243,6 +243,6 @@ mod tests {
 
     #[test]
     fn the_table_has_the_keys_and_defaults_of_the_configuration() {
-        check::<RouterConfig>(KEYS, LEAST);
+        check::<RouterConfig>(KEYS, MINIMAL);
     }
 }

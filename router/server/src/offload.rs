@@ -9,17 +9,17 @@ use std::any::Any;
 use std::panic::resume_unwind;
 
 /// Maximum bytes handled inline; they take a few hundred microseconds.
-pub const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
+pub const INLINE_BYTES_MAX: usize = 64 * 1024;
 /// Threads of a worker's pool; more large requests wait for one.
 pub const THREADS: usize = 2;
 
 /// Runs work on this many bytes.
 pub async fn sized<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-    if bytes <= AT_ONCE_BYTES_MAX { work() } else { elsewhere(work).await }
+    if bytes <= INLINE_BYTES_MAX { work() } else { on_pool(work).await }
 }
 
 /// Runs work that may be large on a thread of the pool.
-pub async fn elsewhere<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn on_pool<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     // Erased, so that tokio's task code is compiled once.
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(|| Box::new(work()));
     match tokio::task::spawn_blocking(work).await {
@@ -47,15 +47,15 @@ mod tests {
     use std::thread;
 
     #[tokio::test]
-    async fn small_work_stays_and_large_work_goes_elsewhere() {
+    async fn only_large_work_is_offloaded() {
         let here = thread::current().id();
-        assert_eq!(sized(AT_ONCE_BYTES_MAX, || thread::current().id()).await, here);
-        assert_ne!(sized(AT_ONCE_BYTES_MAX + 1, || thread::current().id()).await, here);
+        assert_eq!(sized(INLINE_BYTES_MAX, || thread::current().id()).await, here);
+        assert_ne!(sized(INLINE_BYTES_MAX + 1, || thread::current().id()).await, here);
     }
 
     #[tokio::test]
-    async fn a_panic_of_large_work_is_one_of_its_request() {
-        let work = || sized(AT_ONCE_BYTES_MAX + 1, || panic!("as small work would"));
+    async fn offloaded_panic_propagates_to_the_request() {
+        let work = || sized(INLINE_BYTES_MAX + 1, || panic!("as small work would"));
         let joined = tokio::spawn(async move { work().await }).await;
         assert!(joined.unwrap_err().is_panic());
     }

@@ -28,7 +28,7 @@ pub use forwarding::{FORWARDABLE, run_forwarded};
 use crate::archive::{Archive, unavailable};
 use crate::availability::RequestTarget;
 use crate::invocation::{Invocation, Writes};
-use crate::offload::{AT_ONCE_BYTES_MAX, parsed};
+use crate::offload::{INLINE_BYTES_MAX, parsed};
 use crate::permissions::Caller;
 use crate::response::{ApiResponse, api_error};
 use crate::scratch::Scratch;
@@ -44,7 +44,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// Initial buffer capacity, enough for most responses.
-const ANSWER_BYTES: usize = 2048;
+const RESPONSE_BYTES: usize = 2048;
 
 /// Everything that an operation needs.
 pub struct Call<'a> {
@@ -67,7 +67,7 @@ pub struct Call<'a> {
     /// Whether global index reads wait for earlier writes.
     pub consistent_index_reads: bool,
     /// The tables whose items the request is for.
-    pub asked: &'a RequestTarget,
+    pub subject: &'a RequestTarget,
     pub archive: Option<&'a Archive>,
 }
 
@@ -109,7 +109,7 @@ impl Call<'_> {
     async fn open(&self, name: &str, hint: impl Fn() -> KeyHint) -> Result<OpenTable, ApiError> {
         let missed = |error: Error| {
             if error.blame() != Blame::Application {
-                self.asked.unopened.borrow_mut().push(name.to_owned());
+                self.subject.unopened.borrow_mut().push(name.to_owned());
             }
             unopened(error)
         };
@@ -121,7 +121,7 @@ impl Call<'_> {
         }
         match table.status {
             TableStatus::Active => {
-                self.asked.tables.borrow_mut().push(table.clone());
+                self.subject.tables.borrow_mut().push(table.clone());
                 strong_tables::check_served(self, &table)?;
                 Ok(OpenTable { client, table })
             }
@@ -131,20 +131,20 @@ impl Call<'_> {
 
     /// Whether one of the tables was recreated since it was cached. If so, none counts as opened.
     async fn is_outdated(&self) -> bool {
-        let tables = self.asked.tables.borrow().clone();
+        let tables = self.subject.tables.borrow().clone();
         let is_outdated = !tables.is_empty() && !self.client.are_current(&tables).await;
         if is_outdated {
-            self.asked.tables.borrow_mut().clear();
+            self.subject.tables.borrow_mut().clear();
         }
         is_outdated
     }
 
     /// Maps a client error on this table's items to the request's API error.
     fn item_error(&self, table: &TableRow, error: Error) -> ApiError {
-        let Some(exceeded) = used_up(&error) else { return api_error(error) };
+        let Some(exceeded) = exceeded_limit(&error) else { return api_error(error) };
         self.throughput.throttle_request(table);
-        let operation = done_by(self.operation, self.asked.writes.get());
-        ApiError::throttled(exceeded, operation, self.region, table).because(error.to_string())
+        let operation = effective_op(self.operation, self.subject.writes.get());
+        ApiError::throttled(exceeded, operation, self.region, table).with_cause(error.to_string())
     }
 
     /// The token source for the request's writes.
@@ -155,10 +155,10 @@ impl Call<'_> {
 
 /// Executes an operation.
 pub async fn run(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
-    match carry_out(call, scratch).await {
+    match dispatch(call, scratch).await {
         Err(error) if may_be_stale(&error) && Box::pin(call.is_outdated()).await => {
             let client = call.client.surely();
-            carry_out(&Call { client: &client, ..*call }, scratch).await
+            dispatch(&Call { client: &client, ..*call }, scratch).await
         }
         settled => settled,
     }
@@ -174,11 +174,11 @@ fn unopened(error: Error) -> ApiError {
 
 /// Whether the error may be due to stale table definitions. Policies take the names of partition keys from them.
 fn may_be_stale(error: &ApiError) -> bool {
-    is_by_tables(error) || error.kind == ErrorKind::AccessDenied
+    is_schema_error(error) || error.kind == ErrorKind::AccessDenied
 }
 
 /// Whether the error may mean that the request does not fit its tables.
-fn is_by_tables(error: &ApiError) -> bool {
+fn is_schema_error(error: &ApiError) -> bool {
     match error.kind {
         ErrorKind::Validation | ErrorKind::ResourceNotFound => true,
         // An action may not match its table's schema.
@@ -189,12 +189,12 @@ fn is_by_tables(error: &ApiError) -> bool {
     }
 }
 
-async fn carry_out(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
+async fn dispatch(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse, ApiError> {
     let Scratch { parser, key, send } = scratch;
     call.authorize_account()?;
     let is_simple = |table: &str| call.caller.policies(table).is_none() && !call.audits_keys(table);
     match call.operation {
-        _ if call.body.len() > AT_ONCE_BYTES_MAX => general(call).await,
+        _ if call.body.len() > INLINE_BYTES_MAX => general(call).await,
         Operation::GetItem
             if let Some(request) = parser.get_item(call.body).filter(|one| is_simple(one.table)) =>
         {
@@ -283,13 +283,13 @@ fn local<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiRespon
 
 /// A successful response with the body that `write` produces.
 fn respond(write: impl FnOnce(&mut Vec<u8>)) -> ApiResponse {
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
+    let mut out = Vec::with_capacity(RESPONSE_BYTES);
     write(&mut out);
     ApiResponse::done(out)
 }
 
 /// The exhausted limit, if this is a throttling error.
-fn used_up(error: &Error) -> Option<ExceededLimit> {
+fn exceeded_limit(error: &Error) -> Option<ExceededLimit> {
     match error {
         Error::Throttled { quota: Quota::KeyRange, .. } => Some(ExceededLimit::KeyRange),
         // Routers enforce table throughput themselves, so the cluster returns this only for a lagging index.
@@ -302,7 +302,7 @@ fn used_up(error: &Error) -> Option<ExceededLimit> {
 }
 
 /// What an operation does: statements read, unless one of them writes.
-fn done_by(operation: Operation, writes: bool) -> Operation {
+fn effective_op(operation: Operation, writes: bool) -> Operation {
     match operation {
         Operation::ExecuteStatement | Operation::BatchExecuteStatement | Operation::ExecuteTransaction
             if !writes =>

@@ -31,7 +31,7 @@ pub struct Caller<'a> {
     /// The signer; `None` if signatures are not enforced and everything is allowed.
     pub signer: Option<Signer>,
     /// Whether permissions are enforced, or violations only counted.
-    pub is_held: bool,
+    pub is_enforced: bool,
     /// Its connection.
     pub origin: Origin,
     /// Counts permission violations.
@@ -39,7 +39,7 @@ pub struct Caller<'a> {
 }
 
 /// The permission that is missing on a table, if any.
-pub fn lacking(rights: &Permissions, rule: Rule, table: &str, shows_written: bool) -> Option<&'static str> {
+pub fn missing(rights: &Permissions, rule: Rule, table: &str, returns_item: bool) -> Option<&'static str> {
     if rule != Rule::AnyUser && !rights.allow_any(table) {
         return Some("any permission on this table");
     }
@@ -51,7 +51,7 @@ pub fn lacking(rights: &Permissions, rule: Rule, table: &str, shows_written: boo
             Permission::Manage => "manage permission",
         }),
         // Otherwise a write-only user could read any item with a no-op write.
-        _ if shows_written && !allow(Permission::Read) => Some("read permission for the returned values"),
+        _ if returns_item && !allow(Permission::Read) => Some("read permission for the returned values"),
         _ => None,
     }
 }
@@ -70,8 +70,8 @@ impl Caller<'_> {
         let Some(Signer { user, rights, .. }) = &self.signer else { return Ok(()) };
         let source = request.source().map(|table| (table, Rule::Requires(Permission::Read)));
         let mut named = source.into_iter().chain(request.tables().map(|table| (table, operation.rule())));
-        let shows_written = request.shows_written();
-        let lacks = |(table, rule)| Some((table, lacking(rights, rule, table, shows_written)?));
+        let returns_item = request.returns_item();
+        let lacks = |(table, rule)| Some((table, missing(rights, rule, table, returns_item)?));
         let Some((table, lacks)) = named.find_map(lacks) else { return Ok(()) };
         let reason = format!("because the user lacks {lacks}");
         self.deny(ApiError::access_denied(user, operation.name(), region, Resource::Table(table), &reason))
@@ -80,7 +80,7 @@ impl Caller<'_> {
     /// Counts a denial, and returns it if permissions are enforced.
     pub fn deny(&self, error: ApiError) -> Result<(), ApiError> {
         self.forbidden.set(self.forbidden.get() + 1);
-        if self.is_held { Err(error) } else { Ok(()) }
+        if self.is_enforced { Err(error) } else { Ok(()) }
     }
 
     /// The signer and the policies, if one of them applies to the signer or this table.
@@ -90,8 +90,8 @@ impl Caller<'_> {
     }
 
     /// Whether the caller's permissions let it see that this table exists.
-    pub fn sees(&self, table: &str) -> bool {
-        let signer = self.signer.as_ref().filter(|_| self.is_held);
+    pub fn can_see(&self, table: &str) -> bool {
+        let signer = self.signer.as_ref().filter(|_| self.is_enforced);
         signer.is_none_or(|signer| signer.rights.allow_any(table))
     }
 }
@@ -107,9 +107,9 @@ mod tests {
         let rights = Arc::new(Permissions::parse(words.split(' ')).unwrap());
         let (signer, forbidden) =
             (Some(Signer { session: None, user: "ann".into(), rights, policies: None }), Cell::new(0));
-        let caller = Caller { origin: Origin::default(), signer, is_held: true, forbidden: &forbidden };
+        let caller = Caller { origin: Origin::default(), signer, is_enforced: true, forbidden: &forbidden };
         let error = caller.check(operation, "eu-west-1", request).err();
-        let warned = Caller { is_held: false, ..caller };
+        let warned = Caller { is_enforced: false, ..caller };
         assert!(warned.check(operation, "eu-west-1", request).is_ok(), "it is counted only");
         assert_eq!(forbidden.get(), if error.is_some() { 2 } else { 0 });
         error.map(|error| {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_takes_its_right_to_the_table() {
+    fn each_operation_requires_its_table_permission() {
         let request = DescribeTable::parse(br#"{"TableName":"orders"}"#).unwrap();
         for &operation in Operation::ALL.iter().filter(|operation| operation.rule() != Rule::AnyUser) {
             let allowed = |words| denied(words, operation, &request).is_none();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_returns_an_item_takes_the_right_to_read_too() {
+    fn write_that_returns_an_item_requires_read_permission() {
         let delete = |more: &str| {
             let body = format!(r#"{{"TableName":"orders","Key":{{"pk":{{"S":"a"}}}}{more}}}"#);
             DeleteItem::parse(body.as_bytes()).unwrap()
@@ -171,19 +171,19 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_seen_by_those_who_have_a_right_to_them() {
+    fn tables_are_visible_only_with_a_permission() {
         let forbidden = Cell::new(0);
-        let sees = |words: Option<&str>, is_held| {
+        let can_see = |words: Option<&str>, is_enforced| {
             let signer = words.map(|words| Signer {
                 session: None,
                 user: "ann".into(),
                 rights: Arc::new(Permissions::parse([words]).unwrap()),
                 policies: None,
             });
-            let caller = Caller { origin: Origin::default(), signer, is_held, forbidden: &forbidden };
-            ["orders", "logs-1"].map(|table| caller.sees(table))
+            let caller = Caller { origin: Origin::default(), signer, is_enforced, forbidden: &forbidden };
+            ["orders", "logs-1"].map(|table| caller.can_see(table))
         };
-        assert_eq!(sees(Some("write:logs-*"), true), [false, true]);
-        assert_eq!((sees(Some("write:logs-*"), false), sees(None, true)), ([true; 2], [true; 2]));
+        assert_eq!(can_see(Some("write:logs-*"), true), [false, true]);
+        assert_eq!((can_see(Some("write:logs-*"), false), can_see(None, true)), ([true; 2], [true; 2]));
     }
 }

@@ -77,7 +77,7 @@ pub struct RouterHandle {
     /// The active configuration.
     config: RouterConfig,
     live: Arc<LiveSettings>,
-    places: ConnectionSlots,
+    slots: ConnectionSlots,
     /// The workers' clients.
     clients: Vec<Client>,
     health: Arc<Health>,
@@ -134,7 +134,7 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
     let (stop, stopped) = watch::channel(false);
     let health = Arc::<Health>::default();
     let renewals: Vec<Renewal> = [renewal].into_iter().chain(front_renewal).collect();
-    renewals.iter().for_each(|renewal| health.readiness.show(renewal.remark()));
+    renewals.iter().for_each(|renewal| health.readiness.show(renewal.warning()));
     let (status, users) = (Arc::new(status_of(&config, http_address)), UserSource::default());
     let guard = config.admin.with_token(admin_access::guard(config.admin.listen, users.clone()))?;
     let legacy_metrics = config.admin.exports_legacy_metrics();
@@ -147,12 +147,12 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         https: config.admin.https()?,
     };
     let admin = AdminEndpoint::open(config.admin.listen, admin)
-        .map_err(unheard("admin.listen", config.admin.listen))?;
-    let (teller, archive) = (teller(&config, http_address), archive(&config, stopped.clone())?);
-    let places = ConnectionSlots::new(config.http.connections_max, config.http.idle_timeout());
+        .map_err(listen_error("admin.listen", config.admin.listen))?;
+    let (reporter, archive) = (reporter(&config, http_address), archive(&config, stopped.clone())?);
+    let slots = ConnectionSlots::new(config.http.connections_max, config.http.idle_timeout());
     let admission = Admission::new(config.http.answer_bytes_max);
     let (live, windows) = (Arc::new(LiveSettings::new(&config)), Arc::<Mutex<Windows>>::default());
-    let (shown, activity) = (LabelledTables::default(), Arc::default());
+    let (labelled, activity) = (LabelledTables::default(), Arc::default());
     let pulse = Arc::new(Liveness::new("worker", config.http.workers, Instant::now()));
     let mut handle = RouterHandle {
         http_address,
@@ -160,7 +160,7 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
         is_https: https.is_some(),
         config: config.clone(),
         live: live.clone(),
-        places: places.clone(),
+        slots: slots.clone(),
         clients: Vec::new(),
         health,
         status,
@@ -183,18 +183,18 @@ fn launch(config: RouterConfig, metrics: MetricsRenderer, waits: bool) -> Result
             key: key.clone(),
             issuers: issuers.clone(),
             waits,
-            name: format!("router {}", teller.name).into(),
+            name: format!("router {}", reporter.name).into(),
             trace_every: config.http.trace_every,
             admission: admission.clone(),
-            places: places.clone(),
+            slots: slots.clone(),
             health: handle.health.clone(),
             windows: windows.clone(),
             activity: Arc::clone(&activity),
-            shown: shown.clone(),
-            teller: (index == 0).then(|| teller.clone()),
+            labelled: labelled.clone(),
+            reporter: (index == 0).then(|| reporter.clone()),
             pulse: pulse.clone(),
             users: users.clone(),
-            archive: archive.as_ref().map(Archive::another).transpose()?,
+            archive: archive.as_ref().map(Archive::new_handle).transpose()?,
             stop: stopped.clone(),
         };
         handle.spawn(worker, report.clone())?;
@@ -220,7 +220,7 @@ fn archive(config: &RouterConfig, stop: watch::Receiver<bool>) -> Result<Option<
 }
 
 /// The router's identity in availability reports.
-fn teller(config: &RouterConfig, http_address: SocketAddr) -> Reporter {
+fn reporter(config: &RouterConfig, http_address: SocketAddr) -> Reporter {
     Reporter {
         kind: ReporterKind::Router,
         name: format!("{}:{}", host_name(), http_address.port()),
@@ -291,8 +291,8 @@ impl RouterHandle {
     ///
     /// # Errors
     /// Which worker is stalled, and for how long.
-    pub fn moves(&self) -> Result<(), String> {
-        self.status.moves()
+    pub fn check_live(&self) -> Result<(), String> {
+        self.status.check_live()
     }
 
     /// Applies the reloadable values, and reports what changed and what needs a restart.
@@ -300,9 +300,9 @@ impl RouterHandle {
     /// # Errors
     /// A value that cannot be compared.
     pub fn reload(&mut self, new: &RouterConfig) -> Result<Changes, ConfigError> {
-        let changes = self.config.take_over(new);
+        let changes = self.config.apply_reload(new);
         self.live.set(&self.config);
-        self.places.set_max(self.config.http.connections_max);
+        self.slots.set_max(self.config.http.connections_max);
         let routes_max = self.config.cluster.cached_routes;
         self.clients.iter().for_each(|client| client.cache_routes(routes_max));
         changes
@@ -333,7 +333,7 @@ impl RouterHandle {
 
 /// A listening socket for each worker, and the address that they share.
 fn listen(section: &HttpSection) -> Result<(SocketAddr, Vec<TcpListener>), StartError> {
-    let fault = |address| unheard("http.listen", address);
+    let fault = |address| listen_error("http.listen", address);
     // Another router on a shared address would go unnoticed. Therefore the address is first tried without sharing.
     drop(TcpListener::bind(section.listen).map_err(fault(section.listen))?);
     let first = worker::listen(section.listen).map_err(fault(section.listen))?;
@@ -346,7 +346,7 @@ fn listen(section: &HttpSection) -> Result<(SocketAddr, Vec<TcpListener>), Start
 }
 
 /// The error if an address cannot be listened on.
-fn unheard(key: &'static str, address: SocketAddr) -> impl FnOnce(io::Error) -> StartError {
+fn listen_error(key: &'static str, address: SocketAddr) -> impl FnOnce(io::Error) -> StartError {
     move |source| StartError::Listen { key, address, source }
 }
 

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Pause between two probes.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// A cluster that has not answered after this time counts as down. Longer than the election of a
 /// new leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A health check within this time indicates a load balancer.
-const CHECKED_WITHIN: Duration = Duration::from_secs(60);
+const CHECK_WINDOW: Duration = Duration::from_secs(60);
 /// The default time for a load balancer to notice a shutdown.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(5);
 
@@ -46,7 +46,7 @@ impl Health {
         let checked_at = self.lock();
         self.is_draining.store(true, Ordering::Relaxed);
         self.readiness.set(Err("the router is shutting down".to_owned()));
-        let is_checked = checked_at.is_some_and(|at| now.saturating_duration_since(at) <= CHECKED_WITHIN);
+        let is_checked = checked_at.is_some_and(|at| now.saturating_duration_since(at) <= CHECK_WINDOW);
         if is_checked { SHUTDOWN_DELAY } else { Duration::ZERO }
     }
 
@@ -71,17 +71,17 @@ impl Health {
 /// Probes periodically, for as long as it is polled.
 pub async fn probe(health: &Health, client: &Client, access: &Access, https: Option<&Https>) {
     loop {
-        tokio::time::sleep(PROBE_EVERY).await;
-        look(health, client, access, https).await;
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        probe_once(health, client, access, https).await;
     }
 }
 
 /// Probes the cluster and the API's certificate once.
-pub async fn look(health: &Health, client: &Client, access: &Access, https: Option<&Https>) {
-    health.record(ask(client, access).await.and_then(|()| check(https)));
+pub async fn probe_once(health: &Health, client: &Client, access: &Access, https: Option<&Https>) {
+    health.record(ping(client, access).await.and_then(|()| check(https)));
 }
 
-async fn ask(client: &Client, access: &Access) -> Result<(), String> {
+async fn ping(client: &Client, access: &Access) -> Result<(), String> {
     match tokio::time::timeout(PROBE_TIMEOUT, client.list_tables(None, 1)).await {
         Ok(Ok(_)) => access.check_key(client),
         Ok(Err(error)) => Err(format!("cannot query the cluster: {error}")),
@@ -108,8 +108,8 @@ mod tests {
         assert_eq!(Health::default().drain(now), Duration::ZERO);
         health.record(Ok(()));
         assert!(health.check(now));
-        assert_eq!(health.drain(now + CHECKED_WITHIN), SHUTDOWN_DELAY);
-        assert_eq!(health.drain(now + 2 * CHECKED_WITHIN), Duration::ZERO);
+        assert_eq!(health.drain(now + CHECK_WINDOW), SHUTDOWN_DELAY);
+        assert_eq!(health.drain(now + 2 * CHECK_WINDOW), Duration::ZERO);
         health.record(Ok(()));
         assert!(!health.check(now));
     }

@@ -157,7 +157,7 @@ pub fn api_error(error: Error) -> ApiError {
         | Error::Seeds { .. }
         | Error::Internal { .. } => ErrorKind::InternalServerError,
     };
-    ApiError::new(kind, told(&error)).because(error.to_string())
+    ApiError::new(kind, error_text(&error)).with_cause(error.to_string())
 }
 
 /// Corrects the error of a step that follows a committed part of the request.
@@ -169,7 +169,7 @@ pub fn after_commit(error: ApiError) -> ApiError {
 }
 
 /// The caller-visible message of an error.
-pub fn told(error: &Error) -> String {
+pub fn error_text(error: &Error) -> String {
     let text = match error {
         Error::Unavailable { .. }
         | Error::Expired { .. }
@@ -214,7 +214,7 @@ mod tests {
     use evenkeel_client::SeedFailure;
 
     #[test]
-    fn callers_are_not_told_where_nodes_are() {
+    fn errors_hide_node_addresses() {
         let address = || "10.1.2.3:7101".to_owned();
         let seeds = vec![SeedFailure { address: address(), reason: "refused".to_owned() }];
         let errors = [

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// The share renewal interval.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request may wait for tokens.
 const TIMEOUT: Duration = Duration::from_millis(10);
 /// The message for a locally throttled request.
@@ -49,10 +49,10 @@ struct Charge<'a> {
     throughput: &'a Throughput,
     table: &'a TableRow,
     counts: Rc<TableCounts>,
-    way: AccessKind,
+    access: AccessKind,
     taken: Units,
     /// Whether it was taken from the worker's share, which is unused while throttling is off.
-    is_of_share: bool,
+    is_from_share: bool,
 }
 
 impl<'a> WaitGuard<'a> {
@@ -82,8 +82,8 @@ impl Throughput {
     }
 
     /// Renews the shares periodically, even when idle, for as long as it is polled.
-    pub async fn follow_shares(&self, client: &Client) {
-        let mut every = interval(ASK_EVERY);
+    pub async fn renew_shares(&self, client: &Client) {
+        let mut every = interval(RENEW_INTERVAL);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
@@ -162,14 +162,14 @@ impl Throughput {
     async fn take<'a>(
         &'a self,
         table: &'a TableRow,
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
         now: Instant,
     ) -> Result<Charge<'a>, Error> {
         let (counts, throttles) = (self.consumption.of(table), self.live.throttles());
-        if throttles && !self.take_at_once(table, way, units, now) {
+        if throttles && !self.try_take(table, access, units, now) {
             // The bucket may have refilled since.
-            match self.take_share(table, way, units, Instant::now()) {
+            match self.take_share(table, access, units, Instant::now()) {
                 Ok(None) => {}
                 Ok(Some(turn)) => {
                     let _waiting = WaitGuard::new(&self.waiting);
@@ -177,39 +177,40 @@ impl Throughput {
                     Box::pin(sleep(turn)).await;
                 }
                 Err(error) => {
-                    counts.throttle(way);
+                    counts.throttle(access);
                     return Err(error);
                 }
             }
         }
-        counts.consume(way, units);
-        Ok(Charge { throughput: self, table, counts, way, taken: units, is_of_share: throttles })
+        counts.consume(access, units);
+        Ok(Charge { throughput: self, table, counts, access, taken: units, is_from_share: throttles })
     }
 
     /// Takes units from the table's local token bucket, and returns whether it could.
-    fn take_at_once(&self, table: &TableRow, way: AccessKind, units: Units, now: Instant) -> bool {
+    fn try_take(&self, table: &TableRow, access: AccessKind, units: Units, now: Instant) -> bool {
         let now_us = self.microseconds(now);
-        self.local_buckets.borrow_mut().take(table.id, &table.for_partitions(), way, units, now_us).is_ok()
+        self.local_buckets.borrow_mut().take(table.id, &table.for_partitions(), access, units, now_us).is_ok()
     }
 
     /// Takes units from the table's local token bucket. If they will be available soon, returns the wait.
     fn take_share(
         &self,
         table: &TableRow,
-        way: AccessKind,
+        access: AccessKind,
         units: Units,
         now: Instant,
     ) -> Result<Option<Duration>, Error> {
         let mut local_buckets = self.local_buckets.borrow_mut();
-        let taken = local_buckets.take(table.id, &table.for_partitions(), way, units, self.microseconds(now));
+        let taken =
+            local_buckets.take(table.id, &table.for_partitions(), access, units, self.microseconds(now));
         let Err(wait_us) = taken else { return Ok(None) };
         let wait = Duration::from_micros(wait_us);
         if wait <= TIMEOUT && self.waiting.get() < WAITING_MAX {
             // Reserve them now, so that later requests queue after this one.
-            local_buckets.settle(table.id, way, units);
+            local_buckets.settle(table.id, access, units);
             return Ok(Some(wait));
         }
-        local_buckets.refuse(table.id, way, units);
+        local_buckets.refuse(table.id, access, units);
         let quota = if table.throughput.is_some() { Quota::Table } else { Quota::OnDemand };
         Err(Error::Throttled { quota, message: SHARE_USED.to_owned() })
     }
@@ -229,16 +230,16 @@ impl Charge<'_> {
             Err(Error::OutcomeUnknown { .. }) => None,
             Err(error) => {
                 if matches!(error, Error::Throttled { .. }) {
-                    self.counts.throttle(self.way);
+                    self.counts.throttle(self.access);
                 }
                 Some(Units::ZERO)
             }
         };
         let rest = cost.map_or(Units::ZERO, |cost| cost - self.taken);
         if rest != Units::ZERO {
-            self.counts.consume(self.way, rest);
-            if self.is_of_share {
-                self.throughput.local_buckets.borrow_mut().settle(self.table.id, self.way, rest);
+            self.counts.consume(self.access, rest);
+            if self.is_from_share {
+                self.throughput.local_buckets.borrow_mut().settle(self.table.id, self.access, rest);
             }
         }
     }
@@ -276,7 +277,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_costs_what_the_cluster_says_and_is_charged_once() {
+    async fn write_is_charged_once_at_the_reported_cost() {
         let token = Attempt::First(WriteToken { session: 1, sequence: 1, lowest: 0 });
         let written = |charged_bytes| Ok(Written { old: None, new: None, charged_bytes });
         let message = String::new;
@@ -293,18 +294,18 @@ pub(crate) mod tests {
         ];
         for (attempt, result, units) in cases {
             let (throughput, table) = (throughput(true), table(None));
-            let said = format!("{attempt:?} {result:?}");
+            let label = format!("{attempt:?} {result:?}");
             let _ = throughput.write(&table, Instant::now(), 3000, attempt, ready(result)).await;
             assert_eq!(
                 throughput.consumption.of(&table).consumed(AccessKind::Write),
                 Units::whole(units),
-                "{said}"
+                "{label}"
             );
         }
     }
 
     #[test]
-    fn requests_wait_for_their_turn_but_neither_long_nor_too_many() {
+    fn token_waits_are_bounded_in_time_and_number() {
         let table = table(Some(catalogue::Throughput { read_units: 1, write_units: 1000 }));
         let throughput = throughput(true);
         let take = || throughput.take_share(&table, AccessKind::Write, Units::ONE, throughput.started);
@@ -321,7 +322,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn no_more_than_so_many_wait() {
+    fn waiting_requests_are_bounded() {
         let table = table(Some(catalogue::Throughput { read_units: 1000, write_units: 1 }));
         let throughput = throughput(true);
         let take = |units| throughput.take_share(&table, AccessKind::Read, units, throughput.started);
@@ -356,7 +357,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_used_while_nothing_is_throttled_is_not_owed_later() {
+    async fn unthrottled_usage_leaves_no_debt() {
         let table = table(Some(catalogue::Throughput { read_units: 5, write_units: 5 }));
         let live = Arc::new(LiveSettings::with_throttle(true));
         let throughput = Throughput::new(live.clone(), LabelledTables::default());

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// A request with this header is traced, whatever its value.
-const WANTED: &str = "x-evenkeel-trace";
+const TRACE_HEADER: &str = "x-evenkeel-trace";
 /// Maximum traced requests per worker per second. Each costs the cluster a few extra messages.
 const PER_SECOND_MAX: u32 = 100;
 
@@ -16,7 +16,7 @@ const PER_SECOND_MAX: u32 = 100;
 pub struct TracedRequest {
     /// Its trace.
     pub trace: Arc<Trace>,
-    may_pass: Cell<bool>,
+    is_allowed: Cell<bool>,
 }
 
 impl TracedRequest {
@@ -24,12 +24,12 @@ impl TracedRequest {
     /// ones.
     pub fn pass(&self) {
         self.trace.note("authenticated");
-        self.may_pass.set(true);
+        self.is_allowed.set(true);
     }
 
     /// The trace to store, if any.
     fn kept(self) -> Option<Arc<Trace>> {
-        self.may_pass.get().then_some(self.trace)
+        self.is_allowed.get().then_some(self.trace)
     }
 }
 
@@ -56,16 +56,16 @@ impl TraceSampler {
         id: &[u8; request_id::LENGTH],
         began: Instant,
     ) -> Option<TracedRequest> {
-        let is_chosen = self.has_its_turn() || head.has(WANTED);
-        if !is_chosen || !self.has_room(began) {
+        let is_chosen = self.is_sampled() || head.has(TRACE_HEADER);
+        if !is_chosen || !self.is_under_limit(began) {
             return None;
         }
         let trace = Arc::new(Trace::new(String::from_utf8_lossy(id), began));
-        Some(TracedRequest { trace, may_pass: Cell::new(false) })
+        Some(TracedRequest { trace, is_allowed: Cell::new(false) })
     }
 
     /// Whether this request is sampled.
-    fn has_its_turn(&self) -> bool {
+    fn is_sampled(&self) -> bool {
         if self.every == 0 {
             return false;
         }
@@ -74,7 +74,7 @@ impl TraceSampler {
         passed == 0
     }
 
-    fn has_room(&self, now: Instant) -> bool {
+    fn is_under_limit(&self, now: Instant) -> bool {
         let (mut since, mut count) = self.second.get();
         if now.saturating_duration_since(since) >= Duration::from_secs(1) {
             (since, count) = (now, 0);
@@ -84,8 +84,8 @@ impl TraceSampler {
     }
 
     /// Stores the router's part of the trace in the cluster.
-    pub fn keep(&self, client: &Client, followed: TracedRequest) {
-        let Some(trace) = followed.kept() else { return };
+    pub fn keep(&self, client: &Client, traced: TracedRequest) {
+        let Some(trace) = traced.kept() else { return };
         let (client, name) = (client.clone(), self.name.clone());
         tokio::task::spawn_local(async move {
             if let Err(error) = client.keep_trace(&trace, &name).await {
@@ -101,24 +101,24 @@ mod tests {
     use crate::head::post;
 
     #[test]
-    fn requests_are_followed_that_ask_for_it_or_whose_turn_it_is_but_not_too_many() {
-        let (asks, silent) = (post([(WANTED, "1")]), post([]));
+    fn requested_and_sampled_traces_are_rate_limited() {
+        let (asks, silent) = (post([(TRACE_HEADER, "1")]), post([]));
         let now = Instant::now();
-        let count = |follower: &TraceSampler, headers, count: u32, at: Instant| {
-            (0..count).filter(|_| follower.begin(headers, &[b'A'; request_id::LENGTH], at).is_some()).count()
+        let count = |tracer: &TraceSampler, headers, count: u32, at: Instant| {
+            (0..count).filter(|_| tracer.begin(headers, &[b'A'; request_id::LENGTH], at).is_some()).count()
         };
-        let asked = TraceSampler::new("router".into(), 0);
-        assert_eq!((count(&asked, &silent, 1000, now), count(&asked, &asks, 10, now)), (0, 10));
-        assert_eq!(count(&asked, &asks, 1000, now), PER_SECOND_MAX as usize - 10);
-        assert_eq!(count(&asked, &asks, 1, now + Duration::from_secs(2)), 1);
+        let sampler = TraceSampler::new("router".into(), 0);
+        assert_eq!((count(&sampler, &silent, 1000, now), count(&sampler, &asks, 10, now)), (0, 10));
+        assert_eq!(count(&sampler, &asks, 1000, now), PER_SECOND_MAX as usize - 10);
+        assert_eq!(count(&sampler, &asks, 1, now + Duration::from_secs(2)), 1);
         let sampled = TraceSampler::new("router".into(), 50);
         assert_eq!(count(&sampled, &silent, 1000, now), 20);
     }
 
     #[test]
-    fn of_senders_who_may_not_use_the_api_nothing_is_kept() {
-        let follower = TraceSampler::new("router".into(), 1);
-        let begin = || follower.begin(&post([]), &[b'A'; request_id::LENGTH], Instant::now()).unwrap();
+    fn unauthenticated_traces_are_dropped() {
+        let tracer = TraceSampler::new("router".into(), 1);
+        let begin = || tracer.begin(&post([]), &[b'A'; request_id::LENGTH], Instant::now()).unwrap();
         assert!(begin().kept().is_none());
         let passing = begin();
         passing.pass();

@@ -15,7 +15,7 @@ use crate::frontend::Frontend;
 use crate::https::Https;
 use crate::latency::watch_stalls;
 use crate::offload;
-use crate::readiness::{Health, look, probe};
+use crate::readiness::{Health, probe, probe_once};
 use crate::request_id::RequestIds;
 use crate::sampler::{self, Activity};
 use crate::settings::LiveSettings;
@@ -49,9 +49,9 @@ const DRAIN: Duration = Duration::from_secs(10);
 const _: () = assert!(DRAIN.as_secs() > evenkeel_client::limits::TIMEOUT_DEFAULT.as_secs());
 /// Pause after a connection could not be accepted, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of the final availability report at shutdown.
-const LAST_WORD: Duration = Duration::from_secs(1);
+const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A listening socket whose address other workers may share.
 ///
@@ -96,7 +96,7 @@ pub struct Worker {
     /// Overload protection, shared by all workers.
     pub admission: Admission,
     /// The open connections of all workers.
-    pub places: ConnectionSlots,
+    pub slots: ConnectionSlots,
     /// The router's health. The first worker probes it.
     pub health: Arc<Health>,
     /// The unreported request outcomes of all workers.
@@ -104,9 +104,9 @@ pub struct Worker {
     /// What all workers have counted for the console.
     pub activity: Arc<Mutex<Activity>>,
     /// The tables that metrics show by name.
-    pub shown: LabelledTables,
+    pub labelled: LabelledTables,
     /// The reporter identity; set only for the worker that reports availability.
-    pub teller: Option<Reporter>,
+    pub reporter: Option<Reporter>,
     /// The worker's liveness signal.
     pub pulse: Arc<Liveness>,
     /// Receives the client, for user look-ups.
@@ -150,12 +150,12 @@ impl Worker {
         let rejecting = async {
             tokio::time::sleep(BACKLOG_WAIT_MAX).await;
             accept(listener, self.stop.clone(), |stream| {
-                let (https, places) = (self.https.clone(), self.places.clone());
+                let (https, slots) = (self.https.clone(), self.slots.clone());
                 spawn_background(connection::serve(
                     stream,
                     https,
                     handler.clone(),
-                    places,
+                    slots,
                     closing.clone(),
                     drained.clone(),
                 ));
@@ -184,13 +184,13 @@ impl Worker {
             region: self.region,
             health: self.health,
             live: self.live.clone(),
-            throughput: Throughput::new(self.live.clone(), self.shown),
+            throughput: Throughput::new(self.live.clone(), self.labelled),
             access: Access::new(self.mode, self.live, self.key),
             admission: self.admission,
             bulk: crate::bulk::BulkQueues::new(),
             counts: Counts::default(),
             ids: RefCell::new(RequestIds::new()),
-            follower: TraceSampler::new(self.name, self.trace_every),
+            tracer: TraceSampler::new(self.name, self.trace_every),
             date: Date::new(),
             archive: self.archive,
             audit: Audit::default(),
@@ -205,18 +205,18 @@ impl Worker {
             self.activity.clone(),
         ));
         spawn_background(watch_stalls(self.index));
-        spawn_background(follow_shares(front.clone()));
+        spawn_background(renew_shares(front.clone()));
         spawn_background(run_audit(front.clone()));
-        if let Some(teller) = self.teller.clone() {
-            spawn_background(sampler::run(front.clone(), teller.name.clone(), self.activity));
+        if let Some(reporter) = self.reporter.clone() {
+            spawn_background(sampler::run(front.clone(), reporter.name.clone(), self.activity));
             let (front, windows) = (front.clone(), self.windows.clone());
-            spawn_background(async move { front.client.tell_windows(&windows, &teller).await });
+            spawn_background(async move { front.client.tell_windows(&windows, &reporter).await });
         }
         if self.index == 0 {
             front.issuers.tasks().for_each(spawn_background);
             spawn_background(forwarded_calls::serve(front.clone(), self.stop.clone()));
             let (front, https, mut stop) = (front.clone(), self.https.clone(), self.stop.clone());
-            look(&front.health, &front.client, &front.access, https.as_ref()).await;
+            probe_once(&front.health, &front.client, &front.access, https.as_ref()).await;
             spawn_background(async move {
                 tokio::select! {
                     () = probe(&front.health, &front.client, &front.access, https.as_ref()) => {}
@@ -227,9 +227,9 @@ impl Worker {
         ready(Ok(front.client.clone()));
         let (drained, mut all_drained) = tokio::sync::mpsc::channel::<()>(1);
         accept(listener, self.stop.clone(), |stream| {
-            let (https, front, places) = (self.https.clone(), front.clone(), self.places.clone());
+            let (https, front, slots) = (self.https.clone(), front.clone(), self.slots.clone());
             let (stop, drained) = (self.stop.clone(), drained.clone());
-            tokio::task::spawn_local(connection::serve(stream, https, front, places, stop, drained));
+            tokio::task::spawn_local(connection::serve(stream, https, front, slots, stop, drained));
         })
         .await;
         drop(drained);
@@ -239,12 +239,13 @@ impl Worker {
             tracing::warn!(connections, "closing connections that did not drain within {DRAIN:?}");
         }
         front.throughput.report(now_s().unsigned_abs(), &self.windows);
-        if let Some(teller) = &self.teller {
+        if let Some(reporter) = &self.reporter {
             // Include the current window, so that failures caused by a restart are recorded.
-            let telling = front.client.tell_ended(&self.windows, teller, u64::MAX);
-            let _ = tokio::time::timeout(LAST_WORD, telling).await;
+            let telling = front.client.tell_ended(&self.windows, reporter, u64::MAX);
+            let _ = tokio::time::timeout(FINAL_REPORT_TIMEOUT, telling).await;
         }
-        let _ = tokio::time::timeout(LAST_WORD, audit::deliver(&front.audit.queue, &front.client)).await;
+        let _ = tokio::time::timeout(FINAL_REPORT_TIMEOUT, audit::deliver(&front.audit.queue, &front.client))
+            .await;
         front.client.close().await;
     }
 }
@@ -270,8 +271,8 @@ async fn accept(listener: TcpListener, mut stop: watch::Receiver<bool>, serve: i
 }
 
 /// Keeps the worker's shares of throughput up to date.
-async fn follow_shares(front: Rc<Frontend>) {
-    front.throughput.follow_shares(&front.client).await;
+async fn renew_shares(front: Rc<Frontend>) {
+    front.throughput.renew_shares(&front.client).await;
 }
 
 async fn run_audit(front: Rc<Frontend>) {
@@ -286,7 +287,7 @@ async fn report(
     activity: Arc<Mutex<Activity>>,
 ) {
     let reporter = MetricsReporter::new(worker);
-    let mut every = tokio::time::interval(REPORT_EVERY);
+    let mut every = tokio::time::interval(REPORT_INTERVAL);
     loop {
         every.tick().await;
         pulse.beat(worker, Instant::now());

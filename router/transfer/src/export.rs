@@ -40,7 +40,7 @@ pub struct File {
 
 /// An export writer. The caller must store each file before requesting the next. `random` generates data file names.
 pub struct Export<R> {
-    place: ExportLocation,
+    location: ExportLocation,
     format: ExportFormat,
     random: R,
     /// The data file that is being filled, and how many items it has.
@@ -55,10 +55,10 @@ pub struct Export<R> {
 
 impl<R: FnMut() -> u64> Export<R> {
     /// Starts an export. Its first file tests write access.
-    pub fn begin(place: ExportLocation, format: ExportFormat, random: R) -> (Export<R>, File) {
-        let started = File { name: place.about("_started"), content: Vec::new() };
+    pub fn begin(location: ExportLocation, format: ExportFormat, random: R) -> (Export<R>, File) {
+        let started = File { name: location.about("_started"), content: Vec::new() };
         let export = Export {
-            place,
+            location,
             format,
             random,
             data: empty(),
@@ -97,7 +97,7 @@ impl<R: FnMut() -> u64> Export<R> {
         let data = std::mem::replace(&mut self.data, empty());
         let content = data.finish().expect("writing to memory does not fail");
         let name =
-            self.place.data(&format!("{}.{}.gz", random_name(&mut self.random), extension(self.format)));
+            self.location.data(&format!("{}.{}.gz", random_name(&mut self.random), extension(self.format)));
         manifest::write_file(&mut self.files, &name, std::mem::take(&mut self.data_items), &content);
         File { name, content }
     }
@@ -116,15 +116,15 @@ impl<R: FnMut() -> u64> Export<R> {
     pub fn finish(mut self, about: &ExportInfo) -> Vec<File> {
         // DynamoDB writes one even if there are no items.
         let data = (self.data_items > 0 || self.files.is_empty()).then(|| self.next_file());
-        let summary = manifest::summary(about, &self.place, self.format, (self.items, self.bytes));
+        let summary = manifest::summary(about, &self.location, self.format, (self.items, self.bytes));
         let manifests = [(manifest::FILES, self.files), (manifest::SUMMARY, summary)];
         let with_checksum = manifests.into_iter().flat_map(|(name, content)| {
             let checksum = File {
-                name: self.place.about(&name.replace(".json", ".md5")),
+                name: self.location.about(&name.replace(".json", ".md5")),
                 content: manifest::md5_base64(&content).into_bytes(),
             };
             // The file that readers look for comes last.
-            [checksum, File { name: self.place.about(name), content }]
+            [checksum, File { name: self.location.about(name), content }]
         });
         data.into_iter().chain(with_checksum).collect()
     }
@@ -142,10 +142,10 @@ fn extension(format: ExportFormat) -> &'static str {
 }
 
 fn random_name(random: &mut impl FnMut() -> u64) -> String {
-    const LETTERS_AT_ONCE: usize = 12;
+    const LETTERS_PER_DRAW: usize = 12;
     let mut bits = 0;
     let letter = |at: usize| {
-        bits = if at.is_multiple_of(LETTERS_AT_ONCE) { random() } else { bits >> 5 };
+        bits = if at.is_multiple_of(LETTERS_PER_DRAW) { random() } else { bits >> 5 };
         char::from(NAME_LETTERS[(bits % 32) as usize])
     };
     (0..NAME_CHARACTERS).map(letter).collect()

@@ -63,7 +63,7 @@ enum NotationError {
     #[error("this is the table or text output of `aws`; run it again with --output json")]
     PrintedByAws,
     #[error("column {0:?} appears twice in the header")]
-    ColumnTwice(String),
+    DuplicateColumn(String),
     #[error("--column {0}: the header has no such column")]
     NoColumn(String),
 }
@@ -236,8 +236,8 @@ fn invalid<T>(error: NotationError) -> io::Result<T> {
 fn known_header(text: &mut Text, form: &CsvDialect, keys: &[&str]) -> io::Result<Header> {
     let is_last = read_first_lines(text)?;
     let found =
-        Header::find(text.held(), is_last, keys, Some(form.delimiter)).filter(|_| form.header.is_none());
-    match found.map(Ok).or_else(|| Header::known(text.held(), is_last, form)) {
+        Header::find(text.buffered(), is_last, keys, Some(form.delimiter)).filter(|_| form.header.is_none());
+    match found.map(Ok).or_else(|| Header::known(text.buffered(), is_last, form)) {
         Some(Ok(header)) => Ok(header),
         Some(Err(Unreadable::NotUtf8(_))) => invalid(NotationError::HeaderNotUtf8),
         Some(Err(reason)) => invalid(NotationError::Header(reason)),
@@ -247,8 +247,8 @@ fn known_header(text: &mut Text, form: &CsvDialect, keys: &[&str]) -> io::Result
 
 /// Reads the lines that can hold a header, and returns whether the text has ended.
 fn read_first_lines(text: &mut Text) -> io::Result<bool> {
-    while text.held().len() <= SEARCHED_BYTES_MAX && !Header::is_decidable(text.held()) {
-        if !text.read_on()? {
+    while text.buffered().len() <= SEARCHED_BYTES_MAX && !Header::is_decidable(text.buffered()) {
+        if !text.read_more()? {
             return Ok(true);
         }
     }
@@ -260,41 +260,41 @@ fn find_header(text: &mut Text, is_csv: bool, keys: &[&str]) -> io::Result<Optio
     let begins_json = |line: &[u8]| !is_csv && matches!(line.trim_ascii_start(), [b'{' | b'[', ..]);
     let mut is_last = false;
     loop {
-        let held = text.held();
-        if begins_json(held) {
+        let buffered = text.buffered();
+        if begins_json(buffered) {
             return Ok(None);
         }
-        if let Some(other) = of_another_kind(held) {
+        if let Some(other) = other_format(buffered) {
             return invalid(other);
         }
-        if Header::find(held, is_last, keys, None).is_some() {
+        if Header::find(buffered, is_last, keys, None).is_some() {
             // A later line may show that this one is a title.
             is_last = is_last || read_first_lines(text)?;
-            if let Some(header) = Header::find(text.held(), is_last, keys, None) {
+            if let Some(header) = Header::find(text.buffered(), is_last, keys, None) {
                 return Ok(Some(header));
             }
             continue;
         }
-        let mut lines = held.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+        let mut lines = buffered.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
         let first = lines.next().map(String::from_utf8_lossy);
         // A bad line before the first object is a bad line of JSON.
         if lines.any(begins_json) || (first.is_none() && is_last) {
             return Ok(None);
         }
-        if is_last || held.len() > SEARCHED_BYTES_MAX {
+        if is_last || buffered.len() > SEARCHED_BYTES_MAX {
             // The keys may be there, beside a name in another encoding.
-            if Header::find(String::from_utf8_lossy(held).as_bytes(), is_last, keys, None).is_some() {
+            if Header::find(String::from_utf8_lossy(buffered).as_bytes(), is_last, keys, None).is_some() {
                 return invalid(NotationError::HeaderNotUtf8);
             }
             let first = first.unwrap_or_default().trim().chars().take(80).collect();
             return invalid(NotationError::Unknown { keys: keys.join(" and "), first });
         }
-        is_last = !text.read_on()?;
+        is_last = !text.read_more()?;
     }
 }
 
 /// Recognizes formats often mistaken for JSON or CSV, whose lines may look like a header.
-fn of_another_kind(text: &[u8]) -> Option<NotationError> {
+fn other_format(text: &[u8]) -> Option<NotationError> {
     if text.get(257..).is_some_and(|rest| rest.starts_with(b"ustar")) {
         return Some(NotationError::Archive);
     }
@@ -335,7 +335,7 @@ fn columns(
         let split = CellType::split_header(name).filter(|_| has_types && key_type(name).is_none());
         let (name, stated) = split.map_or((name.as_str(), None), |(name, stated)| (name, Some(stated)));
         if !name.is_empty() && !names.insert(name) {
-            return Err(NotationError::ColumnTwice(name.to_owned()));
+            return Err(NotationError::DuplicateColumn(name.to_owned()));
         }
         let asked = typed.iter().find(|column| column.name == name).map(|column| column.cell_type);
         let cell_type = asked.or(stated).or(key_type(name)).unwrap_or(CellType::S);

@@ -106,14 +106,15 @@ async fn cut(
         let promised =
             marks.iter().take_while(|(index, _)| *index < at).last().map_or(0, |(_, block)| count_in(block));
         let found = find(&image, &directory.join("found"), acknowledged, promised).await;
-        let said = found.as_ref().map_or_else(|fault| format!("LOST: {fault}"), |()| "all found".to_owned());
-        println!("{name}: cut behind {at}, {promised} acknowledged, {fates:?}: {said}");
+        let logged =
+            found.as_ref().map_or_else(|fault| format!("LOST: {fault}"), |()| "all found".to_owned());
+        println!("{name}: cut behind {at}, {promised} acknowledged, {fates:?}: {logged}");
         match found {
             Ok(()) => counts.kept += 1,
             Err(_) => counts.lost += 1,
         }
         // The control only has to show that a loss is noticed, and a node that hangs costs minutes.
-        if name == "unflushed" && (said.starts_with("LOST: writer") || said.ends_with("become ready")) {
+        if name == "unflushed" && (logged.starts_with("LOST: writer") || logged.ends_with("become ready")) {
             break;
         }
     }
@@ -133,11 +134,11 @@ async fn find(image: &Path, at: &Path, acknowledged: &Acknowledged, promised: us
     let found = match dev {
         Err(_) => Err("the node did not become ready".to_owned()),
         Ok(Ok(dev)) => {
-            let found = acknowledged.look_for(promised, &dev).await;
+            let found = acknowledged.verify(promised, &dev).await;
             dev.kill();
             found
         }
-        Ok(Err(exit)) => Err(format!("the node did not start: {}: {}", exit.status, exit.said)),
+        Ok(Err(exit)) => Err(format!("the node did not start: {}: {}", exit.status, exit.logged)),
     };
     mounted.unmount().map_err(|error| error.to_string())?;
     found

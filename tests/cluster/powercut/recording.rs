@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_flushed_lands_in_the_order_it_was_written() {
+    fn flushed_writes_land_in_order() {
         let recording =
             recording(&[(0, &[1, 1], 0), (1, &[2], 0), (0, &[], FLUSH), (3, &[3], 0), (2, &[4], FLUSH)]);
         assert_eq!(recording.len(), 5);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_flushed_lands_wholly_in_part_or_not_at_all() {
+    fn unflushed_writes_are_kept_torn_or_dropped() {
         let recording = recording(&[(4, &[7; 8], 0)]);
         let mut seen = WriteOutcomes::default();
         for seed in 0..40 {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_durable_by_itself_is_never_lost_and_what_is_no_recording_is_refused() {
+    fn durable_writes_survive_and_invalid_recordings_are_rejected() {
         let recording = recording(&[(0, &[5], DURABLE)]);
         for seed in 0..20 {
             let disk = disk();

@@ -21,8 +21,12 @@ const GONE_WITHIN: Duration = Duration::from_secs(30);
 fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(io::Error::other(format!("{program} {}: {} {said}", arguments.join(" "), output.status)));
+        let logged = String::from_utf8_lossy(&output.stderr).into_owned();
+        return Err(io::Error::other(format!(
+            "{program} {}: {} {logged}",
+            arguments.join(" "),
+            output.status
+        )));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

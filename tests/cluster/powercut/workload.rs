@@ -55,16 +55,16 @@ pub struct Acknowledged(Vec<Write>);
 /// Writes over `dev`, with a mark in `marker` whenever something was acknowledged.
 pub async fn write(dev: &Dev, marker: &Path, random: &mut Random) -> io::Result<Acknowledged> {
     dev.http().await.create_table(TABLE, &[("pk", "S")]).await;
-    let marker = Marker::make(marker)?;
+    let marker = Marker::create(marker)?;
     let acknowledged = Arc::new(Mutex::new(Acknowledged::default()));
-    let (tell, told) = mpsc::channel();
-    let marking = std::thread::spawn(move || marker.mark(&told));
+    let (sender, receiver) = mpsc::channel();
+    let marking = std::thread::spawn(move || marker.mark(&receiver));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let (http, random) = (dev.http().await, Random::from_seed(random.draw()));
-        writers.spawn(write_one(writer, http, random, Arc::clone(&acknowledged), tell.clone()));
+        writers.spawn(write_one(writer, http, random, Arc::clone(&acknowledged), sender.clone()));
     }
-    drop(tell);
+    drop(sender);
     writers.join_all().await;
     marking.join().expect("the marker does not panic")?;
     Ok(std::mem::take(&mut *acknowledged.lock().expect("no writer panics")))
@@ -75,7 +75,7 @@ async fn write_one(
     mut http: Http,
     mut random: Random,
     acknowledged: Arc<Mutex<Acknowledged>>,
-    tell: mpsc::Sender<usize>,
+    sender: mpsc::Sender<usize>,
 ) {
     let mut keys = 0;
     for version in 1..=WRITES_PER_WRITER {
@@ -89,7 +89,7 @@ async fn write_one(
             acknowledged.0.len()
         };
         // Only a marker that failed does not listen; its error is what is reported.
-        let _ = tell.send(count);
+        let _ = sender.send(count);
     }
 }
 
@@ -101,7 +101,7 @@ struct Marker {
 }
 
 impl Marker {
-    fn make(path: &Path) -> io::Result<Marker> {
+    fn create(path: &Path) -> io::Result<Marker> {
         let file = File::create(path)?;
         file.write_all_at(&[0; BLOCK_BYTES], 0)?;
         file.sync_all()?;
@@ -113,11 +113,11 @@ impl Marker {
     }
 
     /// Writes each received count, or a later one.
-    fn mark(mut self, told: &mpsc::Receiver<usize>) -> io::Result<()> {
+    fn mark(mut self, receiver: &mpsc::Receiver<usize>) -> io::Result<()> {
         let start = self.memory.as_ptr().align_offset(BLOCK_BYTES);
         let block = &mut self.memory[start..start + BLOCK_BYTES];
-        while let Ok(count) = told.recv() {
-            let count = told.try_iter().fold(count, usize::max);
+        while let Ok(count) = receiver.recv() {
+            let count = receiver.try_iter().fold(count, usize::max);
             block[..16].copy_from_slice(MARK);
             block[16..24].copy_from_slice(&(count as u64).to_le_bytes());
             self.file.write_all_at(block, 0)?;
@@ -139,7 +139,7 @@ impl Acknowledged {
     }
 
     /// Verifies the first `count` writes.
-    pub async fn look_for(&self, count: usize, dev: &Dev) -> Result<(), String> {
+    pub async fn verify(&self, count: usize, dev: &Dev) -> Result<(), String> {
         let mut least = BTreeMap::new();
         for write in &self.0[..count] {
             least.insert(write.name(), *write);

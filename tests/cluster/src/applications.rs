@@ -71,7 +71,7 @@ async fn tally(run: Arc<Run>, address: String, client: usize, mut sum: u64) -> u
             "TableName": TABLE, "Key": key(client),
             "UpdateExpression": "ADD tally :one", "ExpressionAttributeValues": { ":one": { "N": "1" } },
         });
-        insist(&mut connection, &address, &id, &body).await;
+        retry(&mut connection, &address, &id, &body).await;
         sum += 1;
         run.acknowledged.fetch_add(1, Ordering::Relaxed);
     }
@@ -79,7 +79,7 @@ async fn tally(run: Arc<Run>, address: String, client: usize, mut sum: u64) -> u
 }
 
 /// Retries a request like an SDK, with the same bytes and id.
-async fn insist(connection: &mut Option<Http>, address: &str, id: &str, body: &Value) {
+async fn retry(connection: &mut Option<Http>, address: &str, id: &str, body: &Value) {
     let wait = Wait::new("the request succeeds");
     for number in 1.. {
         wait.check(&id);

@@ -15,7 +15,7 @@ const PAGE_MAGIC: [u8; 4] = 0x454B_5047_u32.to_le_bytes();
 const KIND_AT: usize = 6;
 const LEAF: u8 = 1;
 /// The byte of a leaf in which a bit changes.
-const ROTS_AT: usize = 77;
+const FLIP_AT: usize = 77;
 const BIT: u8 = 8;
 
 /// A leaf in which a bit has changed.
@@ -30,7 +30,7 @@ pub struct CorruptLeaf {
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub fn rot_leaves(data: &Path) -> io::Result<Vec<CorruptLeaf>> {
+pub fn corrupt_leaves(data: &Path) -> io::Result<Vec<CorruptLeaf>> {
     let mut leaves = Vec::new();
     for shard in std::fs::read_dir(data)? {
         let path = shard?.path().join("pages.dat");
@@ -42,7 +42,7 @@ pub fn rot_leaves(data: &Path) -> io::Result<Vec<CorruptLeaf>> {
             let (offset, mut block) = (number * BLOCK_BYTES, vec![0; BLOCK_BYTES as usize]);
             file.read_exact_at(&mut block, offset)?;
             if block[..4] == PAGE_MAGIC && block[KIND_AT] == LEAF {
-                block[ROTS_AT] ^= BIT;
+                block[FLIP_AT] ^= BIT;
                 write_byte(&file, offset, &block)?;
                 leaves.push(CorruptLeaf { file: path.clone(), offset, block });
             }
@@ -62,7 +62,7 @@ impl CorruptLeaf {
         if present != self.block {
             return Ok(());
         }
-        self.block[ROTS_AT] ^= BIT;
+        self.block[FLIP_AT] ^= BIT;
         write_byte(&file, self.offset, &self.block)
     }
 }
@@ -72,5 +72,5 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 fn write_byte(file: &File, offset: u64, block: &[u8]) -> io::Result<()> {
-    file.write_all_at(&block[ROTS_AT..=ROTS_AT], offset + ROTS_AT as u64)
+    file.write_all_at(&block[FLIP_AT..=FLIP_AT], offset + FLIP_AT as u64)
 }

@@ -94,7 +94,7 @@ pub fn change_file(file: &Path, change: impl FnOnce(&mut Table)) {
     std::fs::write(file, config.to_string()).expect("it was written here before");
 }
 
-fn is_whole(partition: &PartitionDescription, lag_max: u64) -> bool {
+fn is_synced(partition: &PartitionDescription, lag_max: u64) -> bool {
     let reports: Vec<_> =
         partition.replicas.iter().filter_map(|replica| replica.state.as_ref().ok()).collect();
     reports.len() == 3
@@ -103,7 +103,7 @@ fn is_whole(partition: &PartitionDescription, lag_max: u64) -> bool {
 }
 
 /// Waits until every partition has a leader and three replicas that keep up.
-pub async fn until_whole(client: &Client) {
+pub async fn until_synced(client: &Client) {
     until_lag_at_most(client, 99).await;
 }
 
@@ -111,7 +111,7 @@ pub async fn until_whole(client: &Client) {
 pub async fn until_lag_at_most(client: &Client, entries: u64) {
     until!(
         partitions = client.partitions().await.unwrap_or_default(),
-        !partitions.is_empty() && partitions.iter().all(|partition| is_whole(partition, entries))
+        !partitions.is_empty() && partitions.iter().all(|partition| is_synced(partition, entries))
     );
 }
 
@@ -176,7 +176,7 @@ impl Cluster {
     }
 
     /// Starts a process that has ended, with this program.
-    pub async fn start_again(&mut self, at: usize, program: &Path) {
+    pub async fn respawn(&mut self, at: usize, program: &Path) {
         let (command, config) = (self.processes[at].command, self.processes[at].config.clone());
         self.processes[at] = Process::start(program, command, config).await;
     }
@@ -192,7 +192,7 @@ impl Cluster {
     }
 
     /// Waits until every partition has a leader and three in-sync replicas.
-    pub async fn until_whole(&self) {
-        until_whole(&self.client).await;
+    pub async fn until_synced(&self) {
+        until_synced(&self.client).await;
     }
 }

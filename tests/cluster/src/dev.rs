@@ -28,7 +28,7 @@ pub struct Dev {
     data: PathBuf,
     address: String,
     ready_after: Duration,
-    said: Arc<Mutex<String>>,
+    logged: Arc<Mutex<String>>,
     /// Disconnected when both pipes have been closed by the other side.
     silent: mpsc::Receiver<Infallible>,
     /// Deleted after the process has ended.
@@ -41,7 +41,7 @@ pub struct Exit {
     /// Its exit code or signal.
     pub status: ExitStatus,
     /// Standard output and standard error.
-    pub said: String,
+    pub logged: String,
 }
 
 /// A new directory for the data of a cluster, beside the build: direct IO needs a real file system.
@@ -99,34 +99,34 @@ impl Dev {
             command.arg("--encrypt");
         }
         let mut child = command.spawn().expect("the binary starts");
-        let said = Arc::new(Mutex::new(String::new()));
+        let logged = Arc::new(Mutex::new(String::new()));
         let (ready, is_ready) = mpsc::channel();
         let (speaking, silent) = mpsc::channel();
-        listen(child.stdout.take().expect("piped"), said.clone(), speaking.clone(), Some(ready));
-        listen(child.stderr.take().expect("piped"), said.clone(), speaking, None);
-        let has_lost = || stops_at_loss && said.lock().expect("no listener panics").contains(ACCEPT_LOSS);
-        let heard = loop {
+        listen(child.stdout.take().expect("piped"), logged.clone(), speaking.clone(), Some(ready));
+        listen(child.stderr.take().expect("piped"), logged.clone(), speaking, None);
+        let has_lost = || stops_at_loss && logged.lock().expect("no listener panics").contains(ACCEPT_LOSS);
+        let received = loop {
             match is_ready.recv_timeout(LOSS_NOTICED_WITHIN) {
                 Err(mpsc::RecvTimeoutError::Timeout) if !has_lost() && started.elapsed() < HANG_TIMEOUT => {}
-                heard => break heard,
+                received => break received,
             }
         };
         let has_lost = has_lost();
         let mut dev = Dev {
             child,
             data: data.to_owned(),
-            address: heard.clone().unwrap_or_default(),
+            address: received.clone().unwrap_or_default(),
             ready_after: started.elapsed(),
-            said,
+            logged,
             silent,
             _directory: None,
         };
-        match heard {
+        match received {
             Ok(_) => Ok(dev),
             Err(mpsc::RecvTimeoutError::Disconnected) => Err(dev.wait()),
             Err(mpsc::RecvTimeoutError::Timeout) if has_lost => Err(dev.kill()),
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                panic!("not ready after {HANG_TIMEOUT:?}: {}", dev.said())
+                panic!("not ready after {HANG_TIMEOUT:?}: {}", dev.logged())
             }
         }
     }
@@ -172,8 +172,8 @@ impl Dev {
     }
 
     /// What it has printed so far.
-    pub fn said(&self) -> String {
-        self.said.lock().expect("no listener panics").clone()
+    pub fn logged(&self) -> String {
+        self.logged.lock().expect("no listener panics").clone()
     }
 
     /// A new HTTP/1.1 connection.
@@ -188,8 +188,8 @@ impl Dev {
 
     /// Waits until it has printed this text; returns the rest of that line.
     pub async fn printed_after(&self, text: &str) -> String {
-        let said = until!(said = self.said(), said.contains(text));
-        said.lines().find_map(|line| line.split_once(text)).expect("it is on one line").1.to_owned()
+        let logged = until!(logged = self.logged(), logged.contains(text));
+        logged.lines().find_map(|line| line.split_once(text)).expect("it is on one line").1.to_owned()
     }
 
     /// A page of the admin endpoint.
@@ -220,10 +220,10 @@ impl Dev {
     /// Waits until it has exited.
     pub fn wait(&mut self) -> Exit {
         if let Err(mpsc::RecvTimeoutError::Timeout) = self.silent.recv_timeout(HANG_TIMEOUT) {
-            panic!("still running after {HANG_TIMEOUT:?}: {}", self.said());
+            panic!("still running after {HANG_TIMEOUT:?}: {}", self.logged());
         }
         let status = self.child.wait().expect("it is our child");
-        Exit { status, said: self.said() }
+        Exit { status, logged: self.logged() }
     }
 }
 
@@ -233,7 +233,7 @@ impl Drop for Dev {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            eprintln!("dev had said:\n{}", self.said());
+            eprintln!("dev had said:\n{}", self.logged());
         }
     }
 }
@@ -241,7 +241,7 @@ impl Drop for Dev {
 /// Collects the output, and passes on the address in the line `ready:`.
 fn listen(
     pipe: impl Read + Send + 'static,
-    said: Arc<Mutex<String>>,
+    logged: Arc<Mutex<String>>,
     speaking: mpsc::Sender<Infallible>,
     ready: Option<mpsc::Sender<String>>,
 ) {
@@ -252,9 +252,9 @@ fn listen(
                 // Only the first is awaited.
                 let _ = ready.send(address.trim_end_matches('/').to_owned());
             }
-            let mut said = said.lock().expect("no listener panics");
-            said.push_str(&line);
-            said.push('\n');
+            let mut logged = logged.lock().expect("no listener panics");
+            logged.push_str(&line);
+            logged.push('\n');
         }
     });
 }

@@ -20,9 +20,9 @@ use tokio::net::TcpListener;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultProfile {
     /// All are answered.
-    Fair,
+    Healthy,
     /// Half of them are.
-    Foul,
+    Flaky,
     /// None is.
     Away,
 }
@@ -34,7 +34,7 @@ enum CallOutcome {
     /// It never reaches the store.
     Lost,
     /// The store executes it, but the response is lost.
-    Unheard,
+    ResponseLost,
 }
 
 /// The server. It ends with this process.
@@ -54,13 +54,13 @@ impl FlakyProxy {
     pub fn start(store: String, random: Random) -> FlakyProxy {
         let state = Arc::new(State {
             store,
-            fault_profile: Mutex::new(FaultProfile::Fair),
+            fault_profile: Mutex::new(FaultProfile::Healthy),
             random: Mutex::new(random),
         });
         let serving = Arc::clone(&state);
         let address = serve(Arc::new(move |request| {
             let state = Arc::clone(&serving);
-            Box::pin(async move { state.pass_on(request).await })
+            Box::pin(async move { state.forward(request).await })
         }));
         FlakyProxy { address, state }
     }
@@ -103,28 +103,28 @@ async fn accept(listener: std::net::TcpListener, handler: Handler) {
 }
 
 impl State {
-    fn fate(&self) -> CallOutcome {
+    fn outcome(&self) -> CallOutcome {
         match *self.fault_profile.lock().expect("no call panics") {
-            FaultProfile::Fair => CallOutcome::Answered,
+            FaultProfile::Healthy => CallOutcome::Answered,
             FaultProfile::Away => CallOutcome::Lost,
-            FaultProfile::Foul => match self.random.lock().expect("no call panics").below(4) {
+            FaultProfile::Flaky => match self.random.lock().expect("no call panics").below(4) {
                 0 => CallOutcome::Lost,
-                1 => CallOutcome::Unheard,
+                1 => CallOutcome::ResponseLost,
                 _ => CallOutcome::Answered,
             },
         }
     }
 
-    async fn pass_on(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, NoAnswer> {
-        let fate = self.fate();
-        if fate == CallOutcome::Lost {
+    async fn forward(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, NoAnswer> {
+        let outcome = self.outcome();
+        if outcome == CallOutcome::Lost {
             return Err("it is lost".into());
         }
         let (head, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let mut store = evenkeel_http::Connection::open(&self.store, None).await?;
         let response = store.send(Request::from_parts(head, Full::new(body)), usize::MAX).await?;
-        if fate == CallOutcome::Unheard {
+        if outcome == CallOutcome::ResponseLost {
             return Err("its answer is lost".into());
         }
         Ok(response.map(Full::new))

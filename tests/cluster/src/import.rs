@@ -18,9 +18,9 @@ pub fn import(dev: &Dev, table: &str, arguments: &[&str], input: &[u8]) -> Outpu
 
 /// Panics unless this many items were imported and nothing else was printed.
 pub fn assert_imported(output: &Output, items: usize) {
-    let said = String::from_utf8_lossy(&output.stdout);
+    let logged = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
-    assert!(said.starts_with(&format!("imported {items} items, ")), "{said}");
-    assert_eq!(said.lines().count(), 1, "one line of summary: {said}");
+    assert!(logged.starts_with(&format!("imported {items} items, ")), "{logged}");
+    assert_eq!(logged.lines().count(), 1, "one line of summary: {logged}");
     assert!(output.stderr.is_empty(), "silent where no terminal is: {output:?}");
 }

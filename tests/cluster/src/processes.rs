@@ -123,7 +123,7 @@ pub async fn partitions(dev: &Dev) -> Vec<Value> {
 }
 
 /// Waits until every partition of a cluster with one table has three replicas that answer.
-pub async fn until_whole(dev: &Dev) {
+pub async fn until_synced(dev: &Dev) {
     let is_whole = |partition: &Value| {
         let replicas = partition["replicas"].as_array().expect("an array");
         partition["leader"].is_object()

@@ -31,7 +31,7 @@ pub async fn start<const N: usize>(
 ) -> (Dev, [Region; N]) {
     let dev = Dev::start_with(data, &[&["--regions", &names.join(",")], arguments].concat());
     let address =
-        |name: &str| Some(dev.said().split_once(&format!(" {name} http://"))?.1.lines().next()?.to_owned());
+        |name: &str| Some(dev.logged().split_once(&format!(" {name} http://"))?.1.lines().next()?.to_owned());
     until!(names.iter().all(|name| address(name).is_some()));
     let regions = names.map(|name| Region {
         name,

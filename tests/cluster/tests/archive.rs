@@ -38,7 +38,7 @@ pub async fn restore_backup(http: &mut Http, arn: &Value, table: &str) {
 }
 
 /// Polls until the response matches.
-pub async fn ask_until(
+pub async fn poll_until(
     http: &mut Http,
     operation: &str,
     body: &Value,
@@ -53,18 +53,18 @@ pub async fn restorable(http: &mut Http) -> f64 {
         answer["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"][name].as_f64()
     };
     let (operation, table) = ("DescribeContinuousBackups", named(TABLE));
-    ask_until(http, operation, &table, |answer| time(answer, "EarliestRestorableDateTime").is_some()).await;
+    poll_until(http, operation, &table, |answer| time(answer, "EarliestRestorableDateTime").is_some()).await;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_secs_f64();
     // Restores are to the millisecond.
     let now = (now * 1000.0).ceil() / 1000.0;
     let latest =
         |answer: &Value| time(answer, "LatestRestorableDateTime").is_some_and(|latest| latest >= now);
-    ask_until(http, operation, &table, latest).await;
+    poll_until(http, operation, &table, latest).await;
     now
 }
 
 #[tokio::test]
-async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
+async fn a_table_is_restored_by_time_from_a_backup_and_from_an_export() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table(TABLE, &KEYS).await;
@@ -76,8 +76,8 @@ async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
 
     write(http, "paid").await;
     let paid = read(http, TABLE).await;
-    let made = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": "paid" })).await;
-    let details = &made["BackupDetails"];
+    let created = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": "paid" })).await;
+    let details = &created["BackupDetails"];
     assert_eq!((&details["BackupStatus"], &details["BackupType"]), (&json!("AVAILABLE"), &json!("USER")));
     let backup = json!({ "BackupArn": details["BackupArn"] });
     write(http, "lost").await;
@@ -94,8 +94,9 @@ async fn a_table_comes_back_from_a_second_from_a_backup_and_from_an_export() {
         assert_eq!(&read(http, table).await, expected, "{table}");
     }
     // The archive may have nothing of such a table yet.
-    let made = http.call("CreateBackup", json!({ "TableName": "from-backup", "BackupName": "again" })).await;
-    restore_backup(http, &made["BackupDetails"]["BackupArn"], "from-copy").await;
+    let created =
+        http.call("CreateBackup", json!({ "TableName": "from-backup", "BackupName": "again" })).await;
+    restore_backup(http, &created["BackupDetails"]["BackupArn"], "from-copy").await;
     assert_eq!(read(http, "from-copy").await, paid);
     http.call("DeleteBackup", backup.clone()).await;
     assert_eq!(http.refused("DescribeBackup", backup).await.0, "BackupNotFoundException");
@@ -112,7 +113,7 @@ pub async fn export(http: &mut Http, moment: f64) -> String {
     let begun = http.call("ExportTableToPointInTime", order).await;
     let job = json!({ "ExportArn": begun["ExportDescription"]["ExportArn"] });
     let is_over = |answer: &Value| answer["ExportDescription"]["ExportStatus"] != "IN_PROGRESS";
-    let done = ask_until(http, "DescribeExport", &job, is_over).await;
+    let done = poll_until(http, "DescribeExport", &job, is_over).await;
     let done = &done["ExportDescription"];
     assert_eq!((&done["ExportStatus"], &done["ItemCount"]), (&json!("COMPLETED"), &json!(ITEMS)), "{done}");
     let manifest = done["ExportManifest"].as_str().expect("a completed export has one");
@@ -131,7 +132,7 @@ pub async fn import(http: &mut Http, prefix: &str) -> Items {
     let begun = http.call("ImportTable", order).await;
     let job = json!({ "ImportArn": begun["ImportTableDescription"]["ImportArn"] });
     let is_over = |answer: &Value| answer["ImportTableDescription"]["ImportStatus"] != "IN_PROGRESS";
-    let done = ask_until(http, "DescribeImport", &job, is_over).await;
+    let done = poll_until(http, "DescribeImport", &job, is_over).await;
     let done = &done["ImportTableDescription"];
     let counts = (&done["ImportedItemCount"], &done["ErrorCount"]);
     assert_eq!((&done["ImportStatus"], counts), (&json!("COMPLETED"), (&json!(ITEMS), &json!(0))), "{done}");

@@ -31,8 +31,8 @@ async fn write(cluster: &Cluster, id: &str) {
 /// Backs the table up, restores it, and counts the items.
 async fn restored_count(cluster: &Cluster, name: &str) -> u64 {
     let http = &mut cluster.http().await;
-    let made = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": name })).await;
-    restore_backup(http, &made["BackupDetails"]["BackupArn"], name).await;
+    let created = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": name })).await;
+    restore_backup(http, &created["BackupDetails"]["BackupArn"], name).await;
     http.count(name).await
 }
 
@@ -63,7 +63,7 @@ async fn retention_moves_on_when_its_node_loses_the_store_or_fails() {
         if successor == 2 {
             cluster.kill(1).await;
         }
-        cluster.start_again(successor, binary::evenkeel()).await;
+        cluster.respawn(successor, binary::evenkeel()).await;
         until!(!cursor.exists());
     }
 }
@@ -123,7 +123,7 @@ async fn nodes_serve_without_their_archive_and_write_to_no_other_directory() {
     }
     fs::remove_file(data.join("node-1/data/archive-marker")).unwrap();
     cluster.kill_and_restart_all(program).await;
-    cluster.until_whole().await;
+    cluster.until_synced().await;
     write(&cluster, "unmounted").await;
     until_failing(&cluster, "mount the archive", 3).await;
     (1..=3).for_each(|node| mount(data, node, "archive"));
@@ -148,6 +148,6 @@ async fn nodes_serve_without_their_archive_and_write_to_no_other_directory() {
     fs::rename(root.path(), data.join("lost")).unwrap();
     printed(&["archive", "init", "--url", &url, "--from", root.file_name().to_str().unwrap()]).await;
     cluster.kill_and_restart_all(program).await;
-    cluster.until_whole().await;
+    cluster.until_synced().await;
     assert_eq!(restored_count(&cluster, "second").await, 2);
 }

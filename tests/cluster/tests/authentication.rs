@@ -65,12 +65,12 @@ async fn enforce_mode_admits_only_known_users() {
 
     // Users outlive a crash, and `dev` prints the same access key again.
     let key_line =
-        |said: &str| said.lines().find(|line| line.contains("AWS_ACCESS_KEY_ID")).map(str::to_owned);
+        |logged: &str| logged.lines().find(|line| line.contains("AWS_ACCESS_KEY_ID")).map(str::to_owned);
     let bob = access_key(&{
         let dev = Dev::start(data);
-        let made = dev.json_of(&["user", "create", "bob"]);
+        let created = dev.json_of(&["user", "create", "bob"]);
         dev.kill();
-        made
+        created
     });
     let dev = Dev::start_with(data, &["--authentication", "enforce"]);
     until(&mut dev.http().await, &bob, None, StatusCode::OK).await;
@@ -79,9 +79,9 @@ async fn enforce_mode_admits_only_known_users() {
         listed.as_array().unwrap().iter().map(|line| line["UserName"].as_str().unwrap()).collect();
     assert_eq!(names, ["bob", "dev"]);
     let dev_key = listed[1]["AccessKeyId"].as_str().unwrap().to_owned();
-    let said = dev.stop().said;
-    assert!(key_line(&said).is_some_and(|line| line.contains(&dev_key)), "{said}");
-    assert!(!said.contains(bob.secret.as_str()), "a secret is never logged");
+    let logged = dev.stop().logged;
+    assert!(key_line(&logged).is_some_and(|line| line.contains(&dev_key)), "{logged}");
+    assert!(!logged.contains(bob.secret.as_str()), "a secret is never logged");
 }
 
 #[tokio::test]
@@ -89,15 +89,15 @@ async fn warn_and_off_modes_admit_all_requests() {
     for mode in ["warn", "off"] {
         let dev = Dev::temporary(&["--authentication", mode]);
         let http = &mut dev.http().await;
-        let stranger = AccessKey::generate();
-        assert_eq!(list_tables(http, &stranger, None, now_s()).await.status, StatusCode::OK, "{mode}");
+        let unknown = AccessKey::generate();
+        assert_eq!(list_tables(http, &unknown, None, now_s()).await.status, StatusCode::OK, "{mode}");
         http.call("ListTables", serde_json::json!({})).await;
         dev.stop();
     }
 }
 
 #[test]
-fn what_is_wrong_with_users_and_key_files_is_reported() {
+fn user_and_key_file_errors_are_reported() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start(data);
@@ -117,16 +117,16 @@ fn what_is_wrong_with_users_and_key_files_is_reported() {
     ];
     for (arguments, expected) in cases {
         let output = dev.run(&[&["user"][..], arguments].concat());
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains(expected), "{arguments:?}: {said}");
+        let logged = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && logged.contains(expected), "{arguments:?}: {logged}");
     }
     dev.json_of(&["user", "rotate", "ann", "--replace", "--key-file", other_key, "--new-key-file"]);
     dev.stop();
     std::fs::remove_file(data.join("users.key")).unwrap();
     let other = Dev::try_start(data, &[]);
-    let said = match other {
-        Ok(dev) => dev.stop().said,
-        Err(exit) => exit.said,
+    let logged = match other {
+        Ok(dev) => dev.stop().logged,
+        Err(exit) => exit.logged,
     };
-    assert!(said.contains("encrypted with another key file"), "{said}");
+    assert!(logged.contains("encrypted with another key file"), "{logged}");
 }

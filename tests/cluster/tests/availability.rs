@@ -31,13 +31,13 @@ async fn until_counted(dev: &Dev, metric: &str, labels: &[&str], expected: u64) 
 }
 
 /// Successful and failed writes reported for the table.
-async fn told(dev: &Dev) -> (u64, u64) {
+async fn reported(dev: &Dev) -> (u64, u64) {
     let client = native::connect(&dev.client_file()).await;
     let (mut done, mut failed) = (0, 0);
     let today = now_s() / DAY_S;
     for day in [today - 1, today] {
-        let take = |told| {
-            if let AvailabilityRecord::Window(row) = told {
+        let take = |reported| {
+            if let AvailabilityRecord::Window(row) = reported {
                 let [_, writes] = row.tables.get(TABLE).copied().unwrap_or_default();
                 (done, failed) = (done + writes.done, failed + writes.failed);
             }
@@ -49,7 +49,7 @@ async fn told(dev: &Dev) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn routers_tell_what_became_of_requests_by_whose_fault_it_was() {
+async fn routers_report_request_outcomes_by_cause() {
     let directory = data_directory();
     let mut dev = start(directory.path());
     let client = native::connect(&dev.client_file()).await;
@@ -80,7 +80,7 @@ async fn routers_tell_what_became_of_requests_by_whose_fault_it_was() {
         until!(http.try_call("PutItem", &put("name")).await.is_ok_and(|answer| answer.status.is_success()));
         assert_eq!(dev.stop().status.code(), Some(0));
         dev = start(directory.path());
-        if told(&dev).await.0 > 0 {
+        if reported(&dev).await.0 > 0 {
             assert_eq!(dev.stop().status.code(), Some(0));
             return;
         }

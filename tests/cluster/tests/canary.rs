@@ -26,8 +26,8 @@ impl Canary {
         let mut command = Command::new(binary::evenkeel());
         command.args(["canary", "--attached", "--config"]).arg(file);
         let mut child = ChildGuard::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
-        let said = BufReader::new(child.stdout.take().expect("piped"));
-        let admin = said
+        let logged = BufReader::new(child.stdout.take().expect("piped"));
+        let admin = logged
             .lines()
             .map_while(Result::ok)
             .find_map(|line| Some(line.strip_prefix("admin: http://")?.strip_suffix("/metrics")?.to_owned()));
@@ -98,7 +98,7 @@ fn configure(dev: &Dev, watched: SocketAddr, webhook: SocketAddr) -> String {
 }
 
 #[tokio::test]
-async fn an_outage_is_noticed_and_known_afterwards() {
+async fn an_outage_is_detected_and_recorded() {
     let directory = data_directory();
     let dev = Dev::start_with(directory.path(), &["--processes", "--authentication", "enforce"]);
     let (watched, _) = serve("evenkeel_disk_full{node=\"9\"} 1\n");

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 fn items_are_put_found_and_deleted() {
     let dev = Dev::temporary(&[]);
     let keys = ["--partition-key", "ship", "--sort-key", "leg:N", "--tag", "team=sea"];
-    let made = dev.json_of(&[&["table", "create", "voyages"], &keys[..]].concat());
-    assert_eq!((&made["status"], &made["sort_key"]["type"]), (&json!("ACTIVE"), &json!("N")));
+    let created = dev.json_of(&[&["table", "create", "voyages"], &keys[..]].concat());
+    assert_eq!((&created["status"], &created["sort_key"]["type"]), (&json!("ACTIVE"), &json!("N")));
     for leg in -1..4 {
         let item = format!(r#"{{"ship":"Evenkeel","leg":{leg},"cargo":"tea"}}"#);
         assert_eq!(dev.text_of(&["put", "voyages", &item]), "created a new item\n");
@@ -46,9 +46,9 @@ fn items_are_put_found_and_deleted() {
     ];
     for (arguments, reason) in refused {
         let output = dev.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
+        let logged = String::from_utf8_lossy(&output.stderr);
         assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{arguments:?}: {output:?}");
-        assert!(said.contains(reason), "{arguments:?}: {said}");
+        assert!(logged.contains(reason), "{arguments:?}: {logged}");
     }
     assert_eq!(dev.text_of(&["table", "delete", "voyages"]), "table voyages is deleted\n");
     assert_eq!(dev.json_of(&["table", "list"]), json!([]));
@@ -56,7 +56,7 @@ fn items_are_put_found_and_deleted() {
 }
 
 #[test]
-fn what_is_exported_can_be_imported() {
+fn an_export_can_be_imported() {
     let directory = data_directory();
     let dev = Dev::start(&directory.path().join("data"));
     dev.text_of(&["table", "create", "from", "--partition-key", "id:N"]);
@@ -121,7 +121,7 @@ fn dev_throttles_a_table_only_if_configured_to() {
 }
 
 #[test]
-fn what_partition_commands_cannot_find_is_named() {
+fn partition_commands_name_missing_targets() {
     let dev = Dev::temporary(&[]);
     let cases: [(&[&str], &str); 2] = [
         (&["partition", "describe", "99"], "partition 99 does not exist"),
@@ -129,8 +129,8 @@ fn what_partition_commands_cannot_find_is_named() {
     ];
     for (arguments, expected) in cases {
         let output = dev.run(arguments);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.code() == Some(1) && said.contains(expected), "{arguments:?}: {said}");
+        let logged = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.code() == Some(1) && logged.contains(expected), "{arguments:?}: {logged}");
     }
     let described = dev.json_of(&["partition", "describe", "0"]);
     assert_eq!(

@@ -13,7 +13,7 @@ use toml::Value;
 struct Process {
     child: ChildGuard,
     file: PathBuf,
-    said: mpsc::Receiver<String>,
+    logged: mpsc::Receiver<String>,
 }
 
 impl Process {
@@ -21,12 +21,12 @@ impl Process {
     fn start(command: &str, file: &Path) -> Process {
         let mut child = ChildGuard::spawn(binary::command(&[command, "--config"]).arg(file));
         let errors = BufReader::new(child.stderr.take().expect("piped"));
-        let (say, said) = mpsc::channel();
+        let (say, logged) = mpsc::channel();
         // The receiver is gone when the test has ended.
         std::thread::spawn(move || errors.lines().map_while(Result::ok).try_for_each(|line| say.send(line)));
         let line = child.first_line();
         assert!(line.starts_with("ready"), "{}: {line:?}", file.display());
-        Process { child, file: file.to_owned(), said }
+        Process { child, file: file.to_owned(), logged }
     }
 
     /// Writes another file and sends SIGHUP; waits until the process says this.
@@ -35,7 +35,7 @@ impl Process {
         signal("HUP", self.child.id());
         let mut before = Vec::new();
         loop {
-            match self.said.recv_timeout(HANG_TIMEOUT) {
+            match self.logged.recv_timeout(HANG_TIMEOUT) {
                 Ok(line) if line.contains(wanted) => return,
                 Ok(line) => before.push(line),
                 Err(_) => panic!("it did not say {wanted:?}, but {before:?}"),
@@ -58,7 +58,7 @@ fn name_hosts(cluster: &Path, node: u32) -> PathBuf {
 }
 
 #[test]
-fn hosts_have_names_and_new_values_need_no_restart_or_are_said_to_need_one() {
+fn hostnames_resolve_and_reloads_apply_or_require_a_restart() {
     let directory = stopped_cluster();
     let nodes = [1, 2, 3].map(|node| Process::start("node", &name_hosts(directory.path(), node)));
 

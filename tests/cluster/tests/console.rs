@@ -20,7 +20,7 @@ impl Console {
     }
 
     /// Asks as a browser that wants to reach this host.
-    async fn ask(&self, method: Method, path: &str, host: &str) -> Answer {
+    async fn fetch(&self, method: Method, path: &str, host: &str) -> Answer {
         let mut http = Http::connect(&self.0).await.expect("the console takes connections");
         let request = Request::builder().method(method).uri(path).header("host", host).body(Full::default());
         http.request(request.expect("a well-formed request")).await.expect("an answer")
@@ -40,7 +40,7 @@ impl Console {
     }
 
     async fn get(&self, path: &str) -> Value {
-        let answer = self.ask(Method::GET, path, "localhost").await;
+        let answer = self.fetch(Method::GET, path, "localhost").await;
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
         answer.json()
     }
@@ -84,14 +84,14 @@ async fn each_panel_has_its_data_and_only_browsers_of_this_machine_get_them() {
     let places = ["router", "network", "node", "disks"];
     assert_eq!(slowest[0]["took_ns"], places.map(spent).iter().sum::<u64>(), "{trace}");
 
-    let elsewhere = console.ask(Method::GET, "/data/cluster", "evil.example").await;
-    let changing = console.ask(Method::POST, "/data/cluster", "localhost").await;
-    let nothing = console.ask(Method::GET, "/data/nothing", "localhost").await;
+    let elsewhere = console.fetch(Method::GET, "/data/cluster", "evil.example").await;
+    let changing = console.fetch(Method::POST, "/data/cluster", "localhost").await;
+    let nothing = console.fetch(Method::GET, "/data/nothing", "localhost").await;
     assert_eq!(
         [elsewhere.status, changing.status, nothing.status].map(|status| status.as_u16()),
         [403, 405, 404]
     );
-    let page = console.ask(Method::GET, "/", "127.0.0.1").await;
+    let page = console.fetch(Method::GET, "/", "127.0.0.1").await;
     assert!(page.status == 200 && page.header("content-security-policy").starts_with("default-src 'none'"));
     client.close().await;
     dev.stop();
@@ -102,7 +102,7 @@ async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
     let dev = Dev::temporary(&["--console-port", "0"]);
     let console = Console::of(&dev).await;
     let path = "/data/availability?hours=1";
-    let answer = console.ask(Method::GET, path, "localhost").await;
+    let answer = console.fetch(Method::GET, path, "localhost").await;
     assert!(answer.status == 502 && answer.text().contains("run `evenkeel canary`"), "{}", answer.text());
     console.get("/data/cluster").await;
 
@@ -116,7 +116,7 @@ async fn only_the_availability_panel_lacks_data_until_it_is_recorded() {
     client.tell_ended(&windows, &teller, now_s).await.expect("the cluster takes it");
     // A failure is kept for a moment, too.
     let told =
-        until!(answer = console.ask(Method::GET, path, "localhost").await, answer.status == 200).json();
+        until!(answer = console.fetch(Method::GET, path, "localhost").await, answer.status == 200).json();
     assert_eq!(told["windows"][0]["applications"]["reads"], json!([7]), "{told}");
     client.close().await;
     dev.stop();
@@ -147,7 +147,7 @@ async fn the_live_view_shows_the_writes_of_routers_and_of_native_clients() {
         wait.pause(&(live, tables)).await;
     }
     for path in ["/data/live", "/data/live?minutes=0", "/data/live?minutes=16"] {
-        assert_eq!(console.ask(Method::GET, path, "localhost").await.status, 400, "{path}");
+        assert_eq!(console.fetch(Method::GET, path, "localhost").await.status, 400, "{path}");
     }
     client.close().await;
     dev.stop();

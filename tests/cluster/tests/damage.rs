@@ -1,6 +1,6 @@
 //! Corrupts all leaves of a running node: no request fails, and its replicas are rebuilt.
 
-use evenkeel_cluster_tests::bit_rot::rot_leaves;
+use evenkeel_cluster_tests::bit_rot::corrupt_leaves;
 use evenkeel_cluster_tests::{Dev, Http, data_directory, until};
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ async fn read_all(http: &mut Http) {
 }
 
 #[tokio::test]
-async fn a_node_whose_leaves_all_rot_fails_no_request_and_is_whole_again() {
+async fn corrupt_leaves_fail_no_request_and_are_repaired() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start(data);
@@ -43,7 +43,7 @@ async fn a_node_whose_leaves_all_rot_fails_no_request_and_is_whole_again() {
     assert!(dev.stop().status.success());
     for node in 1..=3 {
         let dev = Dev::start(data);
-        let leaves = rot_leaves(&data.join(format!("node-{node}/data"))).expect("the files are there");
+        let leaves = corrupt_leaves(&data.join(format!("node-{node}/data"))).expect("the files are there");
         assert!(leaves.len() > 50, "{} leaves", leaves.len());
         let mut http = dev.http().await;
         read_all(&mut http).await;

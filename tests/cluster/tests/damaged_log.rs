@@ -1,7 +1,7 @@
 //! WAL corruption: the node starts and repairs itself from other replicas. Unreplicated data is unavailable until an
 //! operator accepts the loss.
 
-use evenkeel_cluster_tests::bit_rot::frames::rot_frames;
+use evenkeel_cluster_tests::bit_rot::frames::corrupt_frames;
 use evenkeel_cluster_tests::{Dev, Http, block_until, data_directory};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -14,13 +14,13 @@ const ITEMS: usize = 40;
 const LOST: usize = 17;
 
 /// A string unique to one record.
-fn word(table: &str, number: usize) -> String {
+fn marker(table: &str, number: usize) -> String {
     format!("<{} {number:06}>", &table[..1])
 }
 
 async fn put(http: &mut Http, table: &str, numbers: impl IntoIterator<Item = usize>) {
     for number in numbers {
-        let item = json!({ "k": { "S": format!("key {number}") }, "v": { "S": word(table, number) } });
+        let item = json!({ "k": { "S": format!("key {number}") }, "v": { "S": marker(table, number) } });
         http.call("PutItem", json!({ "TableName": table, "Item": item })).await;
     }
 }
@@ -33,19 +33,21 @@ async fn found(http: &mut Http, table: &str) -> BTreeSet<usize> {
 }
 
 /// Changes a byte of every frame of a node's log that these words stand in.
-fn damage(data: &Path, node: u32, word: &str) {
+fn damage(data: &Path, node: u32, marker: &str) {
     let wal = data.join(format!("node-{node}/data/shard-0000/wal"));
     let mut changed = 0;
     for entry in std::fs::read_dir(&wal).expect("the node has a log") {
         let path: PathBuf = entry.expect("it can be listed").path();
         let bytes = std::fs::read(&path).expect("it can be read");
         let file = std::fs::File::options().write(true).open(&path).expect("it can be written");
-        for (at, _) in bytes.windows(word.len()).enumerate().filter(|(_, found)| *found == word.as_bytes()) {
+        for (at, _) in
+            bytes.windows(marker.len()).enumerate().filter(|(_, found)| *found == marker.as_bytes())
+        {
             file.write_all_at(&[bytes[at] ^ 0x10], at as u64).expect("it can be written");
             changed += 1;
         }
     }
-    assert!(changed > 0, "{word} is not in the log of node {node}");
+    assert!(changed > 0, "{marker} is not in the log of node {node}");
 }
 
 fn partitions(dev: &Dev) -> Vec<Value> {
@@ -54,7 +56,7 @@ fn partitions(dev: &Dev) -> Vec<Value> {
 
 /// Waits until every partition has three members that have applied the same; returns for each partition the numbers of
 /// its members.
-fn until_whole(dev: &Dev) -> Vec<Vec<u64>> {
+fn until_synced(dev: &Dev) -> Vec<Vec<u64>> {
     let whole = |partition: &Value| -> Option<Vec<u64>> {
         let replicas = partition["replicas"].as_array()?;
         let level = replicas.iter().filter(|replica| replica["lag"] == 0);
@@ -66,7 +68,7 @@ fn until_whole(dev: &Dev) -> Vec<Vec<u64>> {
 }
 
 #[tokio::test]
-async fn partitions_that_a_node_has_lost_records_of_are_copied_again() {
+async fn replicas_with_lost_records_are_rebuilt() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start(data);
@@ -75,10 +77,10 @@ async fn partitions_that_a_node_has_lost_records_of_are_copied_again() {
         http.create_table(table, &[("k", "S")]).await;
         put(&mut http, table, 0..ITEMS).await;
     }
-    assert!(until_whole(&dev).iter().all(|members| members == &[1, 2, 3]));
+    assert!(until_synced(&dev).iter().all(|members| members == &[1, 2, 3]));
     dev.kill();
     // One record of a table, and one of the catalogue, which has the names of tables.
-    damage(data, 2, &word("first", LOST));
+    damage(data, 2, &marker("first", LOST));
     damage(data, 2, "second");
 
     let dev = Dev::start(data);
@@ -86,49 +88,49 @@ async fn partitions_that_a_node_has_lost_records_of_are_copied_again() {
     for table in ["first", "second"] {
         assert_eq!(found(&mut http, table).await, (0..ITEMS).collect(), "{table}");
     }
-    let members = until_whole(&dev);
+    let members = until_synced(&dev);
     assert!(members[0].iter().any(|&member| member > 3), "the catalogue has a fresh member: {members:?}");
     put(&mut http, "first", ITEMS..2 * ITEMS).await;
     http.create_table("third", &[("k", "S")]).await;
-    let said = dev.stop().said;
-    assert!(said.contains("disk corruption"), "{said}");
+    let logged = dev.stop().logged;
+    assert!(logged.contains("disk corruption"), "{logged}");
 
     // The same log is read again, and nothing more is lost.
     let dev = Dev::start(data);
     assert_eq!(found(&mut dev.http().await, "first").await, (0..2 * ITEMS).collect());
-    until_whole(&dev);
+    until_synced(&dev);
     assert_eq!(dev.stop().status.code(), Some(0));
 }
 
 #[tokio::test]
-async fn a_node_goes_on_while_its_log_goes_bad_and_tells_of_every_lost_frame_at_its_next_start() {
+async fn a_node_survives_wal_corruption_and_reports_lost_frames_on_restart() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start(data);
     let mut http = dev.http().await;
     http.create_table("first", &[("k", "S")]).await;
     put(&mut http, "first", 0..ITEMS).await;
-    let rot = || rot_frames(&data.join("node-2/data")).expect("the node has a log");
+    let rot = || corrupt_frames(&data.join("node-2/data")).expect("the node has a log");
     let mut lost = rot();
     assert!(!lost.is_empty());
     put(&mut http, "first", ITEMS..2 * ITEMS).await;
     lost.extend(rot());
-    let before = dev.kill().said;
+    let before = dev.kill().logged;
     lost.retain(|frame| frame.is_needed().expect("the log can be read"));
     assert!(!lost.is_empty());
 
     let dev = Dev::start(data);
     assert_eq!(found(&mut dev.http().await, "first").await, (0..2 * ITEMS).collect());
-    let members = until_whole(&dev);
+    let members = until_synced(&dev);
     assert!(members.iter().flatten().any(|&member| member > 3), "nothing was copied again: {members:?}");
-    let said = dev.stop().said;
+    let logged = dev.stop().logged;
     for frame in lost {
-        assert!(frame.is_told(&said) && !frame.is_told(&before), "{frame:?}: {said}");
+        assert!(frame.is_reported(&logged) && !frame.is_reported(&before), "{frame:?}: {logged}");
     }
 }
 
 #[tokio::test]
-async fn the_only_copy_is_refused_until_its_loss_is_accepted() {
+async fn a_sole_replica_is_rejected_until_its_loss_is_accepted() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--nodes", "1"]);
@@ -143,7 +145,7 @@ async fn the_only_copy_is_refused_until_its_loss_is_accepted() {
     let number = listed.iter().find(|partition| partition["table"] == "damaged").expect("it is there");
     let number = number["partition"].to_string();
     dev.kill();
-    damage(data, 1, &word("damaged", LOST));
+    damage(data, 1, &marker("damaged", LOST));
 
     let dev = Dev::start(data);
     let mut http = dev.http().await;
@@ -151,10 +153,11 @@ async fn the_only_copy_is_refused_until_its_loss_is_accepted() {
     let answer = http.try_call("Scan", &json!({ "TableName": "damaged" })).await.expect("an answer");
     assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR, "{}", answer.text());
     let what_to_do = format!("`evenkeel partition recover {number} --accept-loss`");
-    let said = dev.said();
-    let named =
-        said.lines().find(|line| line.contains(&format!("the only replica of partition {number} has lost")));
-    assert!(named.is_some_and(|line| line.contains(&what_to_do)), "{said}");
+    let logged = dev.logged();
+    let named = logged
+        .lines()
+        .find(|line| line.contains(&format!("the only replica of partition {number} has lost")));
+    assert!(named.is_some_and(|line| line.contains(&what_to_do)), "{logged}");
 
     let unsaid = dev.run(&["partition", "recover", &number]);
     assert_eq!(unsaid.status.code(), Some(2), "{unsaid:?}");
@@ -170,7 +173,7 @@ async fn the_only_copy_is_refused_until_its_loss_is_accepted() {
     let dev = Dev::start(data);
     assert_eq!(found(&mut dev.http().await, "damaged").await, (0..ITEMS).collect());
     let exit = dev.stop();
-    assert!(!exit.said.contains("the only replica"), "{}", exit.said);
+    assert!(!exit.logged.contains("the only replica"), "{}", exit.logged);
 }
 
 #[tokio::test]
@@ -189,12 +192,15 @@ async fn dev_starts_with_the_nodes_that_can_start_and_names_the_other() {
     for arguments in ways {
         let dev = Dev::start_with(data, arguments);
         assert_eq!(found(&mut dev.http().await, "first").await, (0..ITEMS).collect());
-        let said = dev.stop().said;
-        assert!(said.contains("store.toml") && said.contains("the other nodes run without it"), "{said}");
+        let logged = dev.stop().logged;
+        assert!(
+            logged.contains("store.toml") && logged.contains("the other nodes run without it"),
+            "{logged}"
+        );
     }
     std::fs::write(&store, right).expect("it can be written");
     let dev = Dev::start(data);
-    until_whole(&dev);
+    until_synced(&dev);
     // The catalogue needs two of three replicas.
     dev.stop();
     for node in [2, 3] {
@@ -202,5 +208,5 @@ async fn dev_starts_with_the_nodes_that_can_start_and_names_the_other() {
             .expect("it can be written");
     }
     let exit = Dev::try_start(data, &[]).err().expect("no replica could lead the catalogue");
-    assert!(exit.status.code() == Some(1) && exit.said.contains("store.toml"), "{exit:?}");
+    assert!(exit.status.code() == Some(1) && exit.logged.contains("store.toml"), "{exit:?}");
 }

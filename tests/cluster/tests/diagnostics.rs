@@ -95,7 +95,7 @@ async fn the_check_and_the_bundle_follow_an_outage_and_leak_nothing() {
     .await;
     cluster.stop(0).await;
     let admin = format!("http://{}", cluster.add_admin_port(0));
-    cluster.start_again(0, program).await;
+    cluster.respawn(0, program).await;
     until!(check_gives(data, 0, "[]").await);
     let secrets = plant_secrets(data).await;
     plant_items(&cluster, data).await;

@@ -14,7 +14,7 @@ const NODE: usize = 2;
 async fn until_healthy(cluster: &Cluster) {
     let data = cluster.data.display().to_string();
     until!(check = binary::run(&["status", "--check", "--cluster", &data]).await, check.status.success());
-    cluster.until_whole().await;
+    cluster.until_synced().await;
 }
 
 /// The partition and member ids on each shard of node 3.
@@ -43,8 +43,8 @@ async fn a_node_grows_and_survives_the_loss_of_its_first_drive() {
     let is_rejected = async |reason: &str| {
         for command in ["node", "doctor"] {
             let output = binary::run(&[command, "--config", &file.display().to_string()]).await;
-            let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            assert!(output.status.code() == Some(1) && said.contains(reason), "{command}: {said}");
+            let logged = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            assert!(output.status.code() == Some(1) && logged.contains(reason), "{command}: {logged}");
         }
     };
     cluster.http().await.create_table(TABLE, &[("client", "S")]).await;
@@ -55,7 +55,7 @@ async fn a_node_grows_and_survives_the_loss_of_its_first_drive() {
     cluster.stop(NODE).await;
     set_drives(&["data", "second"]);
     change_file(&file, |config| config["cluster"]["nodes"][NODE]["shards"] = 2.into());
-    cluster.start_again(NODE, program).await;
+    cluster.respawn(NODE, program).await;
     until_healthy(&cluster).await;
     let mut http = cluster.http().await;
     http.create_table("later", &[("k", "N")]).await;
@@ -67,7 +67,7 @@ async fn a_node_grows_and_survives_the_loss_of_its_first_drive() {
     fs::rename(file.with_file_name("data"), file.with_file_name("failed")).expect("it is ours");
     is_rejected("If the drive is not mounted, mount it").await;
     set_drives(&["second"]);
-    cluster.start_again(NODE, program).await;
+    cluster.respawn(NODE, program).await;
     let [rebuilt, kept] = members(&cluster).await;
     assert!(rebuilt.len() == first.len() && rebuilt.is_disjoint(&first), "{first:?} became {rebuilt:?}");
     assert_eq!(kept, second);

@@ -42,8 +42,8 @@ fn leaks(directory: &Path) -> Vec<PathBuf> {
 
 async fn fails(arguments: &[&str], reason: &str) {
     let output = binary::run(arguments).await;
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains(reason), "{arguments:?}: {output:?}");
+    let logged = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && logged.contains(reason), "{arguments:?}: {output:?}");
 }
 
 /// Writes small and large items, and returns the ARN of their backup.
@@ -248,10 +248,10 @@ async fn another_root_key_cannot_join_and_a_lost_one_fails_the_health_check() {
     fs::write(&other, [fs::read(&root).unwrap(), fs::read(&other).unwrap()].concat()).unwrap();
     let _node = start_node(config);
     let reasons = || String::from_utf8_lossy(&dev.run(&["status", "--check"]).stderr).into_owned();
-    until!(said = reasons(), said.contains("several root keys"));
+    until!(logged = reasons(), logged.contains("several root keys"));
     dev.text_of(&["encryption", "rotate-root-key"]);
     assert!(!reasons().contains("root key"));
 
     fs::remove_file(&root).unwrap();
-    until!(said = reasons(), said.contains("a restart would fail: cannot read the root key file"));
+    until!(logged = reasons(), logged.contains("a restart would fail: cannot read the root key file"));
 }

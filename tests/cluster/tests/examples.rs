@@ -8,7 +8,7 @@ const QUICKSTART: &str = include_str!("../../../router/client/examples/quickstar
 const PAGES: [&str; 2] = [include_str!("../../../README.md"), include_str!("../../../docs/client.md")];
 
 #[test]
-fn the_examples_do_what_they_say() {
+fn the_examples_run_as_documented() {
     let examples = [
         ("quickstart", "Berth { port: \"Hull\", number: 1, ship: \"Aurora\" }\n"),
         (

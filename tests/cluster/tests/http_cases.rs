@@ -26,7 +26,7 @@ use std::path::Path;
 const SHOWN: usize = 3000;
 
 #[tokio::test]
-async fn every_case_is_answered_as_it_says() {
+async fn every_case_gets_its_expected_response() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let http = &mut dev.http().await;
@@ -43,7 +43,7 @@ async fn every_case_is_answered_as_it_says() {
             .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
         for (index, step) in steps.iter().enumerate() {
             count += 1;
-            if let Err(what) = carry_out(http, step).await {
+            if let Err(what) = run_step(http, step).await {
                 let name = file.file_name().unwrap_or_default().to_string_lossy();
                 let shown: String = step.to_string().chars().take(SHOWN).collect();
                 wrong.push(format!("{name}, step {}: {what}\n  {shown}", index + 1));
@@ -73,11 +73,11 @@ fn repeated(text: &str) -> String {
 }
 
 /// Runs a step. The error describes the actual response. A step with `soon` is retried, and panics on a timeout.
-pub async fn carry_out(http: &mut Http, step: &Value) -> Result<(), String> {
-    until!(tried = (carry_out_once(http, step).await, step), tried.0.is_ok() || step["soon"] != true).0
+pub async fn run_step(http: &mut Http, step: &Value) -> Result<(), String> {
+    until!(tried = (run_step_once(http, step).await, step), tried.0.is_ok() || step["soon"] != true).0
 }
 
-async fn carry_out_once(http: &mut Http, step: &Value) -> Result<(), String> {
+async fn run_step_once(http: &mut Http, step: &Value) -> Result<(), String> {
     if let Some(table) = step["create"].as_str() {
         let keys: Vec<(String, String)> =
             serde_json::from_value(step["keys"].clone()).map_err(|error| error.to_string())?;

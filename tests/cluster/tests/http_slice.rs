@@ -55,7 +55,7 @@ async fn a_table_is_created_described_listed_deleted_and_created_again() {
 }
 
 #[tokio::test]
-async fn items_of_every_type_come_back_and_are_there_after_a_restart() {
+async fn items_of_every_type_round_trip_and_survive_a_restart() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     println!("ready after {:?} on fresh data", dev.ready_after());
@@ -75,7 +75,7 @@ async fn items_of_every_type_come_back_and_are_there_after_a_restart() {
     assert_eq!(http.call("DeleteItem", old).await, json!({}), "deleting what is not there succeeds");
 
     let exit = dev.stop();
-    assert_eq!(exit.status.code(), Some(0), "SIGTERM: {}", exit.said);
+    assert_eq!(exit.status.code(), Some(0), "SIGTERM: {}", exit.logged);
     let dev = Dev::start(directory.path());
     println!("ready after {:?} on stopped data", dev.ready_after());
     let http = &mut dev.http().await;
@@ -87,7 +87,7 @@ async fn items_of_every_type_come_back_and_are_there_after_a_restart() {
     assert_eq!(http.get("types", key("gone", "1")).await, Value::Null);
     assert_eq!(http.count("types").await, items.len() as u64);
     let exit = dev.signal("INT");
-    assert_eq!(exit.status.code(), Some(0), "SIGINT: {}", exit.said);
+    assert_eq!(exit.status.code(), Some(0), "SIGINT: {}", exit.logged);
 }
 
 #[tokio::test]
@@ -320,9 +320,9 @@ async fn a_second_process_on_the_same_data_is_refused_and_the_first_goes_on() {
     assert_eq!(before, files.each_ref().map(|file| std::fs::read(file).unwrap()), "files of the first");
     assert!(exit.status.code().is_some_and(|code| code != 0 && code != 101), "{exit:?}");
     assert!(
-        exit.said.contains(&directory.path().display().to_string()),
+        exit.logged.contains(&directory.path().display().to_string()),
         "names the directory: {}",
-        exit.said
+        exit.logged
     );
     http.put("guarded", &key("p", "s")).await;
     assert_eq!(http.get("guarded", key("p", "s")).await, key("p", "s"));
@@ -417,7 +417,7 @@ async fn a_request_outside_the_api_is_rejected() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_may_ask_and_read() {
+async fn cross_origin_requests_are_allowed() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let request = |method: &str| {

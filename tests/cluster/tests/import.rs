@@ -131,21 +131,21 @@ async fn bad_lines_are_named_one_by_one_and_the_others_are_written() {
     }
     let file = write(directory.path(), "mixed.json", input.as_bytes());
     let output = import(&dev, "mixed", &[&CREATE[..], &[&file]].concat(), b"");
-    let said = String::from_utf8_lossy(&output.stderr);
+    let logged = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     for (n, (_, reason)) in bad.iter().enumerate() {
         let place = format!("{file}:{}: ", 3 * n + 2);
-        let told = said.lines().find(|line| line.starts_with(&place));
-        assert!(told.is_some_and(|line| line.contains(reason)), "{place}{reason} in {said}");
+        let reported = logged.lines().find(|line| line.starts_with(&place));
+        assert!(reported.is_some_and(|line| line.contains(reason)), "{place}{reason} in {logged}");
     }
-    assert!(said.contains("7 bad lines"), "{said}");
+    assert!(logged.contains("7 bad lines"), "{logged}");
     let found: Vec<_> = scan(http, "mixed").await.into_keys().collect();
     let expected: Vec<_> = (0..bad.len()).map(|n| ("good".to_owned(), n.to_string())).collect();
     assert_eq!(found, expected);
 }
 
 #[tokio::test]
-async fn of_lines_with_one_key_the_last_one_stays() {
+async fn the_last_line_with_a_key_wins() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     let mut input = String::new();
@@ -164,7 +164,7 @@ async fn of_lines_with_one_key_the_last_one_stays() {
 }
 
 #[tokio::test]
-async fn what_cannot_work_is_said_before_anything_is_written() {
+async fn invalid_imports_fail_before_any_write() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("other", &[("id", "N")]).await;
@@ -182,9 +182,9 @@ async fn what_cannot_work_is_said_before_anything_is_written() {
     ];
     for (table, arguments, code, reason) in cases {
         let output = import(&dev, table, arguments, line);
-        let said = String::from_utf8_lossy(&output.stderr);
+        let logged = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
-        assert!(said.contains(reason), "{reason} in {said}");
+        assert!(logged.contains(reason), "{reason} in {logged}");
     }
     assert_eq!(http.count("other").await, 0);
     let exit = dev.stop();

@@ -65,9 +65,9 @@ async fn the_command_and_the_api_choose_and_check_files_alike() {
         http.create_table(&by_command, &[("p", "S")]).await;
         let output = import(&dev, &by_command, &[&bucket.join(&by_command).to_string_lossy()], b"");
         let (Ok(part) | Err(part)) = outcome;
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.success(), outcome.is_ok(), "{files:?}: {said}");
-        assert!(said.contains(part) && said.is_empty() == part.is_empty(), "{files:?}: {said}");
+        let logged = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), outcome.is_ok(), "{files:?}: {logged}");
+        assert!(logged.contains(part) && logged.is_empty() == part.is_empty(), "{files:?}: {logged}");
 
         let format = if files[0].0.ends_with(".csv") { "CSV" } else { "DYNAMODB_JSON" };
         let done =

@@ -1,6 +1,6 @@
 //! `evenkeel import` and ImportTable of the files that people have: what programs, spreadsheets and DynamoDB write.
 
-use crate::archive::ask_until;
+use crate::archive::poll_until;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::import::{CREATE, assert_imported, import};
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
@@ -69,7 +69,7 @@ async fn scan(http: &mut Http, table: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn files_that_people_have_are_read_as_they_are() {
+async fn common_file_formats_are_read_directly() {
     let directory = data_directory();
     let dev = Dev::start(&directory.path().join("data"));
     let http = &mut dev.http().await;
@@ -172,15 +172,15 @@ async fn of_many_bad_lines_ten_are_shown_all_are_counted_and_a_file_lists_them()
     let arguments = [&CREATE[..], &[&file]].concat();
     let output = import(&dev, "bad", &arguments, b"");
     assert_eq!(output.status.code(), Some(1));
-    let said = String::from_utf8(output.stderr).expect("text");
-    let told: Vec<&str> = said.lines().collect();
-    assert_eq!(told.len(), 12, "{said}");
-    for (at, line) in told[..10].iter().enumerate() {
+    let logged = String::from_utf8(output.stderr).expect("text");
+    let reported: Vec<&str> = logged.lines().collect();
+    assert_eq!(reported.len(), 12, "{logged}");
+    for (at, line) in reported[..10].iter().enumerate() {
         let place = format!(r"clear \u001b[2J.jsonl:{}: ", 2 * at + 2);
         assert!(line.contains(&place), "control characters are no commands to a terminal: {line:?}");
     }
-    assert!(told[10].contains("--bad-lines FILE"), "{said}");
-    assert!(told[11].starts_with("evenkeel: 50 bad lines were not imported, 50 items were"), "{said}");
+    assert!(reported[10].contains("--bad-lines FILE"), "{logged}");
+    assert!(reported[11].starts_with("evenkeel: 50 bad lines were not imported, 50 items were"), "{logged}");
     import(&dev, "bad", &[&["--bad-lines", &list], &arguments[..]].concat(), b"");
     assert_eq!(std::fs::read_to_string(&list).expect("it was written").lines().count(), 50);
     assert_eq!(http.count("bad").await, 50);
@@ -198,9 +198,10 @@ async fn a_file_of_another_kind_is_named_and_the_others_are_read() {
     write(&files, "2-sheet.xlsx", b"PK\x03\x04\x14\0\x06\0");
     write(&files, "3-items.jsonl", lines(plain).as_bytes());
     let output = import(&dev, "others", &[&CREATE[..], &[&files.display().to_string()]].concat(), b"");
-    let said = String::from_utf8_lossy(&output.stderr);
-    let told = ["1-notes.txt:1: neither JSON nor CSV", "2-sheet.xlsx:1: this is a zip archive or a workbook"];
-    assert!(told.iter().all(|told| said.contains(told)), "{said}");
+    let logged = String::from_utf8_lossy(&output.stderr);
+    let reported =
+        ["1-notes.txt:1: neither JSON nor CSV", "2-sheet.xlsx:1: this is a zip archive or a workbook"];
+    assert!(reported.iter().all(|reported| logged.contains(reported)), "{logged}");
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(dev.http().await.count("others").await, COUNT as u64);
 }
@@ -213,7 +214,7 @@ pub async fn import_table(http: &mut Http, table: Value, format: &str, prefix: &
     let begun = http.call("ImportTable", request).await;
     let job = json!({ "ImportArn": begun["ImportTableDescription"]["ImportArn"] });
     let is_over = |answer: &Value| answer["ImportTableDescription"]["ImportStatus"] != "IN_PROGRESS";
-    ask_until(http, "DescribeImport", &job, is_over).await["ImportTableDescription"].take()
+    poll_until(http, "DescribeImport", &job, is_over).await["ImportTableDescription"].take()
 }
 
 #[tokio::test]

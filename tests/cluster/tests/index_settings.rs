@@ -1,6 +1,6 @@
 //! Capacity settings and statistics of indexes, through creation, updates and restores.
 
-use crate::archive::ask_until;
+use crate::archive::poll_until;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::{Dev, Http};
 use serde_json::{Value, json};
@@ -37,7 +37,7 @@ fn sparse() -> Value {
 
 async fn describe(http: &mut Http, table: &str) -> Value {
     let is_active = |response: &Value| response["Table"]["TableStatus"] == "ACTIVE";
-    ask_until(http, "DescribeTable", &json!({ "TableName": table }), is_active).await["Table"].take()
+    poll_until(http, "DescribeTable", &json!({ "TableName": table }), is_active).await["Table"].take()
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ fn as_json(output: &Output) -> Value {
 }
 
 /// An item's repeating filler, unique at any alignment.
-fn word(number: usize) -> String {
+fn marker(number: usize) -> String {
     format!("<{number:06}>")
 }
 
@@ -37,13 +37,13 @@ async fn killed_cluster(data: &Path) {
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
     for number in 0..ITEMS {
-        let body = word(number).repeat(ITEM_BYTES / 8);
+        let body = marker(number).repeat(ITEM_BYTES / 8);
         let item = json!({ "k": { "S": format!("key {number}") }, "body": { "S": body } });
         http.call("PutItem", json!({ "TableName": TABLE, "Item": item })).await;
     }
     let running = inspect(data, &[]);
-    let said = String::from_utf8_lossy(&running.stderr).into_owned();
-    assert!(running.status.code() == Some(1) && said.contains("in use by a running node"), "{said}");
+    let logged = String::from_utf8_lossy(&running.stderr).into_owned();
+    assert!(running.status.code() == Some(1) && logged.contains("in use by a running node"), "{logged}");
     dev.kill();
 }
 
@@ -75,7 +75,7 @@ impl Drop for Flipped {
 }
 
 #[tokio::test]
-async fn a_byte_that_is_wrong_is_found_wherever_it_matters() {
+async fn a_corrupt_byte_in_live_data_is_detected() {
     let directory = data_directory();
     let data = directory.path();
     killed_cluster(data).await;
@@ -124,7 +124,7 @@ async fn a_byte_that_is_wrong_is_found_wherever_it_matters() {
 async fn a_running_node_finds_it(data: &Path, pages: &Path) {
     // The first items were flushed long ago. Their old pages are free and not scrubbed.
     let broken = 17;
-    let blocks = blocks_with(pages, &word(broken));
+    let blocks = blocks_with(pages, &marker(broken));
     assert!(!blocks.is_empty(), "item {broken} is in no page");
     let flipped: Vec<Flipped> =
         blocks.iter().map(|&offset| Flipped::new(pages.to_owned(), offset + 99)).collect();
@@ -149,40 +149,44 @@ async fn a_running_node_finds_it(data: &Path, pages: &Path) {
 }
 
 /// The offsets of the compressed leaves that hold an item's filler.
-fn blocks_with(pages: &Path, word: &str) -> Vec<u64> {
+fn blocks_with(pages: &Path, marker: &str) -> Vec<u64> {
     let bytes = std::fs::read(pages).expect("it is there");
     let blocks = bytes.chunks_exact(BLOCK_BYTES).enumerate();
     let found =
-        blocks.filter(|(_, block)| block[..512].windows(word.len()).any(|part| part == word.as_bytes()));
+        blocks.filter(|(_, block)| block[..512].windows(marker.len()).any(|part| part == marker.as_bytes()));
     found.map(|(number, _)| (number * BLOCK_BYTES) as u64).collect()
 }
 
 /// The number of shards that have completed a scrub since startup.
-async fn shards_looked_through(dev: &Dev) -> usize {
+async fn scrubbed_shards(dev: &Dev) -> usize {
     let text = dev.admin("/metrics").await.text();
     let rounds = text.lines().filter(|line| line.starts_with("evenkeel_scrub_rounds_total{"));
     rounds.filter(|line| !line.ends_with(" 0")).count()
 }
 
 #[tokio::test]
-async fn a_first_start_tells_of_no_damage() {
+async fn a_first_start_reports_no_damage() {
     let directory = data_directory();
     // Only one shard of each node founds the catalogue; the others write nothing of their own.
     let dev = Dev::start_with(directory.path(), &["--cores-per-node", "2"]);
-    until!(shards = shards_looked_through(&dev).await, shards == 6);
+    until!(shards = scrubbed_shards(&dev).await, shards == 6);
     let exit = dev.stop();
-    assert!(!["damage", "corrupt", "ERROR"].iter().any(|word| exit.said.contains(word)), "{}", exit.said);
+    assert!(
+        !["damage", "corrupt", "ERROR"].iter().any(|marker| exit.logged.contains(marker)),
+        "{}",
+        exit.logged
+    );
 }
 
 #[test]
-fn what_is_no_data_of_a_node_is_refused() {
+fn a_directory_without_node_data_is_rejected() {
     let directory = data_directory();
     for (data, expected) in [
         (directory.path().to_owned(), "holds no node data"),
         (directory.path().join("nowhere"), "No such file or directory"),
     ] {
         let output = inspect(&data, &["--verify"]);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && said.contains(expected), "{said}");
+        let logged = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && logged.contains(expected), "{logged}");
     }
 }

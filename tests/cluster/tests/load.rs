@@ -19,13 +19,13 @@ fn start(dev: &Dev, target: &str, items: &str, json: &Path, arguments: &[&str]) 
 
 /// Waits until it has said this on standard error; returns what follows.
 fn wait_for(bench: &mut Child, text: &str) -> BufReader<ChildStderr> {
-    let mut said = BufReader::new(bench.stderr.take().expect("piped"));
+    let mut logged = BufReader::new(bench.stderr.take().expect("piped"));
     let mut line = String::new();
     while !line.contains(text) {
         line.clear();
-        assert!(said.read_line(&mut line).expect("text") > 0, "it ended before it said {text:?}");
+        assert!(logged.read_line(&mut line).expect("text") > 0, "it ended before it said {text:?}");
     }
-    said
+    logged
 }
 
 fn read(json: &Path) -> Value {
@@ -61,7 +61,7 @@ fn a_cluster_answers_every_operation_by_quic_and_over_http() {
 }
 
 #[test]
-fn a_cluster_that_dies_meanwhile_is_errors_and_not_a_hang() {
+fn a_cluster_crash_causes_errors_and_no_hang() {
     let directory = data_directory();
     for by_quic in [true, false] {
         let dev = Dev::start(&directory.path().join(if by_quic { "quic" } else { "http" }));
@@ -70,9 +70,9 @@ fn a_cluster_that_dies_meanwhile_is_errors_and_not_a_hang() {
         let load = ["--workload", "get=1,put=1", "--rate", "100", "--duration", "4s", "--timeout", "500ms"];
         let mut bench = start(&dev, &target, FEW, &json, &load);
         // One progress line per second.
-        let said = wait_for(&mut bench, "/s, p50");
+        let logged = wait_for(&mut bench, "/s, p50");
         dev.kill();
-        let rest = std::io::read_to_string(said).expect("text");
+        let rest = std::io::read_to_string(logged).expect("text");
         let output = bench.wait_with_output().expect("it is our child");
         assert!(output.status.success(), "{target}: {rest} {output:?}");
         let results = read(&json);
@@ -88,9 +88,9 @@ fn a_run_that_is_ended_while_items_are_put_is_reported_too() {
     let json = directory.path().join("run.json");
     // Too many items to finish.
     let mut bench = start(&dev, "quic://", "1000000000", &json, &[]);
-    let said = wait_for(&mut bench, " items into ");
+    let logged = wait_for(&mut bench, " items into ");
     signal("INT", bench.id());
-    let rest = std::io::read_to_string(said).expect("text");
+    let rest = std::io::read_to_string(logged).expect("text");
     let output = bench.wait_with_output().expect("it is our child");
     assert!(output.status.success() && rest.contains("ended early, with "), "{rest} {output:?}");
     let results = read(&json);
@@ -121,7 +121,7 @@ fn a_program_and_a_running_cluster_are_measured_in_turn() {
 }
 
 #[test]
-fn a_rate_that_holds_is_found() {
+fn a_sustainable_rate_is_found() {
     let dev = Dev::temporary(&[]);
     let target = format!("http://{}", dev.address());
     let output = binary::command(&["bench", "knee", "--target", &target, "--items", "50"])

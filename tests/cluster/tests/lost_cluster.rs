@@ -16,7 +16,7 @@ const TABLE: &str = "ships";
 const NEW: &str = "harbours";
 
 /// Enables or disables TTL and point-in-time recovery.
-async fn switch(client: &Client, is_on: bool) {
+async fn set_features(client: &Client, is_on: bool) {
     let (expiry, recovery) = match is_on {
         true => (ExpiryChange::On("until".to_owned()), RecoveryChange::On(None)),
         false => (ExpiryChange::Off, RecoveryChange::Off),
@@ -27,7 +27,7 @@ async fn switch(client: &Client, is_on: bool) {
     client.recovery(TABLE, Some(recovery)).await.expect("the cluster keeps an archive");
 }
 
-async fn are_on(client: &Client) -> (bool, bool) {
+async fn are_enabled(client: &Client) -> (bool, bool) {
     let row = client.describe_table(TABLE).await.expect("the table is there");
     let recovery = client.recovery(TABLE, None).await.expect("the table is there");
     (row.duties.expiry.is_some(), recovery.days.is_some())
@@ -62,7 +62,7 @@ fn node_file(data: &Path) -> String {
 }
 
 #[tokio::test]
-async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
+async fn an_interrupted_cluster_restore_resumes() {
     let archive = data_directory();
     let section = format!("url = \"file://{}\"\nevery_seconds = 1\n", archive.path().display());
     let change = |node: &mut toml::Table| {
@@ -72,7 +72,7 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     let mut cluster = Cluster::start(binary::evenkeel(), directory.path(), change).await;
     let (client, config) = (cluster.client.clone(), node_file(directory.path()));
     create(&client, TABLE).await;
-    switch(&client, true).await;
+    set_features(&client, true).await;
     let (data, file) = (directory.path().to_str().unwrap(), directory.path().join("policy.json"));
     let policy = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
     std::fs::write(&file, policy).unwrap();
@@ -97,17 +97,17 @@ async fn a_lost_cluster_comes_back_even_if_that_is_interrupted() {
     let (client, config) = (&cluster.client, node_file(directory.path()));
     let data = directory.path().to_str().expect("cargo's directories have names of text");
     let restore = ["restore", "cluster", "--from", &lost, "--config", &config, "--cluster", data];
-    let said = printed(&restore).await;
-    assert!(said.ends_with(" 2 tables\n"), "{said}");
+    let logged = printed(&restore).await;
+    assert!(logged.ends_with(" 2 tables\n"), "{logged}");
     assert_eq!((items(client, TABLE).await, items(client, NEW).await), (vec![item], vec![]));
-    assert_eq!(are_on(client).await, (true, true));
+    assert_eq!(are_enabled(client).await, (true, true));
     assert_eq!(printed(&["policy", "get", "--table", TABLE, "--cluster", data]).await.trim_end(), policy);
 
     // The state after an interrupted restore.
-    switch(client, false).await;
-    let said = printed(&restore).await;
-    assert!(said.ends_with(" 1 tables\n"), "{said}");
-    assert_eq!(are_on(client).await, (true, true));
-    let said = printed(&restore).await;
-    assert!(said.ends_with(" 0 tables\n"), "nothing is left to do: {said}");
+    set_features(client, false).await;
+    let logged = printed(&restore).await;
+    assert!(logged.ends_with(" 1 tables\n"), "{logged}");
+    assert_eq!(are_enabled(client).await, (true, true));
+    let logged = printed(&restore).await;
+    assert!(logged.ends_with(" 0 tables\n"), "nothing is left to do: {logged}");
 }

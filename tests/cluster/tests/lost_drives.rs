@@ -59,12 +59,12 @@ async fn partitions_without_a_majority_are_named_and_resume_from_their_last_repl
             .unwrap();
     }
     for node in [1, 2] {
-        cluster.start_again(node, program).await;
+        cluster.respawn(node, program).await;
     }
     until!(
-        said = String::from_utf8_lossy(&check().await.stderr).into_owned(),
-        said.contains("no quorum in")
-            && lost.iter().all(|id| said.contains(&format!("partition recover {id} ")))
+        logged = String::from_utf8_lossy(&check().await.stderr).into_owned(),
+        logged.contains("no quorum in")
+            && lost.iter().all(|id| logged.contains(&format!("partition recover {id} ")))
     );
     // The two shards cannot finish their rebuild, but take new partitions.
     let restore = json!({ "TargetTableName": "copy", "BackupArn": backup["BackupDetails"]["BackupArn"] });
@@ -76,7 +76,7 @@ async fn partitions_without_a_majority_are_named_and_resume_from_their_last_repl
         printed(&["partition", "recover", id, "--accept-loss", &data]).await;
     }
     cluster.kill(0).await;
-    cluster.start_again(0, program).await;
+    cluster.respawn(0, program).await;
     until!(output = check().await, output.status.success());
     http.call("TransactWriteItems", puts(ITEMS..2 * ITEMS)).await;
     cluster.stop(0).await;

@@ -2,7 +2,7 @@
 //! metadata outage.
 
 use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::processes::{KeptDown, until_whole};
+use evenkeel_cluster_tests::processes::{KeptDown, until_synced};
 use evenkeel_cluster_tests::{Dev, Http, Router, Wait, data_directory, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ async fn get(http: &mut Http, key: u64) {
 }
 
 /// Look-ups served, once the count is stable and at least `least`.
-async fn look_ups(dev: &Dev, least: u64) -> u64 {
+async fn lookup_count(dev: &Dev, least: u64) -> u64 {
     let served = async || -> u64 {
         let shown = dev.admin("/metrics").await.text();
         let lines = shown.lines().filter(|line| line.starts_with("evenkeel_metadata_lookups_total"));
@@ -51,16 +51,16 @@ async fn look_ups(dev: &Dev, least: u64) -> u64 {
 }
 
 #[tokio::test]
-async fn each_request_looks_up_once_whether_its_way_is_remembered_or_not() {
+async fn each_request_makes_one_lookup_even_if_its_route_is_cached() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     dev.http().await.create_table(TABLE, &[("k", "S")]).await;
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     let cases: [&[(&str, &str)]; 2] = [&[], &[("EVENKEEL__CLUSTER__CACHED_ROUTES", "0")]];
     for variables in cases {
         let router = Router::start_with(directory.path(), variables);
         let mut http = router.http().await;
-        let before = look_ups(&dev, 0).await;
+        let before = lookup_count(&dev, 0).await;
         for key in 0..KEYS {
             http.put(TABLE, &item(key)).await;
             get(&mut http, key).await;
@@ -69,7 +69,7 @@ async fn each_request_looks_up_once_whether_its_way_is_remembered_or_not() {
         let found = http.call("BatchGetItem", json!({ "RequestItems": { TABLE: { "Keys": keys } } })).await;
         assert_eq!(found["Responses"][TABLE].as_array().map(Vec::len), Some(keys.len()));
         let expected = before + 3 * KEYS;
-        assert_eq!(look_ups(&dev, expected).await, expected, "{variables:?}");
+        assert_eq!(lookup_count(&dev, expected).await, expected, "{variables:?}");
     }
     dev.stop();
 }
@@ -98,11 +98,11 @@ async fn lookups_spread_over_all_nodes_and_connections_do_not_grow_with_cores() 
         }
         wait.pause(&served().await).await;
     }
-    let (expected, before) = (look_ups(&dev, 0).await + REQUESTS, served().await);
+    let (expected, before) = (lookup_count(&dev, 0).await + REQUESTS, served().await);
     for _ in 0..REQUESTS {
         get(&mut http, 0).await;
     }
-    assert!(look_ups(&dev, expected).await >= expected);
+    assert!(lookup_count(&dev, expected).await >= expected);
     for (core, count) in served().await {
         let count = count - before.get(&core).unwrap_or(&0);
         assert!(count <= 2 * REQUESTS / NODES, "{core} served {count} lookups of one key");
@@ -157,7 +157,7 @@ async fn tables_in_use_need_no_metadata_server_and_new_ones_wait_for_one() {
     // One worker of the router answers a connection, and remembers the routes.
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     fill(&mut http, TABLE).await;
     let one = KeptDown::new(data, &["metadata-1"]);
     http.create_table("second", &[("k", "S")]).await;

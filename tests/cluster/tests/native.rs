@@ -29,10 +29,10 @@ fn schema() -> KeySchema {
 }
 
 async fn create(client: &Client, name: &str) -> TableRow {
-    let made = client.create_table(CreateTable::new(name, schema())).await.expect("no such table yet");
-    assert_eq!((made.status, &made.schema), (TableStatus::Active, &schema()));
-    assert_eq!(client.describe_table(name).await.as_ref(), Ok(&made));
-    made
+    let created = client.create_table(CreateTable::new(name, schema())).await.expect("no such table yet");
+    assert_eq!((created.status, &created.schema), (TableStatus::Active, &schema()));
+    assert_eq!(client.describe_table(name).await.as_ref(), Ok(&created));
+    created
 }
 
 /// Everything that pages of at most `limit` items hold.
@@ -50,7 +50,7 @@ async fn scan(client: &Client, table: &str, limit: u32) -> Vec<Attributes> {
 }
 
 #[tokio::test]
-async fn what_one_path_writes_the_other_reads() {
+async fn native_and_http_clients_read_each_others_writes() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let client = native::connect(&dev.client_file()).await;
@@ -181,7 +181,7 @@ async fn the_keys_of_a_table_are_spread_over_all_three_nodes() {
 }
 
 #[tokio::test]
-async fn errors_say_what_the_application_did() {
+async fn errors_describe_the_invalid_request() {
     let dev = Dev::temporary(&[]);
     let client = native::connect(&dev.client_file()).await;
     create(&client, "errors").await;
@@ -202,7 +202,7 @@ async fn errors_say_what_the_application_did() {
     let again = create(&client, "errors").await;
     assert_eq!(client.table_counts(&again).await, Ok((0, 0)), "the new table is another one");
 
-    let mut strangers = native::config(&dev.client_file());
-    strangers.cluster = Some("00112233445566778899aabbccddeeff".parse().expect("an id"));
-    assert!(Client::connect(strangers).await.is_err(), "another cluster's client is refused");
+    let mut foreign = native::config(&dev.client_file());
+    foreign.cluster = Some("00112233445566778899aabbccddeeff".parse().expect("an id"));
+    assert!(Client::connect(foreign).await.is_err(), "another cluster's client is refused");
 }

@@ -57,7 +57,7 @@ async fn a_lost_quorum_is_reported_before_and_after_the_survivor_restarts() {
     let start_console = || spawn(&["console", "--cluster", data, "--console-port", "0"]);
     cluster.stop(0).await;
     let (mut survivor, mut console) = (start_survivor(), start_console());
-    cluster.until_whole().await;
+    cluster.until_synced().await;
     let status = printed(&["status", "--cluster", data]).await;
     assert!(status.contains("no archive is configured"), "{status}");
 
@@ -71,7 +71,7 @@ async fn a_lost_quorum_is_reported_before_and_after_the_survivor_restarts() {
     (survivor, console) = (start_survivor(), start_console());
     check_outage(data, &after(&mut console.stdout, "http://").await, &mut survivor).await;
 
-    cluster.start_again(1, program).await;
+    cluster.respawn(1, program).await;
     after(&mut survivor.stderr, "quorum restored").await;
     printed(&["status", "--cluster", data]).await;
 }

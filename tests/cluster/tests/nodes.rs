@@ -21,7 +21,7 @@ fn until_status(dev: &Dev, shows: impl Fn(&Value) -> bool) {
 }
 
 #[tokio::test]
-async fn a_cluster_shows_its_nodes_and_parts_with_none_that_it_needs() {
+async fn a_cluster_lists_its_nodes_and_keeps_required_ones() {
     let dev = Dev::temporary(&[]);
     let is_up = |node: &Value| node["life"] == "up";
     until_status(&dev, |status| status["nodes"].as_array().is_some_and(|nodes| nodes.iter().all(is_up)));
@@ -90,8 +90,8 @@ fn run_on_without_a_removed_node(arguments: &[&str]) {
     let dev = start();
     // The supervisor removes this file when it will not restart the process.
     let is_watched = || directory.path().join("node-4.pid").exists();
-    block_until!(dev.said().contains("the other nodes run without it") && !is_watched());
-    assert!(!dev.said().contains("restarting it"), "{}", dev.said());
+    block_until!(dev.logged().contains("the other nodes run without it") && !is_watched());
+    assert!(!dev.logged().contains("restarting it"), "{}", dev.logged());
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     assert_eq!(dev.stop().status.code(), Some(0));
 }
@@ -118,7 +118,7 @@ fn write_fourth(data: &Path) -> PathBuf {
 }
 
 #[test]
-fn a_node_joins_by_any_other_one_and_leaves_for_good_when_it_holds_nothing() {
+fn a_node_joins_through_any_peer_and_is_removed_once_drained() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let file = write_fourth(directory.path());
@@ -134,7 +134,7 @@ fn a_node_joins_by_any_other_one_and_leaves_for_good_when_it_holds_nothing() {
     assert_eq!(dev.json_of(&["node", "list"]).as_array().map(Vec::len), Some(3));
     let mut removed = start_fourth();
     let status = removed.until_exit().code();
-    let said = std::io::read_to_string(removed.stderr.take().expect("piped")).expect("text");
-    assert_eq!(status, Some(3), "{said}");
-    assert!(said.contains("node 4 was permanently removed from the cluster"), "{said}");
+    let logged = std::io::read_to_string(removed.stderr.take().expect("piped")).expect("text");
+    assert_eq!(status, Some(3), "{logged}");
+    assert!(logged.contains("node 4 was permanently removed from the cluster"), "{logged}");
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 #[tokio::test]
-async fn every_metric_says_what_it_means_as_the_docs_do() {
+async fn metric_help_matches_the_docs() {
     let dev = Dev::temporary(&[]);
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/metrics.md");
     let page = std::fs::read_to_string(page).expect("it is there");
@@ -75,7 +75,7 @@ async fn requests_fill_the_histograms_without_legacy_metrics() {
 }
 
 #[tokio::test]
-async fn a_router_tells_a_native_client_where_the_nodes_are() {
+async fn a_native_client_discovers_nodes_through_a_router() {
     let dev = Dev::temporary(&[]);
     let mut config = native::config(&dev.client_file());
     config.seeds = vec![format!("http://{}", dev.admin_address().await)];
@@ -85,7 +85,7 @@ async fn a_router_tells_a_native_client_where_the_nodes_are() {
 }
 
 #[tokio::test]
-async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that() {
+async fn a_request_is_traced_from_router_to_disk_on_demand() {
     let dev = Dev::temporary(&[]);
     let http = &mut dev.http().await;
     http.create_table("voyages", &[("ship", "S")]).await;
@@ -116,13 +116,16 @@ async fn a_request_is_followed_from_the_router_to_the_disks_if_it_asks_for_that(
     assert!(disks >= 2, "{leader}");
 
     let output = dev.run(&["trace", "NOBODY"]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("no trace found for request NOBODY"), "{said}");
+    let logged = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(1) && logged.contains("no trace found for request NOBODY"),
+        "{logged}"
+    );
     dev.stop();
 }
 
 #[test]
-fn a_log_is_json_if_the_file_says_so() {
+fn logs_are_json_if_configured() {
     let directory = data_directory();
     Dev::start(directory.path()).stop();
     let file = directory.path().join("node-1/node.toml");
@@ -137,9 +140,9 @@ fn a_log_is_json_if_the_file_says_so() {
         command.args(["node", "--attached", "--config"]).arg(&json_file).env("EVENKEEL_LOG", "info");
         command.envs(key.map(|key| ("EVENKEEL__TLS__KEY", key)));
         let output = command.stdin(Stdio::null()).output().expect("the binary starts");
-        let said = String::from_utf8(output.stderr).expect("text");
+        let logged = String::from_utf8(output.stderr).expect("text");
         let object = |line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-        (output.status.code(), said.lines().map(object).collect())
+        (output.status.code(), logged.lines().map(object).collect())
     };
     let (status, lines_of_failure) = lines(Some("/nowhere.key"));
     let last = lines_of_failure.last().and_then(|line| line["message"].as_str()).unwrap_or_default();

@@ -17,7 +17,7 @@ fn unread(dev: &Dev, arguments: &[&str], both: bool, input: &[u8]) -> Output {
 }
 
 #[tokio::test]
-async fn a_reader_that_has_seen_enough_stops_no_command() {
+async fn a_closed_pipe_fails_no_command() {
     let dev = Dev::temporary(&[]);
     let commands: [&[&str]; 4] = [
         &["partition", "list"],
@@ -47,6 +47,6 @@ async fn dev_goes_on_serving_when_only_its_first_line_is_read() {
     http.create_table("voyages", &[("ship", "S")]).await;
     assert_eq!(http.count("voyages").await, 0);
     signal("TERM", dev.id());
-    let said = std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
-    assert_eq!((dev.wait().expect("it is our child").code(), said.trim()), (Some(0), "stopping"));
+    let logged = std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
+    assert_eq!((dev.wait().expect("it is our child").code(), logged.trim()), (Some(0), "stopping"));
 }

@@ -51,11 +51,11 @@ fn section<'page>(page: &'page str, heading: &str) -> &'page str {
 }
 
 #[test]
-fn a_newcomer_comes_from_the_readme_to_a_failover() {
+fn the_readme_leads_to_a_working_failover() {
     follow(&[section(README, "Use it"), section(DEV, "See a failover")]);
 }
 
 #[test]
-fn tables_and_users_are_looked_after_from_the_command_line() {
+fn tables_and_users_are_managed_from_the_cli() {
     follow(&["```sh\nevenkeel dev\n```", COMMANDS, USERS]);
 }

@@ -147,7 +147,7 @@ async fn local_regions_have_delayed_links_that_can_be_cut() {
     assert!(Dev::start_with(directory.path(), &flags).stop().status.success());
     assert_fails(&link(&["cut", "eu"]), "no `evenkeel dev --regions` is running");
     let dev = Dev::start_with(directory.path(), &flags);
-    assert!(Dev::try_start(directory.path(), &flags).err().unwrap().said.contains("in use"));
+    assert!(Dev::try_start(directory.path(), &flags).err().unwrap().logged.contains("in use"));
     let client = connect(&dev.client_file()).await;
     let ping = async |region| client.ping_region(region).await.unwrap();
     assert!(ping("eu").await.unwrap() >= Duration::from_millis(60));

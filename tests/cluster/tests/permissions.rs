@@ -55,7 +55,7 @@ fn operations(table: &str) -> Vec<(&'static str, Value)> {
 }
 
 #[tokio::test]
-async fn users_do_what_their_rights_allow_and_nothing_else() {
+async fn users_are_limited_to_their_permissions() {
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--authentication", "enforce"]);

@@ -4,7 +4,7 @@
 #![cfg(debug_assertions)]
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use evenkeel_cluster_tests::processes::{ChildGuard, partitions, pid, signal, until_whole};
+use evenkeel_cluster_tests::processes::{ChildGuard, partitions, pid, signal, until_synced};
 use evenkeel_cluster_tests::{Dev, binary, data_directory, until};
 use serde_json::json;
 use std::fs;
@@ -44,7 +44,7 @@ async fn crash(dev: &Dev, id: &str, panics: usize) {
         if scrub.try_wait().unwrap().is_some() {
             scrub = ChildGuard(command.spawn().unwrap());
         }
-        dev.said().matches(EXITS).count() >= panics
+        dev.logged().matches(EXITS).count() >= panics
     });
 }
 
@@ -71,7 +71,7 @@ async fn quarantine_all(data: &Path) -> (Dev, String) {
             // The interrupted flush may run again before the cluster is ready.
             Err(exit) => exit,
         };
-        assert!(exit.status.code() == Some(1) && exit.said.contains(EXITS), "{exit:?}");
+        assert!(exit.status.code() == Some(1) && exit.logged.contains(EXITS), "{exit:?}");
     }
     let dev = Dev::start(data);
     until_quarantined(&dev, 3).await;
@@ -113,7 +113,7 @@ async fn released_replicas_have_all_their_items() {
     (1..=3).for_each(|node| fs::remove_file(injection(data, node)).unwrap());
     let dev = Dev::start(data);
     assert_eq!(dev.http().await.count(TABLE).await, ITEMS);
-    assert!(!dev.said().contains("quarantined"));
+    assert!(!dev.logged().contains("quarantined"));
 }
 
 #[tokio::test]
@@ -138,8 +138,8 @@ async fn a_supervised_node_quarantines_its_replica_and_rebuilds_it_on_request() 
     fs::remove_file(injection(data, 2)).unwrap();
     binary::printed(&["partition", "release", &id, "--rebuild", "--data", path]).await;
     signal("TERM", pid(data, "node-2").unwrap());
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     until_quarantined(&dev, 0).await;
-    assert_eq!(dev.said().matches(EXITS).count(), 2);
+    assert_eq!(dev.logged().matches(EXITS).count(), 2);
     assert!(dev.stop().status.success());
 }

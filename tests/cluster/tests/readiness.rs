@@ -55,11 +55,11 @@ impl Process {
 
     /// Waits until it is ready, or not; returns what it says then.
     fn until(&self, ready: bool) -> String {
-        self.until_it_says(ready, |_| true)
+        self.until_reports(ready, |_| true)
     }
 
     /// Waits until it is ready, or not, and says something.
-    fn until_it_says(&self, ready: bool, wanted: fn(&str) -> bool) -> String {
+    fn until_reports(&self, ready: bool, wanted: fn(&str) -> bool) -> String {
         let is_wanted = |(is_ready, text): &(bool, String)| *is_ready == ready && wanted(text);
         block_until!(seen = self.readyz(), seen.as_ref().is_some_and(is_wanted)).expect("it has responded").1
     }
@@ -92,7 +92,7 @@ fn router(cluster: &Path, file: &str) -> Process {
 }
 
 #[test]
-fn who_cannot_work_without_the_others_is_ready_only_with_them() {
+fn a_process_is_ready_only_with_its_dependencies() {
     let directory = stopped_cluster();
     let cluster = directory.path();
     let [first, second, third] = [1, 2, 3].map(|id| node(cluster, id)).map(Process::ready);
@@ -133,7 +133,7 @@ fn a_process_with_an_expired_certificate_is_not_ready() {
     expire(&cluster.join("certs"), rcgen::date_time_ymd(2020, 1, 1).into());
     let nodes = [1, 2, 3].map(|id| node(cluster, id)).map(Process::ready);
     for node in &nodes {
-        let reason = node.until_it_says(false, |reason| reason.contains("or a clock is wrong"));
+        let reason = node.until_reports(false, |reason| reason.contains("or a clock is wrong"));
         assert!(reason.starts_with("not ready: no partition on this node has a leader"), "{reason}");
         assert!(reason.lines().any(|line| line.contains(".pem expired on 2020-01-01: ")), "{reason}");
     }
@@ -143,8 +143,8 @@ fn a_process_with_an_expired_certificate_is_not_ready() {
         !ended.status.success() && ended.stdout.is_empty(),
         "it ends without having been ready: {ended:?}"
     );
-    let said = String::from_utf8_lossy(&ended.stderr);
-    assert!(said.contains("the certificate of the node has expired"), "{said}");
+    let logged = String::from_utf8_lossy(&ended.stderr);
+    assert!(logged.contains("the certificate of the node has expired"), "{logged}");
 }
 
 #[test]
@@ -172,12 +172,12 @@ fn a_router_is_not_ready_while_applications_refuse_its_certificate() {
     let expected = "not ready: clients will reject the API certificate: it is valid only from ";
     assert!(reason.starts_with(expected) && reason.contains("http.pem expired on 2020-01-01"), "{reason}");
     show(2080);
-    router.until_it_says(true, |text| text == "ready");
+    router.until_reports(true, |text| text == "ready");
     dev.stop();
 }
 
 #[test]
-fn renewed_certificates_are_taken_up_while_processes_run() {
+fn renewed_certificates_are_reloaded_without_a_restart() {
     let directory = stopped_cluster();
     let cluster = directory.path();
     expire(&cluster.join("certs"), SystemTime::now() + Duration::from_hours(20 * 24 - 1));
@@ -196,17 +196,17 @@ fn renewed_certificates_are_taken_up_while_processes_run() {
     // A short lifetime alone causes no warning.
     renew(&cluster.join("certs"), 1);
     for process in [&first, &second, &third, &router] {
-        process.until_it_says(true, |text| text == "ready");
+        process.until_reports(true, |text| text == "ready");
     }
     drop(third);
     // It trusts only the new CA, so the others must present new certificates.
     let third = node(cluster, 3).ready();
-    third.until_it_says(true, |text| text == "ready");
+    third.until_reports(true, |text| text == "ready");
 }
 
 /// Reissues the node and router certificates from a new CA.
 fn renew(directory: &Path, days: u32) {
-    let authority = CertificateAuthority::make(Validity::Days(days)).expect("there is randomness");
+    let authority = CertificateAuthority::create(Validity::Days(days)).expect("there is randomness");
     let nodes = (1..=3).map(|id| (certificates::node(id), Owner::Node(NodeId(id))));
     for (name, owner) in nodes.chain([("router".to_owned(), Owner::Router)]) {
         let made = authority.issue(&owner, Validity::Days(days)).expect("its names are good");
@@ -228,7 +228,7 @@ fn router_file(cluster: &Path, admin: SocketAddr) -> PathBuf {
 }
 
 #[test]
-fn admin_ports_that_others_can_reach_ask_who_looks() {
+fn non_loopback_admin_ports_require_authentication() {
     let directory = data_directory();
     let cluster = directory.path();
     let dev = Dev::start(cluster);
@@ -264,11 +264,11 @@ fn a_second_router_on_a_taken_admin_port_does_not_start() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("there are free ports");
     let file = router_file(cluster, taken.local_addr().expect("it listens"));
     let output = binary::command(&["router", "--config"]).arg(file).output().expect("the binary starts");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{said}");
+    let logged = String::from_utf8_lossy(&output.stderr);
+    assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{logged}");
     assert!(
-        said.contains("admin.listen: cannot listen on") && said.contains("choose another port"),
-        "{said}"
+        logged.contains("admin.listen: cannot listen on") && logged.contains("choose another port"),
+        "{logged}"
     );
     dev.stop();
 }

@@ -111,7 +111,7 @@ async fn compare(regions: &[Region; 3], applications: &[Application; 3]) {
 
 #[tokio::test]
 async fn a_region_is_cut_off_under_load_and_returns() {
-    network::make(NAMES.len()).expect("run this test with `cargo xtask long regions`");
+    network::create(NAMES.len()).expect("run this test with `cargo xtask long regions`");
     let directory = data_directory().keep();
     println!("a failed run leaves its logs in {}", directory.display());
     let regions = [0, 1, 2].map(|machine| Region::start(NAMES[machine], machine, &directory));

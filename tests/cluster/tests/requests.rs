@@ -27,9 +27,9 @@ async fn send(http: &mut Http, parts: hyper::http::request::Parts, body: Bytes) 
 
 /// The access key that `dev` prints.
 fn printed_key(dev: &Dev) -> AccessKey {
-    let said = dev.said();
+    let logged = dev.logged();
     let value = |name: &str| {
-        let rest = said.split_once(&format!("{name}=")).unwrap_or_else(|| panic!("no {name}: {said}")).1;
+        let rest = logged.split_once(&format!("{name}=")).unwrap_or_else(|| panic!("no {name}: {logged}")).1;
         rest.split_whitespace().next().expect("a value").to_owned()
     };
     AccessKey { id: value("AWS_ACCESS_KEY_ID"), secret: value("AWS_SECRET_ACCESS_KEY").into() }

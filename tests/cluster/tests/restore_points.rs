@@ -28,8 +28,8 @@ async fn counter(http: &mut Http, table: &str) -> u64 {
 }
 
 async fn back_up(http: &mut Http, table: &str) -> String {
-    let made = http.call("CreateBackup", json!({ "TableName": table, "BackupName": "nightly" })).await;
-    made["BackupDetails"]["BackupArn"].as_str().expect("a backup has an ARN").to_owned()
+    let created = http.call("CreateBackup", json!({ "TableName": table, "BackupName": "nightly" })).await;
+    created["BackupDetails"]["BackupArn"].as_str().expect("a backup has an ARN").to_owned()
 }
 
 /// Runs a command; returns its standard error.
@@ -70,13 +70,13 @@ async fn lose_cluster(data: &Path, url: &str, new: &Dev) -> LostCluster {
     // The time is checked before the table's name.
     let probe = ["restore", "cluster", "--url", url, "--at", &now, "--table", "absent"];
     loop {
-        let said = stderr_of(new, &probe, false);
-        if said.contains("has no table absent") && !said.contains("warning") {
+        let logged = stderr_of(new, &probe, false);
+        if logged.contains("has no table absent") && !logged.contains("warning") {
             break;
         }
         increment(http, &PAIR).await;
         total += 1;
-        wait.pause(&said).await;
+        wait.pause(&logged).await;
     }
     increment(http, &PAIR).await;
     back_up(http, PAIR[0]).await;

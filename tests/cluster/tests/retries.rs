@@ -12,7 +12,7 @@ async fn send(http: &mut Http, host: &str, operation: &str, id: &str, number: u3
 }
 
 #[tokio::test]
-async fn what_an_sdk_repeats_through_another_router_is_done_once() {
+async fn an_sdk_retry_through_another_router_is_applied_once() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let router = Router::start(directory.path());

@@ -60,10 +60,10 @@ impl Native {
 
 /// Returns a PutItem over a new HTTPS connection, which trusts `sdk.pem`.
 fn sdk(site: &Site, command: &str) -> impl Fn() -> Result<(), Fault> + use<> {
-    let made: Value =
+    let created: Value =
         serde_json::from_str(&site.run(&format!("evenkeel user {command} -o json"))).expect("JSON");
-    let (key, mut headers) = (access_key(&made), HeaderMap::new());
-    if let Some(token) = made[0]["SessionToken"].as_str() {
+    let (key, mut headers) = (access_key(&created), HeaderMap::new());
+    if let Some(token) = created[0]["SessionToken"].as_str() {
         headers.insert("x-amz-security-token", token.parse().expect("base64"));
     }
     let (url, ca) = (site.resolve(&format!("https://db1:{}", site.port)), site.path("sdk.pem"));

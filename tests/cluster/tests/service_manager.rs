@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 /// Far more than the pause between two messages, or than a start takes.
-const HEARD_WITHIN: Duration = Duration::from_secs(30);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(30);
 /// One message per second.
 const MESSAGES_MAX: usize = 60;
 
@@ -29,7 +29,7 @@ impl Service {
         let name = format!("evenkeel-service-{}-{number}", std::process::id());
         let address = SocketAddr::from_abstract_name(&name).expect("the name is short");
         let socket = UnixDatagram::bind_addr(&address).expect("the name is unique");
-        socket.set_read_timeout(Some(HEARD_WITHIN)).expect("it is a socket");
+        socket.set_read_timeout(Some(NOTIFY_TIMEOUT)).expect("it is a socket");
         let mut command = binary::command(&[command, "--config"]);
         command.arg(file).env("NOTIFY_SOCKET", format!("@{name}"));
         command.stdout(Stdio::null()).stderr(Stdio::inherit());
@@ -37,18 +37,18 @@ impl Service {
     }
 
     /// Waits until the process says this.
-    fn says(&self, expected: &str) {
-        let mut heard = Vec::new();
-        while heard.len() < MESSAGES_MAX {
+    fn wait_for(&self, expected: &str) {
+        let mut received = Vec::new();
+        while received.len() < MESSAGES_MAX {
             let mut message = [0; 1024];
             let Ok(bytes) = self.socket.recv(&mut message) else { break };
             let message = String::from_utf8_lossy(&message[..bytes]).into_owned();
             if message.lines().any(|line| line == expected) {
                 return;
             }
-            heard.push(message);
+            received.push(message);
         }
-        panic!("it did not say {expected}, but {heard:?}");
+        panic!("it did not say {expected}, but {received:?}");
     }
 
     /// Tells it to stop, as systemd does.
@@ -58,19 +58,19 @@ impl Service {
 }
 
 #[test]
-fn nodes_and_routers_say_that_they_are_ready_alive_and_stopping() {
+fn nodes_and_routers_notify_ready_alive_and_stopping() {
     let directory = data_directory();
     let made = Dev::start_with(directory.path(), &["--nodes", "1"]).stop();
     assert!(made.status.success(), "{made:?}");
     let node = Service::start("node", &directory.path().join("node-1/node.toml"));
-    node.says("READY=1");
+    node.wait_for("READY=1");
     let router = Service::start("router", &directory.path().join("router.toml"));
-    router.says("READY=1");
+    router.wait_for("READY=1");
     for mut service in [router, node] {
-        service.says("STATUS=ready");
-        service.says("WATCHDOG=1");
+        service.wait_for("STATUS=ready");
+        service.wait_for("WATCHDOG=1");
         service.stop();
-        service.says("STOPPING=1");
+        service.wait_for("STOPPING=1");
         assert!(service.child.wait().expect("it is our child").success());
     }
 }
@@ -81,7 +81,7 @@ fn a_router_waiting_for_the_cluster_stops_on_request() {
     let made = Dev::start_with(directory.path(), &["--nodes", "1"]).stop();
     assert!(made.status.success(), "{made:?}");
     let mut router = Service::start("router", &directory.path().join("router.toml"));
-    router.says("STATUS=starting; waiting until the cluster is reachable");
+    router.wait_for("STATUS=starting; waiting until the cluster is reachable");
     router.stop();
     assert!(router.child.wait().expect("it is our child").success(), "nothing has failed");
 }

@@ -19,21 +19,21 @@ const WRITES_MIN: u64 = 50;
 /// `evenkeel node`, killed on drop.
 struct Node {
     child: ChildGuard,
-    said: PathBuf,
+    logged: PathBuf,
 }
 
 impl Node {
     fn start(data: &Path, id: u32) -> Node {
-        let said = data.join(format!("node-{id}.said"));
-        let output = File::create(&said).expect("a file in the directory of the test");
+        let logged = data.join(format!("node-{id}.said"));
+        let output = File::create(&logged).expect("a file in the directory of the test");
         let mut command = binary::command(&["node", "--config"]);
         command.arg(directory(data, id).join("node.toml"));
         command.stdout(output.try_clone().expect("one more handle")).stderr(output);
-        Node { child: ChildGuard::spawn(&mut command), said }
+        Node { child: ChildGuard::spawn(&mut command), logged }
     }
 
-    fn said(&self) -> String {
-        fs::read_to_string(&self.said).expect("it was made here")
+    fn logged(&self) -> String {
+        fs::read_to_string(&self.logged).expect("it was made here")
     }
 
     fn kill(mut self) {
@@ -51,7 +51,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("{} says:\n{}", self.said.display(), self.said());
+            eprintln!("{} says:\n{}", self.logged.display(), self.logged());
         }
     }
 }
@@ -114,9 +114,9 @@ async fn a_node_with_an_older_copy_of_its_directory_is_refused_and_nothing_is_lo
     fs::rename(&copy, &present).expect("its place is free");
     let mut three = Node::start(data, 3);
     let status = three.ended().await;
-    let said = three.said();
-    assert!(!status.success() && said.contains("restarted from an outdated disk image"), "{said}");
-    assert!(said.contains("a fresh id, an empty directory and `replaces = 3`"), "{said}");
+    let logged = three.logged();
+    assert!(!status.success() && logged.contains("restarted from an outdated disk image"), "{logged}");
+    assert!(logged.contains("a fresh id, an empty directory and `replaces = 3`"), "{logged}");
 
     let one = Node::start(data, 1);
     verify(&client, end).await;

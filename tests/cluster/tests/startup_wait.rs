@@ -40,8 +40,8 @@ fn a_node_reports_which_peers_it_awaits_and_stops_on_request() {
         let named = ["no response from node 2 (127.0.0.1:", " and node 3 (127.0.0.1:"];
         assert!(named.iter().all(|part| line.contains(part)), "{line}");
         assert_eq!(signal(&mut node, name).code(), Some(0), "SIG{name}");
-        let said = std::io::read_to_string(node.stdout.take().expect("piped")).expect("text");
-        assert!(!said.contains("ready"), "{said}");
+        let logged = std::io::read_to_string(node.stdout.take().expect("piped")).expect("text");
+        assert!(!logged.contains("ready"), "{logged}");
     }
 }
 

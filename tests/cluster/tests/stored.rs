@@ -36,12 +36,12 @@ fn unpack(archive: impl Read, to: &Path) -> PathBuf {
     let decoder = ruzstd::decoding::StreamingDecoder::new(archive).expect("it is an archive");
     tar::Archive::new(decoder).unpack(to).expect("there is room for it");
     let data = to.join(DATA);
-    give_free_ports(&data);
+    assign_free_ports(&data);
     data
 }
 
 /// Other clusters from the same archive may run beside this one: none may take another's node for its own.
-fn give_free_ports(data: &Path) {
+fn assign_free_ports(data: &Path) {
     let ids = (1..).take_while(|id| node_file(data, *id).exists());
     let ports: Vec<_> = ids.clone().map(|_| free_port()).collect();
     for id in ids {
@@ -84,14 +84,14 @@ async fn scanned(http: &mut Http, scan: Value, called: &str) -> BTreeSet<String>
     let mut found = BTreeSet::new();
     for item in items {
         let attributes = item.as_object().expect("an item").iter();
-        let item: Value = attributes.map(|(name, value)| (name.clone(), noted(value))).collect();
+        let item: Value = attributes.map(|(name, value)| (name.clone(), to_stored(value))).collect();
         assert!(found.insert(json!({ "table": called, "item": item }).to_string()), "twice: {item}");
     }
     found
 }
 
 /// An attribute value of DynamoDB's JSON in the notation of what is stored.
-fn noted(typed: &Value) -> Value {
+fn to_stored(typed: &Value) -> Value {
     let (kind, value) = typed.as_object().and_then(|typed| typed.iter().next()).expect("one type, one value");
     let each = |of: fn(&Value) -> Value| -> Vec<Value> {
         value.as_array().expect("a list").iter().map(of).collect()
@@ -104,8 +104,10 @@ fn noted(typed: &Value) -> Value {
         "B" => bytes(value),
         "BS" => sorted(each(bytes)),
         "SS" | "NS" => sorted(each(Value::clone)),
-        "L" => Value::Array(each(noted)),
-        "M" => value.as_object().expect("a map").iter().map(|(name, of)| (name.clone(), noted(of))).collect(),
+        "L" => Value::Array(each(to_stored)),
+        "M" => {
+            value.as_object().expect("a map").iter().map(|(name, of)| (name.clone(), to_stored(of))).collect()
+        }
         _ => value.clone(),
     };
     json!({ kind: value })
@@ -139,12 +141,12 @@ fn access_key(commit: &str) -> AccessKey {
     AccessKey { id: field("AccessKeyId"), secret: field("SecretAccessKey").into() }
 }
 
-async fn opens_whole(commit: &str, archive: &str) {
-    opens_whole_and(commit, archive, async |_| ()).await;
+async fn opens_intact(commit: &str, archive: &str) {
+    opens_intact_and(commit, archive, async |_| ()).await;
 }
 
 /// Checks the items before and after a kill, then runs `check`, which may change them, then checks the access key.
-async fn opens_whole_and(commit: &str, archive: &str, check: impl AsyncFnOnce(&mut Http)) {
+async fn opens_intact_and(commit: &str, archive: &str, check: impl AsyncFnOnce(&mut Http)) {
     let directory = data_directory();
     let data = unpack(stored(commit, archive), directory.path());
     let expected = expected(commit);
@@ -162,23 +164,23 @@ async fn opens_whole_and(commit: &str, archive: &str, check: impl AsyncFnOnce(&m
 }
 
 #[tokio::test]
-async fn what_44672fb_stopped_in_order_opens_whole() {
-    opens_whole("44672fb", "stopped.tar.zst").await;
+async fn data_of_44672fb_opens_after_a_clean_stop() {
+    opens_intact("44672fb", "stopped.tar.zst").await;
 }
 
 #[tokio::test]
-async fn what_44672fb_left_when_it_was_killed_opens_whole() {
-    opens_whole("44672fb", "killed.tar.zst").await;
+async fn data_of_44672fb_opens_after_a_kill() {
+    opens_intact("44672fb", "killed.tar.zst").await;
 }
 
 #[tokio::test]
-async fn what_412d0969_left_when_it_was_killed_opens_with_its_indexes_and_backup() {
-    opens_whole_and("412d0969", "killed.tar.zst", orders::check_features).await;
+async fn data_of_412d0969_opens_after_a_kill_with_indexes_and_backup() {
+    opens_intact_and("412d0969", "killed.tar.zst", orders::check_features).await;
 }
 
 #[tokio::test]
-async fn what_412d0969_encrypted_opens_with_its_indexes_and_backup() {
-    opens_whole_and("412d0969-encrypted", "killed.tar.zst", orders::check_features).await;
+async fn encrypted_data_of_412d0969_opens_with_indexes_and_backup() {
+    opens_intact_and("412d0969-encrypted", "killed.tar.zst", orders::check_features).await;
 }
 
 #[test]
@@ -186,7 +188,7 @@ fn nodes_with_changed_ports_are_reachable_as_soon_as_dev_is_ready() {
     let directory = data_directory();
     let data = unpack(stored("44672fb", "stopped.tar.zst"), directory.path());
     for arguments in [&[][..], &["--processes"], &[]] {
-        give_free_ports(&data);
+        assign_free_ports(&data);
         let dev = Dev::start_with(&data, arguments);
         let nodes = dev.json_of(&["node", "versions"]);
         assert!((0..3).all(|index| nodes[index]["program"].is_string()), "{nodes}");
@@ -208,7 +210,7 @@ fn content(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn what_a_later_version_has_closed_to_this_one_is_refused_and_not_touched() {
+fn data_in_a_newer_format_is_rejected_and_untouched() {
     let directory = data_directory();
     assert_eq!(Dev::start(directory.path()).stop().status.code(), Some(0));
     let node = directory.path().join("node-1");
@@ -218,8 +220,8 @@ fn what_a_later_version_has_closed_to_this_one_is_refused_and_not_touched() {
     let before = content(&node);
     let started = binary::command(&["node", "--config"]).arg(node.join("node.toml")).output();
     let started = started.expect("the binary starts");
-    let said = String::from_utf8_lossy(&started.stderr);
-    assert_eq!(started.status.code(), Some(1), "{said}");
-    assert!(said.contains("was written by a later version of Evenkeel, in format 2"), "{said}");
+    let logged = String::from_utf8_lossy(&started.stderr);
+    assert_eq!(started.status.code(), Some(1), "{logged}");
+    assert!(logged.contains("was written by a later version of Evenkeel, in format 2"), "{logged}");
     assert!(content(&node) == before, "it has changed something");
 }

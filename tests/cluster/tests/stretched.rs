@@ -104,5 +104,5 @@ async fn a_strong_table_has_replicas_or_a_witness_and_keeps_its_transactions() {
     });
     assert!(dev.stop().status.success());
     let exit = Dev::try_start(directory.path(), &[]).err().expect("the flags differ");
-    assert!(exit.said.contains("--regions a,b,c --stretched"), "{exit:?}");
+    assert!(exit.logged.contains("--regions a,b,c --stretched"), "{exit:?}");
 }

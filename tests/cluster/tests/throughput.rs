@@ -11,7 +11,7 @@ fn item(bytes: usize) -> Value {
 }
 
 #[tokio::test]
-async fn a_table_is_throttled_by_what_it_has_used_and_says_so() {
+async fn a_table_is_throttled_by_consumed_capacity_and_reports_it() {
     let directory = data_directory();
     let dev = Dev::start(directory.path());
     let router = Router::start_with(directory.path(), &[("EVENKEEL__ADMISSION__THROTTLE", "true")]);
@@ -26,10 +26,10 @@ async fn a_table_is_throttled_by_what_it_has_used_and_says_so() {
     let put = |bytes| json!({ "TableName": "limited", "Item": item(bytes) });
     http.call("PutItem", put(100 << 10)).await;
     let answer = http.try_call("PutItem", &put(1)).await.expect("an answer");
-    let said = answer.json();
-    let reason = &said["ThrottlingReasons"][0];
-    assert!(answer.status == 400 && answer.error().0.ends_with(EXCEEDED), "{said}");
-    assert_eq!(reason["reason"], "TableWriteProvisionedThroughputExceeded", "{said}");
+    let logged = answer.json();
+    let reason = &logged["ThrottlingReasons"][0];
+    assert!(answer.status == 400 && answer.error().0.ends_with(EXCEEDED), "{logged}");
+    assert_eq!(reason["reason"], "TableWriteProvisionedThroughputExceeded", "{logged}");
     assert!(reason["resource"].as_str().is_some_and(|arn| arn.ends_with("table/limited")), "{reason}");
 
     let write = json!([{ "PutRequest": { "Item": item(1) } }]);

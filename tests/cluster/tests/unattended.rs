@@ -90,7 +90,7 @@ impl Site {
         )
     }
 
-    async fn until_says(&self, index: usize, text: &str) {
+    async fn until_reports(&self, index: usize, text: &str) {
         until!(found = get(self.ports[index] + 1, "/readyz", TOKEN).await, found.1.contains(text));
     }
 
@@ -131,14 +131,14 @@ async fn get(port: u16, path: &str, token: &str) -> (u16, String) {
 async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quorum() {
     let site = Site::new();
     let _router = site.start(0);
-    site.until_says(0, "waiting for the cluster").await;
+    site.until_reports(0, "waiting for the cluster").await;
     for (offset, path, status) in [(0, "/livez", 200), (0, "/readyz", 503), (1, "/metrics", 200)] {
         assert_eq!(get(site.ports[0] + offset, path, TOKEN).await.0, status, "{path}");
     }
     let bootstraps =
         || site.command("bootstrap --cluster . --wait 1s").status().expect("it starts").success();
     let (second, third) = (site.start(2), site.start(3));
-    site.until_says(2, "run `evenkeel bootstrap`").await;
+    site.until_reports(2, "run `evenkeel bootstrap`").await;
     assert!(!bootstraps(), "a seed is missing");
     let first = site.start(1);
     for is_new in [true, false] {
@@ -164,7 +164,7 @@ async fn a_cluster_starts_in_any_order_and_replaces_wiped_nodes_only_with_a_quor
     site.rename("db3", "old3");
     let (second, third) = (site.start(2), site.start(3));
     assert!(!bootstraps(), "two empty nodes are no cluster");
-    site.until_says(2, "the catalogue has no quorum").await;
+    site.until_reports(2, "the catalogue has no quorum").await;
     assert_eq!(get(site.ports[1] + 1, "/status", TOKEN).await.0, 200);
     drop(second);
     site.rename("db2", "empty2");

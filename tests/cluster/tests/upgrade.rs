@@ -50,7 +50,7 @@ impl Upgraded {
             });
             http.call("PutItem", json!({ "TableName": STOCK, "Item": item })).await;
         }
-        self.cluster.until_whole().await;
+        self.cluster.until_synced().await;
         self.stock = self.scan().await;
         assert_eq!(self.stock.len(), 300);
     }
@@ -67,8 +67,8 @@ impl Upgraded {
         for at in 0..self.cluster.process_count() {
             applications.more(REQUESTS).await;
             self.cluster.stop(at).await;
-            self.cluster.start_again(at, program).await;
-            self.cluster.until_whole().await;
+            self.cluster.respawn(at, program).await;
+            self.cluster.until_synced().await;
             if at == 0 {
                 self.finish_too_early().await;
             }
@@ -134,8 +134,8 @@ impl Upgraded {
         assert!(copied.status.success(), "{copied:?}");
         let config = copy.join("node.toml");
         let ended = output(program, &["node".as_ref(), "--config".as_ref(), config.as_ref()]).await;
-        let said = String::from_utf8_lossy(&ended.stderr);
-        assert!(!ended.status.success() && said.contains("format version"), "{}: {said}", ended.status);
+        let logged = String::from_utf8_lossy(&ended.stderr);
+        assert!(!ended.status.success() && logged.contains("format version"), "{}: {logged}", ended.status);
         // Release 564a2dec writes its process id into the lock file before it reads any format.
         let differing = output(
             "diff".as_ref(),
@@ -147,7 +147,7 @@ impl Upgraded {
 }
 
 #[tokio::test]
-async fn a_cluster_goes_up_and_back_under_load_until_its_formats_are_adopted() {
+async fn a_cluster_upgrades_and_rolls_back_under_load_until_finalized() {
     let former = std::env::var_os("EVENKEEL_FORMER").map(PathBuf::from);
     let former = former.expect("`cargo xtask long upgrade` sets EVENKEEL_FORMER");
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(0, |text| text.parse().expect("a number"));

@@ -89,7 +89,7 @@ fn read_log(body: &[u8], object: &Bytes) {
 fn read_base(body: &[u8], object: &Bytes) {
     let (slot, checksum) = (Slot(u64_at(body, 0)), u128_at(body, 8));
     let (time, writer) = (Timestamp(u64_at(body, 24)), u64_at(body, 64));
-    let name = SnapshotName { slot, time, checksum, writer, is_sure: false, key: None };
+    let name = SnapshotName { slot, time, checksum, writer, is_verified: false, key: None };
     if let Ok(base) = SnapshotManifest::open(&name, FOLDER, object) {
         assert!(base.parts.iter().all(|part| part.name.writer == writer));
     }

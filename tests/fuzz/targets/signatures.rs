@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use evenkeel_authentication::{BodyHash, DayKey, SignedRequest};
+use evenkeel_authentication::{BodyHash, SigningKey, SignedRequest};
 use http::{HeaderValue, Request};
 use libfuzzer_sys::fuzz_target;
 
@@ -22,7 +22,7 @@ fuzz_target!(|data: &[u8]| {
     let (head, ()) = request.into_parts();
     if let Ok(signed) = SignedRequest::read(&head) {
         let _ = signed.check(1_795_446_000);
-        let key = DayKey::derive("secret", signed.date(), signed.region());
+        let key = SigningKey::derive("secret", signed.date(), signed.region());
         assert!(signed.verify(&key, &BodyHash::of(b"")).is_err(), "a signature cannot be guessed");
         let _ = signed.session_token();
     }

@@ -6,7 +6,7 @@ use evenkeel_model::{
     AttributeValue, Attributes, Generation, KeyAttribute, KeySchema, KeyType, NodeId, ReplicaDescriptor,
     ShardAddr, ShardId, encode_item,
 };
-use evenkeel_partition::{OUTCOMES_KEPT_NS, Partition};
+use evenkeel_partition::{OUTCOME_TTL_NS, Partition};
 use evenkeel_paxos::{MemberId, MemberKind};
 use evenkeel_storage::{EngineConfig, Recovery};
 use evenkeel_wire::message::{Billing, CreateTable};
@@ -45,7 +45,7 @@ pub fn on_demand_table(name: &str) -> CreateTable {
 }
 
 pub fn small_engine(place: ShardAddr, table_bytes_max: u64) -> EngineConfig {
-    EngineConfig { table_bytes_max, ..EngineConfig::small(place, OUTCOMES_KEPT_NS) }
+    EngineConfig { table_bytes_max, ..EngineConfig::small(place, OUTCOME_TTL_NS) }
 }
 
 pub fn open_engine(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig) -> (TestEngine, Recovery) {

@@ -73,7 +73,7 @@ impl Archive {
     }
 
     /// Makes the store healthy, degraded or unavailable. Returns the mode's name.
-    pub fn make_trouble(&self) -> &'static str {
+    pub fn inject_faults(&self) -> &'static str {
         let mut random = self.inner.random.borrow_mut();
         let usual = StoreFaults::default();
         let (faults, name) = match random.below(4) {
@@ -153,7 +153,7 @@ impl Archive {
     }
 
     /// Records the first restore point of the clients' table.
-    pub fn note_cut(&self, cut: TableRestorePoint) {
+    pub fn record_cut(&self, cut: TableRestorePoint) {
         self.inner.cut.borrow_mut().get_or_insert(cut);
     }
 

@@ -28,16 +28,16 @@ impl Census {
     ///
     /// # Errors
     /// If a rule is broken.
-    pub fn look<C: Core>(
+    pub fn poll<C: Core>(
         &mut self,
         world: &World<C>,
         copies: &[(CoreAddr, ReplicaState)],
         catalogue: &Catalogue,
     ) -> Result<(), Violation> {
         self.parents.extend(copies.iter().filter_map(|(_, copy)| Some((copy.partition, copy.part.parent?))));
-        let mut residents = HostedReplicas::new();
+        let mut hosted = HostedReplicas::new();
         for (place, core) in world.cores() {
-            let Some(here) = core.residents() else { continue };
+            let Some(here) = core.hosted() else { continue };
             for &HostedReplica { partition, member, .. } in &here {
                 let home = (place, world.incarnation(place.node));
                 let known = *self.homes.entry((partition, member)).or_insert(home);
@@ -48,14 +48,14 @@ impl Census {
             }
             let by_number =
                 here.into_iter().map(|resident| ((resident.partition, resident.member), resident));
-            residents.insert(place, by_number.collect());
+            hosted.insert(place, by_number.collect());
         }
         check_keys(world, copies)?;
         for (_, copy) in copies {
             check_zones(world, copy)?;
             // Only the leader knows for certain who the members are.
             if copy.serves {
-                self.check_members(world, copy, &residents, catalogue)?;
+                self.check_members(world, copy, &hosted, catalogue)?;
             }
         }
         Ok(())
@@ -66,14 +66,14 @@ impl Census {
         &self,
         world: &World<C>,
         group: &ReplicaState,
-        residents: &HostedReplicas,
+        hosted: &HostedReplicas,
         catalogue: &Catalogue,
     ) -> Result<(), Violation> {
         let partition = group.partition;
         let (mut let_go, mut ends) = (None, Vec::new());
         for descriptor @ &ReplicaLocation { member, place, .. } in &group.members {
             let is_there = descriptor.incarnation == world.incarnation(place.node);
-            let Some(here) = residents.get(&place).filter(|_| is_there) else { continue };
+            let Some(here) = hosted.get(&place).filter(|_| is_there) else { continue };
             match here.get(&(partition, member)) {
                 Some(resident) if resident.end == 0 && !may_be_initial(member) => {
                     return Err(Violation::TakenInEarly { partition, member, place });
@@ -116,7 +116,7 @@ impl Census {
         self.homes.get(&(partition, descriptor.member)) == Some(&home)
             && world.partitions().contains(&partition)
             && !world.has_corrupt_frames(descriptor.place.node)
-            && world.harm.is_none_or(|harm| harm.node != descriptor.place.node)
+            && world.disk_fault.is_none_or(|disk_fault| disk_fault.node != descriptor.place.node)
     }
 
     /// Possible delayed commands, each of which drops a replaced member.

@@ -105,7 +105,7 @@ fn run_cluster(
         (plan.has_features, plan.focus) = (true, focus);
     }
     match which {
-        Selection { seed: Some(seed), .. } if whole => run_whole(&Plan { seed, ..plan }),
+        Selection { seed: Some(seed), .. } if whole => run_full(&Plan { seed, ..plan }),
         Selection { seed: Some(seed), .. } if trace => run_traced(&Plan { seed, ..plan }),
         Selection { seed: Some(seed), .. } => {
             let start = Instant::now();
@@ -131,7 +131,7 @@ fn run_cluster(
 }
 
 /// Prints a seed step by step, with the log of the nodes.
-fn run_whole(plan: &Plan) -> bool {
+fn run_full(plan: &Plan) -> bool {
     print_node_logs();
     let ended = Replicas::run(&Plan { tracing: true, ..plan.clone() });
     ended.inspect_err(|failure| println!("{failure}")).is_ok()
@@ -147,7 +147,7 @@ fn run_traced(plan: &Plan) -> bool {
     println!(
         "smallest run found: faults to {:?} but for {:?}, calm network {}, clients at most {:?}, \
          splits at most {:?}",
-        least.faults_max, least.spared, least.calm_network, least.clients_max, least.splits_max
+        least.faults_max, least.skipped, least.calm_network, least.clients_max, least.splits_max
     );
     match again {
         Ok(_) => println!("seed={}: it did not fail again", plan.seed),

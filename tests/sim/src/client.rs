@@ -13,9 +13,9 @@ pub use transport::OLDER_ANSWER_TAKEN;
 
 use crate::cluster::{Core, Throttle};
 use crate::convergence;
-use crate::names::{partition_number, there};
+use crate::names::{core_of, partition_number};
 use crate::run::OPERATIONS_MIN;
-use crate::transactions::{HistoryEvent, MARKS_OF_OTHERS};
+use crate::transactions::{HistoryEvent, OTHER_WRITERS};
 use crate::world::{Occurrence, World};
 use evenkeel_caller::Route;
 use evenkeel_history::{Consistency, History, Image, Outcome, Request};
@@ -30,9 +30,9 @@ use std::time::Duration;
 use transport::{Environment, Faults, SimTransport};
 
 /// A connection counts as lost when a reply takes this long.
-const SILENCE: Duration = Duration::from_millis(150);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(150);
 /// The same for coordinators. It exceeds the network's delays, so that no retry overtakes its original.
-const COORDINATOR_SILENCE: Duration = Duration::from_millis(600);
+const COORDINATOR_TIMEOUT: Duration = Duration::from_millis(600);
 /// Clients of transactions are numbered from here on, one for each.
 const OF_TRANSACTIONS: u64 = 1_000;
 /// Longest pause before a client without work checks for some.
@@ -61,9 +61,9 @@ pub struct Workload {
     /// One in this many operations is on one of the first two keys.
     pub hot_once_in: u64,
     /// One in this many attempts is repeated before it can have been answered.
-    pub impatient_once_in: u64,
+    pub early_retry_once_in: u64,
     /// All attempts are retried early, at any core, so new leaders see in-flight and completed operations again.
-    pub restless: bool,
+    pub eager_retry: bool,
     /// Out of sixteen: reads, of which every fourth is eventual.
     pub reads: u64,
     /// Out of sixteen: conditional puts.
@@ -77,18 +77,18 @@ pub struct Workload {
 impl Workload {
     /// Draws the workload of a seed.
     pub fn draw(random: &mut Random) -> Workload {
-        let restless = random.once_in(3);
+        let eager_retry = random.once_in(3);
         Workload {
-            restless,
+            eager_retry,
             deletes: 1,
             clients: 8 + random.below(8),
             operations: OPERATIONS_MIN,
             think_ns_max: 10_000_000 << random.below(4),
             hot_once_in: 2 + random.below(6),
-            impatient_once_in: 4 << random.below(4),
+            early_retry_once_in: 4 << random.below(4),
             reads: 4 + random.below(4),
             conditional: random.below(4),
-            increments: if restless { 5 } else { random.below(4) },
+            increments: if eager_retry { 5 } else { random.below(4) },
         }
     }
 }
@@ -109,7 +109,7 @@ pub struct Clients {
     history: History,
     /// Operations that are retried until they succeed.
     required_operations: VecDeque<RequiredOperation>,
-    resting: bool,
+    stopped: bool,
     begun: u64,
     /// What was last seen under each key, to expect it in conditions.
     last_seen: Vec<Image>,
@@ -148,9 +148,9 @@ impl Clients {
         let (shape, seen, watch) = (Rc::clone(&world.shape), world.seen.clone(), world.watch.clone());
         let env = Rc::new(Environment { runtime, shape, seen, watch, outgoing: RefCell::default() });
         let faults = Faults {
-            silence: SILENCE,
-            reset_once_in: workload.impatient_once_in,
-            misroute_once_in: if workload.restless { 2 } else { 4 },
+            silence: REPLY_TIMEOUT,
+            reset_once_in: workload.early_retry_once_in,
+            misroute_once_in: if workload.eager_retry { 2 } else { 4 },
             detour_once_in: 4,
             ..Faults::default()
         };
@@ -165,7 +165,7 @@ impl Clients {
             workload,
             history: History::new(),
             required_operations: VecDeque::new(),
-            resting: false,
+            stopped: false,
             begun: 0,
             transactions: BTreeMap::new(),
         }
@@ -178,8 +178,8 @@ impl Clients {
             world.after(delay_ns, Occurrence::Client(ClientEvent::Next(client)));
         }
         let Some(items) = &world.shape.items else { return };
-        let replay_once_in = world.watch.transactions().habits().copied_once_in;
-        let faults = Faults { silence: COORDINATOR_SILENCE, replay_once_in, ..Faults::default() };
+        let replay_once_in = world.watch.transactions().rates().copied_once_in;
+        let faults = Faults { silence: COORDINATOR_TIMEOUT, replay_once_in, ..Faults::default() };
         for _ in world.shape.places() {
             let coordinator = SimTransport::new(self.clients.len() as u64, &self.env, faults);
             self.env.runtime.spawn(transactions::run(Rc::clone(&coordinator), Rc::clone(items)));
@@ -191,7 +191,7 @@ impl Clients {
     pub(crate) fn begin_backups(&mut self, archive: &crate::archives::Archive) -> Rc<backups::Journal> {
         let journal = Rc::<backups::Journal>::default();
         for table in backups::TABLES {
-            let [writer, admin] = [COORDINATOR_SILENCE, backups::ADMIN_TIMEOUT].map(|silence| {
+            let [writer, admin] = [COORDINATOR_TIMEOUT, backups::ADMIN_TIMEOUT].map(|silence| {
                 let faults = Faults { silence, ..Faults::default() };
                 let client = SimTransport::new(self.clients.len() as u64, &self.env, faults);
                 self.clients.push(Rc::clone(&client));
@@ -238,17 +238,17 @@ impl Clients {
     }
 
     /// Whether they have done as many operations as the workload asks for.
-    pub fn have_done_enough(&self) -> bool {
+    pub fn reached_target(&self) -> bool {
         self.begun >= self.workload.operations
     }
 
     /// Stops the workload, except for operations that must succeed.
     pub fn rest(&mut self) {
-        self.resting = true;
+        self.stopped = true;
     }
 
     /// Makes them do an operation, and repeat it until it succeeds.
-    pub fn send_on_required_operation(&mut self, key: usize, request: Request) {
+    pub fn require_operation(&mut self, key: usize, request: Request) {
         self.required_operations.push_back(RequiredOperation { key, request, by: None });
     }
 
@@ -319,7 +319,7 @@ impl Clients {
                 copies.iter().any(|(place, copy)| {
                     (copy.partition == partition || copy.part.parent == Some(partition))
                         && copy.part.owns(&encoded)
-                        && route.replicas.targets().iter().any(|target| there(target.place) == *place)
+                        && route.replicas.targets().iter().any(|target| core_of(target.place) == *place)
                 })
             };
             let routes = (0..self.workload.clients)
@@ -352,12 +352,11 @@ impl Clients {
         let id = self.history.invoke(now_ns, client, &world.shape.key(key), request);
         world.trace(|| format!("client {client} begins {request} of key {key}"));
         self.running.insert(client, Running { id, required_operation, key, request });
-        let operation =
-            Operation::new(&world.shape, key, request, MARKS_OF_OTHERS * (client + 1) + self.begun);
+        let operation = Operation::new(&world.shape, key, request, OTHER_WRITERS * (client + 1) + self.begun);
         let (transport, ended) = (Rc::clone(&self.clients[client as usize]), Rc::clone(&self.ended));
         // At a table's limit each admitted write first waits for its tokens, longer than a restless client would.
         let must_wait = required_operation.is_some() && matches!(world.shape.throttle, Throttle::Table(_));
-        let is_restless = self.workload.restless && !must_wait;
+        let is_restless = self.workload.eager_retry && !must_wait;
         self.env.runtime.spawn(async move {
             let outcome = operation.run(&transport, is_restless).await;
             ended.borrow_mut().push((client, outcome));
@@ -366,7 +365,7 @@ impl Clients {
 
     /// The next operation of the workload.
     fn draw<C: Core>(&self, world: &mut World<C>) -> Option<(usize, Request)> {
-        if self.resting || self.begun >= self.workload.operations * 3 / 2 {
+        if self.stopped || self.begun >= self.workload.operations * 3 / 2 {
             return None;
         }
         let random = &mut world.random;
@@ -404,7 +403,7 @@ impl Clients {
         }
         self.required_operations
             .extend(running.required_operation.filter(|_| !matches!(outcome, Outcome::Ok { .. })));
-        let most_ns = if self.resting { IDLE_NS_MAX } else { self.workload.think_ns_max };
+        let most_ns = if self.stopped { IDLE_NS_MAX } else { self.workload.think_ns_max };
         let think_ns = world.random.below(most_ns);
         world.after(think_ns, Occurrence::Client(ClientEvent::Next(client)));
     }

@@ -37,13 +37,13 @@ impl Clock {
     }
 
     /// Pauses the clock. Returns when it resumes.
-    pub fn stand_still(&mut self, true_ns: u64, for_ns: u64) -> u64 {
+    pub fn pause(&mut self, true_ns: u64, for_ns: u64) -> u64 {
         *self = Clock::new(true_ns.max(self.true_ns) + for_ns, self.local_ns(true_ns), self.fast_ppm);
         self.true_ns
     }
 
     /// Resumes a paused clock.
-    pub fn go_on(&mut self, true_ns: u64) {
+    pub fn resume(&mut self, true_ns: u64) {
         self.true_ns = self.true_ns.min(true_ns);
     }
 }

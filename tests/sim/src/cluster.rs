@@ -259,7 +259,7 @@ pub struct Catalogue {
     /// The states of past and present nodes, by position and incarnation.
     pub nodes: BTreeMap<(usize, u32), NodeStatus>,
     /// What the clients' table does besides keeping items.
-    pub duties: TableFeatures,
+    pub features: TableFeatures,
 }
 
 /// A replica's state, for the checkers.
@@ -313,7 +313,7 @@ pub struct Start<M> {
     /// The cluster.
     pub shape: Rc<Shape>,
     /// Starts since the disk was empty, from 1.
-    pub life: u32,
+    pub boot: u32,
     /// The incarnation of each node.
     pub incarnations: Vec<u32>,
     /// The shard count of each node.
@@ -327,7 +327,7 @@ pub struct Start<M> {
     /// What all cores of its node share.
     pub node: NodeState,
     /// The route updates that its metadata server receives, if it has one.
-    pub news: RouteUpdates,
+    pub updates: RouteUpdates,
     /// Where it sends its log, if archives are kept.
     pub archive: Option<Archive>,
     /// Its disk; empty at the first start.
@@ -370,7 +370,7 @@ pub trait Core: Sized + 'static {
     fn serve(&self, client: u64, request: Frame);
 
     /// An operator command.
-    fn obey(&self, order: Command);
+    fn execute(&self, order: Command);
 
     /// Checks transient state when the core is idle and about to send `sent`. Returns whether that proposes a split.
     fn end_turn(&self, sent: &[Outgoing<Self::Message>]) -> bool {
@@ -398,7 +398,7 @@ pub trait Core: Sized + 'static {
     }
 
     /// The last ordered scrub that has found no damage.
-    fn found_whole(&self) -> Option<u64> {
+    fn clean_scrub(&self) -> Option<u64> {
         None
     }
 
@@ -423,7 +423,7 @@ pub trait Core: Sized + 'static {
     }
 
     /// All members that are here and take part, or will; `None` if the core cannot tell yet.
-    fn residents(&self) -> Option<Vec<HostedReplica>>;
+    fn hosted(&self) -> Option<Vec<HostedReplica>>;
 
     /// Whether it rejects initial members because its WAL lost records.
     fn may_lack_replicas(&self) -> bool {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 /// In-flight frames that may land on an image.
 const FRAMES_IN_FLIGHT: u64 = 2;
 /// How long a node is away while its disks are restored.
-const PUT_BACK_NS: u64 = 20_000_000;
+const ROLLBACK_NS: u64 = 20_000_000;
 
 /// A copy of a disk.
 pub struct DiskCopy {
@@ -32,24 +32,24 @@ impl DiskCopy {
 
 impl<C: Core> World<C> {
     /// Restarts the node on its stale images, if peers can detect that.
-    pub fn put_back(&mut self, node: usize) {
+    pub fn roll_back(&mut self, node: usize) {
         let places: Vec<CoreAddr> = self.shape.places().filter(|place| place.node == node).collect();
         let copies: Vec<(CoreAddr, DiskCopy)> =
             places.into_iter().filter_map(|place| Some((place, self.slot_mut(place).copy.take()?))).collect();
-        let is_calm = self.harm.is_none()
-            && self.is_covered(node)
+        let is_calm = self.disk_fault.is_none()
+            && self.is_detectable(node)
             && (0..self.shape.nodes).all(|node| self.is_working(node));
         let old: Vec<(CoreAddr, DiskCopy)> = copies
             .into_iter()
-            .filter(|(place, copy)| is_calm && self.is_outdone(*place, copy.frame))
+            .filter(|(place, copy)| is_calm && self.is_outdated(*place, copy.frame))
             .collect();
         if old.is_empty() {
             return;
         }
         self.trace(|| format!("disks of node {node} are put back from older copies"));
         self.seen.note("older copy put back");
-        self.crash(node, Crash::PowerCut, PUT_BACK_NS);
-        self.harm = Some(DiskDamage { node, kind: DiskDamageKind::OldCopy });
+        self.crash(node, Crash::PowerCut, ROLLBACK_NS);
+        self.disk_fault = Some(DiskDamage { node, kind: DiskDamageKind::OldCopy });
         for (place, copy) in old {
             let slot = self.slot_mut(place);
             (slot.disk, slot.is_old) = (copy.disk, true);
@@ -57,7 +57,7 @@ impl<C: Core> World<C> {
     }
 
     /// Whether all peers have seen this core's WAL advance past `frame`.
-    fn is_outdone(&self, of: CoreAddr, frame: u64) -> bool {
+    fn is_outdated(&self, of: CoreAddr, frame: u64) -> bool {
         let incarnation = self.incarnation(of.node);
         let replicas = self.cores().flat_map(|(_, core)| core.replicas());
         let groups =
@@ -72,6 +72,7 @@ impl<C: Core> World<C> {
 
     /// Whether a node is needed to detect another's stale disk.
     pub fn is_witness(&self, node: usize) -> bool {
-        self.harm.is_some_and(|harm| harm.kind == DiskDamageKind::OldCopy && harm.node != node)
+        self.disk_fault
+            .is_some_and(|disk_fault| disk_fault.kind == DiskDamageKind::OldCopy && disk_fault.node != node)
     }
 }

@@ -89,8 +89,8 @@ pub fn draw<C: Core>(world: &mut World<C>, late: &[Command], only_crashes: bool)
     let incarnations: Vec<u32> = (0..nodes).map(|node| world.incarnation(node)).collect();
     let partitions = led(world);
     let partition = partitions[below(&mut world.fault_random, partitions.len())];
-    let victim = world.harm.map_or(below(&mut world.fault_random, nodes), |harm| harm.node);
-    let may_harm = world.may_harm(victim);
+    let victim = world.disk_fault.map_or(below(&mut world.fault_random, nodes), |disk_fault| disk_fault.node);
+    let may_damage = world.may_damage(victim);
     let servers = world.shape.servers();
     let (swarm, random) = (world.swarm.clone(), &mut world.fault_random);
     let node = below(random, nodes);
@@ -133,20 +133,20 @@ pub fn draw<C: Core>(world: &mut World<C>, late: &[Command], only_crashes: bool)
         (swarm.drains && C::OUTLIVES_A_DISK, Fault::Order(change)),
         (swarm.late_drops && late.is_some(), Fault::Order(late.unwrap_or(transfer))),
         (swarm.failed_appends && C::OUTLIVES_A_DISK, Fault::FailedAppend(place)),
-        (swarm.corrupt_pages && may_harm, corrupt),
-        (swarm.corrupt_frames && may_harm, Fault::RottenFrame(harmed, for_ns)),
-        (swarm.rot && may_harm, Fault::Rot(harmed, log)),
-        (swarm.lost_writes && may_harm, Fault::Damage(harmed, log, DamageKind::Lost)),
-        (swarm.misdirected_writes && may_harm, Fault::Damage(harmed, log, DamageKind::Misdirected)),
-        (swarm.emptied_disks && may_harm && random.once_in(2), Fault::Replace(victim, for_ns, announces)),
-        (swarm.old_copies && may_harm, Fault::Copy(victim, COPY_AGE_NS + for_ns)),
+        (swarm.corrupt_pages && may_damage, corrupt),
+        (swarm.corrupt_frames && may_damage, Fault::RottenFrame(harmed, for_ns)),
+        (swarm.rot && may_damage, Fault::Rot(harmed, log)),
+        (swarm.lost_writes && may_damage, Fault::Damage(harmed, log, DamageKind::Lost)),
+        (swarm.misdirected_writes && may_damage, Fault::Damage(harmed, log, DamageKind::Misdirected)),
+        (swarm.emptied_disks && may_damage && random.once_in(2), Fault::Replace(victim, for_ns, announces)),
+        (swarm.old_copies && may_damage, Fault::Copy(victim, COPY_AGE_NS + for_ns)),
         (swarm.pauses, Fault::Pause(node, for_ns)),
         (swarm.isolation, Fault::Deafen(node, for_ns)),
         (swarm.transfers && swarm.slow_disks, Fault::LateTransfers(LATE_TRANSFER_NS)),
         (swarm.metadata, Fault::DropCaches),
         (swarm.metadata, Fault::EndServers(servers, for_ns)),
-        (swarm.isolation && swarm.duties, Fault::Strand(stranded, log, STRANDED_NS + 4 * for_ns)),
-        (swarm.lost_drives && may_harm, Fault::LoseDrive(lost, for_ns)),
+        (swarm.isolation && swarm.features, Fault::Strand(stranded, log, STRANDED_NS + 4 * for_ns)),
+        (swarm.lost_drives && may_damage, Fault::LoseDrive(lost, for_ns)),
         (swarm.added_shards, Fault::AddShards(node, for_ns)),
     ];
     let mut active: Vec<Fault> =
@@ -170,7 +170,7 @@ fn crashes(node: usize, nodes: usize, swarm: &Swarm, random: &mut Random) -> Vec
 }
 
 /// Injects a fault.
-pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
+pub fn inject<C: Core>(world: &mut World<C>, fault: Fault) {
     world.trace(|| format!("fault: {fault:?}"));
     world.seen.note(name(&fault));
     match fault {
@@ -190,7 +190,7 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
         Fault::Strand(node, hears, for_ns) => {
             let shape = Rc::clone(&world.shape);
             for place in shape.places() {
-                world.hamper_disk(place, false, SLOW_FIRST_NS);
+                world.degrade_disk(place, false, SLOW_FIRST_NS);
             }
             let is_elsewhere = |other: &usize| shape.zone(*other) != shape.zone(node);
             for other in (0..shape.nodes).filter(is_elsewhere) {
@@ -209,14 +209,14 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
         Fault::Pause(node, for_ns) => world.pause(node, for_ns),
         Fault::LateTransfers(after_ns) => {
             for place in world.shape.places() {
-                world.hamper_disk(place, false, 4 * after_ns);
+                world.degrade_disk(place, false, 4 * after_ns);
             }
             for partition in led(world) {
                 world.order_after(after_ns, Command::Transfer { partition });
             }
         }
-        Fault::SlowDisk(place, for_ns) => world.hamper_disk(place, false, for_ns),
-        Fault::StuckDisk(place, for_ns) => world.hamper_disk(place, true, for_ns),
+        Fault::SlowDisk(place, for_ns) => world.degrade_disk(place, false, for_ns),
+        Fault::StuckDisk(place, for_ns) => world.degrade_disk(place, true, for_ns),
         Fault::FullDisk(place, for_ns) => world.fill_disk(place, for_ns),
         Fault::Drift(node) => world.drift(node),
         Fault::JumpWall(node, by_ns) => world.jump_wall(node, by_ns),
@@ -227,12 +227,12 @@ pub fn inflict<C: Core>(world: &mut World<C>, fault: Fault) {
             }
         }
         Fault::RottenPages(place, count) => {
-            let corrupt = (0..count).filter(|_| world.rot_page(place)).count();
+            let corrupt = (0..count).filter(|_| world.corrupt_page(place)).count();
             if corrupt > 0 && leads(world, place) {
                 world.seen.note("rotten page on a leader");
             }
         }
-        Fault::RottenFrame(place, down_ns) => world.rot_frame(place, down_ns),
+        Fault::RottenFrame(place, down_ns) => world.corrupt_frame(place, down_ns),
         Fault::Damage(place, log, kind) => world.damage_next(place, log, kind),
         Fault::FailedAppend(place) => world.fail_append(place),
         Fault::Replace(node, down_ns, announces) => world.replace(node, down_ns, announces),

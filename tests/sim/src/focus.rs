@@ -68,7 +68,7 @@ impl Focus {
     }
 
     /// Enables the faults that this focus needs.
-    pub fn suit(self, swarm: &mut Swarm) {
+    pub fn adapt(self, swarm: &mut Swarm) {
         swarm.splits |= self == Focus::Splits;
         swarm.transfers |= matches!(self, Focus::Splits | Focus::Transactions | Focus::Expiry);
         swarm.slow_disks |= matches!(self, Focus::Transactions | Focus::Indexes | Focus::Expiry);
@@ -88,7 +88,7 @@ impl Focus {
                 isolation: true,
                 slow_disks: true,
                 transfers: true,
-                duties: true,
+                features: true,
                 fault_pause_ns: 400_000_000,
                 ..Swarm::calm()
             };
@@ -96,7 +96,7 @@ impl Focus {
     }
 
     /// How often things happen.
-    pub fn habits(self) -> EventRates {
+    pub fn rates(self) -> EventRates {
         let mixed = EventRates {
             pause_ns_max: 400_000_000,
             sessions: 2,

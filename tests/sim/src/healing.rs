@@ -21,11 +21,11 @@ fn newest<C: Core>(world: &World<C>, catalogue: &Catalogue) -> BTreeMap<usize, R
 }
 
 /// Clears a node's damage record once it is repaired.
-pub fn look<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
-    match world.harm {
-        Some(DiskDamage { node, kind: DiskDamageKind::Pages(number) }) => look_for_rot(world, node, number),
+pub fn poll<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
+    match world.disk_fault {
+        Some(DiskDamage { node, kind: DiskDamageKind::Pages(number) }) => check_scrubbed(world, node, number),
         Some(DiskDamage { node, kind: DiskDamageKind::Replaced | DiskDamageKind::Frame }) => {
-            look_for_fresh(world, catalogue, node);
+            check_replaced(world, catalogue, node);
         }
         Some(DiskDamage { kind: DiskDamageKind::Disk | DiskDamageKind::OldCopy, .. }) | None => {}
     }
@@ -35,7 +35,7 @@ pub fn look<C: Core>(world: &mut World<C>, catalogue: &Catalogue) {
 ///
 /// All members must know that the change was chosen; until then the old members are needed, and one is gone. A log
 /// replica on a single-core node does not count: it may be dropped for the full replica, leaving two voters.
-fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: usize) {
+fn check_replaced<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: usize) {
     let newest = newest(world, catalogue);
     let is_whole = |(partition, copy): (&usize, &ReplicaState)| {
         let mut members = copy.members.iter();
@@ -51,39 +51,39 @@ fn look_for_fresh<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
         return;
     }
     world.trace(|| format!("every group has taken in the new members of node {node}"));
-    let has_rotted = world.harm == Some(DiskDamage { node, kind: DiskDamageKind::Frame });
+    let has_rotted = world.disk_fault == Some(DiskDamage { node, kind: DiskDamageKind::Frame });
     world.seen.note(match has_rotted {
         true => "members whole again after a rotten frame",
         false => "every group has taken in a replaced node",
     });
-    world.harm = None;
+    world.disk_fault = None;
 }
 
 /// Whether a member is lost: its node was replaced, or the log of its core has forgotten it.
 fn is_gone<C: Core>(world: &World<C>, partition: usize, descriptor: &ReplicaLocation) -> bool {
     let is_harmed =
-        world.harm == Some(DiskDamage { node: descriptor.place.node, kind: DiskDamageKind::Frame });
+        world.disk_fault == Some(DiskDamage { node: descriptor.place.node, kind: DiskDamageKind::Frame });
     let is_forgotten = || {
-        let residents = world.core(descriptor.place).and_then(|core| core.residents());
+        let hosted = world.core(descriptor.place).and_then(|core| core.hosted());
         let is_it = |resident: &HostedReplica| {
             resident.partition == partition && resident.member == descriptor.member
         };
-        residents.is_none_or(|residents| !residents.iter().any(is_it))
+        hosted.is_none_or(|hosted| !hosted.iter().any(is_it))
     };
     descriptor.incarnation != world.incarnation(descriptor.place.node) || is_harmed && is_forgotten()
 }
 
 /// Scrubs a node until its pages and replicas are intact.
-fn look_for_rot<C: Core>(world: &mut World<C>, node: usize, number: u64) {
+fn check_scrubbed<C: Core>(world: &mut World<C>, node: usize, number: u64) {
     let places: Vec<CoreAddr> = world.shape.places().filter(|place| place.node == node).collect();
     let is_whole = |place: &CoreAddr| {
-        let core = world.core(*place).filter(|core| core.found_whole() == Some(number));
+        let core = world.core(*place).filter(|core| core.clean_scrub() == Some(number));
         core.is_some_and(|core| core.replicas().iter().all(|replica| !replica.damaged))
     };
     if places.iter().all(is_whole) {
         world.trace(|| format!("node {node} has no corrupt pages left"));
         world.seen.note("corrupt pages repaired");
-        world.end_harm();
+        world.clear_damage();
     } else {
         world.order(Command::Scrub { node, number });
     }

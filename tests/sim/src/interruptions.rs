@@ -4,7 +4,7 @@
 //! may miss the split.
 
 use crate::cluster::Core;
-use crate::faults::{Fault, inflict};
+use crate::faults::{Fault, inject};
 use crate::machine::Crash;
 use crate::world::World;
 
@@ -26,7 +26,7 @@ impl<C: Core> World<C> {
         let node = (leader + usize::try_from(steps).expect("few nodes")) % self.shape.nodes;
         let for_ns = 5_000_000 << self.random.below(10);
         if self.swarm.isolation && self.random.once_in(2) {
-            inflict(self, Fault::Isolate(node, for_ns));
+            inject(self, Fault::Isolate(node, for_ns));
         } else {
             let after_ns = self.random.below(ENDS_NS_MAX);
             self.crash_after(after_ns, node, Crash::Kill, for_ns);

@@ -27,7 +27,7 @@ const GROUP: &str = "group";
 pub const VALUES_EVERY: i64 = 1_000;
 const GROUPS: i64 = 3;
 /// One in this many values belongs to no group, so its item is in no index by group.
-const LONER_EVERY: i64 = 8;
+const UNGROUPED_EVERY: i64 = 8;
 
 /// An attribute of an item.
 pub type NamedAttribute = (&'static str, AttributeValue);
@@ -95,7 +95,7 @@ impl Items {
     }
 
     /// What the clients' table does besides keeping items.
-    pub fn duties(&self) -> TableFeatures {
+    pub fn table_features(&self) -> TableFeatures {
         let local = LocalIndex {
             id: 1,
             name: "byValueHere".to_owned(),
@@ -147,7 +147,7 @@ pub fn identity(id: &str) -> Vec<NamedAttribute> {
 /// The group of a value, if it has one.
 pub fn group(value: i64) -> Option<NamedAttribute> {
     let value = value / VALUES_EVERY;
-    (value % LONER_EVERY != 0).then(|| (GROUP, AttributeValue::S((value % GROUPS).to_string())))
+    (value % UNGROUPED_EVERY != 0).then(|| (GROUP, AttributeValue::S((value % GROUPS).to_string())))
 }
 
 /// The writer id attribute.
@@ -156,7 +156,7 @@ pub fn mark(mark: u64) -> NamedAttribute {
 }
 
 /// Who has written a stored item, if it says so.
-pub fn mark_in(image: &[u8]) -> Option<u64> {
+pub fn writer_of(image: &[u8]) -> Option<u64> {
     number_in(image, MARK)
 }
 

@@ -1,7 +1,7 @@
 //! Replication links over the simulated network, which loses, duplicates and reorders whole frames.
 
 use crate::cluster::Outbox;
-use crate::names::there;
+use crate::names::core_of;
 use crate::replicas::message_tap::{Envelope, Payload};
 use crate::replicas::transport::open_frame;
 use bytes::Bytes;
@@ -92,8 +92,10 @@ impl FramedLinks {
 
     fn transmit(&self, to: ShardAddr, frame: Option<Bytes>) {
         if let Some(frame) = frame {
-            self.outbox
-                .send(there(to), Envelope { from: self.own, to, said: Payload::Link(open_frame(frame)) });
+            self.outbox.send(
+                core_of(to),
+                Envelope { from: self.own, to, payload: Payload::Link(open_frame(frame)) },
+            );
         }
     }
 }

@@ -31,9 +31,9 @@ pub(crate) struct Slot<C: Core> {
     /// The core, while it lives.
     pub core: Option<C>,
     /// The start count, from 1. A disk completion belongs to the start that submitted it.
-    pub life: u32,
+    pub boot: u32,
     /// Starts since its disk was empty.
-    lives: u32,
+    boots: u32,
     /// How often it was created empty on an existing node.
     pub epoch: u8,
     pub disk: MemoryDisk,
@@ -75,7 +75,7 @@ pub(crate) struct BootParameters<'a> {
     /// What all cores of its node share.
     pub node: &'a NodeState,
     /// The route updates that metadata servers receive.
-    pub news: RouteUpdates,
+    pub updates: RouteUpdates,
     pub archive: &'a Option<Archive>,
     /// The time on the machine's clocks.
     pub local_ns: u64,
@@ -90,8 +90,8 @@ impl<C: Core> Slot<C> {
         Slot {
             place,
             core: None,
-            life: 0,
-            lives: 0,
+            boot: 0,
+            boots: 0,
             epoch: 0,
             disk: empty_disk(),
             copy: None,
@@ -114,7 +114,7 @@ impl<C: Core> Slot<C> {
     /// Starts the core.
     pub fn start(&mut self, birth: &BootParameters<'_>) {
         assert!(self.core.is_none(), "a core lives once at a time");
-        (self.life, self.lives) = (self.life + 1, self.lives + 1);
+        (self.boot, self.boots) = (self.boot + 1, self.boots + 1);
         self.runtime = TestRuntime::new(birth.seed);
         self.runtime.set_mutants(birth.mutants);
         self.runtime.advance_to(birth.local_ns);
@@ -126,14 +126,14 @@ impl<C: Core> Slot<C> {
         self.core = Some(C::start(Start {
             place: self.place,
             shape: Rc::clone(birth.shape),
-            life: self.lives,
+            boot: self.boots,
             epoch: self.epoch,
             shards: birth.shards.to_vec(),
             incarnations: birth.incarnations.to_vec(),
             announces: birth.announces,
             salvages: birth.salvages,
             node: birth.node.clone(),
-            news: birth.news,
+            updates: birth.updates,
             archive: birth.archive.clone(),
             disk: self.disk.clone(),
             is_old: self.is_old,
@@ -157,7 +157,7 @@ impl<C: Core> Slot<C> {
     /// Stops the core and wipes its disk.
     pub fn empty(&mut self) {
         self.runtime.stop();
-        (self.core, self.damaged, self.lives) = (None, None, 0);
+        (self.core, self.damaged, self.boots) = (None, None, 0);
         (self.copy, self.is_old) = (None, false);
         self.disk = empty_disk();
     }
@@ -168,7 +168,7 @@ impl<C: Core> Slot<C> {
     }
 
     /// Whether a start would find all the damage.
-    pub fn is_covered(&self) -> bool {
+    pub fn is_detectable(&self) -> bool {
         self.damaged.is_none_or(|index| self.disk.is_covered(index))
     }
 
@@ -198,7 +198,7 @@ impl<C: Core> Drop for Slot<C> {
 
 fn empty_disk() -> MemoryDisk {
     let disk = MemoryDisk::held();
-    disk.hold_everything();
+    disk.hold_all();
     disk
 }
 

@@ -39,7 +39,7 @@ pub struct LocatedPartition {
 }
 
 /// Reports each partition on a map that never stood in the catalogue.
-pub fn look<C: Core>(world: &World<C>) {
+pub fn poll<C: Core>(world: &World<C>) {
     for (place, map) in maps(world) {
         let is_invented = |(partition, located): &(&usize, &LocatedPartition)| {
             !world.watch.was_listed(**partition, located.generation)
@@ -51,19 +51,19 @@ pub fn look<C: Core>(world: &World<C>) {
 }
 
 /// Whether every map says what the catalogue and all leaders say.
-pub fn are_true<C: Core>(world: &World<C>, catalogue: &Catalogue) -> bool {
-    let truth = truth(world, catalogue);
-    truth.is_some_and(|truth| maps(world).all(|(_, map)| map == truth))
+pub fn are_current<C: Core>(world: &World<C>, catalogue: &Catalogue) -> bool {
+    let expected = expected(world, catalogue);
+    expected.is_some_and(|expected| maps(world).all(|(_, map)| map == expected))
 }
 
 /// Describes the errors in the maps.
 pub fn describe<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Vec<String> {
-    let Some(truth) = truth(world, catalogue) else { return Vec::new() };
+    let Some(expected) = expected(world, catalogue) else { return Vec::new() };
     let wrong = |(place, map): (CoreAddr, ClusterView)| {
-        let mut partitions = truth.partitions.iter();
+        let mut partitions = expected.partitions.iter();
         let differs = partitions.find(|(partition, right)| map.partitions.get(*partition) != Some(*right));
         let differs = differs.map(|(partition, right)| (partition, map.partitions.get(partition), right));
-        (map != truth).then(|| format!("the map of {place} is wrong, for instance in {differs:?}"))
+        (map != expected).then(|| format!("the map of {place} is wrong, for instance in {differs:?}"))
     };
     maps(world).filter_map(wrong).collect()
 }
@@ -73,7 +73,7 @@ fn maps<C: Core>(world: &World<C>) -> impl Iterator<Item = (CoreAddr, ClusterVie
 }
 
 /// The expected map, or `None` while a group has no leader.
-fn truth<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Option<ClusterView> {
+fn expected<C: Core>(world: &World<C>, catalogue: &Catalogue) -> Option<ClusterView> {
     let copies = convergence::copies(world);
     let leaders: BTreeMap<usize, &(CoreAddr, ReplicaState)> =
         copies.iter().filter(|(_, copy)| copy.serves).map(|leader| (leader.1.partition, leader)).collect();

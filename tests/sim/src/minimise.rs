@@ -20,7 +20,7 @@ pub fn minimise<C: Core>(plan: &Plan) -> Option<(Plan, Failure)> {
     search.cut_end::<C>();
     let calm = Plan { calm_network: true, ..search.best.clone() };
     search.try_plan::<C>(calm);
-    search.spare_faults::<C>();
+    search.prune_faults::<C>();
     for clients in [1, 2, 3, 5, 8] {
         let fewer = Plan { clients_max: Some(clients), ..search.best.clone() };
         if search.best.clients_max.is_none() && search.try_plan::<C>(fewer) {
@@ -33,7 +33,7 @@ pub fn minimise<C: Core>(plan: &Plan) -> Option<(Plan, Failure)> {
             break;
         }
     }
-    search.spare_faults::<C>();
+    search.prune_faults::<C>();
     Some((search.best, search.failure))
 }
 
@@ -76,14 +76,14 @@ impl Search {
     }
 
     /// Leaves out whatever faults can be left out, large groups of them first.
-    fn spare_faults<C: Core>(&mut self) {
+    fn prune_faults<C: Core>(&mut self) {
         let Some(count) = self.best.faults_max else { return };
         let mut size = (count / 2).max(1);
         loop {
             for first in (0..count).step_by(usize::try_from(size).expect("few faults")) {
                 let mut plan = self.best.clone();
-                plan.spared.extend(first..(first + size).min(count));
-                if plan.spared != self.best.spared {
+                plan.skipped.extend(first..(first + size).min(count));
+                if plan.skipped != self.best.skipped {
                     self.try_plan::<C>(plan);
                 }
             }

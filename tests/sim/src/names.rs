@@ -1,6 +1,6 @@
 //! Converts between simulator and cluster ids of cores, members, partitions and tables.
 
-use crate::cluster::{self, REPLICAS, ReplicaLocation as Sitting, Shape};
+use crate::cluster::{self, REPLICAS, ReplicaLocation as Location, Shape};
 use crate::items::INDEXES;
 use crate::routes::Part;
 use evenkeel_model::catalogue::PartitionRow;
@@ -20,7 +20,7 @@ pub fn place(place: cluster::CoreAddr, incarnation: u32) -> ShardAddr {
 }
 
 /// The simulated core of a shard address, of any incarnation.
-pub fn there(place: ShardAddr) -> cluster::CoreAddr {
+pub fn core_of(place: ShardAddr) -> cluster::CoreAddr {
     cluster::CoreAddr { node: node_number(place.node).0, core: usize::from(place.shard.0) }
 }
 
@@ -30,10 +30,10 @@ pub fn node_number(node: NodeId) -> (usize, u32) {
 }
 
 /// A member of a group, as the simulator describes it.
-pub fn sitting(descriptor: ReplicaDescriptor) -> Sitting {
+pub fn location(descriptor: ReplicaDescriptor) -> Location {
     let incarnation = node_number(descriptor.place.node).1;
     let is_log = descriptor.kind == MemberKind::Log;
-    Sitting { member: descriptor.member.0, is_log, place: there(descriptor.place), incarnation }
+    Location { member: descriptor.member.0, is_log, place: core_of(descriptor.place), incarnation }
 }
 
 /// The id of a partition.

@@ -38,7 +38,7 @@ impl Operator {
     }
 
     /// Reads the catalogue if possible, and requests any missing changes.
-    pub fn look<C: Core>(&mut self, world: &mut World<C>) {
+    pub fn poll<C: Core>(&mut self, world: &mut World<C>) {
         let Some(found) = world.cores().find_map(|(_, core)| core.catalogue()) else { return };
         for table in found.tables.keys().filter(|table| !self.catalogue.tables.contains_key(*table)) {
             world.trace(|| format!("table {table} is in the catalogue"));
@@ -57,7 +57,7 @@ impl Operator {
         for (&table, _) in others.filter(|_| self.is_cleaning_up) {
             world.order(Command::DeleteTable { table });
         }
-        self.see_to_drained(world, &found);
+        self.retire_drained(world, &found);
         self.remove_lost_majorities(world);
         split_requests::notice(world, &self.catalogue, &found);
         split_requests::split_request(world, &found, self.splits_max);
@@ -70,15 +70,15 @@ impl Operator {
     }
 
     /// Shuts down, removes and replaces drained nodes. At the end of the run, drains are cancelled.
-    fn see_to_drained<C: Core>(&self, world: &mut World<C>, found: &Catalogue) {
-        for (&(node, incarnation), &life) in &found.nodes {
+    fn retire_drained<C: Core>(&self, world: &mut World<C>, found: &Catalogue) {
+        for (&(node, incarnation), &status) in &found.nodes {
             if self.emptied == Some(node) && incarnation == world.incarnation(node) {
-                if life == NodeStatus::Up {
+                if status == NodeStatus::Up {
                     world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Drain });
                 }
                 continue;
             }
-            if life != NodeStatus::Draining {
+            if status != NodeStatus::Draining {
                 continue;
             }
             if incarnation != world.incarnation(node) {
@@ -86,7 +86,7 @@ impl Operator {
                 world.order(Command::ChangeNode { node, incarnation, change: NodeChange::Remove });
             } else if self.is_cleaning_up {
                 world.order(Command::ChangeNode { node, incarnation, change: NodeChange::KeepOn });
-            } else if world.harm.is_none() && is_empty(world, found, node) {
+            } else if world.disk_fault.is_none() && is_empty(world, found, node) {
                 world.seen.note("drained node switched off");
                 world.replace(node, SWITCHED_OFF_NS, false);
             }
@@ -146,10 +146,10 @@ impl Operator {
 
     /// What the catalogue says, once only the clients' table is left and the control plane has nothing more to do.
     pub fn settled(&self) -> Option<&Catalogue> {
-        let Catalogue { tables, partitions, duties, .. } = &self.catalogue;
+        let Catalogue { tables, partitions, features, .. } = &self.catalogue;
         tables.get(&CLIENTS_TABLE)?;
         let are_ready = tables.iter().all(|(table, state)| stays(*table) && state.is_ready)
-            && duties.global.iter().all(|index| index.status == IndexStatus::Active);
+            && features.global.iter().all(|index| index.status == IndexStatus::Active);
         let is_settled =
             |planned: &PlannedPartition| planned.is_made && !planned.is_splitting && !self.is_orphan(planned);
         (are_ready && partitions.values().all(is_settled)).then_some(&self.catalogue)
@@ -162,7 +162,7 @@ impl Operator {
     }
 
     /// Whether a partition is to be split whose group has a log replica.
-    pub fn has_split_without_copy(&self) -> bool {
+    pub fn splits_with_log_replica(&self) -> bool {
         let mut partitions = self.catalogue.partitions.values();
         partitions
             .any(|planned| planned.is_splitting && planned.members.iter().any(|descriptor| descriptor.is_log))
@@ -203,8 +203,8 @@ fn is_free(found: &Catalogue, node: usize) -> bool {
 fn is_empty<C: Core>(world: &World<C>, found: &Catalogue, node: usize) -> bool {
     let mut places = world.shape.places().filter(|place| place.node == node);
     let holds_nothing = |place| {
-        let residents = world.core(place).and_then(|core| core.residents());
-        residents.is_some_and(|residents| residents.is_empty())
+        let hosted = world.core(place).and_then(|core| core.hosted());
+        hosted.is_some_and(|hosted| hosted.is_empty())
     };
     is_free(found, node) && places.all(holds_nothing)
 }

@@ -23,7 +23,7 @@ use crate::cluster::{
     self, Catalogue, Command, Core, HostedReplica, OUTCOMES_BYTES_MAX, Outgoing, ReplicaState, Shape, Start,
 };
 use crate::maps::ClusterView;
-use crate::names::{address, part, partition_id, partition_number, place, sitting};
+use crate::names::{address, location, part, partition_id, partition_number, place};
 use crate::run::{Plan, Report, run};
 use crate::sweep::{Sweep, sweep};
 use crate::tables::{Feed, Rows};
@@ -35,7 +35,7 @@ use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_host::{BLOCK_BYTES, Runtime};
 use evenkeel_model::{ClusterId, Generation, MemberKind, NodeId, PartitionId, ShardAddr};
 use evenkeel_node_service::Principal;
-use evenkeel_partition::{CoreConfig, OUTCOMES_KEPT_NS, Partition, Shard, Stopped};
+use evenkeel_partition::{CoreConfig, OUTCOME_TTL_NS, Partition, Shard, Stopped};
 use evenkeel_storage::engine::inspect::inspect;
 use evenkeel_storage::{
     DataKey, DataKeys, Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, WalConfig,
@@ -82,12 +82,12 @@ pub struct Replicas {
     /// The scrub that is in progress, and the last one that has found no damage.
     scrubs: Rc<Cell<(Option<u64>, Option<u64>)>>,
     /// The reported WAL positions of peers.
-    told: RefCell<BTreeMap<ShardAddr, u64>>,
+    reported: RefCell<BTreeMap<ShardAddr, u64>>,
     /// The nodes that have sent replication messages.
     linked: RefCell<BTreeSet<NodeId>>,
     is_old: bool,
-    noticed: RefCell<CountedEvents>,
-    looks: RefCell<ReplicaReads>,
+    counted: RefCell<CountedEvents>,
+    reads: RefCell<ReplicaReads>,
     splits: RefCell<Splits>,
     listing: RefCell<Listing>,
     contents: RefCell<Contents>,
@@ -110,9 +110,9 @@ impl Replicas {
     }
 }
 
-/// The keys of an encrypted core at its `life`th start. The first restart begins a rotation.
-fn data_keys(life: u32) -> DataKeys {
-    DataKeys::new((1..=life.clamp(1, 2)).map(|id| DataKey::new(id, &[id as u8; 32])))
+/// The keys of an encrypted core at its `boot`th start. The first restart begins a rotation.
+fn data_keys(boot: u32) -> DataKeys {
+    DataKeys::new((1..=boot.clamp(1, 2)).map(|id| DataKey::new(id, &[id as u8; 32])))
 }
 
 pub(crate) fn config(
@@ -155,7 +155,7 @@ pub(crate) fn config(
             // Replicas with and without runs must agree.
             limits: if place.node.0.is_multiple_of(2) { Limits::SMALL } else { Limits::EAGER },
         },
-        notes_ns: OUTCOMES_KEPT_NS,
+        notes_ns: OUTCOME_TTL_NS,
         // As much as may be.
         held_log_bytes: if keeps_archive { wal_bytes_max / 4 } else { 0 },
     }
@@ -164,20 +164,20 @@ pub(crate) fn config(
 /// How a core takes part in its groups: with limits so small that runs reach them.
 fn core_config(own: ShardAddr, way: ObservedOutbox) -> CoreConfig {
     let mut config = CoreConfig::new(own, Rc::new(way));
-    (config.tail_bytes_max, config.copy_tail_bytes_max) = (2 * 1024, 8 * 1024);
+    (config.tail_bytes_max, config.catch_up_bytes_max) = (2 * 1024, 8 * 1024);
     // Some nodes catch followers up from the WAL, others by snapshot.
     config.read_back_bytes = if own.node.0.is_multiple_of(2) { 256 * 1024 } else { 0 };
     config.settings.blocked_probes_max = BLOCKED_PROBES_MAX;
     config.piece_bytes = PIECE_BYTES;
     config.outcomes_bytes_max = OUTCOMES_BYTES_MAX;
-    config.mark_interval_ns = MARK_INTERVAL_NS;
+    config.check_interval_ns = MARK_INTERVAL_NS;
     config
 }
 
 /// Reads the log, without its corrupt frames if that is allowed.
 async fn open_engine(start: &Start<Envelope>, own: ShardAddr) -> Result<(LocalEngine, Recovery), OpenError> {
     let Start { shape, outbox, disk, runtime, salvages, archive, .. } = start;
-    let keys = (shape.is_encrypted && start.place.node != 1).then(|| data_keys(start.life));
+    let keys = (shape.is_encrypted && start.place.node != 1).then(|| data_keys(start.boot));
     let config = config(own, shape, archive.is_some(), keys);
     loop {
         let opened = match Engine::open(disk.clone(), runtime.clone(), config.clone()).await {
@@ -219,11 +219,11 @@ impl Core for Replicas {
             node: Rc::default(),
             damage: Rc::default(),
             scrubs: Rc::default(),
-            told: RefCell::default(),
+            reported: RefCell::default(),
             linked: RefCell::default(),
             is_old: start.is_old,
-            noticed: RefCell::default(),
-            looks: RefCell::default(),
+            counted: RefCell::default(),
+            reads: RefCell::default(),
             splits: RefCell::default(),
             listing: RefCell::default(),
             contents: RefCell::default(),
@@ -244,10 +244,10 @@ impl Core for Replicas {
         core
     }
 
-    fn receive(&self, _from: cluster::CoreAddr, Envelope { from, to, said }: Envelope) {
+    fn receive(&self, _from: cluster::CoreAddr, Envelope { from, to, payload }: Envelope) {
         // The message may be for a node that is gone.
         let Some(node) = self.node.get().filter(|_| to == self.own) else { return };
-        match said {
+        match payload {
             Payload::Link(frame) => {
                 // A real replication link begins with an exchange of addresses.
                 if self.linked.borrow_mut().insert(from.node) {
@@ -257,8 +257,8 @@ impl Core for Replicas {
                     nodes.learn(peer);
                 }
                 for message in node.links.receive(from, &frame) {
-                    self.note_arrival(from, &message);
-                    node.note_half(&message);
+                    self.record_arrival(from, &message);
+                    node.count_child(&message);
                     node.service.receive(from, message);
                 }
             }
@@ -282,7 +282,7 @@ impl Core for Replicas {
         node.serve(from, request, Box::new(move |response| outbox.answer(client, response)));
     }
 
-    fn obey(&self, order: Command) {
+    fn execute(&self, order: Command) {
         let Some(node) = self.node.get().cloned() else { return };
         match order {
             Command::Transfer { partition } => {
@@ -293,15 +293,15 @@ impl Core for Replicas {
             }
             Command::Scrub { node, number } if node == self.at.node => self.scrub(number),
             Command::Serve { at, serves } if at == self.at => node.serve_metadata(serves),
-            _ => self.runtime.spawn(async move { drop(node.obey(order).await) }),
+            _ => self.runtime.spawn(async move { drop(node.execute(order).await) }),
         }
     }
 
     fn end_turn(&self, sent: &[Outgoing<Envelope>]) -> bool {
         let Some(node) = self.node.get() else { return false };
         let mut splits = self.splits.borrow_mut();
-        let is_splitting = splits.look_for_ends(node, sent);
-        splits.compare(node, &mut self.looks.borrow_mut());
+        let is_splitting = splits.proposes_split(node, sent);
+        splits.compare(node, &mut self.reads.borrow_mut());
         is_splitting
     }
 
@@ -310,8 +310,8 @@ impl Core for Replicas {
     }
 
     fn damage(&self) -> Option<String> {
-        let is_outdone = |stopped: &Stopped| matches!(stopped, Stopped::OldCopy { .. });
-        let outdone = || Some(self.node.get()?.shard.failure().filter(is_outdone)?.to_string());
+        let is_outdated = |stopped: &Stopped| matches!(stopped, Stopped::OldCopy { .. });
+        let outdone = || Some(self.node.get()?.shard.failure().filter(is_outdated)?.to_string());
         self.damage.borrow().clone().or_else(outdone)
     }
 
@@ -320,16 +320,16 @@ impl Core for Replicas {
     }
 
     fn last_reported_frame(&self, other: cluster::CoreAddr, incarnation: u32) -> u64 {
-        self.told.borrow().get(&place(other, incarnation)).copied().unwrap_or_default()
+        self.reported.borrow().get(&place(other, incarnation)).copied().unwrap_or_default()
     }
 
-    fn found_whole(&self) -> Option<u64> {
+    fn clean_scrub(&self) -> Option<u64> {
         self.scrubs.get().1
     }
 
     fn catalogue(&self) -> Option<Catalogue> {
         let partition = self.local(partition_number(PartitionId::CATALOGUE))?;
-        partition.serves().then(|| self.listing.borrow_mut().look(&partition)).flatten()
+        partition.serves().then(|| self.listing.borrow_mut().poll(&partition)).flatten()
     }
 
     fn map(&self) -> Option<ClusterView> {
@@ -343,10 +343,10 @@ impl Core for Replicas {
     fn rows(&self, partition: usize, ticket: Option<u64>) -> Option<Rc<Rows>> {
         let (node, member) = (self.node.get()?, self.local(partition)?);
         let is_led = member.serves();
-        is_led.then(|| self.contents.borrow_mut().look(partition, &member, &node.engine, ticket)).flatten()
+        is_led.then(|| self.contents.borrow_mut().poll(partition, &member, &node.engine, ticket)).flatten()
     }
 
-    fn residents(&self) -> Option<Vec<HostedReplica>> {
+    fn hosted(&self) -> Option<Vec<HostedReplica>> {
         let node = self.node.get().filter(|_| !self.is_old)?;
         let resident = |partition: Rc<Local>| {
             let (id, member) = (partition.row().id, partition.member());
@@ -382,7 +382,7 @@ impl Core for Replicas {
     fn replicas(&self) -> Vec<ReplicaState> {
         let Some(node) = self.node.get() else { return Vec::new() };
         self.notice(&node.shard);
-        node.note_cuts();
+        node.count_cuts();
         // Replicas on a stale disk image are not checked.
         let partitions = node.shard.partitions().into_iter().filter(|_| !self.is_old);
         partitions.filter_map(|partition| self.state(&node.shard, &partition)).collect()
@@ -434,8 +434,8 @@ impl Replicas {
             return None;
         }
         let has_content = configuration.kind(member) == Some(MemberKind::Storage);
-        let look = || self.looks.borrow_mut().look(number, partition, shard, self.outbox.watch());
-        let content = has_content.then(look).flatten();
+        let poll = || self.reads.borrow_mut().poll(number, partition, shard, self.outbox.watch());
+        let content = has_content.then(poll).flatten();
         let report = partition.report();
         self.outbox.watch().applied(number, report.applied.0);
         Some(ReplicaState {
@@ -449,7 +449,7 @@ impl Replicas {
             promised: (report.ballot.round, report.ballot.replica),
             serves: report.leased,
             damaged: partition.is_damaged(),
-            members: redirect.members.descriptors().map(sitting).collect(),
+            members: redirect.members.descriptors().map(location).collect(),
             member_max: configuration.ids().iter().map(|id| id.0).max().unwrap_or_default(),
             is_settled: configuration.is_settled(),
         })

@@ -65,17 +65,17 @@ const FULL_WAIT_EVERY: u64 = 50;
 /// The timeout for that. Flapping nodes must be healthy for minutes before they get replicas back.
 const GC_NS_MAX: u64 = 1_200_000_000_000;
 /// One seed in this many ends with a message-loss phase, if it has spare nodes.
-const RAINY_EVERY: u64 = 10;
+const LOSSY_EVERY: u64 = 10;
 /// The loss rate in that phase, in ppm. It rarely costs a core its peers' support.
-const RAIN: u64 = 100_000;
+const LOSS_PPM: u64 = 100_000;
 /// The node drained in that phase. Its zone has another.
-const EMPTIED: usize = 0;
+const DRAINED: usize = 0;
 /// Restart delay after a process exits.
-const STARTED_AGAIN_NS: u64 = 100_000_000;
+const RESTART_DELAY_NS: u64 = 100_000_000;
 /// Time until a node with a damaged disk is replaced.
 const REPLACED_NS: u64 = 50_000_000;
 /// Interval of replica and lease checks.
-const LOOK_EVERY_STEPS: u64 = 64;
+const CHECK_EVERY_STEPS: u64 = 64;
 
 /// The result of a seed.
 #[derive(Clone, Debug)]
@@ -113,7 +113,7 @@ pub struct Plan {
     /// The enabled mutants.
     pub mutants: &'static [Mutant],
     /// The faults that are left out, by their number in the run.
-    pub spared: BTreeSet<u64>,
+    pub skipped: BTreeSet<u64>,
     /// How many faults there are at most; then the run may end.
     pub faults_max: Option<u64>,
     /// No message is lost, repeated or delayed.
@@ -163,7 +163,7 @@ impl Plan {
 
     /// Whether anything is left out, so that the run need not reach the counts of a full seed.
     fn is_reduced(&self) -> bool {
-        self.faults_max.is_some() || !self.spared.is_empty()
+        self.faults_max.is_some() || !self.skipped.is_empty()
     }
 }
 
@@ -175,12 +175,13 @@ pub fn run<C: Core>(plan: &Plan) -> Result<Report, Box<Failure>> {
     let seed = plan.seed;
     // After a panic nothing that the run has touched is used again.
     let run = std::panic::AssertUnwindSafe(|| run_unguarded::<C>(plan));
-    let result = std::panic::catch_unwind(run).unwrap_or_else(|panic| Err(Violation::Panic(said(&*panic))));
+    let result =
+        std::panic::catch_unwind(run).unwrap_or_else(|panic| Err(Violation::Panic(panic_text(&*panic))));
     result.map_err(|violation| Box::new(Failure { seed, violation }))
 }
 
 /// The message of a panic.
-pub(crate) fn said(panic: &dyn Any) -> String {
+pub(crate) fn panic_text(panic: &dyn Any) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("silently").to_owned()
 }
@@ -204,7 +205,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         throttle: Throttle::None,
     };
     let (mut swarm, mut workload) = (Swarm::draw(&mut random), Workload::draw(&mut random));
-    swarm.suit(&shape);
+    swarm.adapt(&shape);
     shape.throttle = match plan.seed % THROTTLED_EVERY {
         3 => Scenario::PARTITION_LIMIT,
         11 => Scenario::TABLE_LIMIT,
@@ -279,10 +280,10 @@ impl<C: Core> Simulation<C> {
         if self.plan.disaster {
             self.run_disaster()?;
         } else {
-            self.make_trouble()?;
+            self.inject_faults()?;
             self.recover()?;
         }
-        self.judge()?;
+        self.check_history()?;
         let world = &self.world;
         Ok(Report {
             seed: self.plan.seed,
@@ -311,11 +312,11 @@ impl<C: Core> Simulation<C> {
     }
 
     /// The phase of faults.
-    fn make_trouble(&mut self) -> Result<(), Violation> {
+    fn inject_faults(&mut self) -> Result<(), Violation> {
         self.world.after(self.world.swarm.fault_pause_ns, Occurrence::Fault);
         if self.world.swarm.always_slow {
             for place in self.world.shape.places() {
-                self.world.hamper_disk(place, false, SAFETY_NS_MAX);
+                self.world.degrade_disk(place, false, SAFETY_NS_MAX);
             }
         }
         while self.world.now_ns() < SAFETY_NS_MAX {
@@ -324,7 +325,7 @@ impl<C: Core> Simulation<C> {
                 return Ok(());
             }
             if self.step()? {
-                self.make_fault();
+                self.inject_fault();
             }
         }
         let (operations, crashes) = (self.clients.begun(), self.world.crashes);
@@ -336,19 +337,19 @@ impl<C: Core> Simulation<C> {
     fn have_worked(&self) -> bool {
         match self.world.shape.items {
             Some(_) => self.world.now_ns() >= features::BUSY_UNTIL_NS,
-            None => self.clients.have_done_enough(),
+            None => self.clients.reached_target(),
         }
     }
 
-    fn make_fault(&mut self) {
+    fn inject_fault(&mut self) {
         let late = self.census.late_drops(&self.world);
         let have_worked = self.have_worked() && !self.plan.disaster;
         let fault = faults::draw(&mut self.world, &late, have_worked);
-        let spared = self.plan.spared.contains(&self.faults)
+        let skipped = self.plan.skipped.contains(&self.faults)
             || self.plan.faults_max.is_some_and(|most| self.faults >= most);
-        if !spared {
-            faults::inflict(&mut self.world, fault);
-            self.make_trouble_for_archive();
+        if !skipped {
+            faults::inject(&mut self.world, fault);
+            self.inject_archive_fault();
         }
         self.faults += 1;
         let usual_ns = self.world.swarm.fault_pause_ns;
@@ -363,20 +364,20 @@ impl<C: Core> Simulation<C> {
         let has_steady_clocks = !self.world.swarm.wall_jumps;
         let waits_fully = self.plan.has_extra(FULL_WAIT_EVERY, 1) && has_steady_clocks;
         let may_move = C::OUTLIVES_A_DISK && self.world.shape.nodes > REPLICAS;
-        let is_rainy = self.plan.has_extra(RAINY_EVERY, 2) && has_steady_clocks && may_move;
+        let is_rainy = self.plan.has_extra(LOSSY_EVERY, 2) && has_steady_clocks && may_move;
         self.world.trace(|| "everything is healed".to_owned());
         self.world.heal();
         self.clients.rest();
-        self.world.watch.transactions().change_mood(ClientMode::Resting);
+        self.world.watch.transactions().set_mode(ClientMode::Resting);
         self.operator.run_gc();
         for key in self.world.routes.first_keys() {
-            self.clients.send_on_required_operation(key, Request::Increment { by: 1 });
+            self.clients.require_operation(key, Request::Increment { by: 1 });
         }
         // Operations that began before the healing must be over too, so that the reads see the final state.
         let are_idle = |simulation: &Self| simulation.clients.are_idle();
         self.until("a partition takes no write", LIVENESS_NS_MAX, are_idle)?;
         for key in 0..self.world.shape.key_count() {
-            self.clients.send_on_required_operation(key, Request::Get { consistency: Consistency::Strong });
+            self.clients.require_operation(key, Request::Get { consistency: Consistency::Strong });
         }
         self.until("a key cannot be read", LIVENESS_NS_MAX, are_idle)?;
         if self.plan.scenario == Some(Scenario::AddedShards) {
@@ -385,15 +386,16 @@ impl<C: Core> Simulation<C> {
             self.until("added shards are unknown", PROPAGATION_NS_MAX, are_known)?;
         }
         // A split waits for the lost replica's replacement, which can take as long as the full cleanup.
-        let may_split = |simulation: &Self| !simulation.operator.has_split_without_copy();
+        let may_split = |simulation: &Self| !simulation.operator.splits_with_log_replica();
         self.until("a split waits for a copy", GC_NS_MAX, may_split)?;
         let is_settled = |simulation: &Self| convergence::is_settled(&simulation.world, &simulation.operator);
         self.until("copies have not caught up", SETTLED_NS_MAX, is_settled)?;
         let are_gone =
             |simulation: &Self| convergence::are_gone(&simulation.world, &simulation.census.split());
         self.until("a partition that was split is still on a disk", SETTLED_NS_MAX, are_gone)?;
-        let are_true = |simulation: &Self| maps::are_true(&simulation.world, simulation.operator.catalogue());
-        self.until("a metadata server is wrong", PROPAGATION_NS_MAX, are_true)?;
+        let are_current =
+            |simulation: &Self| maps::are_current(&simulation.world, simulation.operator.catalogue());
+        self.until("a metadata server is wrong", PROPAGATION_NS_MAX, are_current)?;
         // Nodes alone must be able to tell clients where everything is.
         self.world.serve_metadata(false);
         self.clients.try_old_routes(&self.world);
@@ -403,22 +405,22 @@ impl<C: Core> Simulation<C> {
         // Its last transactions are in no history, so clients must not read after that.
         self.compare_tables()?;
         if waits_fully {
-            let is_tidy = |simulation: &Self| convergence::is_tidy(&simulation.world, &simulation.operator);
-            self.until("something provisional is left", GC_NS_MAX, is_tidy)?;
+            let is_clean = |simulation: &Self| convergence::is_clean(&simulation.world, &simulation.operator);
+            self.until("something provisional is left", GC_NS_MAX, is_clean)?;
         }
         // No other disk may be corrupt while replicas move.
-        if is_rainy && self.world.harm.is_none() { self.empty_in_rain() } else { Ok(()) }
+        if is_rainy && self.world.disk_fault.is_none() { self.drain_with_loss() } else { Ok(()) }
     }
 
     /// Drains a node under message loss. Members that missed their removal must be dropped too.
-    fn empty_in_rain(&mut self) -> Result<(), Violation> {
-        self.world.trace(|| format!("node {EMPTIED} is drained during faults"));
-        self.world.swarm.drop = if self.plan.calm_network { 0 } else { RAIN };
-        self.operator.empty(EMPTIED);
-        let is_free = |simulation: &Self| simulation.operator.is_free(EMPTIED);
+    fn drain_with_loss(&mut self) -> Result<(), Violation> {
+        self.world.trace(|| format!("node {DRAINED} is drained during faults"));
+        self.world.swarm.drop = if self.plan.calm_network { 0 } else { LOSS_PPM };
+        self.operator.empty(DRAINED);
+        let is_free = |simulation: &Self| simulation.operator.is_free(DRAINED);
         self.until("groups count on a drained node", GC_NS_MAX, is_free)?;
         self.world.swarm.drop = 0;
-        let is_empty = |simulation: &Self| simulation.operator.is_empty(&simulation.world, EMPTIED);
+        let is_empty = |simulation: &Self| simulation.operator.is_empty(&simulation.world, DRAINED);
         self.until("a drained node holds orphaned members", GC_NS_MAX, is_empty)?;
         self.world.seen.note("node emptied in the rain");
         Ok(())
@@ -427,7 +429,7 @@ impl<C: Core> Simulation<C> {
     /// Goes on until something is done, which must not take longer than `most_ns`.
     fn until(&mut self, what: &str, most_ns: u64, done: impl Fn(&Self) -> bool) -> Result<(), Violation> {
         let start_ns = self.world.now_ns();
-        while !(self.steps.is_multiple_of(LOOK_EVERY_STEPS) && done(self)) {
+        while !(self.steps.is_multiple_of(CHECK_EVERY_STEPS) && done(self)) {
             if self.world.now_ns() - start_ns > most_ns {
                 let after_s = most_ns / 1_000_000_000;
                 let what = format!("{what}, {}", convergence::describe(&self.world, &self.operator));
@@ -447,10 +449,10 @@ impl<C: Core> Simulation<C> {
         match occurrence {
             Occurrence::Client(event) => self.clients.handle(&mut self.world, event),
             Occurrence::Operator => {
-                self.operator.look(&mut self.world);
-                healing::look(&mut self.world, self.operator.catalogue());
+                self.operator.poll(&mut self.world);
+                healing::poll(&mut self.world, self.operator.catalogue());
                 if self.world.now_ns().is_multiple_of(MAPS_EVERY_NS) {
-                    maps::look(&self.world);
+                    maps::poll(&self.world);
                 }
                 self.world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
             }
@@ -459,10 +461,10 @@ impl<C: Core> Simulation<C> {
         // A lease that has outlived a pause shows only until the core reads its queued messages.
         let has_resumed =
             self.plan.scenario == Some(Scenario::Pauses) && self.world.has_resumed_since(before_ns);
-        if has_resumed || self.steps.is_multiple_of(LOOK_EVERY_STEPS) {
-            self.look()?;
+        if has_resumed || self.steps.is_multiple_of(CHECK_EVERY_STEPS) {
+            self.poll()?;
             self.replace_damaged()?;
-            self.start_stopped_again();
+            self.restart_stopped();
         }
         Ok(is_fault)
     }
@@ -471,7 +473,7 @@ impl<C: Core> Simulation<C> {
     fn replace_damaged(&mut self) -> Result<(), Violation> {
         let damage = |(place, core): (CoreAddr, &C)| Some((place, core.damage()?));
         let Some((place, what)) = self.world.cores().find_map(damage) else { return Ok(()) };
-        let event = match self.world.harm {
+        let event = match self.world.disk_fault {
             Some(DiskDamage { node, kind: DiskDamageKind::Disk }) if node == place.node => "corruption found",
             Some(DiskDamage { node, kind: DiskDamageKind::OldCopy }) if node == place.node => {
                 "older copy refused"
@@ -485,14 +487,14 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Acts as the service manager: starts processes again that have ended by themselves.
-    fn start_stopped_again(&mut self) {
+    fn restart_stopped(&mut self) {
         let reason = |(place, core): (CoreAddr, &C)| Some((place.node, core.stopped()?));
         let stopped: BTreeMap<usize, String> = self.world.cores().filter_map(reason).collect();
         for (node, why) in stopped {
             self.world.trace(|| format!("node {node} stops by itself: {why}"));
             self.world.seen.note("stopped by itself");
-            if self.world.is_covered(node) {
-                self.world.crash(node, Crash::Kill, STARTED_AGAIN_NS);
+            if self.world.is_detectable(node) {
+                self.world.crash(node, Crash::Kill, RESTART_DELAY_NS);
             } else {
                 self.world.replace(node, REPLACED_NS, true);
             }
@@ -501,7 +503,7 @@ impl<C: Core> Simulation<C> {
 
     /// Checks the cores: at most one serves a partition, equal slots hold equal content, and members are where they
     /// should be.
-    fn look(&mut self) -> Result<(), Violation> {
+    fn poll(&mut self) -> Result<(), Violation> {
         let copies = convergence::copies(&self.world);
         let mut serving: BTreeMap<usize, CoreAddr> = BTreeMap::new();
         for (other, replica) in &copies {
@@ -513,21 +515,22 @@ impl<C: Core> Simulation<C> {
                 return Err(Violation::TwoServe { partition, one, other, at_ns });
             }
             self.check_promise(other, replica)?;
-            if replica.damaged && self.world.harm.is_none_or(|harm| harm.node != other.node) {
+            if replica.damaged && self.world.disk_fault.is_none_or(|disk_fault| disk_fault.node != other.node)
+            {
                 let what = format!("partition {partition} is copied again");
                 return Err(Violation::FalseAlarm { place: other, what });
             }
             self.compare(other, replica)?;
         }
-        self.census.look(&self.world, &copies, self.operator.catalogue())?;
-        self.look_at_features()?;
+        self.census.poll(&self.world, &copies, self.operator.catalogue())?;
+        self.check_features()?;
         self.world.watch.wrong().map_or(Ok(()), |wrong| Err(Violation::Wrong(wrong)))
     }
 
     /// Compares a replica with others at the same slot.
     fn compare(&mut self, other: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
         let partition = replica.partition;
-        self.note_part(replica);
+        self.record_part(replica);
         let content = replica.content.map(|content| (&mut self.contents, content));
         let mark = replica.mark.map(|mark| (&mut self.marks, mark));
         for (known, (slot, found)) in content.into_iter().chain(mark) {
@@ -548,21 +551,21 @@ impl<C: Core> Simulation<C> {
     /// Checks that a member still has what it said it had.
     fn check_promise(&self, place: CoreAddr, replica: &ReplicaState) -> Result<(), Violation> {
         let ReplicaState { partition, member, end, promised: ballot, .. } = *replica;
-        let word = self.world.watch.word(partition, member);
-        if end >= word.upto && ballot >= word.ballot {
+        let promise = self.world.watch.promise(partition, member);
+        if end >= promise.upto && ballot >= promise.ballot {
             return Ok(());
         }
-        let (acknowledged, promised) = (word.upto, word.ballot);
+        let (acknowledged, promised) = (promise.upto, promise.ballot);
         Err(Violation::PromiseBroken { partition, member, place, acknowledged, promised, end, ballot })
     }
 
     /// Checks the client history.
-    fn judge(&self) -> Result<(), Violation> {
+    fn check_history(&self) -> Result<(), Violation> {
         let history = self.clients.history();
-        if let Some(unchosen) = reads::unchosen(history).into_iter().next() {
-            return Err(Violation::Unchosen(Box::new(unchosen)));
+        if let Some(unwritten) = reads::unwritten(history).into_iter().next() {
+            return Err(Violation::Unchosen(Box::new(unwritten)));
         }
-        if let Some(back) = reads::went_back(history).into_iter().next() {
+        if let Some(back) = reads::non_monotonic(history).into_iter().next() {
             return Err(Violation::WentBack(Box::new(back)));
         }
         // A transaction, or any write before a disaster, may end after the last answered read of its key.

@@ -106,7 +106,7 @@ impl Scenario {
         (shape.nodes, shape.cores, shape.partitions) = (nodes, 1, nodes);
         *swarm = Swarm { fault_pause_ns: 300_000_000, ..Swarm::calm() };
         shape.throttle = Throttle::None;
-        workload.restless = self == Scenario::LostResponses;
+        workload.eager_retry = self == Scenario::LostResponses;
         workload.think_ns_max = workload.think_ns_max.max(40_000_000);
         match self {
             Scenario::Crashes | Scenario::Mixed => {}
@@ -129,7 +129,7 @@ impl Scenario {
                 (workload.reads, workload.think_ns_max) = (10, 160_000_000);
             }
             Scenario::AntiEntropy => {
-                (swarm.metadata, swarm.transfers, swarm.news) = (true, true, RouteUpdates::Compared);
+                (swarm.metadata, swarm.transfers, swarm.updates) = (true, true, RouteUpdates::Compared);
             }
             Scenario::OldDisks => swarm.old_copies = true,
             Scenario::CorruptWal => (swarm.corrupt_frames, swarm.fault_pause_ns) = (true, 100_000_000),
@@ -191,7 +191,7 @@ impl Scenario {
             }
             Scenario::Splits => (swarm.splits, shape.keys) = (true, 6),
             Scenario::Metadata => {
-                (swarm.fault_pause_ns, swarm.news, swarm.drop) =
+                (swarm.fault_pause_ns, swarm.updates, swarm.drop) =
                     (1_000_000_000, RouteUpdates::Reported, 200_000);
                 (swarm.splits, swarm.transfers, shape.keys, workload.operations) = (true, true, 6, 100);
             }

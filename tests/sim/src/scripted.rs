@@ -32,11 +32,11 @@ pub const KEYS: usize = 6;
 /// Timeout for a condition.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// The poll interval.
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// How long a client waits for a response before it asks again.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
 /// Pause between orders that are repeated.
-const ORDER_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum attempts per request.
 const ATTEMPTS_MAX: u32 = 2_000;
 
@@ -93,7 +93,7 @@ impl ScriptedCluster {
     }
 
     /// Takes the object store away, or brings it back.
-    pub fn set_away(&self, is_away: bool) {
+    pub fn set_down(&self, is_away: bool) {
         self.archive.store().set_faults(StoreFaults { is_away, ..StoreFaults::default() });
     }
 
@@ -103,7 +103,7 @@ impl ScriptedCluster {
         while self.world.now_ns() < end_ns {
             match self.world.step().expect("the operator looks again and again") {
                 Occurrence::Operator => {
-                    self.operator.look(&mut self.world);
+                    self.operator.poll(&mut self.world);
                     self.world.after(OPERATOR_EVERY_NS, Occurrence::Operator);
                 }
                 Occurrence::Client(ClientEvent::Reply(0, reply)) => self.answer = Some(reply),
@@ -113,13 +113,13 @@ impl ScriptedCluster {
     }
 
     /// Whether something comes true within some time.
-    pub fn comes(&mut self, within: Duration, holds: impl Fn(&ScriptedCluster) -> bool) -> bool {
+    pub fn reaches(&mut self, within: Duration, holds: impl Fn(&ScriptedCluster) -> bool) -> bool {
         let end_ns = self.world.now_ns() + within.as_nanos() as u64;
         while !holds(self) {
             if self.world.now_ns() > end_ns {
                 return false;
             }
-            self.pass(LOOK_PAUSE);
+            self.pass(POLL_PERIOD);
         }
         true
     }
@@ -130,7 +130,7 @@ impl ScriptedCluster {
     /// If that takes too long.
     #[track_caller]
     pub fn until(&mut self, what: &str, holds: impl Fn(&ScriptedCluster) -> bool) {
-        assert!(self.comes(TIMEOUT, holds), "{what} does not come true");
+        assert!(self.reaches(TIMEOUT, holds), "{what} does not come true");
     }
 
     /// The wall clock of the first node, in nanoseconds since the Unix epoch.
@@ -154,10 +154,10 @@ impl ScriptedCluster {
 
     /// The replicas of a key's partition, leader first.
     pub fn copies(&self, key: usize) -> Vec<(CoreAddr, ReplicaState)> {
-        self.copies_of(self.partition(key).0)
+        self.replicas_of(self.partition(key).0)
     }
 
-    fn copies_of(&self, partition: usize) -> Vec<(CoreAddr, ReplicaState)> {
+    fn replicas_of(&self, partition: usize) -> Vec<(CoreAddr, ReplicaState)> {
         let of_core =
             |(place, core): (CoreAddr, &Replicas)| core.replicas().into_iter().map(move |copy| (place, copy));
         let mut copies: Vec<_> = self.world.cores().flat_map(of_core).collect();
@@ -172,7 +172,7 @@ impl ScriptedCluster {
     }
 
     /// Whether three replicas are in sync and equal.
-    pub fn is_level(&self, key: usize) -> bool {
+    pub fn is_synced(&self, key: usize) -> bool {
         let copies = self.copies(key);
         let is_same = |(_, copy): &(CoreAddr, ReplicaState)| {
             copy.content.is_some_and(|(slot, _)| slot == copy.applied)
@@ -183,7 +183,7 @@ impl ScriptedCluster {
     }
 
     /// Sends a request to a node, and does not wait for the response.
-    pub fn tell(&mut self, to: CoreAddr, key: usize, request: Request) {
+    pub fn submit(&mut self, to: CoreAddr, key: usize, request: Request) {
         self.sequence += 1;
         self.send(to, 1, key, request);
     }
@@ -275,11 +275,11 @@ impl ScriptedCluster {
         let time_ns = self.wall_ns();
         while self.archive.cut().is_none() {
             self.world.order(Command::CutTable { time_ns });
-            self.pass(ORDER_PAUSE);
+            self.pass(RETRY_PAUSE);
         }
         while !self.operator.catalogue().tables.contains_key(&RESTORED_TABLE) {
             self.world.order(Command::RestoreTable);
-            self.pass(ORDER_PAUSE);
+            self.pass(RETRY_PAUSE);
         }
     }
 
@@ -291,9 +291,9 @@ impl ScriptedCluster {
     }
 
     /// The minimum number of equal replicas among its partitions.
-    pub fn restored_copies(&self) -> usize {
+    pub fn restored_replicas(&self) -> usize {
         let same = |partition| {
-            let copies = self.copies_of(partition);
+            let copies = self.replicas_of(partition);
             let is_same = |copy: &ReplicaState| copy.content.is_some() && copy.content == copies[0].1.content;
             copies.iter().filter(|(_, copy)| is_same(copy)).count()
         };
@@ -340,16 +340,16 @@ impl ScriptedCluster {
     ///
     /// # Panics
     /// If the node is down.
-    pub fn falsify(&mut self, at: CoreAddr, key: usize) {
+    pub fn tamper(&mut self, at: CoreAddr, key: usize) {
         let ((partition, _), encoded) = (self.partition(key), self.world.shape.encoded(key));
-        self.world.core(at).expect("the node is up").falsify(partition, encoded);
+        self.world.core(at).expect("the node is up").tamper(partition, encoded);
         self.pass(Duration::from_secs(1));
     }
 
     /// The members of a partition found to diverge.
-    pub fn found_wrong(&self, key: usize) -> Vec<u32> {
+    pub fn divergent(&self, key: usize) -> Vec<u32> {
         let (partition, _) = self.partition(key);
-        self.world.cores().flat_map(|(_, core)| core.found_wrong(partition)).collect()
+        self.world.cores().flat_map(|(_, core)| core.divergent(partition)).collect()
     }
 
     /// The number of divergent replicas repaired on a node.

@@ -64,9 +64,9 @@ pub fn request_index_changes<C: Core>(world: &mut World<C>, catalogue: &Catalogu
     if !catalogue.tables.contains_key(&LEDGER_TABLE) {
         world.order(Command::MakeLedger);
     }
-    let EventRates { index_once_in, keeps_index, .. } = world.watch.transactions().habits();
-    if world.swarm.duties && world.random.once_in(index_once_in) {
-        let is_there = catalogue.duties.global.iter().any(|index| index.name == INDEXES[1]);
+    let EventRates { index_once_in, keeps_index, .. } = world.watch.transactions().rates();
+    if world.swarm.features && world.random.once_in(index_once_in) {
+        let is_there = catalogue.features.global.iter().any(|index| index.name == INDEXES[1]);
         if !(is_there && keeps_index) {
             world.order(Command::ChangeIndex { is_made: !is_there });
         }

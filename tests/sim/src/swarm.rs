@@ -94,9 +94,9 @@ pub struct Swarm {
     /// Clients whose caches are dropped, and metadata servers that end.
     pub metadata: bool,
     /// The route updates that metadata servers receive. Comparison-only applies to just one server.
-    pub news: RouteUpdates,
+    pub updates: RouteUpdates,
     /// Tables with indexes, a stream and expiry, and transactions. These take a run several times as long.
-    pub duties: bool,
+    pub features: bool,
     /// How long it takes on average until the next fault.
     pub fault_pause_ns: u64,
     /// Minimum duration of a temporary fault other than a crash.
@@ -143,8 +143,8 @@ impl Swarm {
             late_drops: false,
             splits: false,
             metadata: false,
-            news: RouteUpdates::All,
-            duties: false,
+            updates: RouteUpdates::All,
+            features: false,
             fault_pause_ns: 1_000_000_000,
             fault_ns_min: 0,
             down_ns_max: u64::MAX,
@@ -199,15 +199,15 @@ impl Swarm {
         swarm.splits = unseen.once_in(2);
         swarm.metadata = unseen.once_in(2);
         if swarm.metadata {
-            let news = [RouteUpdates::All, RouteUpdates::Reported, RouteUpdates::Compared];
-            swarm.news = news[usize::try_from(unseen.below(3)).expect("it is below three")];
+            let updates = [RouteUpdates::All, RouteUpdates::Reported, RouteUpdates::Compared];
+            swarm.updates = updates[usize::try_from(unseen.below(3)).expect("it is below three")];
         }
-        swarm.duties = unseen.once_in(FEATURES_ONCE_IN);
+        swarm.features = unseen.once_in(FEATURES_ONCE_IN);
         swarm
     }
 
     /// Leaves out what a cluster of this size could not stand.
-    pub fn suit(&mut self, shape: &Shape) {
+    pub fn adapt(&mut self, shape: &Shape) {
         let has_spares = shape.nodes > REPLICAS;
         // With a spare node replicas move, and former peers may forget this core's WAL position.
         self.old_copies &= !has_spares;

@@ -10,10 +10,10 @@
 //! It needs a snapshot of all partitions while they are quiescent.
 
 use crate::cluster::{CLIENTS_TABLE, Catalogue};
-use crate::items::{self, Items, UNTIL, mark_in, number_in};
+use crate::items::{self, Items, UNTIL, number_in, writer_of};
 use crate::names::LEDGER_TABLE;
 use crate::routes::Part;
-use crate::transactions::{MARKS_OF_OTHERS, TransactionPlan, Transactions};
+use crate::transactions::{OTHER_WRITERS, TransactionPlan, Transactions};
 use evenkeel_history::serial::{self, Chain, Version};
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::GlobalIndex;
@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 /// The first id of snapshot reads, distinct from transaction ids.
-const READS_FROM: u64 = MARKS_OF_OTHERS;
+const READS_FROM: u64 = OTHER_WRITERS;
 const NS_PER_S: u64 = 1_000_000_000;
 
 /// A feed's state at its leader.
@@ -59,7 +59,7 @@ pub struct Rows {
 /// The clients' table with its indexes and the ledger, as of one moment.
 #[derive(Debug)]
 pub struct Tables {
-    duties: TableFeatures,
+    features: TableFeatures,
     clients: Content,
     /// Hidden tables by their ids.
     hidden: BTreeMap<u64, Content>,
@@ -140,7 +140,7 @@ impl Content {
             cause: change.cause,
             old: change.old.map(<[u8]>::to_vec),
             new: change.new.map(<[u8]>::to_vec),
-            mark: change.new.and_then(mark_in),
+            mark: change.new.and_then(writer_of),
         };
         self.records.entry(change.key.to_vec()).or_default().insert(turn, record);
     }
@@ -164,7 +164,7 @@ impl Tables {
             contents.entry(part.table).or_default().add(&part.lower, &rows);
         }
         Some(Tables {
-            duties: catalogue.duties.clone(),
+            features: catalogue.features.clone(),
             clients: contents.remove(&catalogue.tables.get(&CLIENTS_TABLE)?.id)?,
             hidden: contents,
             ledger: catalogue.tables.get(&LEDGER_TABLE).map(|ledger| ledger.id),
@@ -172,12 +172,12 @@ impl Tables {
     }
 
     /// Takes one table and its indexes from the rows of their partitions.
-    pub(crate) fn of(table: TableId, duties: TableFeatures, partitions: &[(Part, Rows)]) -> Tables {
+    pub(crate) fn of(table: TableId, features: TableFeatures, partitions: &[(Part, Rows)]) -> Tables {
         let mut hidden: BTreeMap<u64, Content> = BTreeMap::new();
         for (part, rows) in partitions {
             hidden.entry(part.table).or_default().add(&part.lower, rows);
         }
-        Tables { duties, clients: hidden.remove(&table.0).unwrap_or_default(), hidden, ledger: None }
+        Tables { features, clients: hidden.remove(&table.0).unwrap_or_default(), hidden, ledger: None }
     }
 
     /// The stored items, by key.
@@ -194,7 +194,7 @@ impl Tables {
     pub(crate) fn history(&self, key: &[u8]) -> Vec<(Option<u64>, Option<u64>)> {
         self.clients
             .records(key)
-            .map(|(_, record)| (record.old.as_deref().and_then(mark_in), record.mark))
+            .map(|(_, record)| (record.old.as_deref().and_then(writer_of), record.mark))
             .collect()
     }
 
@@ -204,7 +204,7 @@ impl Tables {
     }
 
     /// Whether nothing is left of transactions.
-    pub fn are_tidy(&self) -> bool {
+    pub fn are_clean(&self) -> bool {
         let ledger = self.ledger.and_then(|ledger| self.hidden.get(&ledger));
         self.are_free() && self.clients.names == 0 && ledger.is_none_or(|ledger| ledger.items.is_empty())
     }
@@ -220,22 +220,22 @@ impl Tables {
     /// What is wrong, in words for a person.
     pub fn check(&self, items: &Items, transactions: &Transactions) -> Result<(), String> {
         self.check_derived()?;
-        if self.duties.stream.is_none() {
+        if self.features.stream.is_none() {
             return Ok(());
         }
         let all = transactions.all();
         all.iter().try_for_each(|txn| self.check_transaction(items, txn))?;
-        match serial::circle(&self.chains(items, &all, &transactions.reads())) {
-            Some(circle) => Err(format!("transactions have no order: {circle}")),
+        match serial::cycle(&self.chains(items, &all, &transactions.reads())) {
+            Some(cycle) => Err(format!("transactions have no order: {cycle}")),
             None => Ok(()),
         }
     }
 
     /// Checks the indexes and the stream.
     pub(crate) fn check_derived(&self) -> Result<(), String> {
-        self.duties.global.iter().try_for_each(|index| self.check_global(index))?;
+        self.features.global.iter().try_for_each(|index| self.check_global(index))?;
         self.check_local()?;
-        if self.duties.stream.is_some() { self.check_stream() } else { Ok(()) }
+        if self.features.stream.is_some() { self.check_stream() } else { Ok(()) }
     }
 
     fn check_global(&self, index: &GlobalIndex) -> Result<(), String> {
@@ -254,7 +254,7 @@ impl Tables {
 
     fn check_local(&self) -> Result<(), String> {
         let mut rows = BTreeMap::new();
-        for index in &self.duties.local {
+        for index in &self.features.local {
             let row = |item: &[u8], image: &[u8]| {
                 let value = index.sort.value_for(&index.name, &view(image)).ok()??;
                 let row = projection(&index.projection, [&index.sort].into_iter(), image);
@@ -318,10 +318,10 @@ impl Tables {
     ///
     /// # Errors
     /// What is wrong, in words for a person.
-    pub fn check_left(&self, items: &Items, transactions: &Transactions) -> Result<(), String> {
-        for txn in transactions.all().iter().filter(|txn| txn.is_left) {
+    pub fn check_abandoned(&self, items: &Items, transactions: &Transactions) -> Result<(), String> {
+        for txn in transactions.all().iter().filter(|txn| txn.is_abandoned) {
             let item = |key: &usize| self.clients.items.get(items.encoded(*key).as_slice());
-            let marks = txn.adds.iter().map(|key| item(key).and_then(|image| mark_in(image)));
+            let marks = txn.adds.iter().map(|key| item(key).and_then(|image| writer_of(image)));
             let written = marks.filter(|mark| *mark == Some(txn.number)).count();
             if written != 0 && written != txn.adds.len() {
                 return Err(format!("transaction {} was left, and half of it is written", txn.number));
@@ -346,7 +346,7 @@ impl Tables {
         }
         let chain = |key: usize| {
             let version = |(_, record): (&FeedPosition, &Record)| Version {
-                writer: record.mark.filter(|mark| *mark < MARKS_OF_OTHERS),
+                writer: record.mark.filter(|mark| *mark < OTHER_WRITERS),
                 readers: record.mark.and_then(|mark| readers.get(&(key, mark))).cloned().unwrap_or_default(),
             };
             let encoded = items.encoded(key);

@@ -15,7 +15,7 @@ use std::rc::Rc;
 /// Maximum transactions in the fault phase.
 const TRANSACTIONS_MAX: u64 = 80;
 /// Writer ids of other clients exceed all transaction numbers.
-pub const MARKS_OF_OTHERS: u64 = 1 << 32;
+pub const OTHER_WRITERS: u64 = 1 << 32;
 
 /// What a transaction does.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,12 +27,12 @@ pub struct TransactionPlan {
     /// Another key, and who must have written its item last.
     pub condition: Option<(usize, u64)>,
     /// Whether its coordinator abandons it after the first partition commits.
-    pub is_left: bool,
+    pub is_abandoned: bool,
 }
 
 impl TransactionPlan {
     /// Whether its client retries with the same token if it hears nothing. Others wait, however long it takes.
-    pub fn is_asked_again(&self) -> bool {
+    pub fn is_retried(&self) -> bool {
         !self.number.is_multiple_of(2)
     }
 }
@@ -73,7 +73,7 @@ struct OpenTransaction {
 #[derive(Default, Debug)]
 struct Inner {
     focus: Focus,
-    mood: ClientMode,
+    mode: ClientMode,
     /// Transactions with unknown outcomes.
     open: BTreeMap<u64, OpenTransaction>,
     all: Vec<TransactionPlan>,
@@ -96,9 +96,9 @@ impl Transactions {
     /// The next transaction: a retry or a new one. `keys` is the count per initial partition.
     pub fn take(&self, partitions: usize, keys: usize, random: &mut Random) -> Option<TransactionPlan> {
         let inner = &mut *self.inner.borrow_mut();
-        if inner.mood == ClientMode::Busy && random.once_in(2) {
+        if inner.mode == ClientMode::Busy && random.once_in(2) {
             let which = random.below(inner.open.len() as u64 + 1);
-            let mut unheard = inner.open.values_mut().filter(|open| open.txn.is_asked_again());
+            let mut unheard = inner.open.values_mut().filter(|open| open.txn.is_retried());
             let unheard = unheard.nth(usize::try_from(which).expect("few are open"));
             if let Some(open) = unheard {
                 open.attempts += 1;
@@ -106,26 +106,26 @@ impl Transactions {
             }
         }
         let number = inner.all.len() as u64 + 1;
-        let txn = match inner.mood {
+        let txn = match inner.mode {
             ClientMode::Resting => return None,
             ClientMode::Busy if number > TRANSACTIONS_MAX => return None,
             ClientMode::Busy => {
                 let mut adds = draw(partitions * keys, random);
                 let last = if adds.len() > 2 { adds.pop() } else { None };
                 let condition = last.and_then(|key| Some((key, *inner.marks.get(&key)?)));
-                TransactionPlan { number, adds, condition, is_left: false }
+                TransactionPlan { number, adds, condition, is_abandoned: false }
             }
             ClientMode::Leaving => {
-                let pair = 2 * inner.all.iter().filter(|txn| txn.is_left).count();
+                let pair = 2 * inner.all.iter().filter(|txn| txn.is_abandoned).count();
                 if pair + 1 >= partitions {
                     return None;
                 }
                 let adds = vec![pair * keys, (pair + 1) * keys];
-                TransactionPlan { number, adds, condition: None, is_left: true }
+                TransactionPlan { number, adds, condition: None, is_abandoned: true }
             }
         };
         inner.all.push(txn.clone());
-        if inner.mood == ClientMode::Busy {
+        if inner.mode == ClientMode::Busy {
             inner.notes.push(HistoryEvent::Begun(txn.clone()));
             inner.open.insert(number, OpenTransaction { txn: txn.clone(), attempts: 1 });
         }
@@ -133,7 +133,7 @@ impl Transactions {
     }
 
     /// Records the outcome that a coordinator returned.
-    pub fn hear(&self, number: u64, verdict: Verdict) {
+    pub fn record(&self, number: u64, verdict: Verdict) {
         let inner = &mut *self.inner.borrow_mut();
         let Some(open) = inner.open.get(&number) else { return };
         let is_written = match verdict {
@@ -165,7 +165,7 @@ impl Transactions {
     }
 
     /// Records a snapshot read.
-    pub fn see(&self, read: Vec<(usize, u64)>) {
+    pub fn record_read(&self, read: Vec<(usize, u64)>) {
         let inner = &mut *self.inner.borrow_mut();
         inner.marks.extend(read.iter().copied());
         inner.reads.push(read);
@@ -177,18 +177,18 @@ impl Transactions {
     }
 
     /// The event rates of that focus.
-    pub fn habits(&self) -> EventRates {
-        self.inner.borrow().focus.habits()
+    pub fn rates(&self) -> EventRates {
+        self.inner.borrow().focus.rates()
     }
 
     /// What clients do.
-    pub fn mood(&self) -> ClientMode {
-        self.inner.borrow().mood
+    pub fn mode(&self) -> ClientMode {
+        self.inner.borrow().mode
     }
 
     /// Sets the workload phase.
-    pub fn change_mood(&self, mood: ClientMode) {
-        self.inner.borrow_mut().mood = mood;
+    pub fn set_mode(&self, mode: ClientMode) {
+        self.inner.borrow_mut().mode = mode;
     }
 
     /// What has happened since the last call.

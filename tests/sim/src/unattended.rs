@@ -98,7 +98,8 @@ impl Schedule {
         }
         self.until_healed().await?;
         let current = self.0.mount(machine, Some(old));
-        self.until("the old volume's rejection", async || self.says(machine, "permanently replaced")).await?;
+        self.until("the old volume's rejection", async || self.reports(machine, "permanently replaced"))
+            .await?;
         self.0.mount(machine, Some(current));
         Ok(())
     }
@@ -119,14 +120,14 @@ impl Schedule {
             if bootstrap.has_formed() || self.0.process(machine).id().is_ok() {
                 return Err(format!("machine {machine} got an id without a quorum"));
             }
-            self.until("a reason", async || self.says(machine, "no quorum")).await?;
+            self.until("a reason", async || self.reports(machine, "no quorum")).await?;
         }
         let (machine, volume) = old.swap_remove(self.0.below(2) as usize);
         self.0.mount(machine, Some(volume));
         Ok(())
     }
 
-    fn says(&self, machine: usize, text: &str) -> Checked {
+    fn reports(&self, machine: usize, text: &str) -> Checked {
         let status = self.0.process(machine).status.borrow().clone();
         if status.contains(text) { Ok(()) } else { Err(status) }
     }
@@ -137,7 +138,7 @@ impl Schedule {
         let (name, billing) = ("items".to_owned(), Billing::OnDemand);
         let table = CreateTable { name, schema, billing, deletion_protection: false, tags: Vec::new() };
         let request = CreateTableWith { table, settings: SettingsChange::default() };
-        self.until("the table", async || self.ask_control(&request).await.and(self.owner(0))).await?;
+        self.until("the table", async || self.call_control(&request).await.and(self.owner(0))).await?;
         self.until_healed().await
     }
 
@@ -181,7 +182,7 @@ impl Schedule {
             let mut ids =
                 self.0.machines().map(|machine| self.0.process(machine).id()).collect::<Checked<Vec<_>>>()?;
             ids.sort();
-            let response = self.ask_control(&DescribeCluster {}).await?;
+            let response = self.call_control(&DescribeCluster {}).await?;
             let state =
                 ClusterState::from(decode::<ClusterState>(&response).map_err(|error| error.to_string())?);
             let nodes = state
@@ -219,7 +220,7 @@ impl Schedule {
         owners.next().ok_or_else(|| format!("key {number} has no leader"))
     }
 
-    async fn ask_control(&self, message: &impl Message) -> Checked<Frame> {
+    async fn call_control(&self, message: &impl Message) -> Checked<Frame> {
         let leader = self.leaders().find(|(_, group)| group.row().id == PartitionId::CATALOGUE);
         leader.ok_or("the catalogue has no leader")?.0.ask(message).await
     }

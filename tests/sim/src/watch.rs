@@ -24,7 +24,7 @@ pub struct Promise {
 #[derive(Default, Debug)]
 struct Inner {
     /// By partition and member, with the ballot under which the log was equal to its leader's.
-    words: BTreeMap<(usize, u32), (Promise, Ballot)>,
+    promises: BTreeMap<(usize, u32), (Promise, Ballot)>,
     /// The highest applied slot of each partition.
     chosen: BTreeMap<usize, u64>,
     /// The numbers under which members were ordered, by partition.
@@ -48,29 +48,29 @@ pub struct PromiseChecker {
 impl PromiseChecker {
     /// A member says in a message that its log equals that of the leader of a ballot up to a slot.
     pub fn acknowledged(&self, partition: usize, member: u32, ballot: Ballot, upto: u64) {
-        let words = &mut self.inner.borrow_mut().words;
-        let (word, under) = words.entry((partition, member)).or_default();
-        word.upto = word.upto.max(upto);
+        let promises = &mut self.inner.borrow_mut().promises;
+        let (promise, under) = promises.entry((partition, member)).or_default();
+        promise.upto = promise.upto.max(upto);
         *under = ballot.max(*under);
-        word.ballot = word.ballot.max(ballot);
+        promise.ballot = promise.ballot.max(ballot);
     }
 
     /// A leader has sent a member entries behind a slot: what the member held there under a lesser ballot may be
     /// replaced from now on.
     pub fn replaces(&self, partition: usize, member: u32, ballot: Ballot, after: u64) {
-        let words = &mut self.inner.borrow_mut().words;
-        if let Some((word, under)) = words.get_mut(&(partition, member))
+        let promises = &mut self.inner.borrow_mut().promises;
+        if let Some((promise, under)) = promises.get_mut(&(partition, member))
             && *under < ballot
         {
-            word.upto = word.upto.min(after);
+            promise.upto = promise.upto.min(after);
         }
     }
 
     /// A member promises a ballot in a message.
     pub fn promised(&self, partition: usize, member: u32, ballot: Ballot) {
-        let words = &mut self.inner.borrow_mut().words;
-        let (word, _) = words.entry((partition, member)).or_default();
-        word.ballot = word.ballot.max(ballot);
+        let promises = &mut self.inner.borrow_mut().promises;
+        let (promise, _) = promises.entry((partition, member)).or_default();
+        promise.ballot = promise.ballot.max(ballot);
     }
 
     /// Records that a replica has applied up to a slot.
@@ -89,11 +89,11 @@ impl PromiseChecker {
     }
 
     /// What a member must still hold. Only chosen entries count, since a later leader may overwrite the rest.
-    pub fn word(&self, partition: usize, member: u32) -> Promise {
+    pub fn promise(&self, partition: usize, member: u32) -> Promise {
         let inner = self.inner.borrow();
         let chosen = inner.chosen.get(&partition).copied().unwrap_or_default();
         let (Promise { upto, ballot }, _) =
-            inner.words.get(&(partition, member)).copied().unwrap_or_default();
+            inner.promises.get(&(partition, member)).copied().unwrap_or_default();
         Promise { upto: upto.min(chosen), ballot }
     }
 
@@ -116,8 +116,8 @@ impl PromiseChecker {
             held.insert(partition, content);
             held.clone()
         };
-        let halves = held.iter().filter(|(partition, _)| **partition != whole).map(|(_, content)| *content);
-        let (count, sum) = (held.len(), halves.fold(0, u128::wrapping_add));
+        let children = held.iter().filter(|(partition, _)| **partition != whole).map(|(_, content)| *content);
+        let (count, sum) = (held.len(), children.fold(0, u128::wrapping_add));
         let Some(content) = held.get(&whole).filter(|_| count == 3) else { return false };
         if *content != sum {
             self.report(format!(

@@ -43,13 +43,13 @@ enum Event<M> {
     /// An operation of a core's disk is done.
     Done {
         to: CoreAddr,
-        life: u32,
+        boot: u32,
         operation: u64,
     },
     /// An event buffered by a stalled core, and lost if it crashes.
     Held {
         to: CoreAddr,
-        life: u32,
+        boot: u32,
         event: Box<Event<M>>,
     },
     /// A timer of a core is due, or its stall ends.
@@ -115,11 +115,11 @@ pub struct World<C: Core> {
     /// How often all caches of clients were dropped.
     pub cache_drops: u64,
     /// The route updates that metadata servers receive, even after healing.
-    news: RouteUpdates,
+    updates: RouteUpdates,
     /// Until when every second client gets no response.
     muted_until: u64,
     /// The node whose disk is damaged.
-    pub harm: Option<DiskDamage>,
+    pub disk_fault: Option<DiskDamage>,
     corrupt: Vec<CorruptPage>,
     /// How often pages have rotted.
     rots: u64,
@@ -163,7 +163,7 @@ impl<C: Core> World<C> {
             shape: Rc::new(shape),
             routes: Routes::default(),
             cache_drops: 0,
-            news: swarm.news,
+            updates: swarm.updates,
             swarm,
             fault_random: Random(random.bits()),
             random,
@@ -171,7 +171,7 @@ impl<C: Core> World<C> {
             watch,
             archive,
             muted_until: 0,
-            harm: None,
+            disk_fault: None,
             corrupt: Vec::new(),
             rots: 0,
             network: Network::default(),
@@ -262,8 +262,8 @@ impl<C: Core> World<C> {
                 let again = Event::Call { to, client, request: request.clone() };
                 self.wake(to, again, |core| core.serve(client, request));
             }
-            Event::Held { to, life, event } => {
-                if self.slot_mut(to).life == life {
+            Event::Held { to, boot, event } => {
+                if self.slot_mut(to).boot == boot {
                     self.queue(0, *event);
                 }
             }
@@ -272,19 +272,21 @@ impl<C: Core> World<C> {
                 slot.wake_at = slot.wake_at.filter(|&wake_at| wake_at > at_ns);
                 self.wake(to, Event::Wake { to }, |_| {});
             }
-            Event::Done { to, life, operation } => {
+            Event::Done { to, boot, operation } => {
                 let slot = self.slot_mut(to);
-                if slot.life == life && slot.core.is_some() {
+                if slot.boot == boot && slot.core.is_some() {
                     slot.disk.complete_operation(operation);
                     self.wake(to, Event::Wake { to }, |_| {});
                 }
             }
-            Event::Order { to, order } => self.wake(to, Event::Order { to, order }, |core| core.obey(order)),
+            Event::Order { to, order } => {
+                self.wake(to, Event::Order { to, order }, |core| core.execute(order))
+            }
             Event::Restart { node } => self.restart(node),
             Event::Crash { node, crash, down_ns } => self.crash(node, crash, down_ns),
             Event::RepairLink { from, to } => self.network.repair(from, to),
             Event::Room { of } => self.slot_mut(of).disk.set_full(false),
-            Event::PutBack { node } => self.put_back(node),
+            Event::PutBack { node } => self.roll_back(node),
             Event::Outer(occurrence) => return Some(occurrence),
         }
         Some(Occurrence::Inside)
@@ -346,7 +348,7 @@ impl<C: Core> World<C> {
         self.queue.retain(|_, event| !matches!(**event, Event::Crash { .. }));
         for node in 0..self.shape.nodes {
             self.add_shards(node, 0);
-            self.machines[node].clock.go_on(self.now_ns);
+            self.machines[node].clock.resume(self.now_ns);
             self.restart(node);
         }
         for index in 0..self.slots.len() {
@@ -377,9 +379,9 @@ impl<C: Core> World<C> {
         let slot = &self.slots[index];
         let Some(core) = &slot.core else { return };
         if slot.stalled_until > now_ns {
-            let (delay_ns, life) = (slot.stalled_until - now_ns, slot.life);
+            let (delay_ns, boot) = (slot.stalled_until - now_ns, slot.boot);
             if !matches!(again, Event::Wake { .. }) {
-                self.queue(delay_ns, Event::Held { to: place, life, event: Box::new(again) });
+                self.queue(delay_ns, Event::Held { to: place, boot, event: Box::new(again) });
             }
             return;
         }
@@ -395,7 +397,7 @@ impl<C: Core> World<C> {
     fn run_core(&mut self, index: usize) {
         let slot = &mut self.slots[index];
         slot.runtime.run_ready();
-        let (place, life) = (slot.place, slot.life);
+        let (place, boot) = (slot.place, slot.boot);
         let outgoing = slot.outbox.take();
         let is_splitting = slot.core.as_ref().is_some_and(|core| core.end_turn(&outgoing));
         let operations = slot.operations(self.now_ns, &mut self.random);
@@ -403,7 +405,7 @@ impl<C: Core> World<C> {
             self.interrupt_split(place.node);
         }
         for (operation, delay_ns) in operations {
-            self.queue(delay_ns, Event::Done { to: place, life, operation });
+            self.queue(delay_ns, Event::Done { to: place, boot, operation });
         }
         for outgoing in outgoing {
             self.carry(place, outgoing);

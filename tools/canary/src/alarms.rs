@@ -11,7 +11,7 @@ mod table;
 mod webhook;
 
 pub use alarm::{Aggregation, Alarm, DisplayUnit, Severity, Term, Threshold, TimeRange, Value};
-pub(crate) use evaluate::{Evaluator, FiringAlarm, is_looked_at};
+pub(crate) use evaluate::{Evaluator, FiringAlarm, is_used};
 pub(crate) use notifications::{Notification, Notifications};
 pub use rules::prometheus_rules;
 pub use table::ALARMS;

@@ -34,7 +34,7 @@ pub struct RetryOptions {
     /// Whether to use new connections.
     pub is_new: bool,
     /// Whether to request a trace.
-    pub is_followed: bool,
+    pub is_traced: bool,
     /// Timeout per attempt.
     pub max_wait: Duration,
     /// Pause before the second attempt. It is twice as long before the third.
@@ -67,40 +67,40 @@ pub struct Attempt {
 
 /// A classified response.
 enum AttemptVerdict {
-    Whole(Value),
+    Success(Value),
     /// A retryable failure.
     Failed(String),
     Throttled(String),
-    Refused(String),
+    Rejected(String),
     Unprepared(String),
 }
 
 /// Executes an operation, starting at the first router. Also returns its attempts.
-pub async fn carry_out(
-    question: &Probe,
+pub async fn execute(
+    probe: &Probe,
     routers: &[Rc<Router>],
-    manner: &RetryOptions,
+    options: &RetryOptions,
 ) -> (Outcome, Vec<Attempt>) {
     let (mut attempts, mut outcome) = (Vec::new(), Outcome::Lost);
     for (number, router) in (1..=ATTEMPTS_MAX).zip(routers.iter().cycle()) {
         if number > 1 {
-            sleep(manner.pause * (number - 1)).await;
+            sleep(options.pause * (number - 1)).await;
         }
-        let mut headers = attempt_headers(&manner.invocation, number, ATTEMPTS_MAX);
-        if manner.is_followed {
+        let mut headers = attempt_headers(&options.invocation, number, ATTEMPTS_MAX);
+        if options.is_traced {
             headers.insert(TRACE, HeaderValue::from_static("1"));
         }
-        let said = ask(question, router, &headers, manner).await;
+        let verdict = try_once(probe, router, &headers, options).await;
         let mut end = |fault: Option<String>, is_failed| {
             let fault = fault.map(|fault| format!("{}: {fault}", router.address));
             attempts.push(Attempt { router: router.address, fault, is_failed });
         };
-        match said {
-            AttemptVerdict::Whole(answer) => {
+        match verdict {
+            AttemptVerdict::Success(answer) => {
                 end(None, false);
                 return (Outcome::Done(answer), attempts);
             }
-            AttemptVerdict::Refused(fault) => {
+            AttemptVerdict::Rejected(fault) => {
                 end(Some(fault), false);
                 return (Outcome::Lost, attempts);
             }
@@ -121,23 +121,23 @@ pub async fn carry_out(
     (outcome, attempts)
 }
 
-async fn ask(
-    question: &Probe,
+async fn try_once(
+    probe: &Probe,
     router: &Router,
     headers: &HeaderMap,
-    manner: &RetryOptions,
+    options: &RetryOptions,
 ) -> AttemptVerdict {
-    let (operation, body) = (question.kind.operation(), question.body.clone());
-    let answering = router.send(manner.is_new, operation, body, headers);
-    match timeout(manner.max_wait, answering).await {
+    let (operation, body) = (probe.kind.operation(), probe.body.clone());
+    let answering = router.send(options.is_new, operation, body, headers);
+    match timeout(options.max_wait, answering).await {
         Ok(Ok(answer)) => read(answer),
-        Ok(Err(fault)) => AttemptVerdict::Failed(unanswered(&fault, router.address)),
-        Err(_) => AttemptVerdict::Failed(format!("no answer within {:?}", manner.max_wait)),
+        Ok(Err(fault)) => AttemptVerdict::Failed(describe(&fault, router.address)),
+        Err(_) => AttemptVerdict::Failed(format!("no answer within {:?}", options.max_wait)),
     }
 }
 
 /// Describes a transport error without the router's address, which every report adds anyway.
-fn unanswered(fault: &Fault, router: SocketAddr) -> String {
+fn describe(fault: &Fault, router: SocketAddr) -> String {
     match fault.message.strip_prefix(&format!("{router}: ")) {
         Some(reason) => reason.to_owned(),
         None => fault.to_string(),
@@ -152,12 +152,12 @@ fn read(answer: Answer) -> AttemptVerdict {
             part if is_partial(&part) => {
                 AttemptVerdict::Failed("a batch returned unprocessed items".to_owned())
             }
-            whole => AttemptVerdict::Whole(whole),
+            whole => AttemptVerdict::Success(whole),
         },
         Err(fault) if status >= 500 => AttemptVerdict::Failed(fault.to_string()),
         Err(fault @ Fault { kind: FaultKind::Throttled, .. }) => AttemptVerdict::Throttled(fault.to_string()),
         Err(fault) if UNPREPARED.contains(&&*fault.code) => AttemptVerdict::Unprepared(fault.to_string()),
-        Err(fault) => AttemptVerdict::Refused(fault.to_string()),
+        Err(fault) => AttemptVerdict::Rejected(fault.to_string()),
     }
 }
 
@@ -173,29 +173,29 @@ mod tests {
     async fn router(address: SocketAddr) -> Vec<Rc<Router>> {
         let url = format!("http://{address}");
         let routers = Routers::new(Names::new(vec![url.parse().unwrap()], "none".into()).unwrap(), 1);
-        routers.look().await;
+        routers.resolve().await;
         routers.known()
     }
 
-    fn manner(is_new: bool) -> RetryOptions {
+    fn options(is_new: bool) -> RetryOptions {
         RetryOptions {
             invocation: "i-1".to_owned(),
             is_new,
-            is_followed: false,
+            is_traced: false,
             max_wait: Duration::from_secs(30),
             pause: Duration::ZERO,
         }
     }
 
-    fn question() -> Probe {
-        ExpectedItems::new("db1", 0, Instant::now()).ask(Kind::Put).unwrap()
+    fn probe() -> Probe {
+        ExpectedItems::new("db1", 0, Instant::now()).next_probe(Kind::Put).unwrap()
     }
 
     /// Runs an operation against scripted responses. Also returns the request headers.
-    async fn answered(answers: &[(u16, &str)], is_new: bool) -> (Outcome, Vec<Attempt>, Vec<String>) {
+    async fn scripted(answers: &[(u16, &str)], is_new: bool) -> (Outcome, Vec<Attempt>, Vec<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let known = router(listener.local_addr().unwrap()).await;
-        let (question, manner) = (question(), manner(is_new));
+        let (probe, options) = (probe(), options(is_new));
         let serving = async {
             let (mut requests, mut stream) = (Vec::new(), None);
             for (status, body) in answers {
@@ -208,16 +208,16 @@ mod tests {
             }
             requests
         };
-        let ((outcome, attempts), requests) = tokio::join!(carry_out(&question, &known, &manner), serving);
+        let ((outcome, attempts), requests) = tokio::join!(execute(&probe, &known, &options), serving);
         (outcome, attempts, requests)
     }
 
     #[tokio::test]
-    async fn what_is_made_good_at_the_next_attempt_is_one_operation() {
+    async fn a_successful_retry_counts_as_one_operation() {
         let busy = r#"{"__type":"com.amazonaws.dynamodb#ServiceUnavailable","message":"busy"}"#;
         for is_new in [false, true] {
             let (outcome, attempts, requests) =
-                answered(&[(503, busy), (503, ""), (200, "{}")], is_new).await;
+                scripted(&[(503, busy), (503, ""), (200, "{}")], is_new).await;
             assert_eq!(outcome, Outcome::Done(Value::Object(Default::default())));
             assert_eq!(
                 attempts.iter().map(|attempt| attempt.is_failed).collect::<Vec<_>>(),
@@ -239,23 +239,23 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let address = socket.local_addr().unwrap();
-        let (outcome, attempts) = carry_out(&question(), &router(address).await, &manner(false)).await;
+        let (outcome, attempts) = execute(&probe(), &router(address).await, &options(false)).await;
         assert_eq!((outcome, attempts.len()), (Outcome::Lost, 3));
         let fault = attempts[0].fault.as_deref().unwrap();
         assert!(fault.starts_with(&format!("{address}: Connection refused")), "{fault}");
     }
 
     #[tokio::test]
-    async fn only_faults_of_the_service_are_asked_again() {
+    async fn only_server_errors_are_retried() {
         let refusal = |name: &str| format!(r#"{{"__type":"com.amazonaws#{name}","message":"no"}}"#);
-        let wrong = answered(&[(400, &refusal("ValidationException"))], false).await;
+        let wrong = scripted(&[(400, &refusal("ValidationException"))], false).await;
         assert_eq!((wrong.0, wrong.1.len(), wrong.1[0].is_failed), (Outcome::Lost, 1, false));
-        let unknown = answered(&[(400, &refusal("UnrecognizedClientException"))], false).await;
+        let unknown = scripted(&[(400, &refusal("UnrecognizedClientException"))], false).await;
         assert_eq!((unknown.0, unknown.1.len()), (Outcome::Unprepared, 1));
         let throttled = refusal("ThrottlingException");
-        let throttled = answered(&[(400, &throttled), (500, "{}"), (400, &throttled)], false).await;
+        let throttled = scripted(&[(400, &throttled), (500, "{}"), (400, &throttled)], false).await;
         assert_eq!((throttled.0, throttled.1.len()), (Outcome::Throttled, 3));
         let undone = r#"{"UnprocessedItems":{"evenkeel-canary":[{}]}}"#;
-        assert_eq!(answered(&[(200, undone), (200, undone), (200, undone)], false).await.0, Outcome::Lost);
+        assert_eq!(scripted(&[(200, undone), (200, undone), (200, undone)], false).await.0, Outcome::Lost);
     }
 }

@@ -2,14 +2,14 @@
 
 use crate::alarms::store::Incident;
 use crate::alarms::{Notifications, Outbox};
-use crate::attempts::{Attempt, Outcome, RetryOptions, carry_out};
+use crate::attempts::{Attempt, Outcome, RetryOptions, execute};
 use crate::config::CanaryConfig;
 use crate::counters::Counters;
 use crate::events::Events;
 use crate::failover::Region;
 use crate::observations::{Observations, SharedObservations};
 use crate::poll::HEARTBEATS;
-use crate::prepare::AGAIN_AFTER;
+use crate::prepare::RETRY_PAUSE;
 use crate::probe::{ExpectedItems, Kind, Probe};
 use crate::routers::Routers;
 use crate::spool::Spool;
@@ -34,19 +34,19 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE_MS_MAX: u64 = 50;
 /// Every n-th operation uses new connections, since a router may serve existing ones but accept none. Prime, to cover
 /// all routers and kinds.
-const NEW_EVERY: u64 = 11;
+const RECONNECT_EVERY: u64 = 11;
 /// Every n-th operation is traced, so that traces are always available.
-const FOLLOWED_EVERY: u64 = 61;
+const TRACE_EVERY: u64 = 61;
 /// For this long after setup, a rejection is blamed on the router, not on a change to the user.
-const FRESH: Duration = Duration::from_secs(60);
+const SETUP_GRACE: Duration = Duration::from_secs(60);
 /// Interval of the thread's liveness signal.
-const BEAT_EVERY: Duration = Duration::from_secs(5);
+const BEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// DNS refresh interval for routers.
-const ROUTERS_EVERY: Duration = Duration::from_secs(60);
+const DNS_INTERVAL: Duration = Duration::from_secs(60);
 /// Poll interval for completed availability windows.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout of each shutdown step.
-const ENDED_WITHIN: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A canary's components.
 pub struct Canary {
@@ -77,20 +77,20 @@ pub struct State {
     /// The native client, once connected.
     pub client: RefCell<Option<Client>>,
     /// Its counters.
-    pub numbers: RefCell<Counters>,
-    notes: RefCell<ExpectedItems>,
+    pub counters: RefCell<Counters>,
+    expected: RefCell<ExpectedItems>,
     windows: Mutex<Windows>,
     /// When setup last completed; `None` if it must be repeated.
-    fresh: Cell<Option<Instant>>,
+    prepared_at: Cell<Option<Instant>>,
     unprepared: Notify,
     /// Notified when setup succeeds or fails.
     pub setup_attempted: Notify,
     /// Whether this canary reports cluster-wide alarms.
-    pub is_on_duty: Cell<bool>,
+    pub is_elected: Cell<bool>,
     /// Events to report to the cluster.
     pub events: Events,
     /// Reported alarms.
-    pub calls: RefCell<Notifications>,
+    pub notified: RefCell<Notifications>,
     /// The incidents last saved in the cluster.
     pub stored_incidents: RefCell<Vec<Incident>>,
     /// The webhook queue.
@@ -102,16 +102,16 @@ impl State {
     pub fn new(name: &str) -> State {
         State {
             client: RefCell::default(),
-            numbers: RefCell::new(Counters::new()),
+            counters: RefCell::new(Counters::new()),
             // A canary writes less than once per millisecond, so this exceeds all earlier values.
-            notes: RefCell::new(ExpectedItems::new(name, now_s() * 1000, Instant::now())),
+            expected: RefCell::new(ExpectedItems::new(name, now_s() * 1000, Instant::now())),
             windows: Mutex::default(),
-            fresh: Cell::new(None),
+            prepared_at: Cell::new(None),
             unprepared: Notify::new(),
             setup_attempted: Notify::new(),
-            is_on_duty: Cell::new(false),
+            is_elected: Cell::new(false),
             events: Events::default(),
-            calls: RefCell::default(),
+            notified: RefCell::default(),
             stored_incidents: RefCell::default(),
             outbox: Outbox::default(),
         }
@@ -122,17 +122,17 @@ impl Canary {
     /// Runs until `stopped` completes.
     pub async fn run(self: Rc<Self>, stopped: impl Future) {
         // Probes sent before any router is resolved would count as failed.
-        let _ = timeout(TIMEOUT, self.routers.look()).await;
+        let _ = timeout(TIMEOUT, self.routers.resolve()).await;
         let work = async {
             tokio::join!(
                 self.beat(),
                 self.keep_prepared(),
                 self.probe(),
-                self.look_on(),
-                self.tidy(),
+                self.poll_loop(),
+                self.prune(),
                 self.watch_regions(),
-                again(ROUTERS_EVERY, async || self.routers.look().await),
-                again(TELL_EVERY, async || self.tell(now_s()).await),
+                repeat(DNS_INTERVAL, async || self.routers.resolve().await),
+                repeat(REPORT_INTERVAL, async || self.report(now_s()).await),
             )
         };
         tokio::select! {
@@ -160,7 +160,7 @@ impl Canary {
     async fn beat(&self) {
         loop {
             self.pulse.beat(0, Instant::now());
-            sleep(BEAT_EVERY).await;
+            sleep(BEAT_INTERVAL).await;
         }
     }
 
@@ -175,10 +175,10 @@ impl Canary {
             self.seen().unprepared = reason;
             self.state.setup_attempted.notify_one();
             if is_prepared {
-                self.state.fresh.set(Some(Instant::now()));
+                self.state.prepared_at.set(Some(Instant::now()));
                 self.state.unprepared.notified().await;
             } else {
-                sleep(AGAIN_AFTER).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -190,7 +190,7 @@ impl Canary {
             sleep_until(next).await;
             while in_flight.try_join_next().is_some() {}
             if in_flight.len() < IN_FLIGHT_MAX as usize {
-                in_flight.spawn_local(self.clone().operate(number));
+                in_flight.spawn_local(self.clone().run_probe(number));
             } else {
                 let kind = Kind::of(number, self.routers.known().len());
                 self.lost(kind, number, format!("{IN_FLIGHT_MAX} operations are already in flight"));
@@ -201,15 +201,15 @@ impl Canary {
     }
 
     /// Executes the probe with this sequence number.
-    async fn operate(self: Rc<Self>, number: u64) {
+    async fn run_probe(self: Rc<Self>, number: u64) {
         self.routers.reload_authorities();
         let routers = self.routers.starting_at(number);
         let kind = Kind::of(number, routers.len());
-        let asked = self.state.notes.borrow_mut().ask(kind);
-        let Some(question) = asked else { return self.lost(kind, number, "all items are in use".to_owned()) };
+        let asked = self.state.expected.borrow_mut().next_probe(kind);
+        let Some(probe) = asked else { return self.lost(kind, number, "all items are in use".to_owned()) };
         let began = Instant::now();
-        let (outcome, attempts) = carry_out(&question, &routers, &self.retry_options(number)).await;
-        if let Some(tally) = self.note(&question, outcome, &attempts, began.elapsed()) {
+        let (outcome, attempts) = execute(&probe, &routers, &self.retry_options(number)).await;
+        if let Some(tally) = self.record(&probe, outcome, &attempts, began.elapsed()) {
             self.fail_over(kind, number, tally);
         }
     }
@@ -221,52 +221,46 @@ impl Canary {
                 "canary-{:x}-{number}",
                 xxh3_64(self.name().as_bytes()) ^ self.teller.started_s
             ),
-            is_new: number.is_multiple_of(NEW_EVERY),
-            is_followed: number.is_multiple_of(FOLLOWED_EVERY),
+            is_new: number.is_multiple_of(RECONNECT_EVERY),
+            is_traced: number.is_multiple_of(TRACE_EVERY),
             max_wait: TIMEOUT,
             pause: Duration::from_millis(xxh3_64(&number.to_le_bytes()) % (PAUSE_MS_MAX + 1)),
         }
     }
 
     /// Records an operation's outcome. Returns its counts, unless it is excused.
-    fn note(
-        &self,
-        question: &Probe,
-        outcome: Outcome,
-        attempts: &[Attempt],
-        took: Duration,
-    ) -> Option<Tally> {
-        let (now, way) = (Instant::now(), question.kind.way());
-        let mut noticed =
+    fn record(&self, probe: &Probe, outcome: Outcome, attempts: &[Attempt], took: Duration) -> Option<Tally> {
+        let (now, way) = (Instant::now(), probe.kind.way());
+        let mut observed =
             Observations { attempts: attempts.len() as u64, slowest: took, ..Observations::default() };
         for attempt in attempts {
-            self.state.numbers.borrow_mut().tried(attempt.router, !attempt.is_failed);
-            noticed.failed_at.extend(attempt.is_failed.then_some((attempt.router, 1)));
-            noticed.last_fault = attempt.fault.clone().or(noticed.last_fault);
+            self.state.counters.borrow_mut().attempted(attempt.router, !attempt.is_failed);
+            observed.failed_at.extend(attempt.is_failed.then_some((attempt.router, 1)));
+            observed.last_fault = attempt.fault.clone().or(observed.last_fault);
         }
         let repeated = (attempts.len() as u64).saturating_sub(1);
         let mut tally = Tally { repeated, ..Tally::default() };
-        let answered = match &outcome {
-            Outcome::Done(answer) => self.state.notes.borrow_mut().answered(question, answer, now),
+        let verify = match &outcome {
+            Outcome::Done(answer) => self.state.expected.borrow_mut().verify(probe, answer, now),
             _ => {
-                self.state.notes.borrow_mut().given_up(question, now);
+                self.state.expected.borrow_mut().abandon(probe, now);
                 Ok(())
             }
         };
-        if let Err(wrong) = answered {
+        if let Err(wrong) = verify {
             let routers: Vec<_> = attempts.iter().map(|attempt| attempt.router).collect();
             tracing::error!(?routers, "incorrect response: {wrong}");
-            self.state.numbers.borrow_mut().wrong(1);
-            (noticed.wrong, noticed.last_fault) = (1, Some(wrong));
+            self.state.counters.borrow_mut().wrong(1);
+            (observed.wrong, observed.last_fault) = (1, Some(wrong));
         }
-        let word = match outcome {
+        let label = match outcome {
             Outcome::Unprepared if self.is_excused(now, took) => {
-                self.seen().recent.add(now, &noticed);
+                self.seen().recent.add(now, &observed);
                 return None;
             }
             Outcome::Done(_) => {
                 tally.done = 1;
-                self.state.numbers.borrow_mut().took(took);
+                self.state.counters.borrow_mut().took(took);
                 "done"
             }
             Outcome::Throttled => {
@@ -274,24 +268,24 @@ impl Canary {
                 "throttled"
             }
             Outcome::Lost | Outcome::Unprepared => {
-                (tally.failed, tally.lost, noticed.lost) = (1, 1, 1);
+                (tally.failed, tally.lost, observed.lost) = (1, 1, 1);
                 "lost"
             }
         };
-        noticed.asked = 1;
-        self.seen().recent.add(now, &noticed);
-        self.count(way, word, tally, took);
+        observed.asked = 1;
+        self.seen().recent.add(now, &observed);
+        self.count(way, label, tally, took);
         Some(tally)
     }
 
     /// Whether a changed setup excuses a rejection, in which case setup is repeated.
     fn is_excused(&self, now: Instant, took: Duration) -> bool {
-        match self.state.fresh.get().map(|since| now.saturating_duration_since(since)) {
+        match self.state.prepared_at.get().map(|since| now.saturating_duration_since(since)) {
             // The request predates the last setup.
             Some(ago) if ago < took => true,
-            Some(ago) if ago < FRESH => false,
+            Some(ago) if ago < SETUP_GRACE => false,
             _ => {
-                self.state.fresh.set(None);
+                self.state.prepared_at.set(None);
                 self.state.unprepared.notify_one();
                 true
             }
@@ -300,8 +294,8 @@ impl Canary {
 
     /// Records an operation that failed before it was sent.
     fn lost(self: &Rc<Self>, kind: Kind, number: u64, fault: String) {
-        let noticed = Observations { asked: 1, lost: 1, last_fault: Some(fault), ..Observations::default() };
-        self.seen().recent.add(Instant::now(), &noticed);
+        let observed = Observations { asked: 1, lost: 1, last_fault: Some(fault), ..Observations::default() };
+        self.seen().recent.add(Instant::now(), &observed);
         let tally = Tally { failed: 1, lost: 1, ..Tally::default() };
         self.count(kind.way(), "lost", tally, Duration::ZERO);
         self.fail_over(kind, number, tally);
@@ -313,7 +307,7 @@ impl Canary {
     }
 
     fn count(&self, way: usize, outcome: &str, tally: Tally, took: Duration) {
-        self.state.numbers.borrow_mut().ended(way, outcome);
+        self.state.counters.borrow_mut().ended(way, outcome);
         let mut windows = self.state.windows.lock().unwrap_or_else(PoisonError::into_inner);
         let window = windows.at(now_s());
         let mut became = [Tally::default(); 2];
@@ -323,9 +317,10 @@ impl Canary {
     }
 
     /// Reports the windows completed by `now_s` (Unix seconds).
-    async fn tell(&self, now_s: u64) {
-        let told = self.untold.tell(self.client().as_ref(), &self.state.windows, &self.teller, now_s).await;
-        match told {
+    async fn report(&self, now_s: u64) {
+        let result =
+            self.untold.report(self.client().as_ref(), &self.state.windows, &self.teller, now_s).await;
+        match result {
             Ok(()) => {}
             // The table was deleted, so recreate it.
             Err(Error::TableNotFound { .. }) => self.state.unprepared.notify_one(),
@@ -335,20 +330,20 @@ impl Canary {
 
     /// Sends the remaining reports and deregisters this canary.
     async fn end(&self) {
-        if timeout(ENDED_WITHIN, self.tell(u64::MAX)).await.is_err() {
+        if timeout(STOP_TIMEOUT, self.report(u64::MAX)).await.is_err() {
             self.untold.write(&self.state.windows, &self.teller, u64::MAX);
         }
         self.suspend_alarms().await;
         let Some(client) = self.client() else { return };
-        let _ = timeout(ENDED_WITHIN, self.state.events.tell(&client)).await;
+        let _ = timeout(STOP_TIMEOUT, self.state.events.report(&client)).await;
         let heartbeat = client.items(CANARY_TABLE).delete((HEARTBEATS, self.name()));
-        let _ = timeout(ENDED_WITHIN, heartbeat).await;
-        let _ = timeout(ENDED_WITHIN, client.close()).await;
+        let _ = timeout(STOP_TIMEOUT, heartbeat).await;
+        let _ = timeout(STOP_TIMEOUT, client.close()).await;
     }
 }
 
 /// Runs `act` repeatedly, pausing before each run.
-async fn again(pause: Duration, mut act: impl AsyncFnMut()) {
+async fn repeat(pause: Duration, mut act: impl AsyncFnMut()) {
     loop {
         sleep(pause).await;
         act().await;
@@ -388,11 +383,11 @@ pub mod tests {
         let cluster = Cluster::start().await;
         let (client, canary) = (cluster.client().await, canary(cluster.config().tls));
         client.keep_availability().await.unwrap();
-        canary.state.calls.borrow_mut().due(7, &[firing("EvenkeelDown", "db1", 7)], |_| true, |_| false);
+        canary.state.notified.borrow_mut().due(7, &[firing("EvenkeelDown", "db1", 7)], |_| true, |_| false);
         canary.suspend_alarms().await;
-        canary.state.events.tell(&client).await.unwrap();
+        canary.state.events.report(&client).await.unwrap();
         let mut ends = Vec::new();
-        let take = |told| match told {
+        let take = |result| match result {
             AvailabilityRecord::Event(event) => ends.push(event.until_s.is_some()),
             AvailabilityRecord::Window(_) => {}
         };
@@ -401,36 +396,36 @@ pub mod tests {
     }
 
     #[tokio::test]
-    async fn the_table_of_availability_is_made_again_if_somebody_has_deleted_it() {
+    async fn a_deleted_availability_table_is_recreated() {
         let cluster = Cluster::start().await;
         let canary = canary(cluster.config().tls);
         *canary.state.client.borrow_mut() = Some(cluster.client().await);
         canary.count(WRITES, "done", Tally { done: 1, ..Tally::default() }, Duration::ZERO);
-        canary.tell(u64::MAX).await;
+        canary.report(u64::MAX).await;
         timeout(TIMEOUT, canary.state.unprepared.notified()).await.expect("it knows what is missing");
     }
 
     #[tokio::test]
-    async fn a_refusal_counts_once_everything_is_prepared() {
+    async fn rejections_count_only_after_setup() {
         let canary = canary(Cluster::start().await.config().tls);
         let end = |outcome, took| {
-            let question = canary.state.notes.borrow_mut().ask(Kind::Put).unwrap();
-            canary.note(&question, outcome, &[], took);
-            let Observations { asked, lost, .. } = canary.seen().recent.last(Instant::now(), FRESH);
+            let probe = canary.state.expected.borrow_mut().next_probe(Kind::Put).unwrap();
+            canary.record(&probe, outcome, &[], took);
+            let Observations { asked, lost, .. } = canary.seen().recent.last(Instant::now(), SETUP_GRACE);
             (asked, lost)
         };
         assert_eq!(end(Outcome::Unprepared, Duration::ZERO), (0, 0), "it only says that the router lives");
         assert_eq!(end(Outcome::Lost, TIMEOUT), (1, 1), "an outage counts from the first moment");
-        canary.state.fresh.set(Some(Instant::now()));
-        assert_eq!(end(Outcome::Unprepared, FRESH), (1, 1), "it was asked before");
+        canary.state.prepared_at.set(Some(Instant::now()));
+        assert_eq!(end(Outcome::Unprepared, SETUP_GRACE), (1, 1), "it was asked before");
         assert_eq!(
             end(Outcome::Unprepared, Duration::ZERO),
             (2, 2),
             "applications are refused like that, too"
         );
-        canary.state.fresh.set(Instant::now().checked_sub(2 * FRESH));
+        canary.state.prepared_at.set(Instant::now().checked_sub(2 * SETUP_GRACE));
         assert_eq!(end(Outcome::Unprepared, Duration::ZERO), (2, 2), "somebody may have changed the key");
-        assert!(canary.state.fresh.get().is_none(), "it is prepared again");
+        assert!(canary.state.prepared_at.get().is_none(), "it is prepared again");
         assert_eq!(end(Outcome::Done(serde_json::json!({})), TIMEOUT), (3, 2));
         let (mut windows, mut all) = (canary.state.windows.lock().unwrap().clone(), Tally::default());
         while let Some((began_s, window)) = windows.ended(u64::MAX) {

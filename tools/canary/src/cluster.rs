@@ -6,11 +6,11 @@ use evenkeel_client::{ClusterState, MetadataReport};
 use evenkeel_model::NodeStatus;
 
 /// Whether a metric comes from this module rather than an admin endpoint.
-pub fn tells(metric: &str) -> bool {
-    metric.starts_with("evenkeel_cluster_") || metric.starts_with("evenkeel_canary_") || metric == WHOLE
+pub fn provides(metric: &str) -> bool {
+    metric.starts_with("evenkeel_cluster_") || metric.starts_with("evenkeel_canary_") || metric == COMPLETE
 }
 
-const WHOLE: &str = "evenkeel_metadata_complete";
+const COMPLETE: &str = "evenkeel_metadata_complete";
 
 /// Converts cluster state to samples. `state` is `None` if the cluster is unreachable; `silent` is the number of
 /// missing canaries, if known.
@@ -18,7 +18,7 @@ pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent:
     let mut samples = Samples::default();
     let whole =
         servers.iter().filter(|server| server.state.as_ref().is_ok_and(|state| state.is_whole)).count();
-    samples.add(WHOLE, &[], whole as f64);
+    samples.add(COMPLETE, &[], whole as f64);
     if let Some(silent) = silent {
         samples.add(SILENT.name, &[], silent as f64);
     }
@@ -32,9 +32,9 @@ pub fn samples(state: Option<&ClusterState>, servers: &[MetadataReport], silent:
     }
     let missing = state.healing.as_ref().map_or(0, |healing| healing.left);
     samples.add("evenkeel_cluster_replicas_missing", &[], missing as f64);
-    for life in NodeStatus::ALL {
-        let count = state.nodes.iter().filter(|node| node.life == life).count();
-        samples.add("evenkeel_cluster_nodes", &[("life", life.name())], count as f64);
+    for status in NodeStatus::ALL {
+        let count = state.nodes.iter().filter(|node| node.life == status).count();
+        samples.add("evenkeel_cluster_nodes", &[("life", status.name())], count as f64);
     }
     samples.add(WITHOUT_QUORUM.name, &[], state.without_quorum() as f64);
     for node in &state.nodes {
@@ -84,14 +84,14 @@ pub mod tests {
     }
 
     #[test]
-    fn the_cluster_tells_the_same_numbers_as_its_nodes() {
+    fn cluster_samples_match_node_metrics() {
         let endangered = |voters| EndangeredPartition {
             partition: PartitionId(9),
             copies: 1,
             voters,
             lost: vec![NodeId(3)],
         };
-        let hurt = ClusterState {
+        let degraded = ClusterState {
             partitions: [1, 0, 2, 4],
             healing: Some(HealingState { left: 6, total: 10, left_ms: None }),
             endangered: vec![endangered(1), endangered(2)],
@@ -101,11 +101,11 @@ pub mod tests {
             server: MetadataServer { address: "db1:7101".to_owned(), place: None },
             state: Ok(MetadataState { is_whole, ..MetadataState::default() }),
         };
-        let seen = samples(Some(&hurt), &[report(true), report(false)], Some(1));
+        let seen = samples(Some(&degraded), &[report(true), report(false)], Some(1));
         let up = |instance| seen.sum("up", &[("job", "evenkeel"), ("instance", instance)]);
         assert_eq!((seen.sum("up", &[]), up("node 1 on db1"), up("node 3 on db3")), (1.0, 1.0, 0.0));
         type ClusterMetrics = (&'static str, &'static [(&'static str, &'static str)], f64);
-        let told: [ClusterMetrics; 6] = [
+        let reported: [ClusterMetrics; 6] = [
             ("evenkeel_cluster_partitions", &[("copies", "none")], 1.0),
             ("evenkeel_cluster_replicas_missing", &[], 6.0),
             ("evenkeel_cluster_nodes", &[("life", "down")], 1.0),
@@ -113,8 +113,8 @@ pub mod tests {
             ("evenkeel_canary_partitions_without_quorum", &[], 1.0),
             ("evenkeel_canary_unreachable", &[], 1.0),
         ];
-        for (metric, labels, value) in told {
-            assert!(seen.has(metric) && tells(metric), "{metric}");
+        for (metric, labels, value) in reported {
+            assert!(seen.has(metric) && provides(metric), "{metric}");
             assert_eq!(seen.sum(metric, labels), value, "{metric}");
         }
         let nothing = samples(None, &[], None);

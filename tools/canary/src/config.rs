@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Maximum probes per second. More would be a load test.
 const PER_SECOND_MAX: u32 = 100;
 /// Default probe interval; five canaries then send one request per second.
-const USUAL_PAUSE: Duration = Duration::from_secs(5);
+const DEFAULT_PAUSE: Duration = Duration::from_secs(5);
 /// Maximum length of a canary's name, which is part of item keys.
 const NAME_CHARACTERS_MAX: usize = 200;
 
@@ -128,7 +128,7 @@ pub struct AuthenticationSection {
 impl CanarySection {
     /// The time from one request to the next.
     pub(crate) fn pause(&self) -> Duration {
-        self.per_second.map_or(USUAL_PAUSE, |per_second| Duration::from_secs(1) / per_second)
+        self.per_second.map_or(DEFAULT_PAUSE, |per_second| Duration::from_secs(1) / per_second)
     }
 }
 
@@ -191,7 +191,7 @@ impl CanaryConfig {
         if per_second.is_some_and(|per_second| !(1..=PER_SECOND_MAX).contains(&per_second)) {
             return fault("canary.per_second", format!("must be between 1 and {PER_SECOND_MAX}"));
         }
-        if let Some(watched) = self.alarms.watch.iter().find(|watched| !is_place(watched)) {
+        if let Some(watched) = self.alarms.watch.iter().find(|watched| !is_address(watched)) {
             return fault("alarms.watch", format!("{:?} is not a host:port", redact_url(watched)));
         }
         if self.alarms.webhook.as_ref().is_some_and(|webhook| !is_url(webhook)) {
@@ -249,7 +249,7 @@ pub(crate) fn parse_endpoints(key: &'static str, endpoints: &[String]) -> Result
 }
 
 /// Whether a text is a host with a port, optionally after `https://`.
-fn is_place(text: &str) -> bool {
+fn is_address(text: &str) -> bool {
     text.strip_prefix("https://").unwrap_or(text).rsplit_once(':').is_some_and(|(host, port)| {
         is_host(host.trim_start_matches('[').trim_end_matches(']')) && port.parse::<u16>().is_ok()
     })
@@ -291,13 +291,13 @@ mod tests {
     #[test]
     fn a_good_file_is_read_with_defaults_and_paths_relative_to_it() {
         let config = load(GOOD).unwrap();
-        assert_eq!((config.canary.pause(), config.cluster_id().unwrap()), (USUAL_PAUSE, None));
+        assert_eq!((config.canary.pause(), config.cluster_id().unwrap()), (DEFAULT_PAUSE, None));
         assert_eq!(config.endpoints().unwrap()[0].to_string(), "https://db.example:8000");
         assert!(config.authentication.key_file.unwrap().is_absolute() && config.tls.ca.is_absolute());
     }
 
     #[test]
-    fn exactly_the_live_keys_are_taken_over() {
+    fn only_reloadable_keys_are_applied() {
         let mut config = load(GOOD).unwrap();
         let mut new = config.clone();
         new.canary.per_second = Some(10);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_canary_inside_a_program_goes_by_the_file_of_a_client() {
+    fn an_embedded_canary_uses_the_client_file() {
         let endpoints = vec!["http://db1:8000".to_owned()];
         let config = CanaryConfig::inside(&client_file(), "rollout", endpoints, 10);
         assert!(config.check().is_ok() && config.admin.is_none() && config.alarms.watch.is_empty());

@@ -28,19 +28,19 @@ pub struct Counters {
 impl Counters {
     /// Initializes all known series to 0, so that the first failure is an increase.
     pub fn new() -> Counters {
-        let mut numbers = Counters {
+        let mut counters = Counters {
             counts: BTreeMap::new(),
             latency: Histogram::default(),
             latency_handle: HistogramHandle::new(DURATION, &[]),
         };
         for way in ["read", "write"] {
             for outcome in ["done", "lost", "throttled"] {
-                numbers.operation(way, outcome, 0);
+                counters.operation(way, outcome, 0);
             }
         }
-        numbers.wrong(0);
-        numbers.alarms_lost(0);
-        numbers
+        counters.wrong(0);
+        counters.alarms_lost(0);
+        counters
     }
 
     fn add(&mut self, metric: Metric, labels: Labels, more: u64) {
@@ -76,7 +76,7 @@ impl Counters {
     }
 
     /// Counts an attempt at a router.
-    pub fn tried(&mut self, router: SocketAddr, is_done: bool) {
+    pub fn attempted(&mut self, router: SocketAddr, is_done: bool) {
         for (outcome, count) in [("done", u64::from(is_done)), ("failed", u64::from(!is_done))] {
             let labels = vec![("router", router.to_string()), ("outcome", outcome.to_owned())];
             self.add(ATTEMPTS, labels, count);
@@ -111,19 +111,19 @@ mod tests {
     use evenkeel_availability::WRITES;
 
     #[test]
-    fn what_may_fail_is_there_before_it_does() {
-        let mut numbers = Counters::new();
-        let lost = |numbers: &Counters| {
-            let samples = numbers.samples("db1");
+    fn failure_counters_start_at_zero() {
+        let mut counters = Counters::new();
+        let lost = |counters: &Counters| {
+            let samples = counters.samples("db1");
             assert!(samples.has(REQUESTS.name) && samples.has(WRONG_ANSWERS.name));
             samples.sum(REQUESTS.name, &[("outcome", "lost"), ("instance", "db1")])
         };
-        assert_eq!(lost(&numbers), 0.0);
-        numbers.ended(WRITES, "lost");
-        numbers.tried(SocketAddr::from(([127, 0, 0, 1], 8000)), true);
-        numbers.took(Duration::from_micros(60));
-        assert_eq!(lost(&numbers), 1.0);
-        let samples = numbers.samples("db1");
+        assert_eq!(lost(&counters), 0.0);
+        counters.ended(WRITES, "lost");
+        counters.attempted(SocketAddr::from(([127, 0, 0, 1], 8000)), true);
+        counters.took(Duration::from_micros(60));
+        assert_eq!(lost(&counters), 1.0);
+        let samples = counters.samples("db1");
         let sum = |metric: Metric, labels: &[(&str, &str)]| samples.sum(metric.name, labels);
         assert!(samples.has(ATTEMPTS.name) && sum(ATTEMPTS, &[("outcome", "failed")]) == 0.0);
         let below = [("50", 0.0), ("100", 1.0), ("+Inf", 1.0)];

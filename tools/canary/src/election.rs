@@ -24,15 +24,15 @@ pub struct Heartbeat {
 
 impl Heartbeat {
     /// Whether the canary is live.
-    pub fn is_young(&self, now_s: u64) -> bool {
+    pub fn is_live(&self, now_s: u64) -> bool {
         now_s.saturating_sub(self.at_s) < ALIVE_S
     }
 }
 
 /// Whether this canary is on duty: the first live one by name, preferring those with a webhook. If none is live, all
 /// are on duty.
-pub fn is_on_duty(own: &str, heartbeats: &[Heartbeat], now_s: u64) -> bool {
-    let young = heartbeats.iter().filter(|heartbeat| heartbeat.is_young(now_s));
+pub fn is_elected(own: &str, heartbeats: &[Heartbeat], now_s: u64) -> bool {
+    let young = heartbeats.iter().filter(|heartbeat| heartbeat.is_live(now_s));
     let first = young.min_by_key(|heartbeat| (!heartbeat.has_webhook, &heartbeat.name));
     first.is_none_or(|first| first.name == own)
 }
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_of_the_canaries_that_are_there_is_on_duty() {
+    fn exactly_one_live_canary_is_elected() {
         let heartbeat = |name: &str, at_s, has_webhook| {
             let (place, name) = ("canaries".to_owned(), name.to_owned());
             Heartbeat { place, name, at_s, zone: None, has_webhook }
@@ -53,12 +53,12 @@ mod tests {
             heartbeat("db3", 1001, true),
             heartbeat("db4", 990, true),
         ];
-        let on_duty = |heartbeats: &[Heartbeat]| {
+        let elected = |heartbeats: &[Heartbeat]| {
             let names = ["db1", "db2", "db3", "db4", "rollout"];
-            names.into_iter().filter(|own| is_on_duty(own, heartbeats, 1000)).collect::<Vec<_>>()
+            names.into_iter().filter(|own| is_elected(own, heartbeats, 1000)).collect::<Vec<_>>()
         };
-        assert_eq!(on_duty(&canaries), ["db3"], "db1 is silent, and db2 can call nobody");
-        assert_eq!(on_duty(&canaries[..2]), ["db2"]);
-        assert_eq!(on_duty(&canaries[..1]).len(), 5, "while nobody answers each canary speaks");
+        assert_eq!(elected(&canaries), ["db3"], "db1 is silent, and db2 can call nobody");
+        assert_eq!(elected(&canaries[..2]), ["db2"]);
+        assert_eq!(elected(&canaries[..1]).len(), 5, "while nobody answers each canary speaks");
     }
 }

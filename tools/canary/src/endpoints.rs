@@ -1,6 +1,6 @@
 //! The admin endpoints of the processes on this machine.
 
-use crate::alarms::is_looked_at;
+use crate::alarms::is_used;
 use crate::cluster;
 use crate::config::AlarmsSection;
 use crate::legacy;
@@ -14,9 +14,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A metric that all nodes, and only nodes, export.
-const OF_NODES: &str = "evenkeel_partitions";
+const NODE_METRIC: &str = "evenkeel_partitions";
 
 /// Scrape state of the endpoints.
 #[derive(Debug, Default)]
@@ -37,22 +37,22 @@ impl Endpoints {
         own: &str,
         is_cluster_there: bool,
     ) -> Vec<Samples> {
-        let ask = |place: &String| {
-            let (place, settings, authorities) = (place.clone(), settings.clone(), authorities.to_vec());
-            tokio::spawn(async move { scrape(&place, &settings, authorities).await })
+        let ask = |target: &String| {
+            let (target, settings, authorities) = (target.clone(), settings.clone(), authorities.to_vec());
+            tokio::spawn(async move { scrape(&target, &settings, authorities).await })
         };
-        let asked: Vec<_> = settings.watch.iter().map(ask).collect();
-        let (mut seen, were_silent) = (Vec::new(), mem::take(&mut self.silent));
-        for (place, found) in settings.watch.iter().zip(asked) {
+        let scrapes: Vec<_> = settings.watch.iter().map(ask).collect();
+        let (mut seen, old_errors) = (Vec::new(), mem::take(&mut self.silent));
+        for (target, found) in settings.watch.iter().zip(scrapes) {
             let found = found.await.unwrap_or_else(|error| Err(error.to_string()));
             if let Ok(samples) = &found
-                && samples.has(OF_NODES)
+                && samples.has(NODE_METRIC)
             {
-                self.nodes.insert(place.clone());
+                self.nodes.insert(target.clone());
             }
-            let instance = instance(place, own);
+            let instance = instance(target, own);
             let labels = [("job", "evenkeel"), ("instance", &*instance)];
-            if !(is_cluster_there && self.nodes.contains(place)) {
+            if !(is_cluster_there && self.nodes.contains(target)) {
                 let mut up = Samples::default();
                 up.add("up", &labels, f64::from(u8::from(found.is_ok())));
                 seen.push(up);
@@ -60,10 +60,10 @@ impl Endpoints {
             match found {
                 Ok(samples) => seen.push(samples.labelled(&labels)),
                 Err(reason) => {
-                    if were_silent.get(place) != Some(&reason) {
-                        tracing::warn!("cannot scrape metrics from {place}: {reason}");
+                    if old_errors.get(target) != Some(&reason) {
+                        tracing::warn!("cannot scrape metrics from {target}: {reason}");
                     }
-                    self.silent.insert(place.clone(), reason);
+                    self.silent.insert(target.clone(), reason);
                 }
             }
         }
@@ -72,27 +72,31 @@ impl Endpoints {
 
     /// Whether the last scrape of the endpoint with this `instance` label failed.
     pub fn is_unreachable(&self, label: &str, own: &str) -> bool {
-        self.silent.keys().any(|place| instance(place, own) == label)
+        self.silent.keys().any(|target| instance(target, own) == label)
     }
 
     /// The endpoints whose last scrape failed, with reasons.
     pub fn silent(&self) -> impl Iterator<Item = String> {
-        self.silent.iter().map(|(place, reason)| format!("cannot scrape metrics from {place}: {reason}"))
+        self.silent.iter().map(|(target, reason)| format!("cannot scrape metrics from {target}: {reason}"))
     }
 }
 
 /// Whether a metric of an endpoint is of any use. Most are not.
 fn is_wanted(metric: &str) -> bool {
-    metric == OF_NODES || is_looked_at(metric) && !cluster::tells(metric)
+    metric == NODE_METRIC || is_used(metric) && !cluster::provides(metric)
 }
 
-async fn scrape(place: &str, settings: &AlarmsSection, authorities: Vec<PathBuf>) -> Result<Samples, String> {
+async fn scrape(
+    target: &str,
+    settings: &AlarmsSection,
+    authorities: Vec<PathBuf>,
+) -> Result<Samples, String> {
     let mut client = AdminClient { credentials: None, authorities, bytes_max: web::ANSWER_BYTES_MAX };
     if let Some(file) = &settings.pass_file {
         let pass = std::fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
         client.credentials = Some(pass.trim().to_owned());
     }
-    match web::response(client.get(place, "/metrics"), ANSWERED_WITHIN).await? {
+    match web::response(client.get(target, "/metrics"), SCRAPE_TIMEOUT).await? {
         (status, text) if status.is_success() => {
             Ok(legacy::parse(&String::from_utf8_lossy(&text), is_wanted))
         }
@@ -108,13 +112,13 @@ async fn scrape(place: &str, settings: &AlarmsSection, authorities: Vec<PathBuf>
 }
 
 /// The externally meaningful name of a local address.
-fn instance(place: &str, own: &str) -> String {
-    let place = place.trim_start_matches("https://");
-    let (host, port) = place.rsplit_once(':').unwrap_or((place, ""));
+fn instance(target: &str, own: &str) -> String {
+    let target = target.trim_start_matches("https://");
+    let (host, port) = target.rsplit_once(':').unwrap_or((target, ""));
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
     match host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
         true => format!("{own}:{port}"),
-        false => place.to_owned(),
+        false => target.to_owned(),
     }
 }
 
@@ -125,7 +129,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn an_endpoint_is_up_while_it_answers_and_the_cluster_tells_of_nodes() {
+    async fn up_comes_from_scrapes_and_for_nodes_from_the_cluster() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let directory = tempfile::tempdir().unwrap();
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_one_endpoint_before_the_next_is_asked() {
+    async fn endpoints_are_scraped_concurrently() {
         let bind = || TcpListener::bind("127.0.0.1:0");
         let listeners = [bind().await.unwrap(), bind().await.unwrap()];
         let watch = listeners.iter().map(|listener| listener.local_addr().unwrap().to_string()).collect();
@@ -183,12 +187,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_endpoint_that_lets_nobody_look_is_told_with_the_reason_until_it_does() {
+    async fn a_denied_scrape_is_reported_until_it_succeeds() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let place = listener.local_addr().unwrap().to_string();
-        let settings = AlarmsSection { watch: vec![place.clone()], ..AlarmsSection::default() };
+        let target = listener.local_addr().unwrap().to_string();
+        let settings = AlarmsSection { watch: vec![target.clone()], ..AlarmsSection::default() };
         let refused = format!(
-            "cannot scrape metrics from {place}: HTTP status 401 Unauthorized: who are you?; `alarms.password_file` must name \
+            "cannot scrape metrics from {target}: HTTP status 401 Unauthorized: who are you?; `alarms.password_file` must name \
              a file with `name:password` of a user with read permission on all tables"
         );
         let mut watched = Endpoints::default();
@@ -206,10 +210,10 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_called_by_its_name() {
+    fn local_endpoints_use_the_host_name() {
         let called = ["127.0.0.1:9101", "[::1]:9101", "localhost:9101", "db2:9101"];
         assert_eq!(
-            called.map(|place| instance(place, "db1")),
+            called.map(|target| instance(target, "db1")),
             ["db1:9101", "db1:9101", "db1:9101", "db2:9101"]
         );
     }

@@ -1,6 +1,6 @@
 //! Node outage and alarm events, stored in the cluster as soon as it is reachable.
 
-use evenkeel_availability::{DAYS_KEPT, EventKind, EventRow};
+use evenkeel_availability::{EventKind, EventRow, RETENTION_DAYS};
 use evenkeel_client::{Client, ClusterState, Error, NodeState};
 use evenkeel_model::NodeStatus;
 use std::cell::RefCell;
@@ -34,7 +34,7 @@ impl Events {
     ///
     /// # Errors
     /// If a write fails. Unwritten events stay queued.
-    pub async fn tell(&self, client: &Client) -> Result<(), Error> {
+    pub async fn report(&self, client: &Client) -> Result<(), Error> {
         loop {
             let next = self.waiting.borrow().front().cloned();
             let Some(event) = next else { return Ok(()) };
@@ -55,7 +55,7 @@ impl Events {
         started_s: u64,
         own: &str,
     ) -> Result<(), Error> {
-        let found = client.going_on(now_s, DAYS_KEPT).await?;
+        let found = client.going_on(now_s, RETENTION_DAYS).await?;
         self.down.borrow_mut().clear();
         for event in found {
             match event.kind {
@@ -77,7 +77,7 @@ impl Events {
     /// # Errors
     /// If a read fails.
     pub async fn end_alarms_of(&self, client: &Client, heard_s: u64, own: &str) -> Result<(), Error> {
-        let mut found = client.going_on(heard_s, DAYS_KEPT).await?;
+        let mut found = client.going_on(heard_s, RETENTION_DAYS).await?;
         found.retain(|event| event.kind == EventKind::Alarm && event.text.ends_with(own));
         for event in found {
             self.put(EventRow { until_s: Some(heard_s.max(event.from_s)), ..event });
@@ -87,14 +87,14 @@ impl Events {
 
     /// Opens events for down nodes if on duty, and closes those of recovered nodes. The canary that opens an event
     /// closes it, since any may be on duty during an outage.
-    pub fn look_at_nodes(&self, state: &ClusterState, now_s: u64, is_on_duty: bool) {
+    pub fn track_nodes(&self, state: &ClusterState, now_s: u64, is_elected: bool) {
         let mut down = self.down.borrow_mut();
         let is_down = |node: &&NodeState| node.life == NodeStatus::Down;
         let mut ended = std::mem::take(&mut *down);
         for node in state.nodes.iter().filter(is_down) {
             let text = format!("node {} was down", node.address.id);
             let known = ended.remove(&text);
-            if known.is_none() && !is_on_duty {
+            if known.is_none() && !is_elected {
                 continue;
             }
             let event = known.unwrap_or_else(|| {
@@ -116,19 +116,19 @@ mod tests {
     use evenkeel_client::testing::Cluster;
 
     #[tokio::test]
-    async fn whoever_takes_over_ends_what_others_have_begun() {
+    async fn a_successor_closes_inherited_events() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         client.keep_availability().await.unwrap();
         let now_s = 1_800_000_000;
         let lost = state(vec![node(1, NodeStatus::Up), node(3, NodeStatus::Down)]);
         let first = Events::default();
-        first.look_at_nodes(&lost, now_s, true);
-        first.look_at_nodes(&lost, now_s + 30, true);
+        first.track_nodes(&lost, now_s, true);
+        first.track_nodes(&lost, now_s + 30, true);
         let alarm = |from_s, text: &str| EventRow::new(EventKind::Alarm, from_s, None, text);
         first.put(alarm(now_s - 60, "A (seen from db1)"));
         first.put(alarm(now_s - 60, "A (seen from db2)"));
-        first.tell(&client).await.unwrap();
+        first.report(&client).await.unwrap();
         let texts = async || {
             let found = client.going_on(now_s + 60, 1).await.unwrap();
             found.into_iter().map(|event| event.text).collect::<Vec<_>>()
@@ -137,34 +137,30 @@ mod tests {
 
         let second = Events::default();
         second.take_over(&client, now_s + 60, now_s + 50, "(seen from db1)").await.unwrap();
-        second.look_at_nodes(&lost, now_s + 60, true);
-        second.tell(&client).await.unwrap();
+        second.track_nodes(&lost, now_s + 60, true);
+        second.report(&client).await.unwrap();
         assert_eq!(texts().await, ["A (seen from db2)", "node 3 was down"]);
-        second.look_at_nodes(
-            &state(vec![node(1, NodeStatus::Up), node(3, NodeStatus::Up)]),
-            now_s + 90,
-            true,
-        );
-        second.tell(&client).await.unwrap();
+        second.track_nodes(&state(vec![node(1, NodeStatus::Up), node(3, NodeStatus::Up)]), now_s + 90, true);
+        second.report(&client).await.unwrap();
         assert_eq!(texts().await, ["A (seen from db2)"]);
         second.end_alarms_of(&client, now_s, "(seen from db2)").await.unwrap();
-        second.tell(&client).await.unwrap();
+        second.report(&client).await.unwrap();
         assert!(texts().await.is_empty());
     }
 
     #[test]
-    fn a_canary_that_does_not_speak_for_the_cluster_any_more_ends_what_it_has_begun() {
+    fn a_deposed_canary_closes_its_own_events() {
         let events = Events::default();
-        let looks = [(NodeStatus::Down, true), (NodeStatus::Up, false), (NodeStatus::Down, false)];
-        for (now_s, (life, is_on_duty)) in (1000..).step_by(30).zip(looks) {
-            events.look_at_nodes(&state(vec![node(3, life)]), now_s, is_on_duty);
+        let polls = [(NodeStatus::Down, true), (NodeStatus::Up, false), (NodeStatus::Down, false)];
+        for (now_s, (status, is_elected)) in (1000..).step_by(30).zip(polls) {
+            events.track_nodes(&state(vec![node(3, status)]), now_s, is_elected);
         }
-        let told: Vec<_> = events.waiting.borrow().iter().map(|event| event.until_s).collect();
-        assert_eq!(told, [Some(1030)]);
+        let ends: Vec<_> = events.waiting.borrow().iter().map(|event| event.until_s).collect();
+        assert_eq!(ends, [Some(1030)]);
     }
 
     #[test]
-    fn while_nobody_answers_only_so_many_events_wait() {
+    fn the_event_queue_is_bounded_during_an_outage() {
         let events = Events::default();
         for number in 0..WAITING_MAX as u64 + 5 {
             events.put(EventRow::new(EventKind::Alarm, number, None, "A"));

@@ -3,7 +3,7 @@
 //! A lost operation is not resent, since it may have been applied. The next region gets a new probe of the same kind, on
 //! items that this canary keeps in that region's own canary table.
 
-use crate::attempts::{Outcome, RetryOptions, carry_out};
+use crate::attempts::{Outcome, RetryOptions, execute};
 use crate::canary::{Canary, IN_FLIGHT_MAX};
 use crate::config::{RegionSection, parse_endpoints};
 use crate::probe::{ExpectedItems, Kind};
@@ -63,15 +63,15 @@ impl Region {
     /// Runs one probe and checks its response.
     async fn probe(&self, kind: Kind, number: u64, options: &RetryOptions) -> Result<(), String> {
         let _permit = self.in_flight.try_acquire().map_err(|_| "too many operations are in flight")?;
-        let probe = self.items.borrow_mut().ask(kind).ok_or("all items are in use")?;
-        let (outcome, mut attempts) = carry_out(&probe, &self.routers.starting_at(number), options).await;
+        let probe = self.items.borrow_mut().next_probe(kind).ok_or("all items are in use")?;
+        let (outcome, mut attempts) = execute(&probe, &self.routers.starting_at(number), options).await;
         let mut items = self.items.borrow_mut();
         if let Outcome::Done(response) = outcome {
-            let checked = items.answered(&probe, &response, Instant::now());
+            let checked = items.verify(&probe, &response, Instant::now());
             return checked
                 .inspect_err(|wrong| tracing::error!(region = self.name, "incorrect response: {wrong}"));
         }
-        items.given_up(&probe, Instant::now());
+        items.abandon(&probe, Instant::now());
         Err(attempts.pop().and_then(|last| last.fault).unwrap_or_else(|| "no endpoint resolves".to_owned()))
     }
 }
@@ -106,7 +106,7 @@ impl Canary {
         for number in (0..u64::MAX).rev() {
             for region in &self.regions {
                 region.routers.reload_authorities();
-                region.routers.look().await;
+                region.routers.resolve().await;
             }
             for region in &self.regions {
                 if let Err(error) =

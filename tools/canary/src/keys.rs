@@ -94,7 +94,7 @@ const CANARY: &[Key] = &[
 ];
 
 const ALARMS: &[Key] = &[
-    Key::usually(
+    Key::default(
         "watch",
         ValueKind::Texts,
         "[]",
@@ -178,7 +178,7 @@ mod tests {
     use evenkeel_process::{at, documented};
 
     /// A file with only the required keys.
-    const LEAST: &str = r#"
+    const MINIMAL: &str = r#"
         canary = { endpoints = ["http://db1:8000"] }
         cluster = { seeds = ["db1:7101"] }
         tls = { ca = "ca.pem", certificate = "router.pem", key = "router.key" }
@@ -187,11 +187,11 @@ mod tests {
     #[test]
     fn the_table_has_the_keys_and_defaults_of_the_configuration() {
         assert_eq!(differences::<CanaryConfig>(KEYS), Vec::<String>::new());
-        let config: CanaryConfig = toml::from_str(LEAST).unwrap();
+        let config: CanaryConfig = toml::from_str(MINIMAL).unwrap();
         let values = toml::Table::try_from(&config).unwrap();
         for section in KEYS {
             for key in section.keys {
-                let WhenAbsent::Value(value) = key.without else { continue };
+                let WhenAbsent::Value(value) = key.absent else { continue };
                 let path = section.path(key.name);
                 assert_eq!(at(&values, &path).map(ToString::to_string).as_deref(), Some(value), "{path}");
             }

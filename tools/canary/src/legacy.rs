@@ -44,14 +44,14 @@ fn convert(legacy: Sample, name: &str) -> Vec<Sample> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarms::{ALARMS, Evaluator, is_looked_at};
+    use crate::alarms::{ALARMS, Evaluator, is_used};
 
     #[test]
     fn either_set_of_series_or_both_give_the_same_samples() {
         let old = "evenkeel_disk_room_bytes{node=\"1\"} 5\nevenkeel_clock_offset_milliseconds 250\n";
         let new = "evenkeel_disk_available_bytes{node=\"1\"} 5\nevenkeel_clock_offset_seconds 0.25\n";
         for text in [old, new, &format!("{old}{new}evenkeel_flips_total 1\n")] {
-            assert_eq!(parse(text, is_looked_at), Samples::parse(new), "{text}");
+            assert_eq!(parse(text, is_used), Samples::parse(new), "{text}");
         }
     }
 
@@ -69,9 +69,9 @@ mod tests {
                     format!("evenkeel_router_request_duration_seconds_bucket{{le=\"{le}\"}} {now_s}")
                 });
                 for lines in [old.collect::<Vec<_>>(), new.collect()] {
-                    evaluator.take(now_s, parse(&lines.join("\n"), is_looked_at), false);
+                    evaluator.take(now_s, parse(&lines.join("\n"), is_used), false);
                 }
-                firing = evaluator.look(now_s).iter().map(|firing| firing.alarm.name).collect();
+                firing = evaluator.poll(now_s).iter().map(|firing| firing.alarm.name).collect();
             }
             assert_eq!(firing, expected);
         }

@@ -45,7 +45,7 @@ pub const WITHOUT_QUORUM: Metric = Metric::gauge(
     "Partitions that cannot accept writes for lack of a quorum, capped at ten.",
 );
 /// Firing alarms.
-pub const ALARM_LASTS: Metric =
+pub const ALARM_FIRING: Metric =
     Metric::gauge("evenkeel_canary_alarms", "1 while an alarm is firing, by name.");
 /// Alarms not delivered to the webhook.
 pub const ALARMS_LOST: Metric = Metric::counter(
@@ -57,6 +57,6 @@ pub const ALARMS_LOST: Metric = Metric::counter(
 /// All metrics of a canary.
 pub fn metrics() -> Vec<Metric> {
     let latency = [DURATION, LATENCY_BUCKET, LATENCY_SUM, LATENCY_COUNT];
-    let watched = [SILENT, WITHOUT_QUORUM, ALARM_LASTS, ALARMS_LOST];
+    let watched = [SILENT, WITHOUT_QUORUM, ALARM_FIRING, ALARMS_LOST];
     [REQUESTS, ATTEMPTS, WRONG_ANSWERS].into_iter().chain(latency).chain(watched).collect()
 }

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// The retention period.
-const KEPT: Duration = Duration::from_secs(600);
+const RETENTION: Duration = Duration::from_secs(600);
 const SECOND: Duration = Duration::from_secs(1);
 /// A canary is healthy if it got a response within this time.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(15);
+const HEALTH_WINDOW: Duration = Duration::from_secs(15);
 
 /// Probe statistics.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -55,15 +55,15 @@ pub struct Recent(VecDeque<(Instant, Observations)>);
 
 impl Recent {
     /// Records results at `now`.
-    pub fn add(&mut self, now: Instant, noticed: &Observations) {
-        while self.0.front().is_some_and(|(began, _)| now.saturating_duration_since(*began) > KEPT) {
+    pub fn add(&mut self, now: Instant, observed: &Observations) {
+        while self.0.front().is_some_and(|(began, _)| now.saturating_duration_since(*began) > RETENTION) {
             self.0.pop_front();
         }
         if self.0.back().is_none_or(|(began, _)| now.saturating_duration_since(*began) >= SECOND) {
             self.0.push_back((now, Observations::default()));
         }
         if let Some((_, second)) = self.0.back_mut() {
-            second.add(noticed);
+            second.add(observed);
         }
     }
 
@@ -94,7 +94,7 @@ impl SharedObservations {
         if let Some(reason) = &self.unprepared {
             return Err(reason.clone());
         }
-        let Observations { asked, lost, last_fault, .. } = self.recent.last(now, ANSWERED_WITHIN);
+        let Observations { asked, lost, last_fault, .. } = self.recent.last(now, HEALTH_WINDOW);
         match asked > lost {
             true => Ok(()),
             false => Err(last_fault.unwrap_or_else(|| "no router has answered yet".to_owned())),
@@ -107,14 +107,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_asked_for_is_taken_together() {
+    fn only_the_requested_period_is_aggregated() {
         let (began, mut recent) = (Instant::now(), Recent::default());
         let router = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         for second in 0..700 {
             let fault = (second < 690).then(|| format!("fault {second}"));
             let failed_at = vec![(router(second % 2), 1)];
             let slowest = Duration::from_millis(u64::from(1000 - second));
-            let noticed = Observations {
+            let observed = Observations {
                 asked: 2,
                 lost: 1,
                 slowest,
@@ -122,13 +122,13 @@ mod tests {
                 last_fault: fault,
                 ..Observations::default()
             };
-            recent.add(began + SECOND * u32::from(second), &noticed);
+            recent.add(began + SECOND * u32::from(second), &observed);
         }
         let now = began + SECOND * 699;
         let last = recent.last(now, Duration::from_secs(19));
         assert_eq!((last.asked, last.lost, last.slowest), (40, 20, Duration::from_millis(320)));
         assert_eq!(last.failed_at, [(router(0), 10), (router(1), 10)]);
         assert_eq!(last.last_fault.as_deref(), Some("fault 689"));
-        assert_eq!(recent.last(now, KEPT * 2).asked, 2 * 601);
+        assert_eq!(recent.last(now, RETENTION * 2).asked, 2 * 601);
     }
 }

@@ -3,16 +3,16 @@
 use crate::canary::Canary;
 use evenkeel_availability::CANARY_TABLE;
 use evenkeel_client::{Client, ClientConfig, CreateTable, KeyType};
-use evenkeel_http::users::known_or_new_key;
+use evenkeel_http::users::get_or_add_key;
 use evenkeel_model::catalogue::Permissions;
 use std::error::Error;
 use std::time::Duration;
 use tokio::time::timeout;
 
 /// Pause after a failure.
-pub const AGAIN_AFTER: Duration = Duration::from_secs(10);
+pub const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Setup timeout.
-const PREPARED_WITHIN: Duration = Duration::from_secs(60);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The user of all canaries of a cluster.
 const USER: &str = "canary";
 
@@ -22,9 +22,9 @@ impl Canary {
     /// # Errors
     /// Why setup is incomplete.
     pub async fn prepare(&self) -> Result<(), String> {
-        match timeout(PREPARED_WITHIN, self.prepare_all()).await {
+        match timeout(SETUP_TIMEOUT, self.prepare_all()).await {
             Ok(prepared) => prepared.map_err(|error| error.to_string()),
-            Err(_) => Err(format!("timed out after {PREPARED_WITHIN:?} waiting for the cluster")),
+            Err(_) => Err(format!("timed out after {SETUP_TIMEOUT:?} waiting for the cluster")),
         }
     }
 
@@ -39,7 +39,7 @@ impl Canary {
         if let Some(sealing) = &self.sealing {
             let words = ["read", "write"].map(|right| format!("{right}:{CANARY_TABLE}"));
             let rights = Permissions::parse(words.iter().map(String::as_str))?;
-            self.routers.sign(&known_or_new_key(&client, sealing, USER, Some(rights)).await?)?;
+            self.routers.sign(&get_or_add_key(&client, sealing, USER, Some(rights)).await?)?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 /// Items that a canary writes in turn.
 const ITEMS: usize = 64;
 /// How long an abandoned write may still take effect. Routers time out much earlier.
-const LATE: Duration = Duration::from_secs(60);
+const WRITE_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Probe kinds, used in rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,18 +92,18 @@ struct Item {
     /// The expected number, or absence of the item; `None` until known.
     holds: Option<Option<u64>>,
     /// Writes with an unknown outcome, and until when they may take effect.
-    unclear: Vec<(u64, Instant)>,
+    in_doubt: Vec<(u64, Instant)>,
 }
 
 impl ExpectedItems {
     /// Creates the named canary's state. All numbers exceed `before`, which must exceed those of earlier incarnations.
     pub fn new(name: &str, before: u64, now: Instant) -> ExpectedItems {
-        let item = Item { is_in_use: false, last: before, holds: None, unclear: Vec::new() };
+        let item = Item { is_in_use: false, last: before, holds: None, in_doubt: Vec::new() };
         ExpectedItems { name: name.to_owned(), began: now, before, items: vec![item; ITEMS], next: 0 }
     }
 
     /// The next probe of a kind; `None` if too many items are in use.
-    pub fn ask(&mut self, kind: Kind) -> Option<Probe> {
+    pub fn next_probe(&mut self, kind: Kind) -> Option<Probe> {
         let ahead = (0..ITEMS).map(|step| (self.next + step) % ITEMS);
         let back = (1..=ITEMS).map(|step| (self.next + ITEMS - step) % ITEMS);
         let order: Vec<usize> = if kind.way() == WRITES { ahead.collect() } else { back.collect() };
@@ -156,15 +156,15 @@ impl ExpectedItems {
     ///
     /// # Errors
     /// If no correct store could return it.
-    pub fn answered(&mut self, question: &Probe, answer: &Value, now: Instant) -> Result<(), String> {
+    pub fn verify(&mut self, probe: &Probe, answer: &Value, now: Instant) -> Result<(), String> {
         let mut checked = Ok(());
-        for &(place, number) in &question.items {
+        for &(place, number) in &probe.items {
             let name = self.place(place);
-            let is_begun = now.saturating_duration_since(self.began) < LATE;
+            let is_begun = now.saturating_duration_since(self.began) < WRITE_DELAY_MAX;
             let item = &mut self.items[place];
             item.is_in_use = false;
-            item.unclear.retain(|(_, until)| *until > now);
-            let found = match question.kind {
+            item.in_doubt.retain(|(_, until)| *until > now);
+            let found = match probe.kind {
                 Kind::Put | Kind::PutBatch => {
                     item.holds = Some(Some(number));
                     continue;
@@ -177,18 +177,18 @@ impl ExpectedItems {
             };
             // A write from the previous incarnation may also arrive late.
             let is_late = found.is_some_and(|found| {
-                item.unclear.iter().any(|(number, _)| *number == found) || is_begun && found <= self.before
+                item.in_doubt.iter().any(|(number, _)| *number == found) || is_begun && found <= self.before
             });
-            let is_right = match question.kind {
+            let is_correct = match probe.kind {
                 // A replica may be behind the first write, and never ahead of the last one.
                 Kind::GetAny => found.is_none_or(|found| found <= item.last),
                 _ => is_late || item.holds.is_none_or(|holds| holds == found),
             };
-            if !is_right {
+            if !is_correct {
                 let (holds, found) = (shown(item.holds.flatten()), shown(found));
-                checked = Err(format!("{:?} of {name} returned {found}, expected {holds}", question.kind));
+                checked = Err(format!("{:?} of {name} returned {found}, expected {holds}", probe.kind));
             }
-            if question.kind != Kind::GetAny {
+            if probe.kind != Kind::GetAny {
                 item.holds = Some(found);
             }
         }
@@ -196,13 +196,13 @@ impl ExpectedItems {
     }
 
     /// Records an abandoned operation, whose writes may have taken effect or still may.
-    pub fn given_up(&mut self, question: &Probe, now: Instant) {
-        for &(place, number) in &question.items {
+    pub fn abandon(&mut self, probe: &Probe, now: Instant) {
+        for &(place, number) in &probe.items {
             let item = &mut self.items[place];
             item.is_in_use = false;
-            if question.kind.way() == WRITES {
-                item.unclear.retain(|(_, until)| *until > now);
-                item.unclear.push((number, now + LATE));
+            if probe.kind.way() == WRITES {
+                item.in_doubt.retain(|(_, until)| *until > now);
+                item.in_doubt.push((number, now + WRITE_DELAY_MAX));
             }
         }
     }
@@ -231,25 +231,25 @@ mod tests {
         json!({ "Item": { "number": { "N": number.to_string() } } })
     }
 
-    fn put(notes: &mut ExpectedItems) -> Probe {
-        notes.ask(Kind::Put).unwrap()
+    fn put(expected: &mut ExpectedItems) -> Probe {
+        expected.next_probe(Kind::Put).unwrap()
     }
 
     #[test]
     fn a_strong_read_that_is_older_than_the_last_write_is_wrong() {
         let now = Instant::now();
-        let (mut notes, later) = (ExpectedItems::new("db1", 100, now), now + 2 * LATE);
+        let (mut expected, later) = (ExpectedItems::new("db1", 100, now), now + 2 * WRITE_DELAY_MAX);
         for round in 0..2 {
             for _ in 0..ITEMS {
-                let question = put(&mut notes);
-                assert_eq!(question.items[0].1, 101 + round);
-                notes.answered(&question, &json!({}), now).unwrap();
+                let probe = put(&mut expected);
+                assert_eq!(probe.items[0].1, 101 + round);
+                expected.verify(&probe, &json!({}), now).unwrap();
             }
         }
         let mut read = |kind, answer: &Value, at| {
-            let question = notes.ask(kind).unwrap();
-            assert_eq!(question.items[0].0, ITEMS - 1, "the item that was put last");
-            notes.answered(&question, answer, at)
+            let probe = expected.next_probe(kind).unwrap();
+            assert_eq!(probe.items[0].0, ITEMS - 1, "the item that was put last");
+            expected.verify(&probe, answer, at)
         };
         read(Kind::Get, &holding(102), now).unwrap();
         read(Kind::GetAny, &holding(101), now).unwrap();
@@ -263,40 +263,40 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_unknown_outcome_excuses_both_numbers() {
+    fn an_unknown_write_outcome_allows_both_values() {
         let now = Instant::now();
-        let mut notes = ExpectedItems::new("db1", 0, now);
+        let mut expected = ExpectedItems::new("db1", 0, now);
         // All items hold 1, and a write of 2 to the last one was given up.
-        (0..2 * ITEMS).for_each(|number| match put(&mut notes) {
-            question if number < ITEMS => notes.answered(&question, &json!({}), now).unwrap(),
-            question => notes.given_up(&question, now),
+        (0..2 * ITEMS).for_each(|number| match put(&mut expected) {
+            probe if number < ITEMS => expected.verify(&probe, &json!({}), now).unwrap(),
+            probe => expected.abandon(&probe, now),
         });
         let mut read = |number, at| {
-            let question = notes.ask(Kind::Get).unwrap();
-            notes.answered(&question, &holding(number), at)
+            let probe = expected.next_probe(Kind::Get).unwrap();
+            expected.verify(&probe, &holding(number), at)
         };
         read(1, now).unwrap();
         read(2, now).unwrap();
         read(2, now).unwrap();
-        let much_later = now + 2 * LATE;
+        let much_later = now + 2 * WRITE_DELAY_MAX;
         read(2, much_later).unwrap();
         read(1, much_later).unwrap_err();
     }
 
     #[test]
-    fn a_batch_is_read_by_the_places_of_its_items() {
+    fn batch_results_are_matched_by_key() {
         let now = Instant::now();
-        let mut notes = ExpectedItems::new("db1", 0, now);
+        let mut expected = ExpectedItems::new("db1", 0, now);
         for _ in 0..2 {
-            let question = notes.ask(Kind::PutBatch).unwrap();
-            let request: Value = serde_json::from_str(&question.body).unwrap();
+            let probe = expected.next_probe(Kind::PutBatch).unwrap();
+            let request: Value = serde_json::from_str(&probe.body).unwrap();
             assert_eq!(request["RequestItems"][CANARY_TABLE].as_array().unwrap().len(), 2);
-            notes.answered(&question, &json!({ "UnprocessedItems": {} }), now).unwrap();
+            expected.verify(&probe, &json!({ "UnprocessedItems": {} }), now).unwrap();
         }
         let row = |item: usize| json!({ "place": { "S": format!("db1-{item}") }, "number": { "N": "1" } });
         let mut read = |rows: Vec<Value>| {
-            let question = notes.ask(Kind::GetBatch).unwrap();
-            notes.answered(&question, &json!({ "Responses": { CANARY_TABLE: rows } }), now)
+            let probe = expected.next_probe(Kind::GetBatch).unwrap();
+            expected.verify(&probe, &json!({ "Responses": { CANARY_TABLE: rows } }), now)
         };
         read((0..4).map(row).collect()).unwrap();
         let missing = read((0..3).map(row).collect()).unwrap_err();
@@ -307,9 +307,9 @@ mod tests {
 
     #[test]
     fn items_in_use_are_left_alone_and_routers_see_every_kind() {
-        let mut notes = ExpectedItems::new("db1", 0, Instant::now());
-        let asked: Vec<_> = (0..=ITEMS / 4).map(|_| notes.ask(Kind::GetBatch)).collect();
-        assert_eq!(asked.iter().flatten().count(), ITEMS / 4);
+        let mut expected = ExpectedItems::new("db1", 0, Instant::now());
+        let probes: Vec<_> = (0..=ITEMS / 4).map(|_| expected.next_probe(Kind::GetBatch)).collect();
+        assert_eq!(probes.iter().flatten().count(), ITEMS / 4);
         let kinds = |router: u64| (0..5).map(|turn| Kind::of(3 * turn + router, 3)).collect::<Vec<_>>();
         assert_eq!(kinds(0), [Kind::Put, Kind::Get, Kind::GetAny, Kind::PutBatch, Kind::GetBatch]);
         assert_eq!(kinds(0), kinds(2));

@@ -150,8 +150,8 @@ impl CanaryHandle {
     }
 
     /// The certificate's status for operators.
-    pub fn certificate_remark(&self) -> Warning {
-        self.renewal.remark()
+    pub fn certificate_warning(&self) -> Warning {
+        self.renewal.warning()
     }
 
     /// Recent probe results, up to ten minutes back.

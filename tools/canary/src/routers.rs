@@ -13,7 +13,7 @@ use tokio::net::lookup_host;
 const REGION: &str = "us-east-1";
 const ROUTERS_MAX: usize = 256;
 /// An address is dropped after it is missing from this many DNS lookups.
-const LOOKS_TO_FORGET: u32 = 2;
+const MISSES_MAX: u32 = 2;
 
 /// The API's host names and signing settings. Can be sent between threads.
 pub struct Names {
@@ -62,15 +62,15 @@ pub struct Router {
     /// Index of the name that resolved to it.
     name: usize,
     endpoint: Endpoint,
-    kept: Connections,
-    looks_without: Cell<u32>,
+    pool: Connections,
+    misses: Cell<u32>,
 }
 
 impl Router {
     fn new(address: SocketAddr, name: usize, endpoint: &Endpoint, connections_max: u32) -> Rc<Router> {
         let endpoint = endpoint.at(address);
-        let kept = Connections::lazy(endpoint.clone(), connections_max);
-        Rc::new(Router { address, name, endpoint, kept, looks_without: Cell::new(0) })
+        let pool = Connections::lazy(endpoint.clone(), connections_max);
+        Rc::new(Router { address, name, endpoint, pool, misses: Cell::new(0) })
     }
 
     /// Sends a request on a pooled or a new connection.
@@ -86,7 +86,7 @@ impl Router {
     ) -> Result<Answer, Fault> {
         match is_new {
             true => Connections::lazy(self.endpoint.clone(), 1).send_with(operation, body, headers).await,
-            false => self.kept.send_with(operation, body, headers).await,
+            false => self.pool.send_with(operation, body, headers).await,
         }
     }
 }
@@ -149,7 +149,7 @@ impl Routers {
     }
 
     /// Resolves all names. A name that fails to resolve keeps its routers.
-    pub async fn look(&self) {
+    pub async fn resolve(&self) {
         let authorities: Vec<String> = {
             let names = self.names.borrow();
             names.addresses.iter().map(|address| address.authority.clone().unwrap_or_default()).collect()
@@ -170,10 +170,10 @@ impl Routers {
         }
         let mut known = self.known.borrow_mut();
         for router in known.iter().filter(|router| router.name == name) {
-            let looks = if found.contains(&router.address) { 0 } else { router.looks_without.get() + 1 };
-            router.looks_without.set(looks);
+            let missed = if found.contains(&router.address) { 0 } else { router.misses.get() + 1 };
+            router.misses.set(missed);
         }
-        known.retain(|router| router.looks_without.get() < LOOKS_TO_FORGET);
+        known.retain(|router| router.misses.get() < MISSES_MAX);
         found.retain(|address| known.iter().all(|router| router.address != *address));
         let names = self.names.borrow();
         let endpoint = &names.endpoints[name];
@@ -193,7 +193,7 @@ mod tests {
     use evenkeel_http::Protocol;
 
     #[test]
-    fn routers_come_and_go_with_the_addresses_of_their_names() {
+    fn the_router_list_follows_dns() {
         let name = |host: &str| Address { protocol: Protocol::Http, authority: Some(host.to_owned()) };
         let names = Names {
             addresses: vec![name("a:1"), name("b:1")],

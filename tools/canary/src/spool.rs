@@ -46,22 +46,22 @@ impl Spool {
     ///
     /// # Errors
     /// If a report fails.
-    pub async fn tell(
+    pub async fn report(
         &self,
         client: Option<&Client>,
         windows: &Mutex<Windows>,
         teller: &Reporter,
         now_s: u64,
     ) -> Result<(), Error> {
-        let told = match client {
-            Some(client) => self.tell_all(client, windows, teller, now_s).await,
+        let sent = match client {
+            Some(client) => self.report_all(client, windows, teller, now_s).await,
             None => Ok(()),
         };
         self.write(windows, teller, now_s);
-        told
+        sent
     }
 
-    async fn tell_all(
+    async fn report_all(
         &self,
         client: &Client,
         windows: &Mutex<Windows>,
@@ -93,8 +93,8 @@ impl Spool {
             return;
         }
         // Replace the file atomically.
-        let beside = file.with_extension("new");
-        match fs::write(&beside, &text).and_then(|()| fs::rename(&beside, file)) {
+        let temporary = file.with_extension("new");
+        match fs::write(&temporary, &text).and_then(|()| fs::rename(&temporary, file)) {
             Ok(()) => *self.written.borrow_mut() = text,
             Err(error) => {
                 tracing::warn!("{}: {error}; availability counts are buffered in memory only", file.display())
@@ -121,25 +121,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_canary_could_not_tell_its_next_life_tells() {
+    async fn unreported_windows_are_sent_after_a_restart() {
         let directory = tempfile::tempdir().unwrap();
         let file = || Some(directory.path().join("untold"));
-        Spool::read(file()).unwrap().tell(None, &windows(300), &teller(1), DAY_S).await.unwrap();
+        Spool::read(file()).unwrap().report(None, &windows(300), &teller(1), DAY_S).await.unwrap();
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
-        let untold = Spool::read(file()).unwrap();
-        let refused = untold.tell(Some(&client), &windows(600), &teller(2), DAY_S).await;
+        let spool = Spool::read(file()).unwrap();
+        let refused = spool.report(Some(&client), &windows(600), &teller(2), DAY_S).await;
         assert!(matches!(refused, Err(Error::TableNotFound { .. })), "{refused:?}");
         assert_eq!(Spool::read(file()).unwrap().left.borrow().len(), 2, "both wait");
         client.keep_availability().await.unwrap();
-        untold.tell(Some(&client), &windows(600), &teller(2), DAY_S).await.unwrap();
-        let mut told = Vec::new();
+        spool.report(Some(&client), &windows(600), &teller(2), DAY_S).await.unwrap();
+        let mut sent = Vec::new();
         let take = |row| match row {
-            AvailabilityRecord::Window(row) => told.push((row.began_s, row.teller.started_s)),
+            AvailabilityRecord::Window(row) => sent.push((row.began_s, row.teller.started_s)),
             AvailabilityRecord::Event(event) => panic!("{event:?}"),
         };
         client.told_of(0, take).await.unwrap();
-        assert_eq!(told, [(300, 1), (600, 2)]);
+        assert_eq!(sent, [(300, 1), (600, 2)]);
         assert!(Spool::read(file()).unwrap().left.borrow().is_empty(), "nothing is told twice");
     }
 }

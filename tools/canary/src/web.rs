@@ -9,7 +9,7 @@ use tokio::time::timeout;
 /// Response size limit. A router with 1,000 tables exports 1 MB of metrics, or 5 MB with maximum-length names.
 pub const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// How much of an error body is shown.
-const SAID_CHARACTERS_MAX: usize = 200;
+const EXCERPT_CHARS_MAX: usize = 200;
 
 /// Sends a request on a new connection. Does not follow redirects.
 ///
@@ -35,9 +35,9 @@ pub async fn response(
 }
 
 /// Describes an error response.
-pub fn refusal(status: StatusCode, said: &[u8]) -> String {
-    let said = String::from_utf8_lossy(said);
-    let said = said.chars().filter(|character| !character.is_control()).take(SAID_CHARACTERS_MAX);
-    let told = [format!("HTTP status {status}"), said.collect()];
-    told.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ")
+pub fn refusal(status: StatusCode, body: &[u8]) -> String {
+    let body = String::from_utf8_lossy(body);
+    let body = body.chars().filter(|character| !character.is_control()).take(EXCERPT_CHARS_MAX);
+    let parts = [format!("HTTP status {status}"), body.collect()];
+    parts.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ")
 }

@@ -21,28 +21,28 @@ fn a_cluster_gets_its_certificates_and_renews_them() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let too_early = certs(here, &["node", "1"]);
-    let said = String::from_utf8_lossy(&too_early.stderr);
+    let printed = String::from_utf8_lossy(&too_early.stderr);
     assert!(
-        too_early.status.code() == Some(1) && said.contains("create one with `evenkeel certs init`"),
-        "{said}"
+        too_early.status.code() == Some(1) && printed.contains("create one with `evenkeel certs init`"),
+        "{printed}"
     );
 
     assert_eq!(lines(here, &["init"]), ["./evenkeel-certs"]);
     let alpha = |name: &str| format!("./evenkeel-certs/alpha/{name}");
-    let made = lines(here, &["node", "1", "--machine", "alpha", "--days", "20"]);
-    assert_eq!(made, [alpha("node.pem"), alpha("node.key")]);
+    let issued = lines(here, &["node", "1", "--machine", "alpha", "--days", "20"]);
+    assert_eq!(issued, [alpha("node.pem"), alpha("node.key")]);
     let hosts = ["--host", "db.example.com", "--host", "10.0.0.1"];
     assert_eq!(lines(here, &["router", "--machine", "alpha"]), ["router.pem", "router.key"].map(alpha));
-    let made = lines(here, &[&["router", "--machine", "alpha"][..], &hosts[..]].concat());
-    assert_eq!(made, ["http.pem", "http.key"].map(alpha));
+    let issued = lines(here, &[&["router", "--machine", "alpha"][..], &hosts[..]].concat());
+    assert_eq!(issued, ["http.pem", "http.key"].map(alpha));
     assert_eq!(lines(here, &["client"])[0], "./evenkeel-certs/client/client.pem");
     assert_eq!(lines(here, &["metadata"])[0], "./evenkeel-certs/metadata/metadata.pem");
     assert_eq!(certs(here, &["node", "1", "--machine", "alpha"]).status.code(), Some(1), "it is there");
 
     let listed = lines(here, &["show"]);
     let row = |file: &str, names: &str, days: u32| {
-        let is_it = |line: &&String| line.starts_with(&format!("{file} "));
-        let line = listed.iter().find(is_it).unwrap_or_else(|| panic!("{file} in {listed:?}"));
+        let is_match = |line: &&String| line.starts_with(&format!("{file} "));
+        let line = listed.iter().find(is_match).unwrap_or_else(|| panic!("{file} in {listed:?}"));
         // A second after it was made, a certificate has one whole day less.
         let left = [days, days - 1].map(|left| format!(" {left} d"));
         assert!(
@@ -73,17 +73,17 @@ fn a_certificate_outliving_the_ca_reports_the_ca_expiry() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     lines(here, &["init", "--days", "100"]);
-    let is_told = |arguments: &[&str]| {
+    let warns = |arguments: &[&str]| {
         let output = certs(here, arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stderr).contains("all certificates expire with their CA on ")
     };
-    assert!(!is_told(&["node", "1", "--days", "99"]) && is_told(&["node", "2"]));
-    assert!(!is_told(&["renew", "--days", "99"]) && is_told(&["renew"]));
+    assert!(!warns(&["node", "1", "--days", "99"]) && warns(&["node", "2"]));
+    assert!(!warns(&["renew", "--days", "99"]) && warns(&["renew"]));
 }
 
 #[test]
-fn wrong_calls_say_what_is_wrong() {
+fn invalid_arguments_are_explained() {
     let directory = tempfile::tempdir().unwrap();
     lines(directory.path(), &["init", "--dir", "one"]);
     let cases: [(&[&str], i32, &str); 6] = [
@@ -100,7 +100,7 @@ fn wrong_calls_say_what_is_wrong() {
     ];
     for (arguments, code, reason) in cases {
         let output = certs(directory.path(), arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(code) && said.contains(reason), "{arguments:?}: {output:?}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(code) && printed.contains(reason), "{arguments:?}: {output:?}");
     }
 }

@@ -9,7 +9,7 @@ fn evenkeel(arguments: &[&str]) -> Output {
 #[test]
 fn help_goes_to_standard_output_and_names_every_subcommand() {
     let output = evenkeel(&["--help"]);
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     let subcommands = [
         "dev",
@@ -45,8 +45,8 @@ fn help_goes_to_standard_output_and_names_every_subcommand() {
         "manual",
     ];
     for subcommand in subcommands {
-        let listed = said.lines().any(|line| line.trim_start().starts_with(subcommand));
-        assert!(listed, "{subcommand} in {said}");
+        let listed = printed.lines().any(|line| line.trim_start().starts_with(subcommand));
+        assert!(listed, "{subcommand} in {printed}");
         assert!(evenkeel(&[subcommand, "--help"]).status.success(), "{subcommand} --help");
     }
 }
@@ -83,9 +83,9 @@ fn a_wrong_call_exits_2_and_a_failure_exits_1_both_with_the_reason_on_standard_e
     ];
     for (arguments, code, reason) in cases {
         let output = evenkeel(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
-        assert!(said.contains(reason) && output.stdout.is_empty(), "{arguments:?}: {output:?}");
+        assert!(printed.contains(reason) && output.stdout.is_empty(), "{arguments:?}: {output:?}");
     }
 }
 
@@ -94,8 +94,11 @@ fn a_filter_for_the_log_that_cannot_be_used_is_reported() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_evenkeel"));
     let output = command.arg("dashboard").env("EVENKEEL_LOG", "warn,evenkeel_node=loud").output();
     let output = output.expect("the binary starts");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.starts_with("EVENKEEL_LOG=warn,evenkeel_node=loud: "), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && printed.starts_with("EVENKEEL_LOG=warn,evenkeel_node=loud: "),
+        "{printed}"
+    );
 }
 
 #[test]

@@ -35,14 +35,14 @@ fn tables(sections: &[Section]) -> String {
 }
 
 fn row(section: &Section, key: &Key) -> String {
-    let without = match key.without {
+    let absent = match key.absent {
         WhenAbsent::Refused => "required".to_owned(),
         WhenAbsent::Value(value) => format!("`{value}`"),
         WhenAbsent::Example(_) => String::new(),
     };
     let standard = aliases::standard(aliases::KEYS, &section.path(key.name));
     let standard = standard.map(|name| format!("`{name}` or ")).unwrap_or_default();
-    format!("| {standard}`{}` | {without} | {} |\n", key.name, key.meaning())
+    format!("| {standard}`{}` | {absent} | {} |\n", key.name, key.description())
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn sentences(finding: &Value) -> String {
 }
 
 #[test]
-fn everything_that_is_looked_at_is_documented() {
+fn every_check_is_documented() {
     let directory = tempfile::tempdir().unwrap();
     let found = findings(directory.path(), "true", &[]);
     assert!(find(&found, "wake-ups").is_some(), "a core was tried: {found:?}");
@@ -83,7 +83,7 @@ fn everything_that_is_looked_at_is_documented() {
 }
 
 #[test]
-fn dev_says_what_the_doctor_says_when_it_cannot_start() {
+fn dev_prints_doctor_findings_when_it_cannot_start() {
     let directory = tempfile::tempdir().unwrap();
     let planted = "ulimit -l 256 && export EVENKEEL_IO_BACKEND=io_uring";
     let found = findings(directory.path(), planted, &[]);
@@ -91,26 +91,26 @@ fn dev_says_what_the_doctor_says_when_it_cannot_start() {
     assert_eq!(finding["state"], "fatal");
     assert_eq!(finding["measured"], "at most 256 KiB");
     let dev = evenkeel(directory.path(), planted, &["dev", "--port", "0"]);
-    let said = String::from_utf8_lossy(&dev.stderr);
+    let printed = String::from_utf8_lossy(&dev.stderr);
     assert_eq!(dev.status.code(), Some(1), "{dev:?}");
-    assert!(said.contains(&sentences(finding)), "{said}");
+    assert!(printed.contains(&sentences(finding)), "{printed}");
 }
 
 #[test]
-fn a_router_says_what_the_doctor_says_when_it_cannot_start() {
+fn a_router_prints_doctor_findings_when_it_cannot_start() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("router.toml"), ROUTER).unwrap();
     let (planted, config) = ("ulimit -n 100", ["--config", "router.toml"]);
     let found = findings(directory.path(), planted, &config);
     assert!(find(&found, "io_uring").is_none(), "routers do not use it: {found:?}");
     let router = evenkeel(directory.path(), planted, &[&["router"], &config[..]].concat());
-    let said = String::from_utf8_lossy(&router.stderr);
+    let printed = String::from_utf8_lossy(&router.stderr);
     assert_eq!(router.status.code(), Some(1), "it has no certificates: {router:?}");
-    assert!(said.contains(&sentences(find(&found, "open files").unwrap())), "{said}");
+    assert!(printed.contains(&sentences(find(&found, "open files").unwrap())), "{printed}");
 }
 
 #[test]
-fn a_node_is_judged_by_its_configuration() {
+fn node_checks_follow_its_configuration() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("node.toml"), NODE).unwrap();
     let found = findings(directory.path(), "true", &["--config", "node.toml"]);
@@ -119,7 +119,7 @@ fn a_node_is_judged_by_its_configuration() {
     assert!(sentences(memory).contains("Lower storage.table_bytes_max"), "{memory}");
     assert!(!directory.path().join("data").exists(), "nothing is made");
     let table = evenkeel(directory.path(), "true", &["doctor", "--config", "node.toml"]);
-    let said = String::from_utf8_lossy(&table.stdout);
-    assert!(said.lines().any(|line| line.starts_with("fatal  memory ")), "{said}");
+    let printed = String::from_utf8_lossy(&table.stdout);
+    assert!(printed.lines().any(|line| line.starts_with("fatal  memory ")), "{printed}");
     assert!(String::from_utf8_lossy(&table.stderr).contains("memory"), "{table:?}");
 }

@@ -32,7 +32,7 @@ fn arguments(line: &str) -> Option<Vec<&str>> {
 }
 
 #[test]
-fn the_program_knows_every_command_of_the_pages_for_operators() {
+fn every_command_in_the_operator_docs_exists() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     for page in PAGES {
         let text = std::fs::read_to_string(docs.join(page)).unwrap_or_else(|error| panic!("{page}: {error}"));

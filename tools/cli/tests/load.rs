@@ -22,7 +22,7 @@ fn flags(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn the_page_on_latency_names_the_flags_that_there_are() {
+fn the_latency_page_matches_the_flags() {
     let helps = BENCHES.map(help);
     let known: BTreeSet<&str> = helps.iter().flat_map(|help| flags(help)).collect();
     let named = flags(PAGE);

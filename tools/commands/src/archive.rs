@@ -128,7 +128,7 @@ impl From<ObjectError> for ArchiveError {
 }
 
 /// A partition's snapshots, excluding those that a repair replaced.
-fn bases_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
+fn snapshots_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
     let bases = folder.bases();
     let names = group.objects.iter().map(|object| object.name.as_str());
     names.filter(|name| name.starts_with(&bases)).filter_map(SnapshotName::parse).collect()

@@ -7,7 +7,7 @@ mod verify;
 use crate::archive::ArchiveError;
 use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, print, print_json, size, tell};
+use crate::output::{Output, PrintError, columns, eprint, print, print_json, size};
 use clap::{Args, Subcommand};
 use evenkeel_audit::{Event, Identity, KEYS_SUFFIX, SELECTION_PREFIX, Source, Trail};
 use evenkeel_authentication::Session;
@@ -104,7 +104,7 @@ pub async fn record_session(client: &Client, session: &Session) {
     event.add_parameter("accessKeyId", session.key.id.as_str());
     event.add_parameter("expiration", session.ends_s);
     if let Err(error) = evenkeel_client::audit::append(client, vec![event.encode()]).await {
-        tell(format_args!("warning: the session is not in the audit log: {error}"));
+        eprint(format_args!("warning: the session is not in the audit log: {error}"));
     }
 }
 

@@ -4,8 +4,8 @@ use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, print, print_json, span};
 use clap::Args;
 use evenkeel_availability::{
-    DAY_S, DAYS_KEPT, EventRow, FailedWindow, History, Line, READS, ReporterKind, Subject, Summary, Tally,
-    WINDOW_S, WRITES, WindowRow,
+    DAY_S, EventRow, FailedWindow, History, Line, READS, RETENTION_DAYS, ReporterKind, Subject, Summary,
+    Tally, WINDOW_S, WRITES, WindowRow,
 };
 use evenkeel_client::{AvailabilityRecord, Error, now_s};
 use evenkeel_process::certificate::day;
@@ -40,7 +40,7 @@ pub enum AvailabilityError {
     Cluster(ClusterError),
     /// The availability table does not exist.
     #[error("availability is not being recorded: run `evenkeel canary` (docs/observing.md)")]
-    NotKept,
+    NotRecorded,
     /// The result cannot be printed.
     #[error(transparent)]
     Print(#[from] PrintError),
@@ -49,7 +49,7 @@ pub enum AvailabilityError {
 impl From<ClusterError> for AvailabilityError {
     fn from(error: ClusterError) -> AvailabilityError {
         match error {
-            ClusterError::Cluster(Error::TableNotFound { .. }) => AvailabilityError::NotKept,
+            ClusterError::Cluster(Error::TableNotFound { .. }) => AvailabilityError::NotRecorded,
             error => AvailabilityError::Cluster(error),
         }
     }
@@ -68,15 +68,15 @@ struct Report {
 /// Runs the command.
 pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
     let AvailabilityArguments { since, table, cluster } = arguments;
-    let Range { start: from_s, end: until_s } = stretch_of(*since, now_s());
+    let Range { start: from_s, end: until_s } = period_of(*since, now_s());
     let (mut history, mut events) = (History::new(from_s, until_s), Vec::new());
     let first_day = from_s / DAY_S;
     cluster.ask(async |client| {
         // A node may have been down for days.
-        let earlier = client.events_of(first_day.saturating_sub(DAYS_KEPT)..first_day).await?;
+        let earlier = client.events_of(first_day.saturating_sub(RETENTION_DAYS)..first_day).await?;
         events.extend(earlier.into_iter().filter(|event| event.reaches(from_s)));
         for day in first_day..=until_s / DAY_S {
-            let take = |told| match told {
+            let take = |value| match value {
                 AvailabilityRecord::Window(mut row) => {
                     if let Some(table) = table {
                         keep_only(&mut row, table);
@@ -104,10 +104,10 @@ pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
 }
 
 /// The range of fully reported windows within `since` and the retention, in Unix seconds. At least one window.
-fn stretch_of(since: Duration, now_s: u64) -> Range<u64> {
+fn period_of(since: Duration, now_s: u64) -> Range<u64> {
     let until_s = now_s.saturating_sub(REPORT_DELAY_S);
     let until_s = until_s - until_s % WINDOW_S;
-    let since_s = since.as_secs().clamp(WINDOW_S, DAYS_KEPT * DAY_S);
+    let since_s = since.as_secs().clamp(WINDOW_S, RETENTION_DAYS * DAY_S);
     until_s.saturating_sub(since_s).next_multiple_of(WINDOW_S)..until_s
 }
 
@@ -121,7 +121,7 @@ fn keep_only(row: &mut WindowRow, table: &str) {
 impl Report {
     fn text(&self) -> String {
         let Range { start, end } = self.time_s;
-        let mut parts = vec![format!("{} UTC\n", stretch(start, end))];
+        let mut parts = vec![format!("{} UTC\n", period(start, end))];
         if self.summary.lines.is_empty() {
             let wanted = self.table.as_ref().map_or(String::new(), |table| format!(" for table {table}"));
             parts.push(format!("no requests recorded{wanted} in this period\n"));
@@ -129,7 +129,7 @@ impl Report {
             let rows: Vec<_> = self.summary.lines.iter().map(row).collect();
             parts.push(columns(["SCOPE", "READS", "WRITES", "LOST", "THROTTLED", "RETRIED"], &rows));
         }
-        let costly: Vec<_> = self.costly().map(|window| self.costly_row(window)).collect();
+        let costly: Vec<_> = self.costly().map(|window| self.degraded_row(window)).collect();
         if !costly.is_empty() {
             parts.push(columns(["DEGRADED WINDOW", "SCOPE", "AVAILABILITY", "LOST", "EVENTS"], &costly));
         }
@@ -148,17 +148,17 @@ impl Report {
         all.iter().filter(move |window| !is_explained(window))
     }
 
-    fn costly_row(&self, window: &FailedWindow) -> [String; 5] {
+    fn degraded_row(&self, window: &FailedWindow) -> [String; 5] {
         let FailedWindow { began_s, subject, way, tally } = window;
         let observed = format!("{} {}", ["reads", "writes"][*way], percent(tally.share().unwrap_or(1.0)));
-        let meanwhile: Vec<String> = self.during(*began_s).map(|event| described(event, *began_s)).collect();
-        [moment(*began_s), name(subject), observed, tally.lost.to_string(), meanwhile.join("; ")]
+        let meanwhile: Vec<String> = self.during(*began_s).map(|event| describe(event, *began_s)).collect();
+        [format_time(*began_s), name(subject), observed, tally.lost.to_string(), meanwhile.join("; ")]
     }
 
     /// What happened in the window that began then.
     fn during(&self, began_s: u64) -> impl Iterator<Item = &EventRow> {
-        let goes_on = move |event: &&EventRow| event.reaches(began_s);
-        self.events.iter().filter(move |event| event.from_s < began_s + WINDOW_S).filter(goes_on)
+        let overlaps = move |event: &&EventRow| event.reaches(began_s);
+        self.events.iter().filter(move |event| event.from_s < began_s + WINDOW_S).filter(overlaps)
     }
 
     fn as_json(&self) -> Value {
@@ -166,19 +166,19 @@ impl Report {
         let line = |(subject, line): (&Subject, &Line)| {
             let way = |way: usize| {
                 let (share, windows) = line.share[way];
-                let mut told = counts(line.all[way]);
-                told["share"] = json!((windows > 0).then_some(share));
-                told["windows"] = windows.into();
-                told
+                let mut value = counts(line.all[way]);
+                value["share"] = json!((windows > 0).then_some(share));
+                value["windows"] = windows.into();
+                value
             };
-            json!({ "who": who(subject), "reads": way(READS), "writes": way(WRITES) })
+            json!({ "who": subject_json(subject), "reads": way(READS), "writes": way(WRITES) })
         };
         let window = |window: &FailedWindow| {
-            let mut told = counts(window.tally);
-            told["from_s"] = window.began_s.into();
-            told["who"] = who(&window.subject);
-            told["way"] = ["reads", "writes"][window.way].into();
-            told
+            let mut value = counts(window.tally);
+            value["from_s"] = window.began_s.into();
+            value["who"] = subject_json(&window.subject);
+            value["way"] = ["reads", "writes"][window.way].into();
+            value
         };
         json!({
             "from_s": self.time_s.start,
@@ -195,10 +195,10 @@ fn row((subject, line): (&Subject, &Line)) -> [String; 6] {
     let sum = |count: fn(&Tally) -> u64| line.all.iter().map(count).fold(0, u64::saturating_add);
     let share = |(mean, windows): (f64, u64)| if windows == 0 { "-".to_owned() } else { percent(mean) };
     let (lost, throttled) = (sum(|tally| tally.lost), sum(|tally| tally.throttled));
-    let asked = sum(|tally| tally.done) as f64 + sum(|tally| tally.failed) as f64 + throttled as f64;
+    let total = sum(|tally| tally.done) as f64 + sum(|tally| tally.failed) as f64 + throttled as f64;
     let repeated = match sum(|tally| tally.repeated) {
         0 => "0 %".to_owned(),
-        repeated => format!("{:.2} %", 100.0 * repeated as f64 / asked.max(1.0)),
+        repeated => format!("{:.2} %", 100.0 * repeated as f64 / total.max(1.0)),
     };
     [
         name(subject),
@@ -221,7 +221,7 @@ fn name(subject: &Subject) -> String {
     }
 }
 
-fn who(subject: &Subject) -> Value {
+fn subject_json(subject: &Subject) -> Value {
     match subject {
         Subject::Service => json!({ "kind": "service" }),
         Subject::Global => json!({ "kind": "global" }),
@@ -244,12 +244,12 @@ fn percent(share: f64) -> String {
         // 0.9712 is a little less than that in binary.
         format!("{:.decimals$}", (share * 100.0 * scale + 1e-6).floor() / scale)
     };
-    let tells = |text: &String| text.chars().filter(|digit| !['9', '.'].contains(digit)).count() >= 2;
-    format!("{} %", (2..4).map(shown).find(tells).unwrap_or_else(|| shown(4)))
+    let is_precise = |text: &String| text.chars().filter(|digit| !['9', '.'].contains(digit)).count() >= 2;
+    format!("{} %", (2..4).map(shown).find(is_precise).unwrap_or_else(|| shown(4)))
 }
 
 /// Formats Unix seconds to the minute.
-fn moment(at_s: u64) -> String {
+fn format_time(at_s: u64) -> String {
     format!("{} {}", day(i64::try_from(at_s).unwrap_or(i64::MAX)), clock(at_s))
 }
 
@@ -257,14 +257,14 @@ fn clock(at_s: u64) -> String {
     format!("{:02}:{:02}", at_s / 3600 % 24, at_s / 60 % 60)
 }
 
-fn stretch(from_s: u64, until_s: u64) -> String {
+fn period(from_s: u64, until_s: u64) -> String {
     let is_one_day = from_s / DAY_S == until_s / DAY_S;
-    format!("{} to {}", moment(from_s), if is_one_day { clock(until_s) } else { moment(until_s) })
+    format!("{} to {}", format_time(from_s), if is_one_day { clock(until_s) } else { format_time(until_s) })
 }
 
 /// Describes an event for the window at `began_s`. Times on other days include the date.
-fn described(event: &EventRow, began_s: u64) -> String {
-    let time = |at_s: u64| if at_s / DAY_S == began_s / DAY_S { clock(at_s) } else { moment(at_s) };
+fn describe(event: &EventRow, began_s: u64) -> String {
+    let time = |at_s: u64| if at_s / DAY_S == began_s / DAY_S { clock(at_s) } else { format_time(at_s) };
     match event.until_s {
         Some(until_s) => format!("{}, {} to {}", event.text, time(event.from_s), time(until_s)),
         None => format!("{}, since {}", event.text, time(event.from_s)),
@@ -273,10 +273,10 @@ fn described(event: &EventRow, began_s: u64) -> String {
 
 /// The line about unmeasured windows, if any.
 fn unmeasured(gaps: &[Range<u64>]) -> Option<String> {
-    const NAMED_MAX: usize = 3;
+    const LISTED_MAX: usize = 3;
     let all_s: u64 = gaps.iter().map(|gap| gap.end - gap.start).sum();
-    let named: Vec<String> = gaps.iter().take(NAMED_MAX).map(|gap| stretch(gap.start, gap.end)).collect();
-    let more = if gaps.len() > NAMED_MAX { ", …" } else { "" };
+    let named: Vec<String> = gaps.iter().take(LISTED_MAX).map(|gap| period(gap.start, gap.end)).collect();
+    let more = if gaps.len() > LISTED_MAX { ", …" } else { "" };
     (all_s > 0).then(|| {
         format!(
             "not measured, because no canary reported: {}, {}{more}\n",
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_stands_beside_what_happened_then() {
+    fn failures_are_shown_with_concurrent_events() {
         assert_eq!(
             report().text(),
             "2026-12-19 14:00 to 14:20 UTC\n\n\
@@ -331,12 +331,12 @@ mod tests {
              not measured, because no canary reported: 5 min, 2026-12-19 14:15 to 14:20\n"
         );
         let nothing = Report { table: Some("ships".to_owned()), summary: Summary::default(), ..report() };
-        let said = nothing.text();
-        assert!(said.contains("\nno requests recorded for table ships in this period\n"), "{said}");
+        let output = nothing.text();
+        assert!(output.contains("\nno requests recorded for table ships in this period\n"), "{output}");
     }
 
     #[test]
-    fn costly_windows_of_other_tables_hide_none_of_the_one_that_is_asked_for() {
+    fn degraded_windows_of_other_tables_do_not_hide_the_selected_table() {
         const WINDOWS: u64 = 25;
         let time_s = BEGAN_S..BEGAN_S + WINDOWS * WINDOW_S;
         let mut history = History::new(time_s.start, time_s.end);
@@ -362,36 +362,36 @@ mod tests {
     #[test]
     fn an_unrecorded_period_shows_nothing() {
         let now_s = BEGAN_S + REPORT_DELAY_S;
-        let from_s = |days: u64| stretch_of(Duration::from_secs(days * DAY_S), now_s).start;
+        let from_s = |days: u64| period_of(Duration::from_secs(days * DAY_S), now_s).start;
         assert_eq!([7, 36, 40].map(from_s), [7, 36, 36].map(|days| BEGAN_S - days * DAY_S));
     }
 
     #[test]
     fn a_minute_is_reported_by_the_last_window() {
-        let last = stretch_of(Duration::from_secs(60), BEGAN_S + REPORT_DELAY_S + 7);
+        let last = period_of(Duration::from_secs(60), BEGAN_S + REPORT_DELAY_S + 7);
         assert_eq!(last, BEGAN_S - WINDOW_S..BEGAN_S);
     }
 
     #[test]
-    fn what_began_on_another_day_says_on_which() {
+    fn events_from_another_day_include_the_date() {
         let lost = EventRow::new(EventKind::Node, BEGAN_S - 3 * DAY_S, None, "node 3 was down");
-        assert_eq!(described(&lost, BEGAN_S), "node 3 was down, since 2026-12-16 14:00");
+        assert_eq!(describe(&lost, BEGAN_S), "node 3 was down, since 2026-12-16 14:00");
         let back = EventRow { until_s: Some(BEGAN_S + 60), ..lost };
-        assert_eq!(described(&back, BEGAN_S), "node 3 was down, 2026-12-16 14:00 to 14:01");
+        assert_eq!(describe(&back, BEGAN_S), "node 3 was down, 2026-12-16 14:00 to 14:01");
     }
 
     #[test]
     fn json_output_is_complete() {
-        let told = report().as_json();
-        let writes = &told["lines"][1]["writes"];
+        let value = report().as_json();
+        let writes = &value["lines"][1]["writes"];
         assert_eq!((&writes["failed"], &writes["windows"]), (&json!(288), &json!(3)));
-        assert_eq!(told["costly"].as_array().map(Vec::len), Some(3), "the whole service, too");
-        assert_eq!(told["events"][2]["text"], "node 2 was down");
-        assert_eq!(told["unmeasured"], json!([[BEGAN_S + 900, BEGAN_S + 1200]]));
+        assert_eq!(value["costly"].as_array().map(Vec::len), Some(3), "the whole service, too");
+        assert_eq!(value["events"][2]["text"], "node 2 was down");
+        assert_eq!(value["unmeasured"], json!([[BEGAN_S + 900, BEGAN_S + 1200]]));
     }
 
     #[test]
-    fn shares_show_two_digits_that_are_no_nines() {
+    fn percentages_show_two_digits_after_the_nines() {
         let cases = [
             (1.0, "100 %"),
             (0.999_999_99, "99.9999 %"),

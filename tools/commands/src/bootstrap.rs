@@ -1,7 +1,7 @@
 //! `evenkeel bootstrap`: forms a cluster from nodes without configured ids, and waits until they are up.
 
 use crate::cluster::ClusterArguments;
-use crate::output::{Output, print, print_json, tell};
+use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client::{ClientFile, TlsFiles};
 use evenkeel_model::NodeStatus;
@@ -68,7 +68,7 @@ fn progress() -> Box<dyn Fn(&str) + Send> {
     let reminder = Reminder::default();
     Box::new(move |reason| {
         if reminder.is_due(reason) {
-            tell(format_args!("waiting: {reason}"));
+            eprint(format_args!("waiting: {reason}"));
         }
     })
 }

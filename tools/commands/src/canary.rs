@@ -31,13 +31,13 @@ impl Server for CanaryHandle {
     type Config = CanaryConfig;
     const WAITS_UNTIL: &'static str = "its configuration is loaded";
     // The default probe interval.
-    const LOOK_EVERY: Duration = Duration::from_secs(5);
+    const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
     fn load(file: &Path, overrides: &Overrides) -> Result<CanaryConfig, ConfigError> {
         CanaryConfig::load_with(file, overrides)
     }
 
-    fn outline(config: &CanaryConfig) -> ServerInfo {
+    fn info(config: &CanaryConfig) -> ServerInfo {
         let status = Status::new("canary");
         status.set("cluster", config.cluster.id.clone());
         status.set("zone", config.cluster.zone.clone());

@@ -4,11 +4,11 @@
 
 mod clients;
 
-use crate::output::{Output, PrintError, columns, print, print_json, span, tell};
+use crate::output::{Output, PrintError, columns, eprint, print, print_json, span};
 use crate::secrets::{self, SecretsError};
 use clap::{Args, Subcommand};
 use evenkeel_local::bundles::{self, BundleError, Bundles};
-use evenkeel_local::ca::{AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Validity};
+use evenkeel_local::ca::{CA_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::certificates::IdentityFiles;
 use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
@@ -36,7 +36,7 @@ enum CertsCommand {
     /// The CA key, ca.key, can be used to impersonate any node. Keep it secret and off the cluster's machines.
     Init {
         /// Validity in days.
-        #[arg(long, value_name = "N", default_value_t = AUTHORITY_DAYS)]
+        #[arg(long, value_name = "N", default_value_t = CA_DAYS)]
         #[arg(value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
         days: u32,
     },
@@ -150,7 +150,7 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
     let directory = arguments.directory.as_path();
     match &arguments.command {
         CertsCommand::Init { days } => {
-            Bundles::make(directory, Validity::Days(*days))?;
+            Bundles::create(directory, Validity::Days(*days))?;
             Ok(print(&format!("{}\n", directory.display()))?)
         }
         CertsCommand::Node { id, wanted, .. } => {
@@ -205,7 +205,7 @@ fn add(
     }
     let bundle = bundles.bundle(machine)?;
     let section = if matches!(owners, [Owner::Front(_)]) { "[http.tls] or [admin.tls]" } else { "[tls]" };
-    tell(format_args!(
+    eprint(format_args!(
         "copy {} to the machine and set the paths in section {section} of its configuration",
         bundle.display()
     ));
@@ -217,7 +217,7 @@ fn add(
 fn warn_of_expiry(bundles: &Bundles, days: u32) {
     let ends_s = bundles.ends_s();
     if ends_s < now_s() + i64::from(days) * DAY_S {
-        tell(format_args!(
+        eprint(format_args!(
             "all certificates expire with their CA on {}; create a new CA before then (`evenkeel certs replace-ca`)",
             day(ends_s)
         ));
@@ -231,7 +231,7 @@ fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsEr
         let renewed = bundles.renew(machine, Validity::Days(days))?;
         print(&renewed.iter().map(|path| format!("{}\n", path.display())).collect::<String>())?;
     }
-    tell(match machines.is_empty() {
+    eprint(match machines.is_empty() {
         true => "no machine has certificates yet",
         false => "copy these files to their machines; running processes reload them automatically",
     });
@@ -257,7 +257,7 @@ fn show(paths: &[PathBuf], output: Output) -> Result<(), CertsError> {
 
 fn list(found: &[(PathBuf, Certificate)], now_s: i64) -> String {
     let row = |(path, certificate): &(PathBuf, Certificate)| {
-        let whom = match certificate.is_authority {
+        let subject = match certificate.is_ca {
             true => "authority".to_owned(),
             false => certificate.names.join(" "),
         };
@@ -266,7 +266,7 @@ fn list(found: &[(PathBuf, Certificate)], now_s: i64) -> String {
             Ok(left_s) => span(left_s.saturating_mul(1000)),
             Err(_) => "expired".to_owned(),
         };
-        [path.display().to_string(), whom, day(certificate.ends_s), left]
+        [path.display().to_string(), subject, day(certificate.ends_s), left]
     };
     let rows: Vec<[String; 4]> = found.iter().map(row).collect();
     columns(["FILE", "FOR", "UNTIL", "LEFT"], &rows)
@@ -275,7 +275,7 @@ fn list(found: &[(PathBuf, Certificate)], now_s: i64) -> String {
 fn as_json(path: &Path, certificate: &Certificate, now_s: i64) -> Value {
     json!({
         "file": path.display().to_string(),
-        "authority": certificate.is_authority,
+        "authority": certificate.is_ca,
         "names": certificate.names,
         "begins_s": certificate.begins_s,
         "ends_s": certificate.ends_s,
@@ -288,11 +288,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_says_how_long_each_certificate_is_still_good() {
+    fn the_list_shows_remaining_validity() {
         let found = |name: &str, begins_s, ends_s| {
-            let (names, is_authority) = (vec![name.to_owned()], name.is_empty());
+            let (names, is_ca) = (vec![name.to_owned()], name.is_empty());
             let (der, public_key) = (Vec::new(), Vec::new());
-            let certificate = Certificate { der, names, is_authority, begins_s, ends_s, public_key };
+            let certificate = Certificate { der, names, is_ca, begins_s, ends_s, public_key };
             (PathBuf::from("a.pem"), certificate)
         };
         let all = [

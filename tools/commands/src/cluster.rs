@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_stands_for_the_file_in_it() {
+    fn a_directory_resolves_to_its_client_file() {
         let directory = tempfile::tempdir().unwrap();
         let named = |path: PathBuf| {
             let arguments = [OsString::from("command"), OsString::from("--cluster"), path.into()];

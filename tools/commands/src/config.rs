@@ -1,6 +1,6 @@
 //! `evenkeel config`: loads configuration files as the servers do, without starting anything.
 
-use crate::output::{self, Output, PrintError, columns, tell};
+use crate::output::{self, Output, PrintError, columns, eprint};
 use clap::{Args, Subcommand};
 use evenkeel_canary::CanaryConfig;
 use evenkeel_client::{ClientConfig, ClientFile, ClientFileError};
@@ -147,7 +147,7 @@ fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), ConfigComma
         match check(file, overrides) {
             Ok(what) => output::print(&format!("{}: valid, {what}\n", file.display()))?,
             Err(error) => {
-                tell(error);
+                eprint(error);
                 faults += 1;
             }
         }
@@ -197,16 +197,16 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandErro
             config.admin.iter().try_for_each(AdminSection::check_files)?;
             evenkeel_canary::check_files(&config)
                 .map_err(|error| ConfigCommandError::Node { path: path(), source: error.into() })?;
-            Ok(format!("a canary of {}", named(config.cluster_id()?)))
+            Ok(format!("a canary of {}", cluster_label(config.cluster_id()?)))
         }
         Kind::Client => {
             let config = ClientConfig::from_file(file)?;
-            Ok(format!("a client of {}", named(config.cluster)))
+            Ok(format!("a client of {}", cluster_label(config.cluster)))
         }
     }
 }
 
-fn named(cluster: Option<ClusterId>) -> String {
+fn cluster_label(cluster: Option<ClusterId>) -> String {
     cluster.map_or_else(|| "any cluster".to_owned(), |id| format!("cluster {id}"))
 }
 
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_checked_as_what_it_is() {
+    fn a_file_is_checked_by_its_kind() {
         let check =
             |text: &str| with(text, |file| check(file, &Overrides::default())).unwrap_err().to_string();
         for text in [ROUTER, METADATA, CANARY, CLIENT] {

@@ -2,7 +2,7 @@
 
 use crate::cluster::client_file;
 use crate::dev::listen::ListenAddress;
-use crate::output::{announce, tell};
+use crate::output::{announce, eprint};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_client::{Blame, Client, ClientConfig, ClientFileError};
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Reconnect backoff.
-const PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Duration = Duration::from_secs(1);
 
 /// Arguments of `evenkeel console`.
 #[derive(Args)]
@@ -121,7 +121,7 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
 
 /// Retries until connected.
 async fn connect(config: ClientConfig, connected: &UserSource) -> Result<(), ConsoleError> {
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         match Client::connect(config.clone()).await {
             Ok(client) => {
@@ -130,12 +130,12 @@ async fn connect(config: ClientConfig, connected: &UserSource) -> Result<(), Con
                 return Ok(());
             }
             Err(error) if error.blame() == Blame::Application => return Err(error.into()),
-            Err(error) if !is_told => {
-                tell(format_args!("the cluster is not reachable yet: {error}"));
-                is_told = true;
+            Err(error) if !has_warned => {
+                eprint(format_args!("the cluster is not reachable yet: {error}"));
+                has_warned = true;
             }
             Err(_) => {}
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(BACKOFF).await;
     }
 }

@@ -45,7 +45,7 @@ fn dashboard() -> Value {
         for (at, panel) in own.iter().enumerate() {
             let (x, y) = (at * PANEL.0 % COLUMNS, line + at * PANEL.0 / COLUMNS * PANEL.1);
             let position = json!({ "h": PANEL.1, "w": PANEL.0, "x": x, "y": y });
-            panels.push(shown(panel, panels.len() + 1, position));
+            panels.push(panel_json(panel, panels.len() + 1, position));
         }
         line += (own.len() * PANEL.0).div_ceil(COLUMNS) * PANEL.1;
     }
@@ -64,7 +64,7 @@ fn dashboard() -> Value {
     })
 }
 
-fn shown(panel: &Panel, id: usize, position: Value) -> Value {
+fn panel_json(panel: &Panel, id: usize, position: Value) -> Value {
     let source = json!({ "type": "prometheus", "uid": "${source}" });
     let target = |(at, (query, legend)): (usize, &(&str, &str))| {
         let name = char::from(b'A' + at as u8).to_string();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn every_metric_stands_in_docs_metrics_md_with_its_help_text_and_nothing_else_does() {
+    fn metrics_md_lists_exactly_the_metrics_and_their_help() {
         let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/metrics.md");
         let page = std::fs::read_to_string(page).unwrap();
         let metrics = every_metric();

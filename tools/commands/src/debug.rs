@@ -7,7 +7,7 @@ mod local;
 pub mod redact;
 
 use crate::cluster::client_file;
-use crate::output::{PrintError, print, tell};
+use crate::output::{PrintError, eprint, print};
 use clap::{Args, Subcommand};
 use evenkeel_host::join::at_most;
 use evenkeel_machines::{Fleet, Machine};
@@ -129,7 +129,7 @@ pub fn run(
     let (created, missing) = (rfc3339(evenkeel_client::now_s()), Missing::default());
     let mut bundle = runtime.block_on(collect(arguments, &missing));
     let missing = missing.0.into_inner();
-    missing.iter().for_each(|(part, reason)| tell(format_args!("not collected: {part}: {reason}")));
+    missing.iter().for_each(|(part, reason)| eprint(format_args!("not collected: {part}: {reason}")));
     bundle["missing"] = json!(missing);
     bundle["created"] = json!(created);
     let default = || format!("evenkeel-debug-{}.json", created.replace([':', '-'], "")).into();

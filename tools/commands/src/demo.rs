@@ -16,7 +16,7 @@ const TABLE: &str = "voyages";
 const SHIP: &str = "Evenkeel";
 const ITEMS: u64 = 50;
 /// How long a table may take from CREATING to ACTIVE.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(10);
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What went wrong.
 #[derive(Debug, thiserror::Error)]
@@ -152,7 +152,7 @@ fn create_table() -> Value {
 }
 
 async fn wait_until_active(http: &Connections) -> Result<(), DemoError> {
-    let deadline = Instant::now() + ACTIVE_WITHIN;
+    let deadline = Instant::now() + ACTIVE_TIMEOUT;
     loop {
         let described = http.manage("DescribeTable", &json!({"TableName": TABLE})).await?;
         let status = &described["Table"]["TableStatus"];

@@ -12,7 +12,7 @@ mod sidecars;
 mod stretched;
 
 use crate::encryption::RootKeyOptions;
-use crate::output::{announce, tell};
+use crate::output::{announce, eprint};
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{demo, telemetry};
 use clap::error::ErrorKind;
@@ -20,7 +20,7 @@ use clap::{Args, Subcommand};
 use evenkeel_authentication::{AccessKey, KeyFileError, SealError, SealingKey};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_driver::IoBackend;
-use evenkeel_http::users::{UserKeyError, known_or_new_key};
+use evenkeel_http::users::{UserKeyError, get_or_add_key};
 use evenkeel_local::{
     EphemeralDirectory, LocalCluster, LocalConfig, LocalError, REGION_DEFAULT, memory_mib_default,
 };
@@ -144,7 +144,7 @@ pub enum DevError {
     Client(#[from] evenkeel_client::ClientFileError),
     /// The console or the canary did not start.
     #[error(transparent)]
-    Beside(#[from] SidecarError),
+    Sidecar(#[from] SidecarError),
     /// The first user could not be made or found.
     #[error("user dev: {0}")]
     User(#[from] evenkeel_client::Error),
@@ -219,7 +219,7 @@ impl DevArguments {
             metrics,
             legacy_metrics: !self.no_legacy_metrics,
             before_routers: Arc::new(|| Ok(())),
-            given_up: Arc::default(),
+            cancel: Arc::default(),
         })
     }
 }
@@ -237,7 +237,7 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     let (runtime, region_index) = (waiting_runtime()?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
     if !is_supervised {
-        arguments.addresses.warning(arguments.authentication).into_iter().for_each(tell);
+        arguments.addresses.warning(arguments.authentication).into_iter().for_each(eprint);
         if !arguments.regions.regions.is_empty() && !arguments.regions.stretched {
             return runtime.block_on(regions::supervise(
                 &arguments.regions,
@@ -263,14 +263,14 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
             .transpose()?;
         let (data, region) = (config.data.clone(), config.region.clone());
         if is_supervised {
-            let (is_paired, given_up) = (signals.has_input.clone(), config.given_up.clone());
-            config.before_routers = Arc::new(move || regions::await_pairing(&is_paired, &given_up));
+            let (is_paired, cancel) = (signals.has_input.clone(), config.cancel.clone());
+            config.before_routers = Arc::new(move || regions::await_pairing(&is_paired, &cancel));
         }
-        let given_up = config.given_up.clone();
-        let mut cluster = match signals.while_starting(given_up, || LocalCluster::start(config)).await? {
+        let cancel = config.cancel.clone();
+        let mut cluster = match signals.while_starting(cancel, || LocalCluster::start(config)).await? {
             (Ok(cluster), false) => cluster,
             (Ok(cluster), true) => return Ok(cluster.stop()?),
-            (Err(LocalError::GivenUp), true) => return Ok(()),
+            (Err(LocalError::Cancelled), true) => return Ok(()),
             (Err(error), _) => return Err(error.into()),
         };
         crate::debug::record_admin_address(&data, cluster.admin());
@@ -291,9 +291,9 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
             announce(regions::END_OF_OUTPUT);
         }
         tokio::select! {
-            () = signals.received() => if !is_supervised { tell("stopping") },
-            Some(()) = async { hangup.as_mut()?.recv().await } => tell("stopping"),
-            () = cluster.node_ended() => tell("a server exited unexpectedly; stopping the others"),
+            () = signals.received() => if !is_supervised { eprint("stopping") },
+            Some(()) = async { hangup.as_mut()?.recv().await } => eprint("stopping"),
+            () = cluster.node_exited() => eprint("a server exited unexpectedly; stopping the others"),
         }
         beside.stop().await;
         Ok(cluster.stop()?)
@@ -378,14 +378,14 @@ fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode, region: &st
 async fn first_user(cluster: &LocalCluster) -> Result<AccessKey, DevError> {
     let sealing = SealingKey::read(&cluster.key_file())?;
     let client = Client::connect(ClientConfig::from_file(&cluster.client_file())?).await?;
-    let key = async || known_or_new_key(&client, &sealing, USER, None).await.map_err(DevError::from);
-    let key = until_clear(key).await?;
+    let key = async || get_or_add_key(&client, &sealing, USER, None).await.map_err(DevError::from);
+    let key = retry_unknown(key).await?;
     client.close().await;
     Ok(key)
 }
 
 /// Retries after unknown outcomes on a busy machine. Each attempt picks up the previous one's work.
-async fn until_clear<T>(attempt: impl AsyncFn() -> Result<T, DevError>) -> Result<T, DevError> {
+async fn retry_unknown<T>(attempt: impl AsyncFn() -> Result<T, DevError>) -> Result<T, DevError> {
     use evenkeel_client::Error::OutcomeUnknown;
     for _ in 1..USER_TRIES {
         match attempt().await {
@@ -404,7 +404,7 @@ mod tests {
     use std::cell::Cell;
 
     #[tokio::test]
-    async fn an_unclear_answer_is_asked_for_again_but_not_for_ever() {
+    async fn unknown_outcomes_have_bounded_retries() {
         let tries = Cell::new(0);
         let unclear_until = async |clear: usize| {
             tries.set(0);
@@ -413,7 +413,7 @@ mod tests {
                 let unclear = Error::OutcomeUnknown { message: "busy".to_owned() };
                 if tries.get() < clear { Err(DevError::User(unclear)) } else { Ok(tries.get()) }
             };
-            until_clear(attempt).await.ok()
+            retry_unknown(attempt).await.ok()
         };
         assert_eq!(unclear_until(3).await, Some(3));
         assert_eq!(unclear_until(usize::MAX).await, None);
@@ -422,7 +422,7 @@ mod tests {
             tries.set(tries.get() + 1);
             Err::<(), _>(DevError::User(Error::Invalid { message: "no".to_owned() }))
         };
-        assert!(until_clear(refused).await.is_err());
+        assert!(retry_unknown(refused).await.is_err());
         assert_eq!(tries.get(), USER_TRIES + 1, "a clear answer is taken");
     }
 }

@@ -10,7 +10,7 @@ use crate::dev::{DATA_DEFAULT, default_backend};
 use crate::output::{self, Output, PrintError};
 use clap::Args;
 use evenkeel_driver::diagnostics::Finding;
-use evenkeel_driver::{CoreError, Requirements, examine, raise_limits, try_core};
+use evenkeel_driver::{CoreError, Requirements, diagnose, probe_core, raise_limits};
 use evenkeel_local::LocalConfig;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::MetadataConfig;
@@ -47,7 +47,7 @@ pub enum DoctorError {
     Core(#[from] CoreError),
     /// There are fatal findings.
     #[error("this machine does not meet the requirements: see {}", subjects.join(", "))]
-    Unfit {
+    Failed {
         /// What is wrong.
         subjects: Vec<&'static str>,
     },
@@ -59,7 +59,7 @@ pub enum DoctorError {
 /// Checks the machine and prints the findings.
 pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
     let (needs, data, drives) = match &arguments.config {
-        Some(file) => match needs_of_server(file)? {
+        Some(file) => match server_needs(file)? {
             (needs, Some(node)) => (needs, node.node.data.to_vec(), evenkeel_node::check_drives(&node)),
             (needs, None) => (needs, Vec::new(), Vec::new()),
         },
@@ -70,21 +70,21 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
         }
     };
     raise_limits();
-    let mut findings = examine(&needs);
+    let mut findings = diagnose(&needs);
     let tried = data.iter().enumerate().try_for_each(|(index, data)| {
         // The first finding is about the kernel, and the same for all drives.
-        try_core(data, needs.backend).map(|found| findings.extend(found.into_iter().skip(index.min(1))))
+        probe_core(data, needs.backend).map(|found| findings.extend(found.into_iter().skip(index.min(1))))
     });
     findings.extend(drives);
     findings.extend(arguments.config.as_deref().and_then(key_file::check));
     match arguments.output {
-        Output::Table => output::print(&findings.iter().map(shown).collect::<String>())?,
+        Output::Table => output::print(&findings.iter().map(as_text).collect::<String>())?,
         Output::Json => output::print_json(&findings.iter().map(as_json).collect())?,
     }
     let subjects: Vec<_> = findings.iter().filter(|one| one.is_fatal()).map(|one| one.subject).collect();
     match tried.err() {
         // Fatal findings prevent cores from starting, and were already printed.
-        _ if !subjects.is_empty() => Err(DoctorError::Unfit { subjects }),
+        _ if !subjects.is_empty() => Err(DoctorError::Failed { subjects }),
         Some(error) => Err(error.into()),
         None => Ok(()),
     }
@@ -92,13 +92,13 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
 
 /// Logs the findings that `is_told` selects.
 pub fn warn(needs: &Requirements, is_told: impl Fn(&Finding) -> bool) {
-    for finding in examine(needs).iter().filter(|finding| finding.fault.is_some() && is_told(finding)) {
+    for finding in diagnose(needs).iter().filter(|finding| finding.fault.is_some() && is_told(finding)) {
         tracing::warn!("{finding}");
     }
 }
 
 /// A router's system requirements.
-pub fn needs_of_router(config: &RouterConfig) -> Requirements {
+pub fn router_needs(config: &RouterConfig) -> Requirements {
     Requirements {
         files_min: ROUTER_FILES,
         files: ROUTER_FILES.saturating_add(config.http.connections_max as u64),
@@ -109,7 +109,7 @@ pub fn needs_of_router(config: &RouterConfig) -> Requirements {
 }
 
 /// The requirements of the configured process, and its configuration if it is a node.
-fn needs_of_server(file: &Path) -> Result<(Requirements, Option<NodeConfig>), ConfigCommandError> {
+fn server_needs(file: &Path) -> Result<(Requirements, Option<NodeConfig>), ConfigCommandError> {
     let overrides = Overrides::among(std::env::vars_os());
     match kind_of(file, &overrides)? {
         Kind::Node => {
@@ -117,7 +117,7 @@ fn needs_of_server(file: &Path) -> Result<(Requirements, Option<NodeConfig>), Co
             Ok((node.needs(), Some(node)))
         }
         Kind::Metadata => Ok((MetadataConfig::load_with(file, &overrides)?.needs(), None)),
-        Kind::Router => Ok((needs_of_router(&RouterConfig::load_with(file, &overrides)?), None)),
+        Kind::Router => Ok((router_needs(&RouterConfig::load_with(file, &overrides)?), None)),
         Kind::Canary => Ok((Requirements::default(), None)),
         Kind::Client => Err(ConfigCommandError::Foreign {
             path: file.to_owned(),
@@ -135,7 +135,7 @@ fn state(finding: &Finding) -> &'static str {
 }
 
 /// Formats a finding: the measurement, then its impact and remedy.
-fn shown(finding: &Finding) -> String {
+fn as_text(finding: &Finding) -> String {
     let mut text = format!("{:<7}{:<16}{}\n", state(finding), finding.subject, finding.measured);
     if let Some(fault) = &finding.fault {
         text += &format!("{0:7}{1}.\n{0:7}{2}.\n", "", fault.consequence, fault.remedy);

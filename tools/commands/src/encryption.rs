@@ -7,7 +7,7 @@ pub use options::RootKeyOptions;
 pub use report::EncryptionReport;
 
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, print, print_json, tell};
+use crate::output::{Output, PrintError, eprint, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client::Client;
 use evenkeel_client::encryption::{ALIAS_PREFIX, ChangeKeys, NodeKeys, change_keys};
@@ -159,7 +159,7 @@ fn new_key(path: &Path) -> Result<(), EncryptionError> {
 async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(), EncryptionError> {
     let root = change_all(client, before, ChangeKeys::RewrapNode, ChangeKeys::RewrapArchive).await?;
     if before.root_keys() == BTreeSet::from([&root]) {
-        tell(
+        eprint(
             "warning: the root key is unchanged; first copy the file from `evenkeel encryption new-key` to every \
              node and router, or rotate the key in Vault",
         );
@@ -176,7 +176,7 @@ fn retire_key(path: &Path, report: &EncryptionReport) -> Result<(), EncryptionEr
     }
     if ids.len() > 1 {
         file.retire_old_keys()?;
-        tell(format_args!(
+        eprint(format_args!(
             "removed {} from {}; copy it to every node and router",
             list(&ids[1..]),
             path.display()
@@ -198,7 +198,7 @@ async fn rotate_data_key(
         is_pending = !report.rewriting().is_empty() || node_failures(&report.nodes).next().is_some();
         if is_pending && shown != report.summary() {
             shown = report.summary();
-            tell(shown.trim_end());
+            eprint(shown.trim_end());
         }
     }
     Ok(())

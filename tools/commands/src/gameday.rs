@@ -6,7 +6,7 @@ use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_canary::ALARMS;
 use evenkeel_client::{Client, ClientConfig, ClientFileError};
-use evenkeel_gameday::{Addresses, GameDay, GamedayError, Plan, rehearse};
+use evenkeel_gameday::{Addresses, GameDay, GamedayError, Plan, list_commands};
 use evenkeel_machines::FleetError;
 use std::io;
 use std::path::PathBuf;
@@ -73,7 +73,7 @@ pub fn run(arguments: &GamedayArguments) -> Result<(), GamedayCommandError> {
         let plan = Plan::parse(&text, fleet.machines(), ALARMS).map_err(unusable)?;
         if *dry_run {
             let addresses = Addresses::find(fleet.machines()).await.map_err(GamedayError::Refused)?;
-            return Ok(print(&(rehearse(&fleet, &plan, &addresses)?.join("\n") + "\n"))?);
+            return Ok(print(&(list_commands(&fleet, &plan, &addresses)?.join("\n") + "\n"))?);
         }
         let mut signals = StopSignals::catch()?;
         let day = GameDay {

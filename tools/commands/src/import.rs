@@ -11,7 +11,7 @@ mod lanes;
 mod report;
 
 use crate::cluster::client_file;
-use crate::output::{PrintError, tell};
+use crate::output::{PrintError, eprint};
 use encoding_rs::Encoding;
 use evenkeel_client::{Client, ClientConfig, ClientFileError, CreateTable};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
@@ -202,7 +202,7 @@ impl ImportArguments {
     }
 
     fn sources(&self) -> Result<Vec<Source>, FolderError> {
-        let mut warn = |text| tell(format_args!("warning: {text}"));
+        let mut warn = |text| eprint(format_args!("warning: {text}"));
         let named: Result<Vec<_>, _> = self.files.iter().map(|file| Source::named(file, &mut warn)).collect();
         Ok(named?.concat())
     }

@@ -17,10 +17,10 @@ mod steps;
 use crate::encryption::RootKeyOptions;
 use crate::output::{PrintError, print};
 use clap::Args;
-use cluster::{Cluster, ClusterFault, Machine};
+use cluster::{Cluster, Machine, TopologyError};
 use evenkeel_authentication::{KeyFileError, SealingKey};
 use evenkeel_local::bundles::{BundleError, Bundles};
-use evenkeel_local::ca::{self, AUTHORITY_DAYS, CERTIFICATE_DAYS, Owner, Validity};
+use evenkeel_local::ca::{self, CA_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::{CLIENT_KEYS, new_cluster_id};
 use evenkeel_machines::FleetError;
 use evenkeel_model::NodeId;
@@ -40,7 +40,7 @@ const OPERATOR: &str = "operator";
 /// The key that encrypts users' secrets.
 const KEY_FILE: &str = "users.key";
 /// The error for a reserved host name.
-const KEPT_FOR_ROLES: &str = "names ending in .evenkeel are reserved for cluster roles";
+const RESERVED_NAME: &str = "names ending in .evenkeel are reserved for cluster roles";
 
 /// Arguments of `evenkeel init`.
 #[derive(Args, Clone, Debug)]
@@ -105,7 +105,7 @@ pub enum InitError {
     Data(evenkeel_node::ConfigError),
     /// The topology is invalid.
     #[error(transparent)]
-    Cluster(#[from] ClusterFault),
+    Cluster(#[from] TopologyError),
     /// The directory is already in use.
     #[error("{} already holds a cluster; add machines to it with --add, or choose another directory", directory.display())]
     Taken {
@@ -152,7 +152,7 @@ fn parse_host(text: &str) -> Result<(String, String), &'static str> {
     let (host, zone) = text.split_once('=').unwrap_or((text, text));
     match host {
         OPERATOR => Err("this name is reserved for the operator's directory"),
-        _ if ca::is_role(host) => Err(KEPT_FOR_ROLES),
+        _ if ca::is_role(host) => Err(RESERVED_NAME),
         // The host must be valid both as an address and in a certificate.
         _ if !is_host(host) || !ca::is_host(host) => {
             Err("expected a host name or IP address, without a port or trailing dot")
@@ -164,7 +164,7 @@ fn parse_host(text: &str) -> Result<(String, String), &'static str> {
 
 fn parse_http_name(text: &str) -> Result<String, &'static str> {
     match text {
-        _ if ca::is_role(text) => Err(KEPT_FOR_ROLES),
+        _ if ca::is_role(text) => Err(RESERVED_NAME),
         _ if !ca::is_host(text) => Err("expected a host name or IP address, without a scheme or port"),
         _ => Ok(text.to_owned()),
     }
@@ -194,13 +194,13 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
         list.write(directory, &before, &hosts)?;
         return Ok(print(&steps::canaries(&hosts, directory))?);
     }
-    let cluster = grown(&before, arguments)?;
+    let cluster = extended(&before, arguments)?;
     let added = cluster.since(&before);
     let root_key = arguments.root_key.requested(arguments.encrypt);
     root_key.iter().try_for_each(|requested| encryption::check(requested, directory))?;
     let bundles = match Bundles::open(directory) {
-        Err(BundleError::NoAuthority { .. }) if !arguments.add => {
-            Bundles::make(directory, Validity::Days(AUTHORITY_DAYS))
+        Err(BundleError::NoCa { .. }) if !arguments.add => {
+            Bundles::create(directory, Validity::Days(CA_DAYS))
         }
         opened => opened,
     }?;
@@ -220,13 +220,13 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
 }
 
 /// The cluster with the requested machines added.
-fn grown(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, ClusterFault> {
+fn extended(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, TopologyError> {
     let mut cluster = before.clone();
     let is_first = before.machines.is_empty();
     let are_together = arguments.routers.is_empty() && (is_first || before.has_routers_beside_nodes());
     if let Some(lost) = arguments.replaces {
         if arguments.machines.len() != 1 {
-            return Err(ClusterFault::Successors { node: lost });
+            return Err(TopologyError::Successors { node: lost });
         }
         cluster.forget_node(lost)?;
     }
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_certificate_may_have_is_refused_before_anything_is_written() {
+    fn invalid_certificate_names_are_rejected_before_writing() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
         for name in ["https://db.example.com", "db.example.com:8000", ""] {
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn machines_join_later_and_take_the_place_of_others() {
+    fn machines_can_be_added_and_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
         init(&directory, &["db1", "db2", "db3", "--router", "app"]).unwrap();
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_machines_grows_and_keeps_what_its_owner_has_changed() {
+    fn adding_machines_preserves_user_edits() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("cluster");
         init(&directory, &["db1=a", "db2=b"]).unwrap();
@@ -615,7 +615,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_machine_is_refused_before_anything_is_written() {
+    fn invalid_machines_are_rejected_before_writing() {
         let directory = tempfile::tempdir().unwrap();
         for word in ["db1:7101", "db1=", "operator", "a/b", ".."] {
             assert!(init(directory.path(), &[word]).is_err(), "{word}");

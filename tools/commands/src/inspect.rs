@@ -100,7 +100,7 @@ pub fn run(arguments: &InspectArguments) -> Result<(), InspectError> {
     let mut found = Vec::new();
     let keys = keys_of(&shards, arguments.root_key.root_key()?.as_ref())?;
     for (shard, keys) in shards.into_iter().zip(keys) {
-        let inspection = look(&shard, keys, arguments.verify)?;
+        let inspection = inspect_shard(&shard, keys, arguments.verify)?;
         faults += inspection.faults.len();
         match arguments.output {
             Output::Table => output::print(&shown(&shard, &inspection, arguments))?,
@@ -119,7 +119,7 @@ pub fn run(arguments: &InspectArguments) -> Result<(), InspectError> {
 /// The directories of shards on several drives, of which some may be unused.
 pub(crate) fn all_shards(drives: &[PathBuf]) -> Result<Vec<PathBuf>, InspectError> {
     for drive in evenkeel_node::omitted_drives(drives) {
-        output::tell(format_args!("warning: {drive}; add that drive with --data, unless it is lost"));
+        output::eprint(format_args!("warning: {drive}; add that drive with --data, unless it is lost"));
     }
     let mut found = Vec::new();
     for data in drives {
@@ -154,10 +154,10 @@ fn shards(data: &Path) -> Result<Vec<PathBuf>, InspectError> {
     if data.join(LOCK).exists() && data.join("wal").is_dir() {
         return Ok(vec![data.to_owned()]);
     }
-    let mut found = below(data, SHARD_PREFIX)?;
-    found.extend(below(&data.join(DATA), SHARD_PREFIX).unwrap_or_default());
-    for node in below(data, NODE_PREFIX)? {
-        found.extend(below(&node.join(DATA), SHARD_PREFIX).unwrap_or_default());
+    let mut found = subdirs(data, SHARD_PREFIX)?;
+    found.extend(subdirs(&data.join(DATA), SHARD_PREFIX).unwrap_or_default());
+    for node in subdirs(data, NODE_PREFIX)? {
+        found.extend(subdirs(&node.join(DATA), SHARD_PREFIX).unwrap_or_default());
     }
     if found.is_empty() {
         return Err(InspectError::NoData(data.to_owned()));
@@ -165,7 +165,7 @@ fn shards(data: &Path) -> Result<Vec<PathBuf>, InspectError> {
     Ok(found)
 }
 
-fn below(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, InspectError> {
+fn subdirs(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, InspectError> {
     let failed = |source| InspectError::File { path: directory.to_owned(), source };
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(failed)? {
@@ -179,11 +179,11 @@ fn below(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, InspectError> {
     Ok(found)
 }
 
-fn look(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<Inspection, InspectError> {
+fn inspect_shard(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<Inspection, InspectError> {
     let _lock = lock(shard)?;
     let bar = progress_bar(shard);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let looking = inspect(ReadOnlyDisk::new(shard), LocalRuntime(Instant::now()), keys, verify, |progress| {
+    let work = inspect(ReadOnlyDisk::new(shard), LocalRuntime(Instant::now()), keys, verify, |progress| {
         match progress {
             Progress::Pages(partition, bytes) => {
                 bar.set_message(format!("partition {partition}, {} MiB of pages", bytes >> 20));
@@ -191,7 +191,7 @@ fn look(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<Inspection
             Progress::Log => bar.set_message("log"),
         }
     });
-    let found = tokio::task::LocalSet::new().block_on(&runtime, looking);
+    let found = tokio::task::LocalSet::new().block_on(&runtime, work);
     bar.finish_and_clear();
     found.map_err(|source| InspectError::Device { shard: shard.to_owned(), source })
 }

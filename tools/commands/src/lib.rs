@@ -260,7 +260,7 @@ pub fn run() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            telemetry::tell(tracing::Level::ERROR, format_args!("evenkeel: {error}"));
+            telemetry::eprint(tracing::Level::ERROR, format_args!("evenkeel: {error}"));
             match error.downcast_ref::<node::NodeCommandError>() {
                 Some(error) if error.is_removed() => exit::removed(),
                 _ if matches!(error.downcast_ref(), Some(status::StatusError::Degraded(_))) => {

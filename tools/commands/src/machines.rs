@@ -1,7 +1,7 @@
 //! Machine selection for `evenkeel rollout` and `evenkeel gameday`.
 
 use crate::cluster::client_file;
-use crate::output::tell;
+use crate::output::eprint;
 use clap::Args;
 use evenkeel_client::{ClusterState, NodeState};
 use evenkeel_machines::{Fleet, FleetError, Machine};
@@ -48,7 +48,7 @@ pub fn members(path: &Path, state: &ClusterState) -> Result<Fleet, FleetError> {
     fleet.retain(|machine| {
         let is_member = is_member(state, machine);
         if !is_member {
-            tell(format_args!("skipping {}: its node is no longer in the cluster", machine.host));
+            eprint(format_args!("skipping {}: its node is no longer in the cluster", machine.host));
         }
         is_member
     });
@@ -62,8 +62,9 @@ pub fn members(path: &Path, state: &ClusterState) -> Result<Fleet, FleetError> {
 }
 
 fn is_member(state: &ClusterState, machine: &Machine) -> bool {
-    let is_it = |node: &NodeState| machine.node == Some(node.address.id.0) && node.life != NodeStatus::Gone;
-    machine.node.is_none() || state.nodes.iter().any(is_it)
+    let is_match =
+        |node: &NodeState| machine.node == Some(node.address.id.0) && node.life != NodeStatus::Gone;
+    machine.node.is_none() || state.nodes.iter().any(is_match)
 }
 
 #[cfg(test)]

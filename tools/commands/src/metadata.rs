@@ -33,7 +33,7 @@ impl Server for MetadataHandle {
         MetadataConfig::load_with(file, overrides)
     }
 
-    fn outline(config: &MetadataConfig) -> ServerInfo {
+    fn info(config: &MetadataConfig) -> ServerInfo {
         let status = Status::new("metadata");
         status.set("cluster", config.cluster.id.as_str());
         status.set("listen", config.metadata.listen.to_string());
@@ -46,8 +46,8 @@ impl Server for MetadataHandle {
         }
     }
 
-    fn start(config: MetadataConfig, given_up: &AtomicBool) -> Result<MetadataHandle, NodeError> {
-        metadata::start(config, given_up)
+    fn start(config: MetadataConfig, cancel: &AtomicBool) -> Result<MetadataHandle, NodeError> {
+        metadata::start(config, cancel)
     }
 
     async fn ended(&mut self) {

@@ -59,7 +59,7 @@ impl Server for NodeHandle {
         NodeConfig::load_with(file, overrides)
     }
 
-    fn outline(config: &NodeConfig) -> ServerInfo {
+    fn info(config: &NodeConfig) -> ServerInfo {
         let mut cluster = Cluster::of_nodes(&config.cluster.id, &config.cluster.nodes, &config.tls);
         cluster.seeds.extend(config.seeds());
         ServerInfo {
@@ -74,7 +74,7 @@ impl Server for NodeHandle {
     fn prepare(config: &mut NodeConfig, startup: &server::Startup) -> Result<(), NodeError> {
         // A supervisor sets `form` for the first start only.
         if !startup.is_attached {
-            evenkeel_node::check_forming(config, &startup.given_up)?;
+            evenkeel_node::check_forming(config, &startup.cancel)?;
         }
         let (readiness, reminder) = (startup.readiness.clone(), evenkeel_process::Reminder::default());
         let report = move |reason: &str| {
@@ -85,14 +85,14 @@ impl Server for NodeHandle {
             readiness.set(Err(text));
         };
         let starting = startup.readiness.get();
-        evenkeel_node::enroll(config, &startup.given_up, Box::new(report))?;
+        evenkeel_node::enroll(config, &startup.cancel, Box::new(report))?;
         startup.readiness.set(starting);
         startup.status.set("node", config.node.id);
         Ok(())
     }
 
-    fn start(config: NodeConfig, given_up: &AtomicBool) -> Result<NodeHandle, NodeError> {
-        evenkeel_node::start(NodeConfig { commit: crate::build_info::commit(), ..config }, given_up)
+    fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, NodeError> {
+        evenkeel_node::start(NodeConfig { commit: crate::build_info::commit(), ..config }, cancel)
     }
 
     async fn ended(&mut self) {

@@ -1,7 +1,7 @@
 //! `evenkeel node list`, `drain` and `remove`: the nodes of a cluster, and how they leave it.
 
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, columns, print, print_json, size, span, tell};
+use crate::output::{Output, columns, eprint, print, print_json, size, span};
 use crate::versions;
 use clap::Subcommand;
 use evenkeel_client::{Client, ClusterState, NodeChange, NodeState};
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long polls may keep failing; longer than an election.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What can be done with the nodes of a cluster.
 #[derive(Subcommand, Clone, Debug)]
@@ -96,11 +96,11 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} replicas moved");
     // Shown on a terminal only.
     let bar = ProgressBar::new(0).with_style(style.expect("the template is right"));
-    let (mut heard, mut known) = (Instant::now(), BTreeMap::new());
+    let (mut last_ok, mut known) = (Instant::now(), BTreeMap::new());
     loop {
         match client.cluster_state().await {
             Ok(state) => {
-                heard = Instant::now();
+                last_ok = Instant::now();
                 let Some(leaving) = find(&state, node).filter(|node| is_still_draining(node)) else {
                     bar.finish_and_clear();
                     return Ok(state);
@@ -108,12 +108,12 @@ async fn until_empty(client: &Client, node: NodeId) -> Result<ClusterState, Clus
                 bar.set_length(bar.length().unwrap_or(0).max(leaving.copies));
                 bar.set_position(bar.length().unwrap_or(0) - leaving.copies);
                 let now = obstacles(&state, leaving);
-                let news = now.iter().filter(|(reason, _)| !known.contains_key(*reason));
-                news.for_each(|(_, line)| bar.suspend(|| tell(line)));
+                let added = now.iter().filter(|(reason, _)| !known.contains_key(*reason));
+                added.for_each(|(_, line)| bar.suspend(|| eprint(line)));
                 known = now;
             }
             // The node may have led the catalogue; a new leader follows soon.
-            Err(_) if heard.elapsed() < ANSWERED_WITHIN => {}
+            Err(_) if last_ok.elapsed() < RETRY_TIMEOUT => {}
             Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
@@ -142,7 +142,7 @@ fn find(state: &ClusterState, node: NodeId) -> Option<&NodeState> {
 }
 
 /// A short label for a node's state.
-pub fn life(node: &NodeState) -> &'static str {
+pub fn node_status(node: &NodeState) -> &'static str {
     match node.life {
         NodeStatus::Draining if node.copies == 0 => "drained",
         life => life.name(),
@@ -155,7 +155,7 @@ fn print_list(
     output: Output,
 ) -> Result<(), ClusterError> {
     match output {
-        Output::Table => print(&(list(state, names) + &held_up(state)))?,
+        Output::Table => print(&(list(state, names) + &blockers(state)))?,
         Output::Json => {
             let nodes = present(state).map(|node| {
                 let mut json = json_view::node(state, node);
@@ -177,7 +177,7 @@ fn list(state: &ClusterState, names: &BTreeMap<NodeId, String>) -> String {
             node.address.zone.clone(),
             format!("{}:{}", evenkeel_process::config::in_url(&node.address.host), node.address.port_base),
             node.address.shards.to_string(),
-            life(node).to_owned(),
+            node_status(node).to_owned(),
             node.life_ms.map_or("-".to_owned(), span),
             node.copies.to_string(),
             leads.to_string(),
@@ -203,7 +203,7 @@ fn list(state: &ClusterState, names: &BTreeMap<NodeId, String>) -> String {
 }
 
 /// One line per reason that blocks a drain, printed below the list.
-fn held_up(state: &ClusterState) -> String {
+fn blockers(state: &ClusterState) -> String {
     let leaving = state.nodes.iter().filter(|node| is_still_draining(node));
     let lines: BTreeSet<String> = leaving.flat_map(|node| obstacles(state, node).into_values()).collect();
     let space = if lines.is_empty() { "" } else { "\n" };
@@ -236,7 +236,7 @@ fn changed(state: &ClusterState, node: &NodeState) -> String {
             ),
         },
         NodeStatus::Gone => format!("node {id} is permanently removed"),
-        life => format!("node {id} is {life} and keeps its replicas"),
+        status => format!("node {id} is {status} and keeps its replicas"),
     }
 }
 
@@ -295,34 +295,35 @@ pub mod tests {
             node(5, "c", NodeStatus::Draining, 0),
         ];
         let state = state(nodes);
-        let said = |id| changed(&state, find(&state, NodeId(id)).unwrap());
-        assert!(said(1).starts_with("node 1 has 7 replicas to move"), "{}", said(1));
-        assert_eq!(said(3), "node 3 keeps its 7 replicas until another node of zone b is up");
-        assert!(said(5).ends_with("is drained and can be shut down"), "{}", said(5));
+        let message = |id| changed(&state, find(&state, NodeId(id)).unwrap());
+        assert!(message(1).starts_with("node 1 has 7 replicas to move"), "{}", message(1));
+        assert_eq!(message(3), "node 3 keeps its 7 replicas until another node of zone b is up");
+        assert!(message(5).ends_with("is drained and can be shut down"), "{}", message(5));
         let wide = ["a", "c", "d"].map(|zone| node(9, zone, NodeStatus::Up, 0));
         let wide = ClusterState { nodes: [&state.nodes[2..3], &wide].concat(), ..state.clone() };
         assert_eq!(awaited(&wide, &wide.nodes[0]), None, "its copies may go to another zone");
         let small = ClusterState { copies_wanted: 1, partitions: [0, 7, 0, 0], ..state.clone() };
-        let told = changed(&small, find(&small, NodeId(1)).unwrap());
-        assert_eq!(told, "node 1 keeps its 7 replicas until there are nodes in three zones");
+        let output = changed(&small, find(&small, NodeId(1)).unwrap());
+        assert_eq!(output, "node 1 keeps its 7 replicas until there are nodes in three zones");
     }
 
     #[test]
-    fn the_list_says_why_nodes_that_are_drained_still_hold_something() {
+    fn the_list_shows_what_blocks_a_drain() {
         let full = "partition 4 and 2 more are waiting: no other node in zone a has space for a replica";
         let waiting = vec![full.to_owned(), "table t is being restored: 0 of 3 partitions".to_owned()];
-        let held_up = |life| {
-            let nodes = vec![node(1, "a", life, 7), node(2, "a", NodeStatus::Up, 7), node(3, "b", life, 7)];
-            held_up(&ClusterState { waiting: waiting.clone(), ..state(nodes) })
+        let blockers = |status| {
+            let nodes =
+                vec![node(1, "a", status, 7), node(2, "a", NodeStatus::Up, 7), node(3, "b", status, 7)];
+            blockers(&ClusterState { waiting: waiting.clone(), ..state(nodes) })
         };
         let alone = "node 3 keeps its 7 replicas until another node of zone b is up";
-        assert_eq!(held_up(NodeStatus::Draining), format!("\n{alone}\n{full}\n"));
-        assert_eq!(held_up(NodeStatus::Up), "");
+        assert_eq!(blockers(NodeStatus::Draining), format!("\n{alone}\n{full}\n"));
+        assert_eq!(blockers(NodeStatus::Up), "");
     }
 
     #[test]
-    fn a_node_is_waited_for_while_it_is_drained_and_has_copies() {
-        let waits = |life, copies| is_still_draining(&node(1, "a", life, copies));
+    fn drain_waits_until_no_replicas_remain() {
+        let waits = |status, copies| is_still_draining(&node(1, "a", status, copies));
         assert!(waits(NodeStatus::Draining, 7) && !waits(NodeStatus::Draining, 0));
         assert!(!waits(NodeStatus::Up, 7), "it keeps them after all");
     }

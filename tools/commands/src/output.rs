@@ -57,7 +57,7 @@ pub fn announce(line: impl Display) {
 }
 
 /// Prints a message to stderr, ignoring errors.
-pub fn tell(text: impl Display) {
+pub fn eprint(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", without_controls(&text.to_string()));
 }
 
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_users_is_no_command_to_a_terminal() {
+    fn control_characters_in_user_text_are_sanitized() {
         let text = "a\u{1b}]0;title\u{7} \u{9b}31m b\r\tc\nÄ";
         assert_eq!(without_controls(text), r"a\u001b]0;title\u0007 \u009b31m b\u000d".to_owned() + "\tc\nÄ");
     }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_what_stands_in_them() {
+    fn columns_fit_their_content() {
         let rows = [["1".to_owned(), "long name".to_owned()], ["22".to_owned(), "x".to_owned()]];
         assert_eq!(columns(["ID", "NAME"], &rows), "ID  NAME\n1   long name\n22  x\n");
         assert_eq!(columns(["ID"], &[]), "ID\n");

@@ -9,7 +9,7 @@ mod scrub;
 mod settings;
 
 use crate::cluster::client_file;
-use crate::output::{Output, PrintError, columns, print, print_json, tell};
+use crate::output::{Output, PrintError, columns, eprint, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client::{
     Client, ClientConfig, ClientFileError, PartitionDescription, ReplicaDescription, ReplicaReport,
@@ -174,7 +174,7 @@ async fn print_list(client: &Client, table: Option<&str>, output: Output) -> Res
     match output {
         Output::Table => {
             print(&list(&partitions))?;
-            away(&partitions).iter().for_each(tell);
+            unavailable(&partitions).iter().for_each(eprint);
         }
         Output::Json => print_json(&Value::Array(partitions.iter().map(as_json).collect()))?,
     }
@@ -238,7 +238,7 @@ fn list(partitions: &[PartitionDescription]) -> String {
 }
 
 /// Why replicas did not report, one line per shard.
-fn away(partitions: &[PartitionDescription]) -> BTreeSet<String> {
+fn unavailable(partitions: &[PartitionDescription]) -> BTreeSet<String> {
     let replicas = partitions.iter().flat_map(|partition| &partition.replicas);
     let line = |replica: &ReplicaDescription| {
         let reason = replica.state.as_ref().err()?;
@@ -253,14 +253,14 @@ fn table_name(partition: &PartitionDescription) -> &str {
 
 /// Which partitions there are.
 fn present(partitions: &[PartitionDescription]) -> String {
-    const NAMED_MAX: usize = 10;
+    const LISTED_MAX: usize = 10;
     let named = |partition: &PartitionDescription| {
         format!("{} ({})", partition.partition, table_name(partition).trim_matches(['(', ')']))
     };
-    let names: Vec<String> = partitions.iter().take(NAMED_MAX).map(named).collect();
+    let names: Vec<String> = partitions.iter().take(LISTED_MAX).map(named).collect();
     match partitions.len() {
         0 | 1 => format!("the only partition is {}, because there are no tables yet", names.join("")),
-        2..=NAMED_MAX => format!("there are {}", names.join(", ")),
+        2..=LISTED_MAX => format!("there are {}", names.join(", ")),
         count => {
             format!("there are {count}, among them {}; `evenkeel partition list` shows all", names.join(", "))
         }
@@ -287,7 +287,7 @@ fn describe(partition: &PartitionDescription, known: &settings::LeaderSettings) 
             }
             Ok(report) => report,
         };
-        let says = vec![
+        let fields = vec![
             role(replica, report).to_owned(),
             report.member.to_string(),
             ballot(report),
@@ -299,16 +299,17 @@ fn describe(partition: &PartitionDescription, known: &settings::LeaderSettings) 
             report.items.to_string(),
             report.bytes.to_string(),
         ];
-        join(place, says)
+        join(place, fields)
     };
     let rows: Vec<[String; 12]> = partition.replicas.iter().map(row).collect();
     let place = ["REPLICA", "ZONE"];
-    let says = ["ROLE", "MEMBER", "BALLOT", "APPLIED", "END", "CHECKED", "CHECKSUM", "LAG", "ITEMS", "BYTES"];
-    head + &columns(join(place, says.into()), &rows)
+    let fields =
+        ["ROLE", "MEMBER", "BALLOT", "APPLIED", "END", "CHECKED", "CHECKSUM", "LAG", "ITEMS", "BYTES"];
+    head + &columns(join(place, fields.into()), &rows)
 }
 
-fn join<T: Default>(place: [T; 2], says: Vec<T>) -> [T; 12] {
-    let mut cells = place.into_iter().chain(says);
+fn join<T: Default>(place: [T; 2], fields: Vec<T>) -> [T; 12] {
+    let mut cells = place.into_iter().chain(fields);
     std::array::from_fn(|_| cells.next().unwrap_or_default())
 }
 
@@ -329,7 +330,7 @@ fn ballot(report: &ReplicaReport) -> String {
 pub fn as_json(partition: &PartitionDescription) -> Value {
     let replica = |replica: &ReplicaDescription| {
         let mut row = json!({ "node": replica.node.0, "shard": replica.shard.0, "zone": replica.zone });
-        let says = match &replica.state {
+        let fields = match &replica.state {
             Err(reason) => json!({ "away": reason }),
             Ok(report) => json!({
                 "role": role(replica, report),
@@ -344,8 +345,8 @@ pub fn as_json(partition: &PartitionDescription) -> Value {
                 "bytes": report.bytes,
             }),
         };
-        let says = says.as_object().cloned().unwrap_or_default();
-        row.as_object_mut().expect("made as an object above").extend(says);
+        let fields = fields.as_object().cloned().unwrap_or_default();
+        row.as_object_mut().expect("made as an object above").extend(fields);
         row
     };
     json!({
@@ -365,7 +366,7 @@ mod tests {
     use evenkeel_model::{Ballot, Generation, NodeId, ShardId, Slot};
 
     #[test]
-    fn a_replica_that_keeps_the_log_only_is_not_taken_for_an_empty_copy() {
+    fn a_log_replica_is_not_shown_as_empty() {
         let report = ReplicaReport {
             member: 4,
             leads: false,
@@ -404,11 +405,11 @@ mod tests {
         };
         let expected =
             ["?: 2/0 is unavailable: its certificate has expired", "?: 3/0 is unavailable: no answer"];
-        assert!(away(&[partition(1), partition(2)]).iter().eq(expected));
+        assert!(unavailable(&[partition(1), partition(2)]).iter().eq(expected));
     }
 
     #[test]
-    fn a_missing_partition_is_answered_with_those_that_there_are() {
+    fn a_missing_partition_error_lists_existing_ones() {
         let partition = |number: u64| PartitionDescription {
             partition: PartitionId(number),
             table: if number == 0 { String::new() } else { format!("t{number}") },
@@ -417,10 +418,10 @@ mod tests {
             upper: None,
             replicas: Vec::new(),
         };
-        let said = |count: u64| present(&(0..count).map(partition).collect::<Vec<_>>());
-        assert_eq!(said(1), "the only partition is 0 (catalogue), because there are no tables yet");
-        assert_eq!(said(3), "there are 0 (catalogue), 1 (t1), 2 (t2)");
-        assert!(said(40).starts_with("there are 40, among them 0 (catalogue), 1 (t1)"), "{}", said(40));
-        assert!(said(40).ends_with("9 (t9); `evenkeel partition list` shows all"), "{}", said(40));
+        let message = |count: u64| present(&(0..count).map(partition).collect::<Vec<_>>());
+        assert_eq!(message(1), "the only partition is 0 (catalogue), because there are no tables yet");
+        assert_eq!(message(3), "there are 0 (catalogue), 1 (t1), 2 (t2)");
+        assert!(message(40).starts_with("there are 40, among them 0 (catalogue), 1 (t1)"), "{}", message(40));
+        assert!(message(40).ends_with("9 (t9); `evenkeel partition list` shows all"), "{}", message(40));
     }
 }

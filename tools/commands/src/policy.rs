@@ -3,7 +3,7 @@
 pub mod arns;
 
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, print, print_json, tell};
+use crate::output::{Output, PrintError, columns, eprint, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client::{Client, Error};
 use evenkeel_model::TableId;
@@ -136,7 +136,7 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
         PolicyCommand::Validate { file, table } => {
             let scope = table.as_deref().map_or(Scope::User, |table| Scope::Resource(Resource::Table(table)));
             let policy = Policy::parse(&file.read()?, scope).map_err(|error| file.invalid(error))?;
-            policy.warnings(scope).iter().for_each(|warning| tell(format_args!("warning: {warning}")));
+            policy.warnings(scope).iter().for_each(|warning| eprint(format_args!("warning: {warning}")));
             Ok(print("the policy is valid\n")?)
         }
     }
@@ -165,7 +165,7 @@ async fn put(
         let user = client.users().await?.into_iter().find(|user| user.name == *name);
         let rights = user.ok_or_else(|| PolicyCommandError::NotFound(format!("user {name}")))?.rights;
         if policy.has_allow(name) && rights != Permissions::Only([].into()) {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: user {name} also has the permissions {}, which an Allow does not restrict; remove them with \
                  `evenkeel user allow {name} nothing`",
                 rights.words().join(",")
@@ -243,7 +243,7 @@ pub fn warn(stored: &StoredPolicy, home: &Home) {
     let effect = if stored.is_enforced { "" } else { " has no effect" };
     warnings(stored, home)
         .iter()
-        .for_each(|warning| tell(format_args!("warning: {}{effect}: {warning}", stored.holder)));
+        .for_each(|warning| eprint(format_args!("warning: {}{effect}: {warning}", stored.holder)));
 }
 
 fn policy_name(name: &str) -> Result<String, &'static str> {

@@ -22,7 +22,7 @@ use crate::archive::{Archive, optional_section_of};
 use crate::cluster::{ClusterArguments, client_file};
 use crate::encryption::RootKeyOptions;
 use crate::inspect::InspectError;
-use crate::output::{Output, print, print_json, tell};
+use crate::output::{Output, eprint, print, print_json};
 use crate::restore::{
     RestoreError, TargetArguments, UserArguments, restore_cluster_settings, restore_table_policies,
     restore_user,
@@ -94,7 +94,7 @@ impl RecoverArguments {
             Plan::build(survivors, archive, self.accept_loss || self.into.is_none(), self.salvage).await?;
         match self.output {
             Output::Table => print(&report::text(&plan))?,
-            Output::Json => tell(report::text(&plan).trim_end()),
+            Output::Json => eprint(report::text(&plan).trim_end()),
         }
         if plan.catalogue_range.sources.is_empty() {
             return Err(RecoverError::NoCatalogue);
@@ -102,7 +102,7 @@ impl RecoverArguments {
         let mut result = report::json(&plan);
         match &self.into {
             Some(file) => result["recovered"] = self.recover(&plan, file).await?,
-            None => tell(
+            None => eprint(
                 "\nNothing was changed. To recover, start a new cluster with the old users.key, and repeat this command \
                  with --into NEW/operator. See docs/disaster-recovery.md.",
             ),
@@ -134,7 +134,7 @@ impl RecoverArguments {
         for table in &plan.tables {
             let outcome = loader.load(table).await.inspect_err(|_| failed += 1);
             let outcome = outcome.unwrap_or_else(|error| error.to_string());
-            tell(format_args!("table {}: {outcome}", table.row.name));
+            eprint(format_args!("table {}: {outcome}", table.row.name));
         }
         if failed > 0 {
             return Err(RecoverError::Unfinished(failed));
@@ -165,7 +165,7 @@ impl RecoverArguments {
         if self.yes {
             return Ok(());
         }
-        tell(format_args!(
+        eprint(format_args!(
             "\nCluster {new} replaces cluster {old}.\nOld nodes that return can form a majority, and accept writes that \
              the new cluster never sees.\nAre all old nodes and routers off, and will they stay off? Type yes to recover:"
         ));

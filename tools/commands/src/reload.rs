@@ -3,7 +3,7 @@
 //!
 //! Closing a terminal also sends SIGHUP; a server started from that terminal then stops.
 
-use crate::telemetry::tell;
+use crate::telemetry::eprint;
 use evenkeel_process::{Changes, ConfigError};
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -34,7 +34,9 @@ impl ReloadSignal {
 /// Reports the result of a reload.
 pub fn report_reload(file: &Path, changes: Result<Changes, ConfigError>) {
     match changes {
-        Ok(changes) => tell(Level::INFO, format_args!("{} reloaded: {changes}", file.display())),
-        Err(error) => tell(Level::ERROR, format_args!("{error}\nthe previous configuration stays in effect")),
+        Ok(changes) => eprint(Level::INFO, format_args!("{} reloaded: {changes}", file.display())),
+        Err(error) => {
+            eprint(Level::ERROR, format_args!("{error}\nthe previous configuration stays in effect"))
+        }
     }
 }

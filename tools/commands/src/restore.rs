@@ -10,7 +10,7 @@ mod users;
 
 use crate::archive::{ArchiveError, exact_moment, parse_moment, shown_moment};
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, print, print_json, tell};
+use crate::output::{Output, PrintError, eprint, print, print_json};
 use crate::user::UserError;
 use backup::BackupRestore;
 use clap::{Args, Subcommand};
@@ -28,18 +28,18 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub use cluster::lacks;
+pub use cluster::missing_features;
 pub use cut::{Cut, tables_as_of};
 pub use policies::{restore_cluster_settings, restore_table_policies};
 pub use target::TargetArguments;
 pub use users::{UserArguments, restore_user};
 
 const NS_PER_MS: u64 = 1_000_000;
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long progress polls may keep failing; longer than an election.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the archive may take to get the last entries of a table.
-const CUT_WITHIN: Duration = Duration::from_secs(120);
+const CUT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `evenkeel restore`.
 #[derive(Args, Clone, Debug)]
@@ -92,7 +92,7 @@ pub enum RestoreError {
     },
     /// A table's items were restored, but not its remaining features.
     #[error("its items are restored, but not its stream, TTL or point-in-time recovery: {0}")]
-    Bare(Error),
+    Features(Error),
     /// The archive does not reach the requested time.
     #[error(
         "the archive is complete for all tables only up to {}; restore to that time by omitting --at, or give --salvage \
@@ -192,7 +192,7 @@ async fn restore_table(
     at: Option<Timestamp>,
     output: Output,
 ) -> Result<(), RestoreError> {
-    let cut = client.within(CUT_WITHIN).cut_table(source, at).await?;
+    let cut = client.within(CUT_TIMEOUT).cut_table(source, at).await?;
     let (is_copy, name) = (true, target.to_owned());
     let capacity = index_tables::capacity(&cut.table, &index_tables::read(client, &cut.table).await?);
     let order = order(&TableRow { name, ..cut.table }, is_copy, cut.time, cut.parts);
@@ -216,13 +216,13 @@ fn print_restored(
 
 /// A restore request modelled on `row`, without stream and TTL. A copy also omits tags and deletion protection.
 fn order(row: &TableRow, is_copy: bool, time: Timestamp, parts: Vec<Part>) -> RestoreTable {
-    let (table, settings) = like(row, is_copy);
-    let duties = TableFeatures { stream: None, expiry: None, ..kept_features(row) };
-    let has_indexes = !duties.local.is_empty() || !duties.global.is_empty();
+    let (table, settings) = definition(row, is_copy);
+    let features = TableFeatures { stream: None, expiry: None, ..kept_features(row) };
+    let has_indexes = !features.local.is_empty() || !features.global.is_empty();
     RestoreTable {
         table,
         settings,
-        duties: if has_indexes { duties.encode() } else { Vec::new() },
+        duties: if has_indexes { features.encode() } else { Vec::new() },
         restored: Restored { source: row.id, at_ms: time.0 / NS_PER_MS },
         parts,
     }
@@ -234,13 +234,13 @@ pub async fn without_unknown_zone(client: &Client, mut table: CreateTable) -> Re
     let nodes = client.cluster_state().await?.nodes;
     if !nodes.iter().any(|node| node.life != NodeStatus::Gone && node.address.zone == table.tags[at].1) {
         let (_, zone) = table.tags.remove(at);
-        tell(format_args!("table {} loses its leader zone: this cluster has no zone {zone}", table.name));
+        eprint(format_args!("table {} loses its leader zone: this cluster has no zone {zone}", table.name));
     }
     Ok(table)
 }
 
 /// The definition and settings of a table like `row`, without table features.
-pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
+pub fn definition(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
     let table = CreateTable {
         name: row.name.clone(),
         schema: row.schema.clone(),
@@ -262,9 +262,9 @@ pub fn like(row: &TableRow, is_copy: bool) -> (CreateTable, SettingsChange) {
 
 /// A table's features, excluding indexes that were being deleted.
 pub fn kept_features(row: &TableRow) -> TableFeatures {
-    let mut duties = row.duties.clone();
-    duties.global.retain(|index| index.status != IndexStatus::Deleting);
-    duties
+    let mut features = row.duties.clone();
+    features.global.retain(|index| index.status != IndexStatus::Deleting);
+    features
 }
 
 /// Waits until a restoring table is active and returns its row.
@@ -273,7 +273,7 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
     // Shown on a terminal only.
     let bar =
         ProgressBar::new(0).with_style(style.expect("the template is right")).with_prefix(table.to_owned());
-    let mut heard = Instant::now();
+    let mut last_ok = Instant::now();
     loop {
         let state = client.restoring(table).await;
         match client.describe_table(table).await {
@@ -281,17 +281,17 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
                 bar.finish_and_clear();
                 return Ok(row);
             }
-            Ok(_) => heard = Instant::now(),
+            Ok(_) => last_ok = Instant::now(),
             Err(Error::TableNotFound { .. }) => {
                 // The last status may predate the end of the restore.
-                let said = client.restoring(table).await.map(|state| state.waits.join("; "));
-                let said = said.unwrap_or_default();
+                let waiting = client.restoring(table).await.map(|state| state.waits.join("; "));
+                let waiting = waiting.unwrap_or_default();
                 let reason =
-                    if said.is_empty() { "see the nodes' logs for the cause".to_owned() } else { said };
+                    if waiting.is_empty() { "see the nodes' logs for the cause".to_owned() } else { waiting };
                 return Err(RestoreError::Failed { table: table.to_owned(), reason });
             }
             // The catalogue may be electing a leader.
-            Err(error) if heard.elapsed() > ANSWERED_WITHIN => return Err(error.into()),
+            Err(error) if last_ok.elapsed() > RETRY_TIMEOUT => return Err(error.into()),
             Err(_) => {}
         }
         if let Ok(Restoring { partitions, whole, bytes, bytes_done, waits, .. }) = state {
@@ -300,7 +300,7 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
             let waits: String = waits.first().map(|first| format!(", {first}")).unwrap_or_default();
             bar.set_message(format!("{whole} of {partitions} partitions have enough replicas{waits}"));
         }
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -352,14 +352,14 @@ mod tests {
     }
 
     #[test]
-    fn a_table_begins_with_its_indexes_and_without_what_acts_on_items() {
+    fn a_restore_starts_with_indexes_but_no_stream_or_ttl() {
         let time = Timestamp(5 * NS_PER_MS);
         let [copy, same] = [true, false].map(|is_copy| order(&table(), is_copy, time, Vec::new()));
         for (order, is_copy) in [(&copy, true), (&same, false)] {
-            let duties = TableFeatures::decode(&order.duties).unwrap();
-            let indexes: Vec<&str> = duties.global.iter().map(|index| index.name.as_str()).collect();
+            let features = TableFeatures::decode(&order.duties).unwrap();
+            let indexes: Vec<&str> = features.global.iter().map(|index| index.name.as_str()).collect();
             assert_eq!(indexes, ["port"]);
-            assert!(duties.stream.is_none() && duties.expiry.is_none());
+            assert!(features.stream.is_none() && features.expiry.is_none());
             assert_eq!((order.table.tags.is_empty(), order.table.deletion_protection), (is_copy, !is_copy));
             assert_eq!(order.restored, Restored { source: TableId(7), at_ms: 5 });
         }

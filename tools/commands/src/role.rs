@@ -1,7 +1,7 @@
 //! `evenkeel role`: manages the roles that applications assume with OIDC tokens.
 
 use crate::cluster::ClusterArguments;
-use crate::output::{Output, columns, print, print_json, tell};
+use crate::output::{Output, columns, eprint, print, print_json};
 use crate::policy::{FileArgument, Outcome, PolicyCommandError, connected, warn};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
@@ -170,9 +170,9 @@ impl Definition {
     fn role(&self, home: &Home) -> Outcome<Role> {
         let permissions = Permissions::parse(self.allow.iter().map(String::as_str));
         let permissions = permissions.map_err(|error| Error::Invalid { message: error.to_string() })?;
-        crate::user::permissions::warnings(&self.allow).into_iter().for_each(tell);
+        crate::user::permissions::warnings(&self.allow).into_iter().for_each(eprint);
         if !self.policy.is_empty() && permissions != Permissions::Only([].into()) {
-            tell("warning: an Allow in a policy does not restrict the permissions of --allow");
+            eprint("warning: an Allow in a policy does not restrict the permissions of --allow");
         }
         let policy = |path: &PathBuf| {
             let file = FileArgument { file: path.clone() };

@@ -12,7 +12,7 @@ mod shell;
 mod steps;
 
 use crate::machines::MachinesArguments;
-use crate::output::{announce, print, tell};
+use crate::output::{announce, eprint, print};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use driver::Driver;
@@ -108,14 +108,14 @@ pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
             return kubernetes::run(arguments, selector, token_file).await;
         }
         match arguments.next.clone().zip(arguments.former.clone()) {
-            Some((next, former)) if !arguments.finish => bring(arguments, Packages { next, former }).await,
+            Some((next, former)) if !arguments.finish => upgrade(arguments, Packages { next, former }).await,
             _ => finish::run(&arguments.machines.cluster, arguments.yes).await,
         }
     })
 }
 
 /// Upgrades the machines.
-async fn bring(arguments: &RolloutArguments, packages: Packages) -> Result<(), RolloutError> {
+async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(), RolloutError> {
     if let Some(missing) = [&packages.next, &packages.former].into_iter().find(|package| !package.is_file()) {
         return Err(RolloutError::Refused(format!("{} is not a file", missing.display())));
     }
@@ -146,7 +146,7 @@ async fn execute(
     let (interrupted, canary) = (interrupts()?, canary(arguments, endpoints)?);
     let mut work = Executor::new(driver, arguments.timeout, client, canary, interrupted);
     // Pods show their revision, so a Kubernetes rollout always resumes an interrupted one.
-    let done = work.carry_out(steps, arguments.from.is_some() || arguments.kubernetes.is_some()).await;
+    let done = work.execute(steps, arguments.from.is_some() || arguments.kubernetes.is_some()).await;
     work.end().await;
     done
 }
@@ -163,15 +163,15 @@ fn canary(arguments: &RolloutArguments, endpoints: Vec<String>) -> Result<Canary
 fn interrupts() -> io::Result<watch::Sender<bool>> {
     let (mut stop, mut hangup) = (StopSignals::catch()?, signal(SignalKind::hangup())?);
     let interrupted = watch::Sender::new(false);
-    let told = interrupted.clone();
+    let sender = interrupted.clone();
     tokio::spawn(async move {
         loop {
             let is_typed = tokio::select! {
                 () = stop.received() => true,
                 _ = hangup.recv() => false,
             };
-            if told.send_replace(true) && is_typed {
-                tell("interrupted while upgrading a machine: check `evenkeel status` before resuming");
+            if sender.send_replace(true) && is_typed {
+                eprint("interrupted while upgrading a machine: check `evenkeel status` before resuming");
                 std::process::exit(1);
             }
             announce("stopping after the current machine; interrupt again to stop immediately");

@@ -14,7 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Arguments of `evenkeel router`.
 #[derive(Args)]
@@ -50,7 +50,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
     telemetry::log_as(config.log);
     // Every connection needs an open file.
     raise_limits();
-    doctor::warn(&doctor::needs_of_router(&config), |finding| finding.is_fatal() || !arguments.attached);
+    doctor::warn(&doctor::router_needs(&config), |finding| finding.is_fatal() || !arguments.attached);
     let metrics = telemetry::collect_metrics();
     let runtime = waiting_runtime()?;
     let ended = runtime.block_on(async {
@@ -65,11 +65,11 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
         };
         manager.ready();
         announce(format_args!("ready: {}", router.url()));
-        let mut look = tokio::time::interval(LOOK_EVERY);
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
                 () = signals.received() => break,
-                _ = look.tick() => manager.look(router.moves(), router.health()),
+                _ = tick.tick() => manager.tick(router.check_live(), router.health()),
                 is_wanted = reload.received() => match is_wanted {
                     true => report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new))),
                     false => break,

@@ -12,7 +12,7 @@ pub use key_file::rotate_key_file;
 
 use crate::cluster::client_file;
 use crate::machines::members;
-use crate::output::{Output, PrintError, tell};
+use crate::output::{Output, PrintError, eprint};
 use clap::{Args, Subcommand};
 use evenkeel_client::{Client, ClientConfig, ClientFileError, NodeVersions};
 use evenkeel_local::bundles::BundleError;
@@ -131,8 +131,8 @@ pub fn run(command: &RetireCommand, directory: &Path) -> Result<(), SecretsError
 impl Target {
     fn file(&self, directory: &Path) -> PathBuf {
         // The layouts of `init` and of `dev`.
-        let usual = ["operator/client.toml", "../client.toml"].map(|name| directory.join(name));
-        let found = self.cluster.clone().or_else(|| usual.into_iter().find(|file| file.exists()));
+        let defaults = ["operator/client.toml", "../client.toml"].map(|name| directory.join(name));
+        let found = self.cluster.clone().or_else(|| defaults.into_iter().find(|file| file.exists()));
         found.unwrap_or_else(|| "./evenkeel-data/client.toml".into())
     }
 }
@@ -185,7 +185,7 @@ impl Delivery {
         if !self.force {
             return Err(SecretsError::Unsafe(reason));
         }
-        tell(format_args!("warning: {reason}"));
+        eprint(format_args!("warning: {reason}"));
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Delivery {
         files: impl Fn(&Machine) -> Result<Vec<PathBuf>, BundleError>,
     ) -> Result<(), SecretsError> {
         let Some(fleet) = fleet else {
-            tell(instruction);
+            eprint(instruction);
             return Ok(());
         };
         let mut failures = Vec::new();

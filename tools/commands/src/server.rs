@@ -30,19 +30,19 @@ pub trait Server: Sized + Send + 'static {
     /// What its start waits for.
     const WAITS_UNTIL: &'static str;
     /// Health check interval.
-    const LOOK_EVERY: Duration = Duration::from_secs(1);
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
     /// Reads its file, and checks it.
     fn load(file: &Path, overrides: &Overrides) -> Result<Self::Config, ConfigError>;
     /// The settings needed before startup.
-    fn outline(config: &Self::Config) -> ServerInfo;
+    fn info(config: &Self::Config) -> ServerInfo;
     /// Completes the configuration with what only the cluster knows.
     fn prepare(_config: &mut Self::Config, _startup: &Startup) -> Result<(), NodeError> {
         Ok(())
     }
 
-    /// Returns when it serves. Ends early once `given_up` is true.
-    fn start(config: Self::Config, given_up: &AtomicBool) -> Result<Self, NodeError>;
+    /// Returns when it serves. Ends early once `cancel` is true.
+    fn start(config: Self::Config, cancel: &AtomicBool) -> Result<Self, NodeError>;
     /// Resolves when it has ended by itself.
     fn ended(&mut self) -> impl Future<Output = ()>;
     /// The health check.
@@ -50,7 +50,7 @@ pub trait Server: Sized + Send + 'static {
     /// Its threads' liveness signal.
     fn pulse(&self) -> Arc<Liveness>;
     /// The certificate status for operators.
-    fn certificate_remark(&self) -> Warning;
+    fn certificate_warning(&self) -> Warning;
     /// Applies the reloadable settings.
     fn reload(&mut self, new: &Self::Config) -> Result<Changes, ConfigError>;
     /// Stops it gracefully.
@@ -68,8 +68,8 @@ macro_rules! delegate_to_handle {
             self.pulse()
         }
 
-        fn certificate_remark(&self) -> evenkeel_process::Warning {
-            self.certificate_remark()
+        fn certificate_warning(&self) -> evenkeel_process::Warning {
+            self.certificate_warning()
         }
 
         fn reload(&mut self, new: &Self::Config) -> Result<evenkeel_process::Changes, ConfigError> {
@@ -86,7 +86,7 @@ pub struct Startup {
     /// Whether it runs under a supervisor.
     pub is_attached: bool,
     /// Becomes true on a stop signal.
-    pub given_up: Arc<AtomicBool>,
+    pub cancel: Arc<AtomicBool>,
 }
 
 /// The settings needed before a server starts.
@@ -126,7 +126,7 @@ pub enum ServingError {
 pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let load = || S::load(file, &Overrides::among(std::env::vars_os()));
     let mut config = load().map_err(NodeError::from)?;
-    let ServerInfo { log, needs, admin, status, cluster } = S::outline(&config);
+    let ServerInfo { log, needs, admin, status, cluster } = S::info(&config);
     status.set("commit", crate::build_info::commit());
     telemetry::log_as(log);
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
@@ -149,22 +149,22 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
         let mut reload = ReloadSignal::catch()?;
         let mut manager = ServiceManager::from_environment();
         manager.starting(S::WAITS_UNTIL);
-        let given_up = Arc::new(AtomicBool::new(false));
+        let cancel = Arc::new(AtomicBool::new(false));
         let startup = Startup {
             readiness: readiness.clone(),
             status: status.clone(),
             is_attached: attached,
-            given_up: given_up.clone(),
+            cancel: cancel.clone(),
         };
         let start =
-            move || S::prepare(&mut config, &startup).and_then(|()| S::start(config, &startup.given_up));
-        let mut server = match signals.while_starting(given_up, start).await? {
+            move || S::prepare(&mut config, &startup).and_then(|()| S::start(config, &startup.cancel));
+        let mut server = match signals.while_starting(cancel, start).await? {
             (Ok(server), false) => server,
             (Ok(server), true) => return Ok(server.stop()?),
             (Err(NodeError::Stopped { .. }), true) => return Ok(()),
             (Err(error), _) => return Err(error.into()),
         };
-        readiness.show(server.certificate_remark());
+        readiness.show(server.certificate_warning());
         readiness.set(server.health());
         status.watch(server.pulse());
         manager.ready();
@@ -176,14 +176,14 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
             // Fatal findings were reported at startup.
             doctor::warn(&needs, |finding| !finding.is_fatal());
         }
-        let mut look = tokio::time::interval(S::LOOK_EVERY);
+        let mut tick = tokio::time::interval(S::POLL_INTERVAL);
         loop {
             tokio::select! {
                 () = signals.received() => break,
                 () = server.ended() => break,
-                _ = look.tick() => {
+                _ = tick.tick() => {
                     readiness.set(server.health());
-                    manager.look(status.moves(), server.health());
+                    manager.tick(status.check_live(), server.health());
                 }
                 is_wanted = reload.received() => match is_wanted {
                     true => report_reload(file, load().and_then(|new| server.reload(&new))),

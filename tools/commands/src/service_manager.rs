@@ -2,7 +2,7 @@
 //!
 //! Each is one datagram to `NOTIFY_SOCKET`, as in sd_notify(3). If that is unset, nothing is sent.
 
-use crate::telemetry::tell;
+use crate::telemetry::eprint;
 use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -10,7 +10,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 use tracing::Level;
 
-const SENT_WITHIN: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The notification socket of the service manager, if any.
 #[derive(Debug)]
@@ -46,16 +46,16 @@ impl ServiceManager {
     }
 
     /// Reports health. A stalled process sends no watchdog ping, and is restarted after `WatchdogSec`.
-    pub fn look(&mut self, moves: Result<(), String>, health: Result<(), String>) {
+    pub fn tick(&mut self, liveness: Result<(), String>, health: Result<(), String>) {
         if self.address.is_none() {
             return;
         }
-        let was_alive = std::mem::replace(&mut self.is_alive, moves.is_ok());
-        let state = moves.and_then(|()| health.map_err(|reason| format!("not ready: {reason}")));
+        let was_alive = std::mem::replace(&mut self.is_alive, liveness.is_ok());
+        let state = liveness.and_then(|()| health.map_err(|reason| format!("not ready: {reason}")));
         let status = state.err().map_or_else(|| "ready".to_owned(), |reason| reason.replace('\n', " "));
         if was_alive && !self.is_alive {
             let next = "the service manager may restart this process";
-            tell(Level::ERROR, format_args!("{status}; {next}"));
+            eprint(Level::ERROR, format_args!("{status}; {next}"));
         }
         if status != self.status {
             self.send(&format!("STATUS={status}"));
@@ -75,7 +75,7 @@ impl ServiceManager {
         let Some(address) = &self.address else { return };
         // A manager that is gone, or does not read, is no reason to stop serving.
         let _ = UnixDatagram::unbound().and_then(|socket| {
-            socket.set_write_timeout(Some(SENT_WITHIN))?;
+            socket.set_write_timeout(Some(SEND_TIMEOUT))?;
             socket.send_to_addr(message.as_bytes(), address)
         });
     }
@@ -94,25 +94,25 @@ mod tests {
         (directory, socket, ServiceManager::at(Some(path.as_os_str())))
     }
 
-    fn heard(socket: &UnixDatagram) -> Option<String> {
+    fn received(socket: &UnixDatagram) -> Option<String> {
         let mut message = [0; 256];
         let bytes = socket.recv(&mut message).ok()?;
         Some(String::from_utf8(message[..bytes].to_vec()).unwrap())
     }
 
     #[test]
-    fn changes_are_reported_once_and_only_a_process_that_moves_on_is_alive() {
+    fn changes_are_reported_once_and_a_stall_stops_watchdog_pings() {
         let (_directory, socket, mut manager) = listening();
-        let mut told = |moves: Result<(), &str>, health: Result<(), &str>| {
-            manager.look(moves.map_err(str::to_owned), health.map_err(str::to_owned));
-            std::iter::from_fn(|| heard(&socket)).collect::<Vec<_>>()
+        let mut notify = |liveness: Result<(), &str>, health: Result<(), &str>| {
+            manager.tick(liveness.map_err(str::to_owned), health.map_err(str::to_owned));
+            std::iter::from_fn(|| received(&socket)).collect::<Vec<_>>()
         };
-        assert_eq!(told(Ok(()), Ok(())), ["STATUS=ready", "WATCHDOG=1"]);
-        assert_eq!(told(Ok(()), Ok(())), ["WATCHDOG=1"]);
-        assert_eq!(told(Ok(()), Err("cut\noff")), ["STATUS=not ready: cut off", "WATCHDOG=1"]);
-        assert_eq!(told(Err("shard 0 stands still"), Ok(())), ["STATUS=shard 0 stands still"]);
-        assert_eq!(told(Err("shard 0 stands still"), Ok(())), Vec::<String>::new());
-        assert_eq!(told(Ok(()), Ok(())), ["STATUS=ready", "WATCHDOG=1"]);
+        assert_eq!(notify(Ok(()), Ok(())), ["STATUS=ready", "WATCHDOG=1"]);
+        assert_eq!(notify(Ok(()), Ok(())), ["WATCHDOG=1"]);
+        assert_eq!(notify(Ok(()), Err("cut\noff")), ["STATUS=not ready: cut off", "WATCHDOG=1"]);
+        assert_eq!(notify(Err("shard 0 stands still"), Ok(())), ["STATUS=shard 0 stands still"]);
+        assert_eq!(notify(Err("shard 0 stands still"), Ok(())), Vec::<String>::new());
+        assert_eq!(notify(Ok(()), Ok(())), ["STATUS=ready", "WATCHDOG=1"]);
     }
 
     #[test]
@@ -120,7 +120,7 @@ mod tests {
         let name = format!("evenkeel-test-{}", std::process::id());
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         ServiceManager::at(Some(OsStr::new(&format!("@{name}")))).ready();
-        assert_eq!(heard(&socket).as_deref(), Some("READY=1"));
+        assert_eq!(received(&socket).as_deref(), Some("READY=1"));
         // Neither an unset socket nor a missing listener is an error.
         ServiceManager::at(None).ready();
         ServiceManager::at(Some(OsStr::new("/nowhere/notify"))).stopping();

@@ -45,20 +45,20 @@ impl StopSignals {
         self
     }
 
-    /// Runs a blocking startup while waiting for signals. A signal sets `given_up` to cancel it. Returns the result and
+    /// Runs a blocking startup while waiting for signals. A signal sets `cancel` to cancel it. Returns the result and
     /// whether it was cancelled.
     ///
     /// # Errors
     /// If its thread fails.
     pub async fn while_starting<T: Send + 'static>(
         &mut self,
-        given_up: Arc<AtomicBool>,
+        cancel: Arc<AtomicBool>,
         start: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<(T, bool)> {
         let mut starting = tokio::task::spawn_blocking(start);
         tokio::select! {
             started = &mut starting => return Ok((started?, false)),
-            () = self.received() => given_up.store(true, Ordering::Relaxed),
+            () = self.received() => cancel.store(true, Ordering::Relaxed),
         }
         Ok((starting.await?, true))
     }

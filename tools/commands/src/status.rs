@@ -7,7 +7,7 @@ mod outage;
 use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::encryption::EncryptionReport;
-use crate::nodes::life;
+use crate::nodes::node_status;
 use crate::output::{Output, columns, print, print_json, span, warning_lines};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
 use crate::{policy, region, security, versions};
@@ -18,7 +18,7 @@ use evenkeel_client::{
     Blame, Client, ClusterState, CoreArchive, EndangeredPartition, HealingState, MetadataReport, NodeState,
     NodeVersions,
 };
-use evenkeel_console::json_view::{self, awaited, has_single_copies, present};
+use evenkeel_console::json_view::{self, awaited, is_unreplicated, present};
 use evenkeel_console::outage::RECOVER;
 use evenkeel_console::{problems, regions};
 use evenkeel_model::catalogue::pairing::Pairings;
@@ -150,7 +150,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), StatusError> {
 fn text(state: &ClusterState, problems: &Problems) -> String {
     let mut zones: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in present(state) {
-        zones.entry(&node.address.zone).or_default().push(format!("node {}", described(state, node)));
+        zones.entry(&node.address.zone).or_default().push(format!("node {}", describe(state, node)));
     }
     let rows: Vec<_> = zones.into_iter().map(|(zone, nodes)| [zone.to_owned(), nodes.join(", ")]).collect();
     let mut lines = vec![columns(["ZONE", "NODES"], &rows), copies(state)];
@@ -162,7 +162,7 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
     }
     lines.extend(state.healing.as_ref().map(progress));
     lines.extend(state.endangered.iter().map(|partition| endangered(state, problems, partition)));
-    lines.extend(unnamed(state));
+    lines.extend(unlisted(state));
     if state.without_quorum() > 0 {
         let is_node_down =
             state.nodes.iter().any(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone));
@@ -176,14 +176,14 @@ fn text(state: &ClusterState, problems: &Problems) -> String {
 }
 
 /// Describes a node, with details unless it is simply up.
-fn described(state: &ClusterState, node: &NodeState) -> String {
+fn describe(state: &ClusterState, node: &NodeState) -> String {
     let (id, life_ms) = (node.address.id, node.life_ms.unwrap_or(0));
     match node.life {
         NodeStatus::Down => {
             let left_ms = state.replace_after_ms.saturating_sub(life_ms);
             let then = match awaited(state, node) {
                 // No other node has its data.
-                _ if node.copies == 0 || has_single_copies(state) => String::new(),
+                _ if node.copies == 0 || is_unreplicated(state) => String::new(),
                 Some(awaited) => format!(", replaced once {awaited}"),
                 None if left_ms > 0 => format!(", replaced in {}", span(left_ms)),
                 None => String::new(),
@@ -198,7 +198,7 @@ fn described(state: &ClusterState, node: &NodeState) -> String {
             let until = awaited(state, node).map_or(String::new(), |awaited| format!(" until {awaited}"));
             format!("{id} draining{silent}, {} replicas left{until}", node.copies)
         }
-        _ => format!("{id} {}", life(node)),
+        _ => format!("{id} {}", node_status(node)),
     }
 }
 
@@ -209,7 +209,7 @@ fn partitions(count: u64) -> String {
 fn copies(state: &ClusterState) -> String {
     let [none, one, two, three] = state.partitions;
     let all = none + one + two + three;
-    match (none, has_single_copies(state)) {
+    match (none, is_unreplicated(state)) {
         (0, true) => {
             format!("{} with one copy: replication requires nodes in three zones", partitions(all))
         }
@@ -245,7 +245,7 @@ fn endangered(state: &ClusterState, problems: &Problems, partition: &EndangeredP
 }
 
 /// Counts the under-replicated partitions beyond the worst ones, which are listed.
-fn unnamed(state: &ClusterState) -> Option<String> {
+fn unlisted(state: &ClusterState) -> Option<String> {
     let [none, one, two, _] = state.partitions;
     let more = (none + one + two).saturating_sub(state.endangered.len() as u64);
     (state.copies_wanted > 1 && !state.endangered.is_empty() && more > 0)
@@ -254,13 +254,13 @@ fn unnamed(state: &ClusterState) -> Option<String> {
 
 /// One line per metadata server that serves no lookups, unless its node is already reported down.
 fn faulty(state: &ClusterState, servers: &[MetadataReport]) -> String {
-    let is_away = |report: &&MetadataReport| {
+    let is_down = |report: &&MetadataReport| {
         let node = report.server.place.map(|place| place.node);
-        let is_it = |known: &&NodeState| Some(known.address.id) == node;
+        let is_match = |known: &&NodeState| Some(known.address.id) == node;
         state
             .nodes
             .iter()
-            .find(is_it)
+            .find(is_match)
             .is_some_and(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
     };
     let line = |MetadataReport { server, state }: &MetadataReport| {
@@ -271,7 +271,7 @@ fn faulty(state: &ClusterState, servers: &[MetadataReport]) -> String {
         };
         Some(format!("metadata server {} {fault}\n", server.address))
     };
-    servers.iter().filter(|report| !is_away(report)).filter_map(line).collect()
+    servers.iter().filter(|report| !is_down(report)).filter_map(line).collect()
 }
 
 #[cfg(test)]
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_cluster_takes_a_line_for_each_zone_and_one_for_its_partitions() {
+    fn a_healthy_cluster_prints_a_line_per_zone_and_one_for_partitions() {
         let nodes = vec![
             node(1, "a", NodeStatus::Up, 7),
             node(2, "b", NodeStatus::Up, 7),
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_servers_are_named_only_if_they_answer_nothing_and_their_nodes_are_there() {
+    fn only_failing_metadata_servers_on_live_nodes_are_listed() {
         let cluster = state(vec![node(1, "a", NodeStatus::Up, 7), node(2, "b", NodeStatus::Down, 7)]);
         let report = |address: &str, node: Option<u32>, is_whole: Option<bool>| {
             let place = node.map(|node| ShardAddr { node: NodeId(node), shard: ShardId(0) });
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said_with_how_long_it_will_take() {
+    fn missing_replicas_are_shown_with_an_eta() {
         let nodes = vec![
             node(1, "a", NodeStatus::Down, 7),
             node(2, "b", NodeStatus::Draining, 3),
@@ -344,7 +344,7 @@ mod tests {
             voters: 2,
             lost: vec![NodeId(1), NodeId(2), NodeId(3)],
         }];
-        let hurt = ClusterState {
+        let degraded = ClusterState {
             partitions: [0, 1, 4, 2],
             stand_ins: 1,
             healing: Some(HealingState { left: 6, total: 10, left_ms: Some(90_000) }),
@@ -352,7 +352,7 @@ mod tests {
             waiting: vec!["zone a has no other node".to_owned()],
             ..state(nodes)
         };
-        let said = text(&hurt);
+        let output = text(&degraded);
         for expected in [
             "1 down for 3 min, replaced in 2 min",
             "6 down for 3 min, replaced once another node of zone d is up",
@@ -365,11 +365,11 @@ mod tests {
              and 4 more\n",
             "zone a has no other node\n",
         ] {
-            assert!(said.contains(expected), "{expected}: {said}");
+            assert!(output.contains(expected), "{expected}: {output}");
         }
-        assert_eq!(json_view::cluster(&hurt, &[])["partitions"]["two"], 4);
+        assert_eq!(json_view::cluster(&degraded, &[])["partitions"]["two"], 4);
         // One of three zones has no node any more.
-        let shrunk = ClusterState { copies_wanted: 1, partitions: [0, 0, 7, 0], ..hurt };
+        let shrunk = ClusterState { copies_wanted: 1, partitions: [0, 0, 7, 0], ..degraded };
         assert!(text(&shrunk).contains("7 partitions: 0 with three copies, 7 with two"), "{}", text(&shrunk));
         let small = ClusterState { partitions: [0, 7, 0, 0], ..shrunk };
         assert!(

@@ -59,11 +59,11 @@ pub fn log_to_standard_error(default_filter: &str) {
 }
 
 fn filter(default_filter: &str) -> EnvFilter {
-    let usual = || EnvFilter::new(default_filter);
-    let Ok(wanted) = std::env::var(FILTER_VARIABLE) else { return usual() };
+    let fallback = || EnvFilter::new(default_filter);
+    let Ok(wanted) = std::env::var(FILTER_VARIABLE) else { return fallback() };
     EnvFilter::try_new(&wanted).unwrap_or_else(|error| {
-        output::tell(format_args!("{FILTER_VARIABLE}={wanted}: {error}; warnings and errors are logged"));
-        usual()
+        output::eprint(format_args!("{FILTER_VARIABLE}={wanted}: {error}; warnings and errors are logged"));
+        fallback()
     })
 }
 
@@ -79,15 +79,15 @@ pub fn log_as(format: LogFormat) {
 }
 
 /// Prints an operator message regardless of the filter, as a JSON object if the log is JSON.
-pub fn tell(level: Level, text: impl fmt::Display) {
+pub fn eprint(level: Level, text: impl fmt::Display) {
     if !IS_JSON.load(Ordering::Relaxed) {
-        return output::tell(text);
+        return output::eprint(text);
     }
     let mut timestamp = String::new();
     // Writing to a string cannot fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
     let (level, message) = (level.to_string(), text.to_string());
-    output::tell(json!({ "timestamp": timestamp, "level": level, "message": message }));
+    output::eprint(json!({ "timestamp": timestamp, "level": level, "message": message }));
 }
 
 /// Installs the metrics recorder and returns its Prometheus renderer.

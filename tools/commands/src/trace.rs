@@ -1,7 +1,7 @@
 //! `evenkeel trace`: one request's trace, from the router to the disks.
 
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, print, print_json, tell};
+use crate::output::{Output, PrintError, columns, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client::{Client, FoundTrace, TracePart};
 use evenkeel_console::json_view;
@@ -66,7 +66,7 @@ async fn report_unreachable(client: &Client, found: &FoundTrace) {
     let is_gone =
         |id: NodeId| known.iter().any(|node| node.address.id == id && node.life == NodeStatus::Gone);
     for (id, reason) in found.silent.iter().filter(|(id, _)| !is_gone(*id)) {
-        tell(format_args!("cannot fetch traces from node {id}: {reason}"));
+        eprint(format_args!("cannot fetch traces from node {id}: {reason}"));
     }
 }
 

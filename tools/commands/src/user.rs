@@ -11,11 +11,11 @@ use crate::output::{self, Output, PrintError};
 use crate::secrets::{self, Delivery, SecretsError};
 use clap::{Args, Subcommand};
 use evenkeel_authentication::access_key::open_secret;
-use evenkeel_authentication::{AccessKey, KeyFileError, SealingKey, Session, hash_of_pass, new_pass};
+use evenkeel_authentication::{AccessKey, KeyFileError, SealingKey, Session, hash_password, new_password};
 use evenkeel_client::{
     Client, ClientConfig, ClientFile, ClientFileError, NewAccessKey, UserAction, UserSettings, sessions,
 };
-use evenkeel_http::users::{create_with, give_key};
+use evenkeel_http::users::{add_user_key, create_with};
 use evenkeel_model::catalogue::{AccessKeyRow, Permissions, PermissionsError, UserRow};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -170,7 +170,7 @@ pub fn run(arguments: &UserArguments) -> Result<(), UserError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let printed = runtime.block_on(async {
         let client = Client::connect(ClientConfig::from_file(&arguments.cluster)?.for_operator()).await?;
-        let printed = carry_out(arguments, &client).await;
+        let printed = execute(arguments, &client).await;
         if printed.is_ok() {
             report_change(arguments, &client).await;
         }
@@ -190,23 +190,23 @@ async fn report_change(arguments: &UserArguments, client: &Client) {
     else {
         return;
     };
-    permissions::warnings(words).into_iter().for_each(output::tell);
+    permissions::warnings(words).into_iter().for_each(output::eprint);
     if arguments.output == Output::Table
         && let Ok(effective) = permissions::effective(client, name).await
     {
-        output::tell(permissions::text(&effective).trim_end());
+        output::eprint(permissions::text(&effective).trim_end());
     }
 }
 
-async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Value>, UserError> {
+async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value>, UserError> {
     let key = || sealing_key(arguments, client);
     match &arguments.command {
         UserCommand::Create { name, allow } if allow.is_empty() => {
             change(client, &key().await?, name, UserAction::Create).await
         }
         UserCommand::Create { name, allow } => {
-            let made = create_with(client, &key().await?, name, parse(allow)?).await?;
-            Ok(vec![told(name, &made)])
+            let created = create_with(client, &key().await?, name, parse(allow)?).await?;
+            Ok(vec![key_json(name, &created)])
         }
         UserCommand::Allow { name, rights } => {
             let rights = parse(rights)?;
@@ -216,8 +216,8 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
         }
         UserCommand::Apply(declared) => Ok(vec![apply::run(client, &key().await?, declared).await?]),
         UserCommand::Pass { name } => {
-            let pass = new_pass();
-            let settings = UserSettings { pass: Some(hash_of_pass(&pass)), ..UserSettings::default() };
+            let pass = new_password();
+            let settings = UserSettings { pass: Some(hash_password(&pass)), ..UserSettings::default() };
             client.set_user(name, settings).await?;
             Ok(vec![json!({ "UserName": name, "Pass": pass.as_str() })])
         }
@@ -232,7 +232,7 @@ async fn carry_out(arguments: &UserArguments, client: &Client) -> Result<Vec<Val
             Ok(Vec::new())
         }
         UserCommand::Show { name } => Ok(vec![permissions::effective(client, name).await?]),
-        UserCommand::List => Ok(client.users().await?.iter().flat_map(listed).collect()),
+        UserCommand::List => Ok(client.users().await?.iter().flat_map(key_rows).collect()),
         UserCommand::Session { name, minutes } => {
             // First, so that a concurrent deletion ends the session.
             let generation =
@@ -274,17 +274,17 @@ async fn change(
     user: &str,
     action: impl FnOnce(NewAccessKey) -> UserAction,
 ) -> Result<Vec<Value>, UserError> {
-    Ok(vec![told(user, &give_key(client, sealing, user, action).await?)])
+    Ok(vec![key_json(user, &add_user_key(client, sealing, user, action).await?)])
 }
 
 /// An access key with its secret, which is shown once.
-fn told(user: &str, key: &AccessKey) -> Value {
+fn key_json(user: &str, key: &AccessKey) -> Value {
     let (id, secret) = (key.id.as_str(), key.secret.as_str());
     json!({ "UserName": user, "AccessKeyId": id, "SecretAccessKey": secret })
 }
 
 /// A line for each access key.
-fn listed(user: &UserRow) -> Vec<Value> {
+fn key_rows(user: &UserRow) -> Vec<Value> {
     let rights = user.rights.words();
     let line = |key: &AccessKeyRow| {
         json!({

@@ -34,7 +34,7 @@ fn text(nodes: &[NodeVersions]) -> String {
             text += &format!("node {node} did not report its versions: {reason}\n");
         }
     }
-    let builds: BTreeSet<_> = answers(nodes).map(|of| (&of.program, of.requests.highest)).collect();
+    let builds: BTreeSet<_> = responses(nodes).map(|of| (&of.program, of.requests.highest)).collect();
     if builds.len() > 1 {
         text += "The nodes do not all run the same version yet. Finish this upgrade before you begin another one.\n";
     }
@@ -75,7 +75,7 @@ fn waiting(nodes: &[NodeVersions]) -> Option<String> {
     })
 }
 
-fn answers(nodes: &[NodeVersions]) -> impl Iterator<Item = &Versions> {
+fn responses(nodes: &[NodeVersions]) -> impl Iterator<Item = &Versions> {
     nodes.iter().filter_map(|node| node.versions.as_ref().ok())
 }
 
@@ -116,9 +116,9 @@ mod tests {
 
     #[test]
     fn nodes_that_run_the_same_program_take_a_line_each() {
-        let said = text(&[node(1, "0.1.0"), node(2, "0.1.0")]);
+        let output = text(&[node(1, "0.1.0"), node(2, "0.1.0")]);
         let line = |node: u32| format!("{node}     0.1.0    2-3       3              {LOG_VERSION}\n");
-        assert_eq!(said, format!("NODE  VERSION  PROTOCOL  PEER PROTOCOL  WAL\n{}{}", line(1), line(2)));
+        assert_eq!(output, format!("NODE  VERSION  PROTOCOL  PEER PROTOCOL  WAL\n{}{}", line(1), line(2)));
     }
 
     #[test]
@@ -147,12 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_in_flight_and_a_silent_node_are_named() {
+    fn ongoing_upgrades_and_unreachable_nodes_are_reported() {
         let silent = NodeVersions { node: NodeId(3), versions: Err("no answer within 2s".to_owned()) };
         let nodes = [node(1, "0.1.0"), node(2, "0.2.0"), silent];
-        let said = text(&nodes);
-        assert!(said.contains("\nnode 3 did not report its versions: no answer within 2s\n"), "{said}");
-        assert!(said.ends_with("before you begin another one.\n"), "{said}");
+        let output = text(&nodes);
+        assert!(output.contains("\nnode 3 did not report its versions: no answer within 2s\n"), "{output}");
+        assert!(output.ends_with("before you begin another one.\n"), "{output}");
         assert_eq!(as_json(&nodes[2])["reason"], "no answer within 2s");
         assert_eq!(as_json(&nodes[1])["requests"]["highest"], 3);
     }

@@ -67,18 +67,18 @@ mod tests {
     }
 
     #[test]
-    fn the_brake_is_pulled_by_what_was_lost_of_late() {
+    fn recent_failures_trigger_the_abort_condition() {
         let abort_condition = AbortCondition { lost: 10.0, seconds: 10 };
-        let pulled =
+        let triggered =
             |observed: &[ObservedOperation]| abort_condition.triggered_by(observed, Duration::from_secs(100));
         let mut all: Vec<ObservedOperation> = (80..100).map(|at| observed(at, at < 90)).collect();
-        assert_eq!(pulled(&all), None, "that was before");
+        assert_eq!(triggered(&all), None, "that was before");
         all.push(observed(100, true));
-        assert_eq!(pulled(&all), None, "1 of 11 is less than 10 %");
+        assert_eq!(triggered(&all), None, "1 of 11 is less than 10 %");
         all.push(observed(100, true));
         let reason = "2 of 12 client requests failed in 10 s; last error: busy";
-        assert_eq!(pulled(&all).as_deref(), Some(reason));
-        assert_eq!(pulled(&[]), None);
+        assert_eq!(triggered(&all).as_deref(), Some(reason));
+        assert_eq!(triggered(&[]), None);
         let none = AbortCondition { lost: 0.0, seconds: 10 };
         assert!(none.triggered_by(&[observed(99, true)], Duration::from_secs(100)).is_some());
         assert!(none.triggered_by(&[observed(99, false)], Duration::from_secs(100)).is_none());

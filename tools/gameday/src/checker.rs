@@ -1,7 +1,7 @@
 //! Runs the simulator's consistency checkers on a history from real processes.
 
 use evenkeel_history::{
-    Consistency, History, Limits, Operation, Outcome, Request, Verdict, check, final_state, lines, reads,
+    Consistency, History, Limits, Operation, Outcome, Request, Verdict, final_state, lines, reads,
 };
 use std::fs;
 use std::io;
@@ -20,19 +20,19 @@ pub struct Violation {
 }
 
 /// All kinds of violations in the history, one of each kind.
-pub fn judge(history: &History) -> Vec<Violation> {
+pub fn check(history: &History) -> Vec<Violation> {
     let mut found = Vec::new();
-    if let Some(unchosen) = reads::unchosen(history).into_iter().next() {
-        found.push(Violation { what: unchosen.to_string(), key: unchosen.read.key.to_string() });
+    if let Some(unwritten) = reads::unwritten(history).into_iter().next() {
+        found.push(Violation { what: unwritten.to_string(), key: unwritten.read.key.to_string() });
     }
-    if let Some(back) = reads::went_back(history).into_iter().next() {
+    if let Some(back) = reads::non_monotonic(history).into_iter().next() {
         found.push(Violation { what: back.to_string(), key: back.later.key.to_string() });
     }
     let lost = final_state::lost_writes(history, &final_state::last_reads(history));
     if let Some(lost) = lost.into_iter().find(|lost| is_read_after(history, &lost.write)) {
         found.push(Violation { what: lost.to_string(), key: lost.write.key.to_string() });
     }
-    match check(history, Limits::default()) {
+    match evenkeel_history::check(history, Limits::default()) {
         Verdict::Linearizable { .. } => {}
         Verdict::Violation(explanation) => {
             found.push(Violation { what: explanation.to_string(), key: explanation.key.clone() });
@@ -105,11 +105,11 @@ mod tests {
     }
 
     fn found(operations: &[(u64, u64, Request, Outcome)]) -> Vec<String> {
-        judge(&history(operations)).into_iter().map(|violation| violation.what).collect()
+        check(&history(operations)).into_iter().map(|violation| violation.what).collect()
     }
 
     #[test]
-    fn what_a_correct_store_shows_is_no_violation() {
+    fn a_correct_history_has_no_violations() {
         let right = [
             (0, 1, put(10), OK),
             (2, 3, put(20), Outcome::Unknown),
@@ -125,7 +125,7 @@ mod tests {
     fn a_stale_strong_read_is_refused_with_key_and_operations() {
         let stale =
             [(0, 1, put(10), OK), (2, 3, put(20), OK), (4, 5, STRONG, saw(10)), (6, 7, STRONG, saw(20))];
-        let violations = judge(&history(&stale));
+        let violations = check(&history(&stale));
         assert_eq!(violations.len(), 1, "{violations:?}");
         assert!(violations[0].key == "0-1" && violations[0].what.contains("put 20"), "{violations:?}");
         let lines = operations_of(&history(&stale), "0-1");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_write_and_one_that_nobody_made_are_refused() {
+    fn lost_and_phantom_writes_are_violations() {
         let lost = found(&[(0, 1, put(10), OK), (2, 3, put(20), OK), (4, 5, STRONG, saw(10))]);
         assert!(
             lost.iter().any(|what| what.contains("was acknowledged, but the final state is 10")),
@@ -144,20 +144,20 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_nobody_has_looked_for_is_not_lost() {
+    fn an_unread_write_is_not_lost() {
         let absent = Outcome::Ok { returned: Some(Image::Absent) };
         assert_eq!(found(&[(0, 1, STRONG, absent), (2, 3, put(10), OK)]), [""; 0]);
         assert_eq!(found(&[(0, 1, put(10), OK), (2, 3, STRONG, Outcome::Failed)]), [""; 0]);
     }
 
     #[test]
-    fn a_refused_write_that_happened_all_the_same_is_refused() {
-        let happened = found(&[(0, 1, put(10), Outcome::Failed), (2, 3, STRONG, saw(10))]);
-        assert!(!happened.is_empty());
+    fn a_rejected_write_that_took_effect_is_a_violation() {
+        let injected = found(&[(0, 1, put(10), Outcome::Failed), (2, 3, STRONG, saw(10))]);
+        assert!(!injected.is_empty());
     }
 
     #[test]
-    fn a_history_is_saved_as_it_can_be_read_again() {
+    fn a_saved_history_round_trips() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("history.jsonl");
         let history = history(&[(0, 1, put(10), OK), (2, 3, STRONG, saw(10))]);

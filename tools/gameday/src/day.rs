@@ -4,8 +4,8 @@ use crate::execution::Execution;
 use crate::plan::Plan;
 use crate::preflight::ReadyCluster;
 use crate::report::Report;
-use crate::said;
 use crate::steps::{Addresses, steps};
+use crate::to_text;
 use evenkeel_canary::ALARMS;
 use evenkeel_client::now_s;
 use evenkeel_machines::Fleet;
@@ -40,7 +40,7 @@ pub enum GamedayError {
     Abandoned(Vec<String>),
     /// The report cannot be written.
     #[error("the report cannot be written to {}: {reason}", directory.display())]
-    Unwritten {
+    Write {
         /// The output directory.
         directory: PathBuf,
         /// The cause.
@@ -61,14 +61,14 @@ pub async fn run(
     say: &dyn Fn(&str),
     mut interrupted: impl AsyncFnMut(),
 ) -> Result<(), GamedayError> {
-    let unwritten = |reason| GamedayError::Unwritten { directory: day.out.clone(), reason };
+    let unwritten = |reason| GamedayError::Write { directory: day.out.clone(), reason };
     fs::create_dir_all(&day.out).map_err(|error| unwritten(error.to_string()))?;
     let began_s = now_s();
     let prepare = async {
         let addresses = Addresses::find(day.fleet.machines()).await?;
-        let of_fault = |fault| steps(&day.fleet, fault, &addresses).map_err(said);
+        let of_fault = |fault| steps(&day.fleet, fault, &addresses).map_err(to_text);
         let steps = day.plan.faults.iter().map(of_fault).collect::<Result<Vec<_>, String>>()?;
-        Ok::<_, String>((ReadyCluster::survey(day, &addresses, began_s).await?, steps))
+        Ok::<_, String>((ReadyCluster::prepare_cluster(day, &addresses, began_s).await?, steps))
     };
     say("checking cluster health (up to one minute)");
     let (cluster, steps) = tokio::select! {
@@ -81,7 +81,7 @@ pub async fn run(
     }
     tokio::select! {
         () = execution.undo_all() => {}
-        () = interrupted() => return Err(GamedayError::Abandoned(execution.faults.still())),
+        () = interrupted() => return Err(GamedayError::Abandoned(execution.faults.remaining())),
     }
     let is_left = tokio::select! {
         () = execution.recover() => false,

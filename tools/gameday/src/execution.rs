@@ -27,7 +27,7 @@ const GRACE: Duration = Duration::from_secs(60);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 const EVENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Operations per second and key that the checker can still search.
-const OF_KEY_PER_SECOND: u32 = 30;
+const KEY_RATE_MAX: u32 = 30;
 
 /// A running game day.
 pub struct Execution<'a> {
@@ -124,8 +124,8 @@ impl<'a> Execution<'a> {
     async fn record_event(&self, from_s: u64, until_s: Option<u64>, fault: Option<&Fault>) {
         let text = fault.map_or("game day".to_owned(), |fault| format!("game day: {}", fault.text));
         let event = EventRow::new(EventKind::Gameday, from_s, until_s, &text);
-        let told = self.client().within(EVENT_TIMEOUT).tell_event(&event).await;
-        if let Err(error) = told {
+        let result = self.client().within(EVENT_TIMEOUT).tell_event(&event).await;
+        if let Err(error) = result {
             self.say(&format!("cannot record event {text:?}: {error}"));
         }
     }
@@ -150,7 +150,7 @@ impl<'a> Execution<'a> {
             if let Err(reason) = self.tick().await {
                 return Some(reason);
             }
-            if self.clock.now() >= self.day.plan.lasts && self.lasting().next().is_none() {
+            if self.clock.now() >= self.day.plan.lasts && self.active().next().is_none() {
                 return None;
             }
         }
@@ -169,9 +169,9 @@ impl<'a> Execution<'a> {
     }
 
     /// Plan entries of the active faults.
-    fn lasting(&self) -> impl Iterator<Item = &Fault> {
-        let lasting = self.begun.iter().filter(|one| one.ended.is_none());
-        lasting.map(move |one| &self.day.plan.faults[one.number])
+    fn active(&self) -> impl Iterator<Item = &Fault> {
+        let active = self.begun.iter().filter(|one| one.ended.is_none());
+        active.map(move |one| &self.day.plan.faults[one.number])
     }
 
     /// Reverts and injects the faults that are due.
@@ -202,7 +202,7 @@ impl<'a> Execution<'a> {
     /// A fault waits for full replication, and until no other zone has a fault.
     fn can_begin(&self, fault: &Fault) -> bool {
         let Some(zone) = fault.zone() else { return true };
-        let mut hit = self.lasting().filter_map(Fault::zone).peekable();
+        let mut hit = self.active().filter_map(Fault::zone).peekable();
         if hit.peek().is_none() { self.watch.is_replicated() } else { hit.all(|other| other == zone) }
     }
 
@@ -228,7 +228,7 @@ impl<'a> Execution<'a> {
 
     /// Sets the client load that the plan specifies for now.
     fn set_load(&self) {
-        let load = self.lasting().fold(self.day.plan.load, |sum, fault| sum + fault.per_second);
+        let load = self.active().fold(self.day.plan.load, |sum, fault| sum + fault.per_second);
         self.record.load_profile.set(load_profile(&self.day.plan, load, self.clients.len()));
     }
 }
@@ -236,7 +236,7 @@ impl<'a> Execution<'a> {
 /// Client settings for a total of `load` requests per second.
 fn load_profile(plan: &Plan, load: u32, clients: usize) -> LoadProfile {
     let partitions = (clients / CLIENTS).max(1) as u32;
-    let keys = plan.load_max().div_ceil(partitions * OF_KEY_PER_SECOND) as usize;
+    let keys = plan.load_max().div_ceil(partitions * KEY_RATE_MAX) as usize;
     // The mean think time is half the maximum.
     let think_time_ms_max = 2 * 1000 * clients as u64 / u64::from(load);
     LoadProfile { keys: keys.max(LoadProfile::default().keys), think_time_ms_max: think_time_ms_max.max(1) }

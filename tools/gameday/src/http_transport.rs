@@ -65,7 +65,7 @@ impl Transport for HttpTransport {
         loop {
             let result = match self.send(operation, &id, number, &body).await {
                 Ok(answer) => http_outcome(request, answer.status, &String::from_utf8_lossy(&answer.body)),
-                Err(reason) => Err(unsettled(request, format!("no answer: {reason}"))),
+                Err(reason) => Err(in_doubt(request, format!("no answer: {reason}"))),
             };
             if number == ATTEMPTS_MAX || !matches!(result, Err(Failure::Seen { .. })) {
                 return result;
@@ -78,24 +78,24 @@ impl Transport for HttpTransport {
 
 /// Classifies a response. Anything but a success, a failed condition or a retryable error is invalid.
 fn http_outcome(request: Request, status: u16, text: &str) -> Result<Outcome, Failure> {
-    let said = || format!("status {status}: {text}");
-    let wrong = || Failure::Wrong(said());
+    let message = || format!("status {status}: {text}");
+    let wrong = || Failure::Wrong(message());
     let json: Value = serde_json::from_str(text).map_err(|_| wrong())?;
     match (status, request) {
         (200, _) => dynamodb_outcome(request, &json).map_err(|_| wrong()),
         (400, Request::PutIf { .. }) if text.contains("ConditionalCheckFailedException") => {
             Ok(Outcome::ConditionFailed { found: None })
         }
-        (500..600, _) => Err(unsettled(request, said())),
+        (500..600, _) => Err(in_doubt(request, message())),
         (400, _) if is_throttled(json["__type"].as_str().unwrap_or_default()) => {
-            Err(unsettled(request, said()))
+            Err(in_doubt(request, message()))
         }
         _ => Err(wrong()),
     }
 }
 
 /// An attempt failed, but an earlier attempt of the write may have taken effect.
-fn unsettled(request: Request, error: String) -> Failure {
+fn in_doubt(request: Request, error: String) -> Failure {
     Failure::Seen { outcome: unanswered(request), error }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     const GET: Request = Request::Get { consistency: Consistency::Strong };
 
     #[test]
-    fn an_answer_over_http_means_what_it_says() {
+    fn http_responses_map_to_outcomes() {
         let saw = |image| Ok(Outcome::Ok { returned: Some(image) });
         assert_eq!(http_outcome(GET, 200, "{}"), saw(Image::Absent));
         assert_eq!(http_outcome(GET, 200, r#"{"Item":{"n":{"N":"7"}}}"#), saw(Image::Value(7)));

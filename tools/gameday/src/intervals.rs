@@ -6,7 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// Bucket width.
-pub const TURN: Duration = Duration::from_secs(10);
+pub const BUCKET: Duration = Duration::from_secs(10);
 
 /// A source of observations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -39,7 +39,7 @@ impl fmt::Display for Observer {
 
 /// Counts of request outcomes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Share {
+pub struct Counts {
     /// Successful requests.
     pub done: u64,
     /// Failed requests.
@@ -48,16 +48,16 @@ pub struct Share {
     pub slowest: Duration,
 }
 
-impl Share {
+impl Counts {
     /// Merges `other` into this.
-    pub fn add(&mut self, other: Share) {
+    pub fn add(&mut self, other: Counts) {
         self.done += other.done;
         self.failed += other.failed;
         self.slowest = self.slowest.max(other.slowest);
     }
 
     /// The success rate in percent; `None` without requests.
-    pub fn answered(self) -> Option<f64> {
+    pub fn success_rate(self) -> Option<f64> {
         let all = self.done + self.failed;
         (all > 0).then(|| 100.0 * self.done as f64 / all as f64)
     }
@@ -65,12 +65,12 @@ impl Share {
 
 /// Outcomes per observer and bucket. Missing buckets were not measured.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Intervals(BTreeMap<(Observer, u32), Share>);
+pub struct Intervals(BTreeMap<(Observer, u32), Counts>);
 
 impl Intervals {
     /// Records an observer's outcomes at this time.
-    pub fn add(&mut self, observer: Observer, at: Duration, share: Share) {
-        self.0.entry((observer, turn(at))).or_default().add(share);
+    pub fn add(&mut self, observer: Observer, at: Duration, share: Counts) {
+        self.0.entry((observer, bucket(at))).or_default().add(share);
     }
 
     /// Records the clients' operations, by completion time.
@@ -81,29 +81,29 @@ impl Intervals {
                 ClientKind::Router => Observer::Http,
             };
             let failed = u64::from(one.error.is_some());
-            self.add(observer, one.ended, Share { done: 1 - failed, failed, slowest: one.took() });
+            self.add(observer, one.ended, Counts { done: 1 - failed, failed, slowest: one.took() });
         }
     }
 
     /// An observer's outcomes in the bucket that contains `at`.
-    pub fn at(&self, observer: Observer, at: Duration) -> Option<Share> {
-        self.0.get(&(observer, turn(at))).copied()
+    pub fn at(&self, observer: Observer, at: Duration) -> Option<Counts> {
+        self.0.get(&(observer, bucket(at))).copied()
     }
 
     /// An observer's measured buckets, with start times.
-    pub fn of(&self, observer: Observer) -> impl Iterator<Item = (Duration, Share)> {
+    pub fn of(&self, observer: Observer) -> impl Iterator<Item = (Duration, Counts)> {
         let own = self.0.range((observer, 0)..=(observer, u32::MAX));
-        own.map(|((_, number), share)| (TURN * *number, *share))
+        own.map(|((_, number), share)| (BUCKET * *number, *share))
     }
 
     /// Start times of all buckets up to the last measured one.
-    pub fn beginnings(&self) -> impl Iterator<Item = Duration> + use<> {
+    pub fn starts(&self) -> impl Iterator<Item = Duration> + use<> {
         let count = self.0.keys().map(|(_, number)| number + 1).max().unwrap_or(0);
-        (0..count).map(|number| TURN * number)
+        (0..count).map(|number| BUCKET * number)
     }
 }
 
 /// The index of the bucket that contains `at`.
-fn turn(at: Duration) -> u32 {
-    u32::try_from(at.as_secs() / TURN.as_secs()).expect("days are short")
+fn bucket(at: Duration) -> u32 {
+    u32::try_from(at.as_secs() / BUCKET.as_secs()).expect("days are short")
 }

@@ -22,9 +22,9 @@ pub use day::{GameDay, GamedayError, run};
 pub use evenkeel_load::history::Clock;
 pub use evenkeel_load::random::Random;
 pub use plan::Plan;
-pub use steps::{Addresses, rehearse};
+pub use steps::{Addresses, list_commands};
 
 /// Formats an error.
-fn said(error: impl std::fmt::Display) -> String {
+fn to_text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }

@@ -18,8 +18,8 @@ const LOAD_MAX: u32 = 1_000;
 const REQUESTS_MAX: u64 = 3_000_000;
 const FAULTS_MAX: usize = 100;
 /// Duration ranges of random faults and the pauses around them, in seconds.
-const DRAWN_LASTS_S: (u64, u64) = (60, 300);
-const DRAWN_PAUSE_S: (u64, u64) = (120, 300);
+const RANDOM_FAULT_S: (u64, u64) = (60, 300);
+const RANDOM_PAUSE_S: (u64, u64) = (120, 300);
 
 /// A game day's plan.
 #[derive(Clone, Debug, PartialEq)]
@@ -163,7 +163,7 @@ impl Plan {
             Some(_) if !file.faults.is_empty() => {
                 return Err("seed generates random faults and cannot be combined with [[faults]]".to_owned());
             }
-            Some(seed) => file.faults = drawn(seed, lasts, &file, machines, alarms)?,
+            Some(seed) => file.faults = generate(seed, lasts, &file, machines, alarms)?,
             None if file.kinds.is_some() => return Err("kinds requires a seed".to_owned()),
             None if file.faults.is_empty() => {
                 return Err("the plan has neither [[faults]] nor a seed".to_owned());
@@ -184,8 +184,8 @@ impl Plan {
     /// Peak requests per second.
     pub fn load_max(&self) -> u32 {
         let more_at = |at: Duration| {
-            let lasting = self.faults.iter().filter(|fault| (fault.at..fault.at + fault.lasts).contains(&at));
-            lasting.fold(0, |sum: u32, fault| sum.saturating_add(fault.per_second))
+            let active = self.faults.iter().filter(|fault| (fault.at..fault.at + fault.lasts).contains(&at));
+            active.fold(0, |sum: u32, fault| sum.saturating_add(fault.per_second))
         };
         let more = self.faults.iter().map(|fault| more_at(fault.at)).max().unwrap_or(0);
         self.load.saturating_add(more)
@@ -267,7 +267,7 @@ impl FaultEntry {
 }
 
 /// Generates non-overlapping faults from a seed. Any alarm may fire.
-fn drawn(
+fn generate(
     seed: u64,
     day: Duration,
     file: &PlanFile,
@@ -280,12 +280,12 @@ fn drawn(
     }
     let mut random = Random(seed);
     let mut between = |(least, most): (u64, u64)| least + random.below(most - least + 1);
-    let (mut faults, mut at) = (Vec::new(), Duration::from_secs(between(DRAWN_PAUSE_S)));
+    let (mut faults, mut at) = (Vec::new(), Duration::from_secs(between(RANDOM_PAUSE_S)));
     while faults.len() < FAULTS_MAX {
         let what = kinds[between((0, kinds.len() as u64 - 1)) as usize];
         let machine = &machines[between((0, machines.len() as u64 - 1)) as usize];
         let (is_zone, is_load) = (between((0, 1)) == 0, what == FaultType::Load);
-        let lasts = Duration::from_secs(between(DRAWN_LASTS_S));
+        let lasts = Duration::from_secs(between(RANDOM_FAULT_S));
         if at + lasts > day {
             break;
         }
@@ -299,7 +299,7 @@ fn drawn(
             alarms: Vec::new(),
             may: alarms.iter().map(|alarm| alarm.name.to_owned()).collect(),
         });
-        at += lasts + Duration::from_secs(between(DRAWN_PAUSE_S));
+        at += lasts + Duration::from_secs(between(RANDOM_PAUSE_S));
     }
     if faults.is_empty() {
         return Err("the game day is too short for a random fault; raise minutes".to_owned());
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_cluster_can_bear_or_nobody_can_mean_is_refused() {
+    fn unsafe_or_invalid_plans_are_rejected() {
         let and = |fault: &str| format!("{GOOD}\n[[faults]]\nlasts = \"5m\"\n{fault}");
         let instead = |from: &str, to: &str| {
             assert!(GOOD.contains(from), "{from}");
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_of_the_manual_is_one() {
+    fn the_documented_plan_is_valid() {
         let manual = include_str!("../../../docs/gamedays.md");
         let example = manual.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
         let plan = Plan::parse(example, &machines(), evenkeel_canary::ALARMS).unwrap();
@@ -407,16 +407,16 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_draws_the_same_faults_every_time_one_after_the_other() {
+    fn seeded_faults_are_deterministic_and_do_not_overlap() {
         let head = GOOD.split("[[faults]]").next().unwrap();
-        let drawn = |seed: u64| parse(&format!("{head}\nseed = {seed}")).unwrap().faults;
+        let generate = |seed: u64| parse(&format!("{head}\nseed = {seed}")).unwrap().faults;
         for seed in 0..50 {
-            let faults = drawn(seed);
-            assert_eq!(faults, drawn(seed), "seed={seed}");
+            let faults = generate(seed);
+            assert_eq!(faults, generate(seed), "seed={seed}");
             assert!(faults.len() > 4, "seed={seed}: {faults:?}");
             let follow = |two: &[Fault]| two[0].at + two[0].lasts < two[1].at;
             assert!(faults.windows(2).all(follow), "seed={seed}: {faults:?}");
         }
-        assert_ne!(drawn(1), drawn(2));
+        assert_ne!(generate(1), generate(2));
     }
 }

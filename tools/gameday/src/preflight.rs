@@ -4,12 +4,12 @@ use crate::day::GameDay;
 use crate::steps::Addresses;
 use crate::watch::is_replicated;
 use crate::workload::{self, KEY, Native, Ranges};
-use crate::{Clock, said};
+use crate::{Clock, to_text};
 use evenkeel_authentication::{AccessKey, SealingKey};
 use evenkeel_availability::{GAMEDAY_TABLE, TABLE};
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client::{Client, ClientConfig, ClientFile, CreateTable, Error, EventRow, KeyType, TableStatus};
-use evenkeel_http::users::known_or_new_key;
+use evenkeel_http::users::get_or_add_key;
 use evenkeel_http::{Address, Connections, Endpoint, Fault, Protocol};
 use evenkeel_model::catalogue::Permissions;
 use evenkeel_model::text::date::date;
@@ -27,13 +27,13 @@ const USER: &str = "gameday";
 const REGION: &str = "us-east-1";
 const CANARY_PER_SECOND: u32 = 5;
 /// How long the canary must be healthy, and the timeout for that.
-const WELL_FOR: Duration = Duration::from_secs(10);
-const WELL_WITHIN: Duration = Duration::from_secs(60);
+const HEALTHY_FOR: Duration = Duration::from_secs(10);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum probes in that time: half the expected number.
-const ASKED_MIN: u64 = CANARY_PER_SECOND as u64 * WELL_FOR.as_secs() / 2;
+const PROBES_MIN: u64 = CANARY_PER_SECOND as u64 * HEALTHY_FOR.as_secs() / 2;
 /// How long routers may take until they know a new user.
-const KNOWN_WITHIN: Duration = Duration::from_secs(30);
-const TABLE_WITHIN: Duration = Duration::from_secs(60);
+const USER_TIMEOUT: Duration = Duration::from_secs(30);
+const TABLE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A cluster that is ready for a game day.
@@ -53,16 +53,20 @@ impl ReadyCluster {
     ///
     /// # Errors
     /// The failed precondition.
-    pub async fn survey(day: &GameDay, addresses: &Addresses, now_s: u64) -> Result<ReadyCluster, String> {
-        let file = ClientFile::read(&day.client).map_err(said)?;
+    pub async fn prepare_cluster(
+        day: &GameDay,
+        addresses: &Addresses,
+        now_s: u64,
+    ) -> Result<ReadyCluster, String> {
+        let file = ClientFile::read(&day.client).map_err(to_text)?;
         let clients = connect(day).await?;
         let client = &clients[0];
-        let state = client.cluster_state().await.map_err(said)?;
+        let state = client.cluster_state().await.map_err(to_text)?;
         if !is_replicated(&state) {
             let reason = "some partitions are under-replicated: wait until `evenkeel status` shows three copies for all";
             return Err(reason.to_owned());
         }
-        if let Some(event) = client.planned_now(now_s).await.map_err(said)?.pop() {
+        if let Some(event) = client.planned_now(now_s).await.map_err(to_text)?.pop() {
             let EventRow { day, at, text, from_s, .. } = event;
             let forget = format!("evenkeel delete {TABLE} {day} '{at}'");
             let since = date(from_s * 1000);
@@ -71,24 +75,24 @@ impl ReadyCluster {
             ));
         }
         reject_leftover_table(client).await?;
-        client.keep_availability().await.map_err(said)?;
+        client.keep_availability().await.map_err(to_text)?;
         let key = access_key(client, &file).await?;
         let routers = routers(day, addresses, key, &file).await?;
         let mut config = CanaryConfig::inside(&file, USER, day.endpoints.clone(), CANARY_PER_SECOND);
         config.canary.authorities.clone_from(&day.authorities);
-        let canary = evenkeel_canary::start(config).map_err(said)?;
+        let canary = evenkeel_canary::start(config).map_err(to_text)?;
         await_healthy(&canary).await?;
-        let ranges = make_table(client).await.map_err(said)?;
+        let ranges = create_table(client).await.map_err(to_text)?;
         let mut natives = Vec::new();
         for client in clients {
-            natives.push(Native::new(client, GAMEDAY_TABLE).await.map_err(said)?);
+            natives.push(Native::new(client, GAMEDAY_TABLE).await.map_err(to_text)?);
         }
         Ok(ReadyCluster { natives, routers, ranges, canary: Rc::new(canary) })
     }
 }
 
 async fn connect(day: &GameDay) -> Result<Vec<Client>, String> {
-    let config = ClientConfig::from_file(&day.client).map_err(said)?;
+    let config = ClientConfig::from_file(&day.client).map_err(to_text)?;
     let planned = day.plan.cluster;
     if let Some(other) = config.cluster.filter(|id| *id != planned) {
         return Err(format!(
@@ -97,7 +101,7 @@ async fn connect(day: &GameDay) -> Result<Vec<Client>, String> {
         ));
     }
     let config = ClientConfig { cluster: Some(planned), tells_as: None, ..config };
-    workload::natives(&config, &day.fleet.zones()).await.map_err(said)
+    workload::natives(&config, &day.fleet.zones()).await.map_err(to_text)
 }
 
 /// A failed game day leaves its table behind for investigation.
@@ -117,10 +121,10 @@ async fn reject_leftover_table(client: &Client) -> Result<(), String> {
 async fn access_key(client: &Client, file: &ClientFile) -> Result<Option<AccessKey>, String> {
     let Some(key_file) = &file.key_file else { return Ok(None) };
     let own = ["read", "write"].map(|right| format!("{right}:{GAMEDAY_TABLE}"));
-    let rights = Permissions::parse(own.iter().map(String::as_str)).map_err(said)?;
-    let sealing = SealingKey::read(key_file).map_err(said)?;
-    let key = known_or_new_key(client, &sealing, USER, Some(rights)).await;
-    key.map(Some).map_err(said)
+    let rights = Permissions::parse(own.iter().map(String::as_str)).map_err(to_text)?;
+    let sealing = SealingKey::read(key_file).map_err(to_text)?;
+    let key = get_or_add_key(client, &sealing, USER, Some(rights)).await;
+    key.map(Some).map_err(to_text)
 }
 
 /// Resolves the endpoints to routers, all of which must respond.
@@ -138,7 +142,7 @@ async fn routers(
         let authority = authority.ok_or_else(|| format!("{url}: it must begin with http:// or https://"))?;
         let key = key.clone().map(|key| (key, REGION));
         let authorities = day.authorities.as_ref().unwrap_or(&file.tls.ca);
-        let endpoint = Endpoint::with_key(&address, key, Some(authorities)).map_err(said)?;
+        let endpoint = Endpoint::with_key(&address, key, Some(authorities)).map_err(to_text)?;
         for address in lookup_host(&authority).await.map_err(|error| format!("{url}: {error}"))? {
             if !routers.iter().any(|(known, _)| *known == address) {
                 routers.push((address, endpoint.at(address)));
@@ -155,11 +159,11 @@ async fn routers(
         let host = addresses.host(address.ip())?;
         day.fleet.machines().iter().find(|machine| machine.host == host).map(|machine| &*machine.zone)
     };
-    Ok(in_turn(routers, zone))
+    Ok(interleave(routers, zone))
 }
 
 /// Interleaves routers by zone, because clients fail over to the next one.
-fn in_turn<'a, T>(
+fn interleave<'a, T>(
     mut routers: Vec<(SocketAddr, T)>,
     zone: impl Fn(&SocketAddr) -> Option<&'a str>,
 ) -> Vec<T> {
@@ -177,7 +181,7 @@ async fn await_answer(router: &Endpoint) -> Result<(), Fault> {
     let (connections, clock) = (Connections::lazy(router.clone(), 1), Clock::start());
     loop {
         match connections.manage("ListTables", &json!({ "Limit": 1 })).await {
-            Err(_) if clock.now() < KNOWN_WITHIN => sleep(POLL_INTERVAL).await,
+            Err(_) if clock.now() < USER_TIMEOUT => sleep(POLL_INTERVAL).await,
             answer => return answer.map(drop),
         }
     }
@@ -187,12 +191,12 @@ async fn await_healthy(canary: &CanaryHandle) -> Result<(), String> {
     let clock = Clock::start();
     loop {
         sleep(POLL_INTERVAL).await;
-        let (noticed, health) = (canary.noticed(WELL_FOR), canary.health());
-        let is_well = noticed.asked >= ASKED_MIN && noticed.lost == 0 && noticed.wrong == 0;
-        if is_well && health.is_ok() && clock.now() >= WELL_FOR {
+        let (noticed, health) = (canary.noticed(HEALTHY_FOR), canary.health());
+        let is_healthy = noticed.asked >= PROBES_MIN && noticed.lost == 0 && noticed.wrong == 0;
+        if is_healthy && health.is_ok() && clock.now() >= HEALTHY_FOR {
             return Ok(());
         }
-        if clock.now() > WELL_WITHIN {
+        if clock.now() > HEALTH_TIMEOUT {
             let reason =
                 health.err().or(noticed.last_fault).unwrap_or_else(|| "responses are slow".to_owned());
             return Err(format!("the canary already fails before any fault: {reason}"));
@@ -200,9 +204,9 @@ async fn await_healthy(canary: &CanaryHandle) -> Result<(), String> {
     }
 }
 
-async fn make_table(client: &Client) -> Result<Ranges, Error> {
+async fn create_table(client: &Client) -> Result<Ranges, Error> {
     let table = CreateTable::with_keys(GAMEDAY_TABLE, (KEY, KeyType::S), None);
-    client.within(TABLE_WITHIN).create_table_if_missing(table).await?;
+    client.within(TABLE_TIMEOUT).create_table_if_missing(table).await?;
     Ok(Ranges::of(&client.partitions().await?, GAMEDAY_TABLE))
 }
 
@@ -214,7 +218,7 @@ mod tests {
     fn the_next_router_is_in_another_zone() {
         let zones = ["a", "a", "b", "c", "c"];
         let routers = (0..zones.len()).map(|at| (SocketAddr::from(([198, 18, 0, 1], at as u16)), at));
-        let ordered = in_turn(routers.collect(), |address| Some(zones[usize::from(address.port())]));
+        let ordered = interleave(routers.collect(), |address| Some(zones[usize::from(address.port())]));
         assert_eq!(ordered, [0, 2, 3, 1, 4]);
     }
 }

@@ -5,10 +5,10 @@ pub mod differences;
 mod page;
 
 use crate::gaps::Gaps;
-use crate::intervals::{Intervals, Observer, Share, TURN};
+use crate::intervals::{BUCKET, Counts, Intervals, Observer};
 use crate::steps::shown;
 use alarms::{AlarmResult, Fired, Verdict};
-use differences::{OBSERVED_AFTER, differences, failed, noticed_first};
+use differences::{OBSERVED_AFTER, differences, failed, first_observer};
 use evenkeel_canary::Alarm;
 use evenkeel_model::text::date::date;
 use evenkeel_report::plot::{self, Scale, Series, Span, Timeline};
@@ -24,11 +24,11 @@ pub struct Observations {
     /// When it began, in seconds since 1970.
     pub began_s: u64,
     /// Results per observer and time bucket.
-    pub turns: Intervals,
+    pub buckets: Intervals,
     /// The longest times without a write of its clients.
     pub gaps: Option<Gaps>,
     /// The faults, in the order in which they began.
-    pub happened: Vec<InjectedFault>,
+    pub injected: Vec<InjectedFault>,
     /// The alarms.
     pub fired: Vec<Fired>,
     /// Lost writes and other consistency violations.
@@ -59,7 +59,7 @@ pub struct InjectedFault {
 #[cfg(test)]
 impl InjectedFault {
     /// A fault of a test.
-    pub fn planted(text: &str, from: Duration, until: Duration) -> InjectedFault {
+    pub fn fixture(text: &str, from: Duration, until: Duration) -> InjectedFault {
         InjectedFault { text: text.to_owned(), from, until, whole: Some(until), ..InjectedFault::default() }
     }
 }
@@ -69,7 +69,7 @@ pub struct Report {
     title: String,
     /// Reasons for failing; empty if it passed.
     pub findings: Vec<String>,
-    picture: String,
+    chart: String,
     parts: Vec<Part>,
 }
 
@@ -79,14 +79,14 @@ impl Report {
     /// # Errors
     /// If the plot cannot be drawn.
     pub fn new(seen: &Observations, alarms: &[Alarm]) -> Result<Report, plot::PlotError> {
-        let judged = alarms::judge(&seen.happened, &seen.fired, alarms);
-        let differences = differences(&seen.turns, &seen.happened);
+        let checked = alarms::check(&seen.injected, &seen.fired, alarms);
+        let differences = differences(&seen.buckets, &seen.injected);
         let mut findings = [&seen.problems[..], &seen.violations].concat();
         let unexplained = differences.iter().filter(|one| one.because.is_none());
         findings.extend(unexplained.map(|one| {
             format!("at {} only some observers saw failures, and no fault explains it", shown(one.from))
         }));
-        findings.extend(judged.iter().filter_map(|AlarmResult { name, verdict, .. }| match verdict {
+        findings.extend(checked.iter().filter_map(|AlarmResult { name, verdict, .. }| match verdict {
             Verdict::Superfluous => Some(format!("{name} fired unexpectedly")),
             Verdict::Missing => Some(format!("{name} should have fired")),
             Verdict::Planned | Verdict::TooShort => None,
@@ -96,10 +96,10 @@ impl Report {
             requests(seen),
             faults(seen),
             table_of_differences(seen, &differences),
-            table_of_alarms(seen, &judged),
+            table_of_alarms(seen, &checked),
             violations(seen),
         ];
-        Ok(Report { title, findings, picture: picture(seen)?, parts })
+        Ok(Report { title, findings, chart: chart(seen)?, parts })
     }
 
     /// The report for a terminal or a document, in Markdown.
@@ -110,8 +110,8 @@ impl Report {
 
     /// Writes `gameday.html` and `gameday.svg` into a directory.
     pub fn write(&self, directory: &Path) -> io::Result<()> {
-        fs::write(directory.join("gameday.svg"), &self.picture)?;
-        let page = page::whole(&self.title, &self.verdict(), &self.picture, &self.parts);
+        fs::write(directory.join("gameday.svg"), &self.chart)?;
+        let page = page::whole(&self.title, &self.verdict(), &self.chart, &self.parts);
         fs::write(directory.join("gameday.html"), page)
     }
 
@@ -129,9 +129,10 @@ impl Report {
 /// The section on request outcomes.
 fn requests(seen: &Observations) -> Part {
     let row = |observer: &Observer| {
-        let mut all = Share::default();
-        seen.turns.of(*observer).for_each(|(_, share)| all.add(share));
-        let answered = all.answered().map_or("not measured".to_owned(), |share| format!("{share:.4} %"));
+        let mut all = Counts::default();
+        seen.buckets.of(*observer).for_each(|(_, share)| all.add(share));
+        let success_rate =
+            all.success_rate().map_or("not measured".to_owned(), |share| format!("{share:.4} %"));
         let slowest = match all.slowest {
             Duration::ZERO => String::new(),
             slowest => format!("{:.2} s", slowest.as_secs_f64()),
@@ -139,7 +140,7 @@ fn requests(seen: &Observations) -> Part {
         vec![
             observer.to_string(),
             (all.done + all.failed).to_string(),
-            answered,
+            success_rate,
             all.failed.to_string(),
             slowest,
         ]
@@ -158,13 +159,13 @@ fn requests(seen: &Observations) -> Part {
 }
 
 /// Failed requests of each observer.
-fn costs(turns: &Intervals, from: Duration, until: Duration) -> impl Iterator<Item = String> {
-    Observer::ALL.into_iter().map(move |observer| failed(turns, observer, from, until).to_string())
+fn costs(buckets: &Intervals, from: Duration, until: Duration) -> impl Iterator<Item = String> {
+    Observer::ALL.into_iter().map(move |observer| failed(buckets, observer, from, until).to_string())
 }
 
 fn faults(seen: &Observations) -> Part {
     let row = |fault: &InjectedFault| {
-        let noticed = match noticed_first(&seen.turns, fault) {
+        let noticed = match first_observer(&seen.buckets, fault) {
             Some((who, after)) => {
                 let who: Vec<String> = who.iter().map(Observer::to_string).collect();
                 format!("{}, within {} s", who.join(" and "), after.as_secs())
@@ -176,35 +177,35 @@ fn faults(seen: &Observations) -> Part {
             None => "not seen".to_owned(),
         };
         let begin = [shown(fault.from), shown(fault.until), fault.text.clone()].into_iter();
-        let costs = costs(&seen.turns, fault.from, fault.until + OBSERVED_AFTER);
+        let costs = costs(&seen.buckets, fault.from, fault.until + OBSERVED_AFTER);
         begin.chain(costs).chain([noticed, whole]).collect()
     };
     Part {
         title: "Faults",
         text: "Failed requests are counted until one minute after each fault ends.".to_owned(),
-        head: [&["from", "to", "what"][..], &WHO, &["first detected by", "fully replicated"]].concat(),
-        rows: seen.happened.iter().map(row).collect(),
+        head: [&["from", "to", "what"][..], &OBSERVERS, &["first detected by", "fully replicated"]].concat(),
+        rows: seen.injected.iter().map(row).collect(),
     }
 }
 
 /// Column headers for [`costs`].
-const WHO: [&str; 4] = ["native", "HTTP", "canary", "routers"];
+const OBSERVERS: [&str; 4] = ["native", "HTTP", "canary", "routers"];
 
 fn table_of_differences(seen: &Observations, differences: &[differences::Difference]) -> Part {
     let row = |one: &differences::Difference| {
-        let because = one.because.map_or("unexplained", |number| &seen.happened[number].text);
-        let costs = costs(&seen.turns, one.from, one.until);
+        let because = one.because.map_or("unexplained", |number| &seen.injected[number].text);
+        let costs = costs(&seen.buckets, one.from, one.until);
         [shown(one.from), shown(one.until)].into_iter().chain(costs).chain([because.to_owned()]).collect()
     };
     Part {
         title: "Differences",
         text: "Periods in which only some observers saw failures.".to_owned(),
-        head: [&["from", "to"][..], &WHO, &["cause"]].concat(),
+        head: [&["from", "to"][..], &OBSERVERS, &["cause"]].concat(),
         rows: differences.iter().map(row).collect(),
     }
 }
 
-fn table_of_alarms(seen: &Observations, judged: &[AlarmResult]) -> Part {
+fn table_of_alarms(seen: &Observations, checked: &[AlarmResult]) -> Part {
     let row = |AlarmResult { name, at, fault, verdict }: &AlarmResult| {
         let verdict = match verdict {
             Verdict::Planned => "as planned",
@@ -212,7 +213,7 @@ fn table_of_alarms(seen: &Observations, judged: &[AlarmResult]) -> Part {
             Verdict::Missing => "it should have fired",
             Verdict::TooShort => "the fault was too short for it",
         };
-        let fault = fault.map_or(String::new(), |number| seen.happened[number].text.clone());
+        let fault = fault.map_or(String::new(), |number| seen.injected[number].text.clone());
         vec![name.clone(), at.map_or(String::new(), shown), fault, verdict.to_owned()]
     };
     Part {
@@ -220,7 +221,7 @@ fn table_of_alarms(seen: &Observations, judged: &[AlarmResult]) -> Part {
         text: "Alarms that fired, with the time their condition began, and alarms that were expected."
             .to_owned(),
         head: vec!["alarm", "since", "fault", "judged"],
-        rows: judged.iter().map(row).collect(),
+        rows: checked.iter().map(row).collect(),
     }
 }
 
@@ -237,20 +238,21 @@ fn violations(seen: &Observations) -> Part {
 }
 
 /// Plots success rate and latency, with the faults shaded.
-fn picture(seen: &Observations) -> Result<String, plot::PlotError> {
-    let series = |value: fn(Share) -> Option<f64>| -> Vec<Series> {
+fn chart(seen: &Observations) -> Result<String, plot::PlotError> {
+    let series = |value: fn(Counts) -> Option<f64>| -> Vec<Series> {
         let line = |observer: &Observer| {
-            let measured = seen.turns.of(*observer).filter_map(|(at, share)| Some((at, value(share)?)));
+            let measured = seen.buckets.of(*observer).filter_map(|(at, share)| Some((at, value(share)?)));
             // A value spans its entire bucket.
-            let points = measured.flat_map(|(at, value)| [at, at + TURN].map(|at| (at.as_secs_f64(), value)));
+            let points =
+                measured.flat_map(|(at, value)| [at, at + BUCKET].map(|at| (at.as_secs_f64(), value)));
             Series { name: observer.to_string(), points: points.collect() }
         };
         Observer::ALL.iter().map(line).collect()
     };
-    let (answered, slowest) = (series(Share::answered), series(slowest_ms));
+    let (success_rate, slowest) = (series(Counts::success_rate), series(slowest_ms));
     let panel = |title, unit, scale, series| Timeline { title, unit, scale, series, marks: &[] };
     let panels = [
-        panel("successful requests", "%", Scale::Linear, &answered[..]),
+        panel("successful requests", "%", Scale::Linear, &success_rate[..]),
         panel("maximum latency per 10 s", "ms", Scale::Logarithmic, &slowest[..]),
     ];
     let span = |fault: &InjectedFault| Span {
@@ -258,11 +260,11 @@ fn picture(seen: &Observations) -> Result<String, plot::PlotError> {
         until_seconds: fault.until.as_secs_f64(),
         label: fault.text.clone(),
     };
-    let spans: Vec<Span> = seen.happened.iter().map(span).collect();
+    let spans: Vec<Span> = seen.injected.iter().map(span).collect();
     plot::timelines_svg(&panels, &spans)
 }
 
-fn slowest_ms(share: Share) -> Option<f64> {
+fn slowest_ms(share: Counts) -> Option<f64> {
     (share.slowest > Duration::ZERO).then_some(share.slowest.as_secs_f64() * 1000.0)
 }
 
@@ -276,21 +278,21 @@ mod tests {
 
     /// Ten healthy minutes, except for router errors during a zone partition.
     fn seen() -> Observations {
-        let fault = InjectedFault::planted("cut off zone <b>", seconds(120), seconds(240));
-        let mut seen = Observations { happened: vec![fault], keys: 7, ..Observations::default() };
+        let fault = InjectedFault::fixture("cut off zone <b>", seconds(120), seconds(240));
+        let mut seen = Observations { injected: vec![fault], keys: 7, ..Observations::default() };
         for at in (0..600).step_by(10) {
             for observer in Observer::ALL {
                 let is_hit = observer == Observer::Routers && (120..240).contains(&at);
                 let share =
-                    Share { done: 99, failed: u64::from(is_hit), slowest: seconds(u64::from(is_hit)) };
-                seen.turns.add(observer, seconds(at), share);
+                    Counts { done: 99, failed: u64::from(is_hit), slowest: seconds(u64::from(is_hit)) };
+                seen.buckets.add(observer, seconds(at), share);
             }
         }
         seen
     }
 
     #[test]
-    fn a_day_on_which_everything_has_its_fault_has_passed() {
+    fn a_day_passes_if_faults_explain_all_failures() {
         let report = Report::new(&seen(), &[]).unwrap();
         assert_eq!(report.findings, [""; 0]);
         let text = report.text();
@@ -307,9 +309,9 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_had_planned_is_a_finding() {
+    fn unplanned_effects_are_findings() {
         let mut seen = seen();
-        seen.turns.add(Observer::Canary, seconds(400), Share { failed: 1, ..Share::default() });
+        seen.buckets.add(Observer::Canary, seconds(400), Counts { failed: 1, ..Counts::default() });
         seen.fired.push(Fired { at: seconds(410), text: "Down: node 3 is down".to_owned() });
         seen.violations.push("key \"a\": lost".to_owned());
         seen.problems.push("the brake was pulled".to_owned());
@@ -329,13 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn the_page_needs_nothing_else_and_shows_names_as_they_are() {
+    fn the_page_is_self_contained_and_escapes_names() {
         let directory = tempfile::tempdir().unwrap();
         Report::new(&seen(), &[]).unwrap().write(directory.path()).unwrap();
         let page = fs::read_to_string(directory.path().join("gameday.html")).unwrap();
         assert!(page.contains("<td>cut off zone &lt;b&gt;</td>") && !page.contains("<b>"), "{page}");
         assert!(page.contains("<svg") && !page.contains("<script"), "{page}");
-        let picture = fs::read_to_string(directory.path().join("gameday.svg")).unwrap();
-        assert!(picture.starts_with("<svg") && picture.contains("clients over HTTP"), "{picture}");
+        let chart = fs::read_to_string(directory.path().join("gameday.svg")).unwrap();
+        assert!(chart.starts_with("<svg") && chart.contains("clients over HTTP"), "{chart}");
     }
 }

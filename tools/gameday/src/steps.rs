@@ -87,7 +87,7 @@ pub fn steps(fleet: &Fleet, fault: &Fault, addresses: &Addresses) -> Result<Vec<
 ///
 /// # Errors
 /// The list of machines lacks a command.
-pub fn rehearse(fleet: &Fleet, plan: &Plan, addresses: &Addresses) -> Result<Vec<String>, FleetError> {
+pub fn list_commands(fleet: &Fleet, plan: &Plan, addresses: &Addresses) -> Result<Vec<String>, FleetError> {
     let mut lines: Vec<(Duration, String)> = Vec::new();
     for fault in &plan.faults {
         let (from, until) = (fault.at, fault.at + fault.lasts);

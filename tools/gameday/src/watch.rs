@@ -1,7 +1,7 @@
 //! Polls canary results, router counters and replication state during a game day.
 
 use crate::Clock;
-use crate::intervals::{Intervals, Observer, Share, TURN};
+use crate::intervals::{BUCKET, Counts, Intervals, Observer};
 use evenkeel_canary::{CanaryHandle, Samples};
 use evenkeel_client::{Client, ClusterState};
 use evenkeel_machines::{Action, Fleet, Machine};
@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Watch {
     clock: Clock,
     /// Canary and router results.
-    pub turns: RefCell<Intervals>,
+    pub buckets: RefCell<Intervals>,
     /// Transitions into and out of full replication.
     copies: RefCell<Vec<(Duration, bool)>>,
 }
@@ -34,7 +34,7 @@ pub fn is_replicated(state: &ClusterState) -> bool {
 impl Watch {
     /// Starts in the fully replicated state.
     pub fn new(clock: Clock) -> Rc<Watch> {
-        Rc::new(Watch { clock, turns: RefCell::default(), copies: RefCell::new(vec![(clock.now(), true)]) })
+        Rc::new(Watch { clock, buckets: RefCell::default(), copies: RefCell::new(vec![(clock.now(), true)]) })
     }
 
     /// Whether the cluster was fully replicated at the last poll.
@@ -53,9 +53,9 @@ impl Watch {
     /// Polls the replication state. An unreachable cluster counts as under-replicated.
     pub async fn follow_replication(self: Rc<Self>, client: Client) {
         loop {
-            let is_there = client.cluster_state().await.is_ok_and(|state| is_replicated(&state));
-            if self.is_replicated() != is_there {
-                self.copies.borrow_mut().push((self.clock.now(), is_there));
+            let is_full = client.cluster_state().await.is_ok_and(|state| is_replicated(&state));
+            if self.is_replicated() != is_full {
+                self.copies.borrow_mut().push((self.clock.now(), is_full));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -64,11 +64,11 @@ impl Watch {
     /// Records the canary's results at the end of each bucket.
     pub async fn follow_canary(self: Rc<Self>, canary: Rc<CanaryHandle>) {
         loop {
-            let turn = self.end_of_turn().await;
-            let noticed = canary.noticed(TURN);
+            let bucket = self.end_of_bucket().await;
+            let noticed = canary.noticed(BUCKET);
             let done = noticed.asked.saturating_sub(noticed.lost);
-            let share = Share { done, failed: noticed.lost, slowest: noticed.slowest };
-            self.turns.borrow_mut().add(Observer::Canary, turn, share);
+            let share = Counts { done, failed: noticed.lost, slowest: noticed.slowest };
+            self.buckets.borrow_mut().add(Observer::Canary, bucket, share);
         }
     }
 
@@ -78,23 +78,23 @@ impl Watch {
         let routers: Vec<Machine> = with_router.cloned().collect();
         let mut counted: BTreeMap<String, RouterCounts> = BTreeMap::new();
         loop {
-            let turn = self.end_of_turn().await;
+            let bucket = self.end_of_bucket().await;
             let ask = |machine: &Machine| spawn_local(counts(Rc::clone(&fleet), machine.clone()));
             let asked: Vec<_> = routers.iter().map(ask).collect();
             for (machine, one) in routers.iter().zip(asked) {
                 let Some(now) = one.await.expect("it does not panic") else { continue };
                 if let Some(before) = counted.insert(machine.host.clone(), now) {
-                    self.turns.borrow_mut().add(Observer::Routers, turn, now.since(before));
+                    self.buckets.borrow_mut().add(Observer::Routers, bucket, now.since(before));
                 }
             }
         }
     }
 
     /// Waits for the end of the current bucket and returns its start.
-    async fn end_of_turn(&self) -> Duration {
+    async fn end_of_bucket(&self) -> Duration {
         let now = self.clock.now();
-        let began = TURN * u32::try_from(now.as_secs() / TURN.as_secs()).expect("days are short");
-        sleep(began + TURN - now).await;
+        let began = BUCKET * u32::try_from(now.as_secs() / BUCKET.as_secs()).expect("days are short");
+        sleep(began + BUCKET - now).await;
         began
     }
 }
@@ -115,20 +115,20 @@ impl RouterCounts {
     }
 
     /// The increase since `before`. A restart resets the counters.
-    fn since(self, before: RouterCounts) -> Share {
+    fn since(self, before: RouterCounts) -> Counts {
         let before = match self.done < before.done || self.failed < before.failed {
             true => RouterCounts { done: 0.0, failed: 0.0 },
             false => before,
         };
         let (done, failed) = ((self.done - before.done) as u64, (self.failed - before.failed) as u64);
-        Share { done, failed, slowest: Duration::ZERO }
+        Counts { done, failed, slowest: Duration::ZERO }
     }
 }
 
 async fn counts(fleet: Rc<Fleet>, machine: Machine) -> Option<RouterCounts> {
     let command = fleet.command(Action::RouterMetrics, &machine, &[]).ok()?;
-    let told = fleet.run(&machine, &command, None, RESPONSE_TIMEOUT).await.ok()?;
-    RouterCounts::of(&Samples::parse(&told))
+    let output = fleet.run(&machine, &command, None, RESPONSE_TIMEOUT).await.ok()?;
+    RouterCounts::of(&Samples::parse(&output))
 }
 
 #[cfg(test)]
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn routers_tell_what_came_since_they_were_asked_last() {
+    fn router_counts_are_deltas_between_polls() {
         let counted = |text: &str| RouterCounts::of(&Samples::parse(text)).unwrap();
         let requests = |table: &str, outcome: &str, count: u32| {
             format!(
@@ -146,14 +146,14 @@ mod tests {
         let before = counted(&(requests("a", "done", 7) + &requests("b", "done", 5)));
         let after =
             counted(&(requests("a", "done", 9) + &requests("b", "done", 5) + &requests("b", "failed", 1)));
-        let share = |done, failed| Share { done, failed, slowest: Duration::ZERO };
+        let share = |done, failed| Counts { done, failed, slowest: Duration::ZERO };
         assert_eq!(after.since(before), share(2, 1));
         assert_eq!(before.since(after), share(12, 0), "it was restarted");
         assert_eq!(RouterCounts::of(&Samples::parse("up 1\n")), None);
     }
 
     #[test]
-    fn copies_are_there_again_when_somebody_has_seen_them() {
+    fn recovery_counts_from_when_it_is_observed() {
         let watch = Watch::new(Clock::start());
         let seconds = Duration::from_secs;
         *watch.copies.borrow_mut() =

@@ -31,7 +31,7 @@ const PADDING_BYTES_MAX: u64 = 2048;
 /// Clients of each partition.
 pub const CLIENTS: usize = 4;
 /// How long the same keys are used.
-const KEYS_LAST: Duration = Duration::from_secs(10);
+const KEY_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The clients' load settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -193,7 +193,7 @@ impl Record {
 
     /// The keys of a partition that are in use.
     fn keys(&self, partition: usize) -> Vec<String> {
-        let era = self.clock.now().as_secs() / KEYS_LAST.as_secs();
+        let era = self.clock.now().as_secs() / KEY_LIFETIME.as_secs();
         let names = (0..).map(|number| format!("{era}-{number}"));
         names
             .filter(|name| self.ranges.of_key(name) == partition)
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_after_the_clients_were_stopped_is_no_time_without_writes() {
+    fn time_after_clients_stop_is_not_a_write_gap() {
         let record = Record::new(Ranges(vec![vec![]]), LoadProfile::default(), Clock::start());
         record.stop();
         let lasted = record.lasted();
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_listed_by_its_row_or_by_those_of_its_halves() {
+    fn a_partition_is_listed_by_its_own_or_child_rows() {
         let ranges = Ranges(vec![vec![], vec![5], vec![9]]);
         let listed = |lower: &[u8], upper: Option<&[u8]>| {
             let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));

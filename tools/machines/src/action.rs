@@ -86,7 +86,7 @@ impl Action {
     ];
 
     /// The key in `[commands]`, and the default command. Undo commands are idempotent.
-    pub(crate) fn usually(self) -> (&'static str, Option<&'static str>) {
+    pub(crate) fn defaults(self) -> (&'static str, Option<&'static str>) {
         let (name, command) = match self {
             Action::Bring => ("bring", "cat > /var/cache/evenkeel.deb"),
             // Keep edited configuration files, without prompting.

@@ -21,7 +21,7 @@ const DATA: &str = "/var/lib/evenkeel";
 const REACH: [&str; 5] =
     ["ssh", "-oBatchMode=yes", "-oConnectTimeout=10", "-oServerAliveInterval=10", "root@{host}"];
 /// How long a fault may take to begin or to end.
-const FAULT_WITHIN: Duration = Duration::from_secs(60);
+const FAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The machines of a cluster, and how commands are run there.
 #[derive(Clone, Debug, Deserialize)]
@@ -217,13 +217,13 @@ impl Fleet {
     /// # Errors
     /// If the command is not configured, or a value is not shell-safe.
     pub fn command(&self, action: Action, machine: &Machine, peers: &[IpAddr]) -> Result<String, FleetError> {
-        let (name, usual) = action.usually();
-        let template = self.commands.get(&action).map(String::as_str).or(usual);
+        let (name, default) = action.defaults();
+        let template = self.commands.get(&action).map(String::as_str).or(default);
         let template = template.ok_or(FleetError::NoCommand { name })?;
         if !template.contains("{unit}") {
-            return self.filled(template, machine, "", peers);
+            return self.expand(template, machine, "", peers);
         }
-        let each = machine.units.iter().map(|unit| self.filled(template, machine, unit, peers));
+        let each = machine.units.iter().map(|unit| self.expand(template, machine, unit, peers));
         let each: Vec<String> = each.collect::<Result<_, _>>()?;
         Ok(match &each[..] {
             [one] => one.clone(),
@@ -232,7 +232,7 @@ impl Fleet {
     }
 
     /// Expands a template's placeholders for a machine.
-    fn filled(
+    fn expand(
         &self,
         template: &str,
         machine: &Machine,
@@ -263,7 +263,7 @@ impl Fleet {
 
     /// The program that runs a shell command on a machine, and its arguments.
     fn words(&self, machine: &Machine, command: &str) -> Result<Vec<String>, FleetError> {
-        let reach = self.reach.iter().map(|word| self.filled(word, machine, "", &[]));
+        let reach = self.reach.iter().map(|word| self.expand(word, machine, "", &[]));
         reach.chain([Ok(command.to_owned())]).collect()
     }
 
@@ -289,7 +289,7 @@ impl Fleet {
         within: Duration,
     ) -> Result<String, FleetError> {
         let words = self.words(machine, command)?;
-        run::said(&words, input, within).await.map_err(|reason| failed(machine, command, reason))
+        run::capture(&words, input, within).await.map_err(|reason| failed(machine, command, reason))
     }
 
     /// Runs a shell command here, for a machine that is off: [`Action::PowerOn`].
@@ -303,7 +303,7 @@ impl Fleet {
         within: Duration,
     ) -> Result<String, FleetError> {
         let words = ["sh", "-c", command].map(str::to_owned);
-        run::said(&words, None, within).await.map_err(|reason| failed(machine, command, reason))
+        run::capture(&words, None, within).await.map_err(|reason| failed(machine, command, reason))
     }
 
     /// Schedules `undo` on the machine, then runs `command`, so that the machine recovers even if the caller dies. A
@@ -318,9 +318,9 @@ impl Fleet {
         undo: &str,
         at_most: Duration,
     ) -> Result<RunningFault, FleetError> {
-        let words = self.words(machine, &run::passing(command, undo, at_most))?;
-        let said = run::said(&words, None, FAULT_WITHIN).await;
-        let mark = said.map_err(|reason| failed(machine, command, reason))?.trim().to_owned();
+        let words = self.words(machine, &run::with_undo(command, undo, at_most))?;
+        let capture = run::capture(&words, None, FAULT_TIMEOUT).await;
+        let mark = capture.map_err(|reason| failed(machine, command, reason))?.trim().to_owned();
         Ok(RunningFault { machine: machine.clone(), undo: undo.to_owned(), mark })
     }
 
@@ -330,9 +330,9 @@ impl Fleet {
     /// As [`Fleet::run`].
     pub async fn end(&self, begun: &RunningFault) -> Result<(), FleetError> {
         let RunningFault { machine, undo, mark } = begun;
-        let words = self.words(machine, &run::ending(undo, mark))?;
-        let said = run::said(&words, None, FAULT_WITHIN).await;
-        said.map(drop).map_err(|reason| failed(machine, undo, reason))
+        let words = self.words(machine, &run::undo_now(undo, mark))?;
+        let capture = run::capture(&words, None, FAULT_TIMEOUT).await;
+        capture.map(drop).map_err(|reason| failed(machine, undo, reason))
     }
 }
 

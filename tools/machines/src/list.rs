@@ -39,14 +39,14 @@ struct Machines<'a> {
 /// A value cannot be written.
 pub fn written(data: &str, machines: &[Machine], former: Option<&str>) -> Result<String, String> {
     let machines = toml::to_string(&Machines { machines }).map_err(|error| error.to_string())?;
-    let kept = former.map_or_else(|| beginning(data), without_machines);
+    let kept = former.map_or_else(|| preamble(data), without_machines);
     Ok(format!("{}\n\n{machines}", kept.trim_end()))
 }
 
-fn beginning(data: &str) -> String {
+fn preamble(data: &str) -> String {
     let text = |text: &str| Value::String(text.to_owned()).to_string();
     let mut all = format!("{HEAD}data = {}\n{COMMANDS}", text(data));
-    for (name, command) in Action::ALL.map(Action::usually) {
+    for (name, command) in Action::ALL.map(Action::defaults) {
         all += &match command {
             Some(command) => format!("# {name} = {}\n", text(command)),
             None => {

@@ -18,7 +18,7 @@ const LAST_LINES: usize = 15;
 ///
 /// # Errors
 /// The exit status and last output lines.
-pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> Result<String, String> {
+pub async fn capture(words: &[String], input: Option<&Path>, within: Duration) -> Result<String, String> {
     let (program, arguments) = words.split_first().ok_or("cannot run: `reach` is empty")?;
     let fault = |path: &Path, error: io::Error| format!("needs {}: {error}", path.display());
     let file = input.map(|path| File::open(path).map_err(|error| fault(path, error))).transpose()?;
@@ -30,11 +30,11 @@ pub async fn said(words: &[String], input: Option<&Path>, within: Duration) -> R
     let mut child = child.map_err(|error| format!("failed to start {program}: {error}"))?;
     let (output, errors) = (child.stdout.take(), child.stderr.take());
     let end = async { tokio::join!(text(output), text(errors), child.wait()) };
-    let (printed, complained, status) =
+    let (stdout, stderr, status) =
         timeout(within, end).await.map_err(|_| format!("timed out after {within:?}"))?;
     match status {
-        Ok(status) if status.success() => Ok(printed),
-        Ok(status) => Err(format!("failed ({status}): {}", last_words(&printed, &complained))),
+        Ok(status) if status.success() => Ok(stdout),
+        Ok(status) => Err(format!("failed ({status}): {}", last_lines(&stdout, &stderr))),
         Err(error) => Err(format!("ended with an unknown status: {error}")),
     }
 }
@@ -48,14 +48,14 @@ async fn text(pipe: Option<impl AsyncRead + Unpin>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn last_words(printed: &str, complained: &str) -> String {
-    let said = if complained.trim().is_empty() { printed } else { complained };
-    let lines: Vec<&str> = said.trim().lines().collect();
+fn last_lines(stdout: &str, stderr: &str) -> String {
+    let output = if stderr.trim().is_empty() { stdout } else { stderr };
+    let lines: Vec<&str> = output.trim().lines().collect();
     lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")
 }
 
 /// A shell command that schedules `undo`, then runs `command`. It prints the marker file's path.
-pub fn passing(command: &str, undo: &str, at_most: Duration) -> String {
+pub fn with_undo(command: &str, undo: &str, at_most: Duration) -> String {
     let seconds = at_most.as_secs_f64();
     let later = format!("sleep {seconds}; [ ! -e \"$0\" ] || {{ ( {undo}\n); rm -f \"$0\"; }}");
     // Others may write to /tmp, so the name there must be a new one.
@@ -69,7 +69,7 @@ pub fn passing(command: &str, undo: &str, at_most: Duration) -> String {
 }
 
 /// A shell command that reverts the fault now. Removing the marker disarms the scheduled undo.
-pub fn ending(undo: &str, mark: &str) -> String {
+pub fn undo_now(undo: &str, mark: &str) -> String {
     format!("( {undo}\n) && rm -f {}", quoted(mark))
 }
 

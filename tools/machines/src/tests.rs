@@ -33,7 +33,7 @@ fn zones_are_named_once_and_only_routers_have_endpoints() {
 }
 
 #[test]
-fn commands_are_those_of_the_file_or_else_of_the_package() {
+fn configured_commands_override_defaults() {
     let db1 = machine("db1", "a", &["evenkeel-node", "evenkeel-router"]);
     let own = "reach = [\"on\", \"{host}\"]\ndata = \"/data\"\n[commands]\nstop = \"halt {node} {zone}\"";
     let fleet = fleet(own, std::slice::from_ref(&db1));
@@ -55,7 +55,7 @@ fn commands_are_those_of_the_file_or_else_of_the_package() {
 }
 
 #[test]
-fn a_value_that_means_more_to_a_shell_than_itself_is_refused() {
+fn shell_metacharacters_are_rejected() {
     let good = written("/data", &[machine("db1", "a", &["evenkeel-node"])], None).unwrap();
     assert!(Fleet::parse(&good).is_ok());
     for (from, to, named) in [
@@ -79,22 +79,22 @@ fn a_value_that_means_more_to_a_shell_than_itself_is_refused() {
 }
 
 #[test]
-fn the_file_shows_every_command_and_keeps_what_its_owner_has_changed() {
+fn the_file_lists_all_commands_and_preserves_edits() {
     let machines = [machine("db1", "a", &["evenkeel-node"]), machine("db2", "b", &["evenkeel-node"])];
     let text = written("/data", &machines[..1], None).unwrap();
     let mut shown = text.replace("    has no default", "  # has no default");
-    for (name, _) in Action::ALL.map(Action::usually) {
+    for (name, _) in Action::ALL.map(Action::defaults) {
         assert!(shown.contains(&format!("\n# {name} = ")), "{name} in {text}");
         shown = shown.replace(&format!("\n# {name} = "), &format!("\n{name} = "));
     }
-    let [shown, usual] = [&shown, &text].map(|text| Fleet::parse(text).unwrap());
+    let [shown, default] = [&shown, &text].map(|text| Fleet::parse(text).unwrap());
     for action in Action::ALL {
         let command = |fleet: &Fleet| fleet.command(action, &machines[0], &[]);
-        assert_eq!(command(&shown).unwrap(), command(&usual).unwrap_or("...".to_owned()), "{action:?}");
+        assert_eq!(command(&shown).unwrap(), command(&default).unwrap_or("...".to_owned()), "{action:?}");
     }
     let line = |fleet: &Fleet| fleet.line(&machines[0], "true", None).unwrap();
-    assert_eq!(line(&usual), line(&fleet("", &machines)));
-    assert!(line(&usual).contains("-oConnectTimeout="), "a machine that is away would be waited for");
+    assert_eq!(line(&default), line(&fleet("", &machines)));
+    assert!(line(&default).contains("-oConnectTimeout="), "a machine that is away would be waited for");
     let changed = text.replace("reach = [\"ssh\"", "reach = [\"my-ssh\"") + "\n[commands.more]\n";
     let again = written("/data", &machines, Some(&changed)).unwrap();
     assert_eq!((again.matches("[[machines]]").count(), again.matches("my-ssh").count()), (2, 1), "{again}");
@@ -102,7 +102,7 @@ fn the_file_shows_every_command_and_keeps_what_its_owner_has_changed() {
 }
 
 #[tokio::test]
-async fn a_command_says_how_it_ended() {
+async fn a_command_reports_its_outcome() {
     let (fleet, here) = here();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("input");
@@ -146,6 +146,6 @@ async fn an_abandoned_fault_ends_by_itself() {
 }
 
 #[test]
-fn a_shell_reads_a_text_as_it_is() {
+fn quoting_round_trips_through_a_shell() {
     assert_eq!(["a/b-c_1.d", "a b", "a'b", ""].map(quoted), ["a/b-c_1.d", "'a b'", r"'a'\''b'", "''"]);
 }

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::pacing::Backoff;
 use bytes::Bytes;
 use credentials::Provider;
-use evenkeel_authentication::{DayKeys, sign_with};
+use evenkeel_authentication::{SigningKeys, sign_with};
 use evenkeel_http::json::Json;
 use http::header::{CONTENT_TYPE, DATE, HOST};
 pub use profile::Profile;
@@ -37,7 +37,7 @@ pub struct Api {
     streams: (Url, Client),
     region: String,
     credentials: Provider,
-    day_keys: RefCell<DayKeys>,
+    day_keys: RefCell<SigningKeys>,
     /// The endpoint's clock minus ours; `None` before its first successful response.
     skew_ms: Cell<Option<i64>>,
 }

@@ -196,11 +196,11 @@ mod tests {
     fn a_readme_without_the_command_is_a_step_that_cannot_run() {
         let directory = tempfile::tempdir().unwrap();
         let workspace = Workspace { root: directory.path().to_path_buf() };
-        let said = |workspace: &Workspace| readme_command(workspace, TEST).unwrap_err().to_string();
-        assert!(said(&workspace).starts_with("NOT RUN: cargo xtask test: "));
+        let error = |workspace: &Workspace| readme_command(workspace, TEST).unwrap_err().to_string();
+        assert!(error(&workspace).starts_with("NOT RUN: cargo xtask test: "));
         for text in ["", "cargo xtask test\n", "```\ncargo xtask test --release\n```\n"] {
             std::fs::write(directory.path().join("README.md"), text).unwrap();
-            assert!(said(&workspace).ends_with("README.md does not give it in a fenced block"), "{text}");
+            assert!(error(&workspace).ends_with("README.md does not give it in a fenced block"), "{text}");
         }
         std::fs::write(directory.path().join("README.md"), "```sh\ncargo xtask test\n```\n").unwrap();
         assert_eq!(readme_command(&workspace, TEST).unwrap(), Call::new(TEST));

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_part_or_no_range_is_refused() {
+    fn invalid_parts_and_ranges_are_rejected() {
         for line in
             ["", "everything", "sim --seeds 3", "sim --seeds 9..3", "sim --seeds a..b", "sim --minutes 0"]
         {

@@ -70,8 +70,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         Some(binary) => fs::canonicalize(binary).map_err(Failure::file(binary))?,
         None => build_binary(workspace, &target, arguments)?,
     };
-    let said = |call: Call| call.output(&workspace.root).map(text);
-    let line = said(evenkeel(&binary, "--version"))?;
+    let stdout = |call: Call| call.output(&workspace.root).map(text);
+    let line = stdout(evenkeel(&binary, "--version"))?;
     let version = BinaryVersion::parse(&line).ok_or_else(|| Failure::Format {
         path: binary.clone(),
         message: format!("unexpected output of --version: {:?}", line.lines().next().unwrap_or_default()),
@@ -80,7 +80,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         println!("package: warning: the binary has no commit; build it with {COMMIT_VARIABLE} set");
     }
     let needs = SharedLibraries::of(&binary, &workspace.root)?;
-    judge(&needs.missing())?;
+    reject_missing(&needs.missing())?;
     // What an earlier run has left must not get into the package, or be taken for it.
     let (tree, packages, tarballs) =
         (Tree(target.join("debian-tree")), target.join("debian"), target.join("tarball"));
@@ -94,10 +94,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     let (minute, seconds) = version.commit_time(&workspace.root).unzip();
     // Fixed file times make the packages reproducible.
     let seconds = seconds.as_deref().unwrap_or("0");
-    let size = said(Call::new("du --summarize --apparent-size --block-size=1024").path(&tree.0))?;
+    let size = stdout(Call::new("du --summarize --apparent-size --block-size=1024").path(&tree.0))?;
     let build = Build {
         version: version.package_version(minute),
-        architecture: said(Call::new("dpkg --print-architecture"))?,
+        architecture: stdout(Call::new("dpkg --print-architecture"))?,
         glibc: needs.glibc(),
         installed_kib: size.split_whitespace().next().unwrap_or("0").to_owned(),
     };
@@ -135,10 +135,10 @@ fn build_binary(workspace: &Workspace, target: &Path, arguments: &Arguments) -> 
 /// Fails if the binary links libraries that a system may lack. Checks the test build, which links the same ones as a
 /// release. The required glibc depends on the build machine, so it is checked only for packages.
 pub fn check_libraries(workspace: &Workspace) -> Result<(), Failure> {
-    judge(&SharedLibraries::of(&workspace.program("debug")?, &workspace.root)?.foreign_libraries())
+    reject_missing(&SharedLibraries::of(&workspace.program("debug")?, &workspace.root)?.foreign_libraries())
 }
 
-fn judge(missing: &[String]) -> Result<(), Failure> {
+fn reject_missing(missing: &[String]) -> Result<(), Failure> {
     for name in missing {
         println!("package: the program needs {name}, which Debian 12 lacks without further packages");
     }
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_package_says_what_it_needs_and_each_line_is_a_field_or_goes_on_with_one() {
+    fn the_control_file_is_well_formed_and_lists_dependencies() {
         let build = Build {
             version: "0.1.0+git202612210842.c93706312345".to_owned(),
             architecture: "amd64".to_owned(),

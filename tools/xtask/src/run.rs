@@ -96,7 +96,7 @@ impl Call {
     pub fn run(&self, directory: &Path) -> Result<(), Failure> {
         println!("$ {}", self.line());
         let status = self.command(directory).status();
-        self.judge(status.map_err(|error| Failure::not_run(self.line(), error))?)
+        self.check_status(status.map_err(|error| Failure::not_run(self.line(), error))?)
     }
 
     /// Runs to completion and returns stdout.
@@ -104,7 +104,7 @@ impl Call {
         println!("$ {}", self.line());
         let output = self.command(directory).stderr(Stdio::inherit()).output();
         let output = output.map_err(|error| Failure::not_run(self.line(), error))?;
-        self.judge(output.status)?;
+        self.check_status(output.status)?;
         Ok(output.stdout)
     }
 
@@ -118,7 +118,9 @@ impl Call {
             Ok((std::fs::read(&log)?, status))
         };
         match run() {
-            Ok((output, status)) => (String::from_utf8_lossy(&output).into_owned(), self.judge(status)),
+            Ok((output, status)) => {
+                (String::from_utf8_lossy(&output).into_owned(), self.check_status(status))
+            }
             Err(error) => (String::new(), Err(Failure::not_run(self.line(), error))),
         }
     }
@@ -128,17 +130,12 @@ impl Call {
     pub fn run_counted(&self, directory: &Path, closing: SummaryFormat) -> (TestCounts, Result<(), Failure>) {
         println!("$ {}", self.line());
         let mut counts = TestCounts::default();
-        let outcome = self.pass_on(directory, &mut std::io::stdout(), |line| counts.add_line(line, closing));
+        let outcome = self.tee(directory, &mut std::io::stdout(), |line| counts.add_line(line, closing));
         (counts, outcome)
     }
 
     /// Runs to the end; copies standard output to `sink` and shows each line to `see`.
-    fn pass_on(
-        &self,
-        directory: &Path,
-        sink: &mut impl Write,
-        mut see: impl FnMut(&str),
-    ) -> Result<(), Failure> {
+    fn tee(&self, directory: &Path, sink: &mut impl Write, mut see: impl FnMut(&str)) -> Result<(), Failure> {
         let not_run = |error| Failure::not_run(self.line(), error);
         let mut child = self.command(directory).stdout(Stdio::piped()).spawn().map_err(not_run)?;
         let mut output = BufReader::new(child.stdout.take().expect("standard output is piped"));
@@ -148,10 +145,10 @@ impl Call {
             see(&String::from_utf8_lossy(&line));
             line.clear();
         }
-        self.judge(child.wait().map_err(not_run)?)
+        self.check_status(child.wait().map_err(not_run)?)
     }
 
-    fn judge(&self, status: std::process::ExitStatus) -> Result<(), Failure> {
+    fn check_status(&self, status: std::process::ExitStatus) -> Result<(), Failure> {
         match status.success() {
             true => Ok(()),
             false => Err(Failure::Command { command: self.line(), status }),
@@ -202,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_closing_lines_of_a_test_program_are_counted_and_nothing_else_is() {
+    fn only_test_summary_lines_are_counted() {
         let cargo_ok =
             "test result: ok. 12 passed; 0 failed; 1 ignored; 0 measured; 3 filtered out; in 0.1s\n";
         for (closing, line, passed, failed) in [
@@ -224,11 +221,11 @@ mod tests {
     }
 
     #[test]
-    fn output_is_passed_on_line_by_line_and_the_status_is_judged() {
+    fn output_is_streamed_and_the_status_is_checked() {
         let directory = std::env::temp_dir();
         let (mut sink, mut seen) = (Vec::new(), Vec::new());
         let call = Call::new("printf a\\nb").with("LC_ALL", "C");
-        call.pass_on(&directory, &mut sink, |line| seen.push(line.to_owned())).unwrap();
+        call.tee(&directory, &mut sink, |line| seen.push(line.to_owned())).unwrap();
         assert_eq!((sink.as_slice(), seen), (&b"a\nb"[..], vec!["a\n".to_owned(), "b".to_owned()]));
         assert_eq!(Call::new("printf").path(Path::new("a b")).output(&directory).unwrap(), b"a b");
         let failure = Call::new("false").run(&directory).unwrap_err();

@@ -239,29 +239,32 @@ impl Limit {
 mod tests {
     use super::*;
 
-    fn said(path: &str, text: &str) -> Vec<String> {
+    fn messages(path: &str, text: &str) -> Vec<String> {
         examine(path, text).iter().map(|finding| format!("{}: {}", finding.line, finding.what)).collect()
     }
 
     #[test]
     fn a_rust_file_begins_with_its_module_doc() {
-        assert_eq!(said("a/src/b.rs", "//! Why.\n"), Vec::<String>::new());
+        assert_eq!(messages("a/src/b.rs", "//! Why.\n"), Vec::<String>::new());
         for text in ["", "fn a() {}\n", "// Why.\n", "\n//! Late.\n"] {
             assert_eq!(
-                said("tests/b.rs", text),
+                messages("tests/b.rs", text),
                 ["1: the file does not begin with a `//!` module doc"],
                 "{text:?}"
             );
         }
-        assert_eq!(said("a.toml", ""), Vec::<String>::new());
+        assert_eq!(messages("a.toml", ""), Vec::<String>::new());
     }
 
     #[test]
     fn markers_of_unfinished_work_are_found_in_any_file_as_whole_words() {
         for marker in MARKERS {
             let expected = format!("2: `{marker}` left in the text: finish it or file it");
-            assert_eq!(said("docs/a.md", &format!("a\n{marker}: later\n")), [expected]);
-            assert_eq!(said("run.sh", &format!("{marker}S {marker}XX a{marker}\n")), Vec::<String>::new());
+            assert_eq!(messages("docs/a.md", &format!("a\n{marker}: later\n")), [expected]);
+            assert_eq!(
+                messages("run.sh", &format!("{marker}S {marker}XX a{marker}\n")),
+                Vec::<String>::new()
+            );
         }
     }
 
@@ -269,41 +272,45 @@ mod tests {
     fn ignored_tests_and_debug_prints_are_found_in_code_only() {
         for leftover in ["#[ignore]", "#[ignore = \"slow\"]", "dbg!(a);"] {
             let code = format!("//! Why.\nfn a() {{ {leftover} }}\n");
-            let found = said("a/src/b.rs", &code);
+            let found = messages("a/src/b.rs", &code);
             assert!(found.len() == 1 && found[0].contains("left in the code"), "{found:?}");
             let comment = format!("//! Why.\n// {leftover}\n");
-            assert_eq!(said("a/src/b.rs", &comment), Vec::<String>::new());
+            assert_eq!(messages("a/src/b.rs", &comment), Vec::<String>::new());
         }
     }
 
     #[test]
     fn paths_of_a_machine_and_registry_hosts_are_found() {
         for prefix in MACHINE_PATHS {
-            assert_eq!(said("a.toml", &format!("path = \"{prefix}me/x\"\n")).len(), 1, "{prefix}");
+            assert_eq!(messages("a.toml", &format!("path = \"{prefix}me/x\"\n")).len(), 1, "{prefix}");
             assert_eq!(
-                said("a.md", &format!("see docs{prefix}x and ${{dir}}{prefix}x\n")).len(),
+                messages("a.md", &format!("see docs{prefix}x and ${{dir}}{prefix}x\n")).len(),
                 0,
                 "{prefix}"
             );
         }
         for host in REGISTRY_HOSTS {
-            assert_eq!(said("run.sh", &format!("pip install -i https://{host}/simple\n")).len(), 1, "{host}");
-            assert_eq!(said("Cargo.lock", host).len(), 0);
+            assert_eq!(
+                messages("run.sh", &format!("pip install -i https://{host}/simple\n")).len(),
+                1,
+                "{host}"
+            );
+            assert_eq!(messages("Cargo.lock", host).len(), 0);
         }
     }
 
     #[test]
     fn long_files_and_functions_are_listed_and_fail_only_past_the_hard_limit() {
         let file = |lines: usize| format!("//! Why.\n{}", "use a;\n".repeat(lines - 1));
-        assert_eq!(said("a.rs", &file(500)), Vec::<String>::new());
-        assert_eq!(said("a.rs", &file(501)), ["1: 501 lines without tests, limit 500"]);
-        assert_eq!(said("a.rs", &file(801)), ["1: 801 lines without tests, hard limit 800"]);
+        assert_eq!(messages("a.rs", &file(500)), Vec::<String>::new());
+        assert_eq!(messages("a.rs", &file(501)), ["1: 501 lines without tests, limit 500"]);
+        assert_eq!(messages("a.rs", &file(801)), ["1: 801 lines without tests, hard limit 800"]);
         assert!(!examine("a.rs", &file(800))[0].fails());
         assert!(examine("a.rs", &file(801))[0].fails());
         let function = |lines: usize| format!("//! Why.\nfn f() {{\n{}}}\n", "a();\n".repeat(lines - 2));
-        assert_eq!(said("a.rs", &function(70)), Vec::<String>::new());
-        assert_eq!(said("a.rs", &function(71)), ["2: fn f has 71 lines, limit 70"]);
-        assert_eq!(said("a.rs", &function(121)), ["2: fn f has 121 lines, hard limit 120"]);
+        assert_eq!(messages("a.rs", &function(70)), Vec::<String>::new());
+        assert_eq!(messages("a.rs", &function(71)), ["2: fn f has 71 lines, limit 70"]);
+        assert_eq!(messages("a.rs", &function(121)), ["2: fn f has 121 lines, hard limit 120"]);
     }
 
     #[test]
@@ -329,11 +336,11 @@ mod tests {
     fn tests_are_not_measured() {
         let body = "a();\n".repeat(900);
         let inline = format!("//! Why.\n#[cfg(test)]\nmod tests {{\nfn f() {{\n{body}}}\n}}\n");
-        assert_eq!(said("a/src/b.rs", &inline), Vec::<String>::new());
+        assert_eq!(messages("a/src/b.rs", &inline), Vec::<String>::new());
         let whole = format!("//! Why.\nfn f() {{\n{body}}}\n");
         for path in ["a/src/b/tests.rs", "a/tests/b.rs", "tests/cluster/src/lib.rs", "a/src/b_tests.rs"] {
-            assert_eq!(said(path, &whole), Vec::<String>::new(), "{path}");
+            assert_eq!(messages(path, &whole), Vec::<String>::new(), "{path}");
         }
-        assert_eq!(said("a/src/b.rs", &whole).len(), 2);
+        assert_eq!(messages("a/src/b.rs", &whole).len(), 2);
     }
 }

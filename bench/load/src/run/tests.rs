@@ -1,7 +1,7 @@
 //! Runs plans against an in-memory target. The tests assert counts, not timings.
 
 use super::*;
-use crate::memory::{self, Answer, Memory};
+use crate::memory::{self, Memory, Response};
 use crate::operation::{Kind, Operation};
 use crate::plan::{Pace, Stage};
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ fn execute_until(target: &Memory, plan: &Plan, stop: &AtomicBool) -> Interval {
 
 #[test]
 fn an_open_loop_begins_what_is_due_and_no_more() {
-    let target = Memory::new(|_| Answer::Soon);
+    let target = Memory::new(|_| Response::Soon);
     let total = execute(&target, &plan(Pace::fixed(1_000.0), ms(300)));
     assert_eq!((total.begun + total.left_out, total.ended()), (300, target.seen().operations.len() as u64));
     let gets = &total.latencies[&Kind::Get];
@@ -45,8 +45,8 @@ fn an_open_loop_begins_what_is_due_and_no_more() {
 }
 
 #[test]
-fn a_closed_loop_keeps_so_many_in_flight() {
-    let target = Memory::new(|_| Answer::After(ms(1)));
+fn a_closed_loop_keeps_its_concurrency() {
+    let target = Memory::new(|_| Response::After(ms(1)));
     let total = execute(&target, &Plan { in_flight_max: 8, ..plan(Pace::Closed, ms(100)) });
     assert!(target.seen().in_flight_max == 8 && total.begun > 8, "{} have begun", total.begun);
     let gets = &total.latencies[&Kind::Get];
@@ -54,8 +54,8 @@ fn a_closed_loop_keeps_so_many_in_flight() {
 }
 
 #[test]
-fn intervals_end_with_each_second_and_with_each_stretch() {
-    let target = Memory::new(|_| Answer::Soon);
+fn intervals_end_at_each_second_and_stage() {
+    let target = Memory::new(|_| Response::Soon);
     let mut plan = plan(Pace::fixed(100.0), ms(300));
     plan.stages.push(Stage { lasts: ms(900), pace: Pace::Closed, is_measured: true });
     plan.in_flight_max = 2;
@@ -68,40 +68,40 @@ fn intervals_end_with_each_second_and_with_each_stretch() {
 }
 
 #[test]
-fn a_target_that_stops_answering_is_faults_at_the_pace_of_the_plan() {
-    let target = Memory::new(|number| if number < 50 { Answer::Soon } else { Answer::Never });
+fn an_unresponsive_target_fails_at_the_planned_rate() {
+    let target = Memory::new(|number| if number < 50 { Response::Soon } else { Response::Never });
     let total = execute(&target, &Plan { timeout: ms(150), ..plan(Pace::fixed(500.0), ms(400)) });
     assert_eq!((total.begun + total.left_out, total.latencies[&Kind::Get].service_ns.len()), (200, 50));
     assert_eq!(total.faults["timeout"].count, total.begun - 50);
 }
 
 #[test]
-fn a_target_that_refuses_everything_is_not_asked_without_a_pause() {
-    let target = Memory::new(|_| Answer::Refusal);
+fn rejections_cause_backoff() {
+    let target = Memory::new(|_| Response::Rejection);
     let total = execute(&target, &Plan { in_flight_max: 2, ..plan(Pace::Closed, ms(200)) });
     assert!((2..=42).contains(&total.begun), "{} have begun", total.begun);
     assert_eq!(total.faults["refused"].count, total.begun);
 }
 
 #[test]
-fn what_is_due_while_too_many_are_in_flight_is_left_out_and_marks_the_load() {
+fn arrivals_over_the_in_flight_limit_are_dropped_as_overload() {
     let plan = Plan { in_flight_max: 4, timeout: ms(500), ..plan(Pace::fixed(1_000.0), ms(100)) };
-    let slow = execute(&Memory::new(|_| Answer::After(ms(30))), &plan);
+    let slow = execute(&Memory::new(|_| Response::After(ms(30))), &plan);
     assert!(slow.left_out > 0 && slow.begun + slow.left_out == 100, "{} left out", slow.left_out);
     assert_eq!((slow.is_overloaded, slow.was_gone), (true, false));
     // A lower rate would not help this target.
-    let dead = execute(&Memory::new(|_| Answer::Never), &plan);
+    let dead = execute(&Memory::new(|_| Response::Never), &plan);
     assert_eq!((dead.begun, dead.left_out), (4, 96));
     assert_eq!((dead.is_overloaded, dead.was_gone), (false, true));
 }
 
 #[test]
-fn a_load_that_is_stopped_waits_for_answers_but_not_for_long() {
+fn a_stopped_load_drains_with_a_timeout() {
     let stop = Arc::new(AtomicBool::new(false));
     let told = Arc::clone(&stop);
     let target = Memory::new(move |number| {
         told.fetch_or(number >= 100, Ordering::Relaxed);
-        if number == 7 { Answer::Never } else { Answer::Soon }
+        if number == 7 { Response::Never } else { Response::Soon }
     });
     for pace in [Pace::fixed(2_000.0), Pace::Closed] {
         stop.store(false, Ordering::Relaxed);
@@ -113,7 +113,7 @@ fn a_load_that_is_stopped_waits_for_answers_but_not_for_long() {
 }
 
 #[test]
-fn nothing_is_asked_if_a_thread_cannot_connect() {
+fn nothing_is_sent_if_a_thread_cannot_connect() {
     let target = Memory::with_thread_limit(1);
     let result = run(&target, &plan(Pace::Closed, HOUR), &AtomicBool::new(false), |_| panic!("nothing ends"));
     assert!(matches!(result, Err(LoadError::Connect(fault)) if fault.code == "full"));
@@ -123,7 +123,7 @@ fn nothing_is_asked_if_a_thread_cannot_connect() {
 
 #[test]
 fn each_item_is_put_once_even_if_the_target_refuses_some_at_first() {
-    let target = Memory::new(|number| if number % 10 == 0 { Answer::Refusal } else { Answer::Soon });
+    let target = Memory::new(|number| if number % 10 == 0 { Response::Rejection } else { Response::Soon });
     let plan = Plan { workload: Workload::Fill, in_flight_max: 64, ..plan(Pace::Closed, HOUR) };
     let total = execute(&target, &plan);
     assert_eq!((total.latencies[&Kind::Put].service_ns.len(), total.faults.len()), (1_000, 0));
@@ -145,21 +145,21 @@ fn put_two(target: &Memory) -> (Interval, usize) {
 }
 
 #[test]
-fn an_item_that_the_target_never_takes_is_told_in_its_words_before_the_time_is_up() {
-    let (total, tries) = put_two(&Memory::new(|_| Answer::Refusal));
+fn preload_reports_the_targets_error_before_timing_out() {
+    let (total, tries) = put_two(&Memory::new(|_| Response::Rejection));
     assert_eq!((total.faults.len(), total.faults["refused"].count), (1, 2));
     assert!((4..=40).contains(&tries), "{tries} tries of two items");
 }
 
 #[test]
-fn an_item_that_is_refused_for_good_is_not_tried_again() {
-    let (total, tries) = put_two(&Memory::new(|_| Answer::FinalRefusal));
+fn permanent_rejections_are_not_retried() {
+    let (total, tries) = put_two(&Memory::new(|_| Response::FinalRejection));
     assert_eq!((total.faults["forbidden"].count, tries), (2, 2));
 }
 
 #[test]
-fn a_plan_that_makes_no_sense_is_refused() {
-    let target = Memory::new(|_| Answer::Soon);
+fn invalid_plans_are_rejected() {
+    let target = Memory::new(|_| Response::Soon);
     let plan = Plan { threads: 0, ..plan(Pace::Closed, HOUR) };
     let refused = run(&target, &plan, &AtomicBool::new(false), |_| {}).unwrap_err();
     assert!(refused.to_string().contains("0 threads"), "{refused}");

@@ -8,10 +8,10 @@ use crate::report::median;
 use std::fmt;
 
 /// Number of resamples.
-const DRAWS: usize = 1_000;
+const RESAMPLES: usize = 1_000;
 const SEED: u64 = 32;
 /// Fewer samples are inconclusive: all could fall on one side by chance.
-const FIGURES_MIN: usize = 6;
+const SAMPLES_MIN: usize = 6;
 
 /// A metric after a change, relative to before.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -64,7 +64,7 @@ pub fn paired(pairs: &[(f64, f64)]) -> Ratio {
     let ratios = pairs.iter().map(|(before, after)| after / before);
     let ratios: Vec<f64> = ratios.filter(|ratio| !ratio.is_nan()).collect();
     let mut random = Random(SEED);
-    let again = || median(draw(&ratios, &mut random));
+    let again = || median(resample(&ratios, &mut random));
     ratio(ratios.len(), median(ratios.clone()), again)
 }
 
@@ -72,22 +72,22 @@ pub fn paired(pairs: &[(f64, f64)]) -> Ratio {
 pub fn unpaired(before: &[f64], after: &[f64]) -> Ratio {
     let of = |before: Vec<f64>, after: Vec<f64>| Some(median(after)? / median(before)?);
     let mut random = Random(SEED);
-    let again = || of(draw(before, &mut random), draw(after, &mut random));
+    let again = || of(resample(before, &mut random), resample(after, &mut random));
     ratio(before.len().min(after.len()), of(before.to_vec(), after.to_vec()), again)
 }
 
 fn ratio(count: usize, median: Option<f64>, again: impl FnMut() -> Option<f64>) -> Ratio {
     let median = median.unwrap_or(f64::NAN);
-    if count < FIGURES_MIN {
+    if count < SAMPLES_MIN {
         return Ratio { median, low: 0.0, high: f64::INFINITY };
     }
-    let mut drawn: Vec<f64> = std::iter::repeat_with(again).take(DRAWS).flatten().collect();
+    let mut drawn: Vec<f64> = std::iter::repeat_with(again).take(RESAMPLES).flatten().collect();
     drawn.sort_by(f64::total_cmp);
-    Ratio { median, low: drawn[DRAWS / 40], high: drawn[DRAWS - 1 - DRAWS / 40] }
+    Ratio { median, low: drawn[RESAMPLES / 40], high: drawn[RESAMPLES - 1 - RESAMPLES / 40] }
 }
 
 /// Resamples with replacement.
-fn draw(figures: &[f64], random: &mut Random) -> Vec<f64> {
+fn resample(figures: &[f64], random: &mut Random) -> Vec<f64> {
     let one = |_: &f64| figures[random.uniform(figures.len() as u64) as usize];
     figures.iter().map(one).collect()
 }
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_seen_and_chance_is_not() {
+    fn changes_are_detected_and_noise_is_not() {
         for seed in 0..20 {
             let (before, after) = (figures(seed, 60), figures(seed + 100, 60));
             let slower: Vec<f64> = after.iter().map(|figure| figure * 1.2).collect();
@@ -131,8 +131,8 @@ mod tests {
     }
 
     #[test]
-    fn of_few_figures_nothing_follows() {
-        let (few, more) = (figures(1, FIGURES_MIN - 1), [1.0; FIGURES_MIN]);
+    fn few_samples_are_inconclusive() {
+        let (few, more) = (figures(1, SAMPLES_MIN - 1), [1.0; SAMPLES_MIN]);
         let found = unpaired(&few, &more);
         assert_eq!(
             (found.low, found.high, found.verdict(false, 0.05)),
@@ -143,9 +143,9 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_told_as_changes_in_percent() {
-        let told = |median, low, high| Ratio { median, low, high }.to_string();
-        assert_eq!(told(1.25, 0.995, 1.5), "+25.0 % (-0.5 % to +50.0 %)");
-        assert_eq!(told(0.5, 0.0, f64::INFINITY), "-50.0 %");
+    fn ratios_print_as_percent_changes() {
+        let shown = |median, low, high| Ratio { median, low, high }.to_string();
+        assert_eq!(shown(1.25, 0.995, 1.5), "+25.0 % (-0.5 % to +50.0 %)");
+        assert_eq!(shown(0.5, 0.0, f64::INFINITY), "-50.0 %");
     }
 }

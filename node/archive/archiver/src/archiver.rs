@@ -65,7 +65,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             counts: Counts::default(),
             log: RefCell::new(Collector::new(runtime.clone(), settings.every)),
             failed_ns: Cell::new(None),
-            is_away: Cell::new(false),
+            is_failing: Cell::new(false),
             pacer: Pacer::new(runtime.clone()),
             closing: Shutdown::default(),
             runtime,
@@ -81,7 +81,7 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Runs until [closed](Self::close). All its tasks end within a second of that, even if the store hangs.
     pub async fn run(self: Rc<Self>) {
         let this = Rc::clone(&self);
-        self.context.spawn(async move { this.verifications.check_marks().await });
+        self.context.spawn(async move { this.verifications.check_points().await });
         unless(self.context.closing.closed(), self.keep()).await;
     }
 
@@ -92,19 +92,19 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
                 has_conversion = true;
                 self.context.spawn(Rc::clone(&self.snapshots).convert());
             }
-            self.read_along().await;
-            self.verifications.take_agreed();
-            if self.uploader.has_something_to_do() {
-                self.uploader.look().await;
+            self.tail_wal().await;
+            self.verifications.take_agreements();
+            if self.uploader.has_pending_work() {
+                self.uploader.poll().await;
             }
         }
     }
 
     /// Until the next poll, collects new records while they are still in memory.
-    async fn read_along(&self) {
+    async fn tail_wal(&self) {
         let until_ns = self.context.runtime.now_ns() + self.context.pause_ns();
         while let Some(left_ns @ 1..) = until_ns.checked_sub(self.context.runtime.now_ns()) {
-            let written = unless(self.waiters.heard(), self.context.engine.wal().until_fresh());
+            let written = unless(self.waiters.requested(), self.context.engine.wal().wait_for_tail());
             let written = self.context.runtime.within(Duration::from_nanos(left_ns), written).await.flatten();
             if written.is_none() || self.uploader.is_full() {
                 return;

@@ -20,18 +20,18 @@ impl BufferPool {
 
     /// Takes the largest buffer, if the request is large and fits in it.
     pub fn take(&mut self, bytes: usize) -> Option<Vec<u8>> {
-        let room = self.spare.pop_if(|room| (POOLED_BYTES_MIN..=room.capacity()).contains(&bytes))?;
-        self.free_bytes += room.capacity();
-        Some(room)
+        let buffer = self.spare.pop_if(|buffer| (POOLED_BYTES_MIN..=buffer.capacity()).contains(&bytes))?;
+        self.free_bytes += buffer.capacity();
+        Some(buffer)
     }
 
     /// Pools a buffer if it is large and the pool has space.
-    pub fn keep(&mut self, mut room: Vec<u8>) {
-        if (POOLED_BYTES_MIN..=self.free_bytes).contains(&room.capacity()) {
-            room.clear();
-            self.free_bytes -= room.capacity();
-            let at = self.spare.partition_point(|spare| spare.capacity() < room.capacity());
-            self.spare.insert(at, room);
+    pub fn keep(&mut self, mut buffer: Vec<u8>) {
+        if (POOLED_BYTES_MIN..=self.free_bytes).contains(&buffer.capacity()) {
+            buffer.clear();
+            self.free_bytes -= buffer.capacity();
+            let at = self.spare.partition_point(|spare| spare.capacity() < buffer.capacity());
+            self.spare.insert(at, buffer);
         }
     }
 }
@@ -41,18 +41,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_pieces_are_kept_up_to_a_limit_and_given_out_empty() {
-        let mut rooms = BufferPool::new(500_000);
+    fn large_buffers_are_pooled_up_to_a_limit_and_returned_empty() {
+        let mut buffers = BufferPool::new(500_000);
         for bytes in [300_000, 1_000, 100_000, 200_000] {
-            rooms.keep(vec![1; bytes]);
+            buffers.keep(vec![1; bytes]);
         }
-        let mut take = |bytes| rooms.take(bytes).map(|room| (room.len(), room.capacity()));
+        let mut take = |bytes| buffers.take(bytes).map(|buffer| (buffer.len(), buffer.capacity()));
         assert_eq!((take(1_000), take(300_001)), (None, None));
         assert_eq!(
             [take(70_000), take(70_000), take(70_000)],
             [Some((0, 300_000)), Some((0, 100_000)), None]
         );
-        rooms.keep(vec![1; 500_000]);
-        assert!(rooms.take(500_000).is_some(), "what was given out does not count");
+        buffers.keep(vec![1; 500_000]);
+        assert!(buffers.take(500_000).is_some(), "what was given out does not count");
     }
 }

@@ -21,37 +21,37 @@ type Ends = BTreeMap<(PartitionId, Generation), (Option<TableId>, Option<Positio
 impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Uploads each run's entries after the given position.
     pub(crate) async fn catch_up(self: &Rc<Self>, wanted: Vec<(LogRun, Position)>) {
-        for (stretch, archived) in &wanted {
-            self.context.log.borrow_mut().record_archived(stretch.partition, *archived);
+        for (log_run, archived) in &wanted {
+            self.context.log.borrow_mut().record_archived(log_run.partition, *archived);
         }
-        let read = self.read_again(&wanted).await;
-        for (stretch, archived) in wanted {
-            let known = self.context.log.borrow().known(stretch.partition).unwrap_or(archived);
+        let read = self.reread(&wanted).await;
+        for (log_run, archived) in wanted {
+            let known = self.context.log.borrow().known(log_run.partition).unwrap_or(archived);
             let settled = match &read {
-                _ if stretch.behind(known) == Suffix::Nothing => Ok(UploadDecision::Stored),
+                _ if log_run.behind(known) == Suffix::Nothing => Ok(UploadDecision::Stored),
                 Ok(()) => Ok(UploadDecision::InLog(known)),
                 Err(error) => Err(error.clone()),
             };
-            self.conclude(stretch, settled);
+            self.conclude(log_run, settled);
         }
     }
 
-    async fn read_again(&self, wanted: &[(LogRun, Position)]) -> Result<(), RebuildError> {
+    async fn reread(&self, wanted: &[(LogRun, Position)]) -> Result<(), RebuildError> {
         let mut log = Collector::new(self.context.runtime.clone(), self.context.settings.every);
         let mut ends = Ends::new();
-        for (stretch, archived) in wanted {
-            log.record_archived(stretch.partition, *archived);
-            ends.insert((stretch.partition, stretch.generation), (stretch.table, stretch.place()));
+        for (log_run, archived) in wanted {
+            log.record_archived(log_run.partition, *archived);
+            ends.insert((log_run.partition, log_run.generation), (log_run.table, log_run.place()));
         }
-        let about = |id, generation| match ends.get(&(id, generation)) {
+        let info = |id, generation| match ends.get(&(id, generation)) {
             Some((table, _)) => PartitionInfo { keeps: Buffering::Records, table: *table },
             None => PartitionInfo { keeps: Buffering::Nothing, table: None },
         };
         let upto = self.upto();
-        let mut next = wanted.iter().filter_map(|(stretch, _)| stretch.frame()).min().unwrap_or(upto);
+        let mut next = wanted.iter().filter_map(|(log_run, _)| log_run.frame()).min().unwrap_or(upto);
         while next < upto {
             let reading = self.context.engine.wal().read_log(next, READ_BYTES_MAX, |frame, record| {
-                log.take(frame, record, about);
+                log.take(frame, record, info);
                 let of = (record.header.partition, record.header.generation);
                 let at = Position { slot: record.header.slot, checksum: record.checksum };
                 if ends.get(&of).is_some_and(|(_, end)| *end == Some(at)) {
@@ -61,7 +61,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
             let read = match reading.await {
                 LogRead::Upto(read) => read,
                 LogRead::Broken(read) => {
-                    log.tear();
+                    log.note_gap();
                     read
                 }
             };
@@ -78,23 +78,23 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     async fn send_read(&self, log: &mut Collector<R>) -> Result<(), RebuildError> {
         for is_over in [true, false] {
             let read = log.take_due(is_over, LogRun::has_entries);
-            let sending = read.into_iter().map(|stretch| async move {
-                let archived = self.context.log.borrow().known(stretch.partition);
-                let sent = match stretch.table.zip(archived) {
+            let sending = read.into_iter().map(|log_run| async move {
+                let archived = self.context.log.borrow().known(log_run.partition);
+                let sent = match log_run.table.zip(archived) {
                     Some((table, archived)) => {
-                        let folder = self.context.folder(table, stretch.partition);
-                        self.go_on(&stretch, folder, archived).await.map(drop)
+                        let folder = self.context.folder(table, log_run.partition);
+                        self.resume(&log_run, folder, archived).await.map(drop)
                     }
                     None => Ok(()),
                 };
-                (stretch, sent)
+                (log_run, sent)
             });
-            for (stretch, sent) in at_most(PARTITIONS_AT_ONCE, sending).await {
+            for (log_run, sent) in at_most(PARTITIONS_AT_ONCE, sending).await {
                 sent?;
-                if let Some(place) = stretch.place() {
-                    log.record_archived(stretch.partition, place);
+                if let Some(place) = log_run.place() {
+                    log.record_archived(log_run.partition, place);
                 }
-                log.pass(stretch);
+                log.pass(log_run);
             }
         }
         Ok(())

@@ -13,7 +13,7 @@
 //! | created, dropped, begin | closes the run; other members have the entries not known to be chosen |
 
 use crate::buffer_pool::BufferPool;
-use crate::limits::KEPT_BYTES_MAX;
+use crate::limits::BUFFER_BYTES_MAX;
 use crate::log_run::{LogRun, continues};
 use crate::mutants;
 use evenkeel_host::Runtime;
@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 /// How long a closed run without buffered records waits for another replica to upload it.
-const OVER_NS: u64 = 30_000_000_000;
+const CLOSED_NS: u64 = 30_000_000_000;
 
 /// What a core buffers for a partition that receives writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum Buffering {
     /// The records: it is the leader and will upload them.
     Records,
     /// Positions only: another replica uploads the entries unless it fails.
-    Places,
+    Positions,
     /// Nothing: this is a log replica, and the full replicas have everything.
     Nothing,
 }
@@ -57,7 +57,7 @@ pub struct Collector<R> {
     /// For each partition, the position up to which it is known to be fully archived.
     known: HashMap<PartitionId, Position>,
     /// Reusable record buffers.
-    rooms: BufferPool,
+    buffers: BufferPool,
 }
 
 impl<R: Runtime> Collector<R> {
@@ -65,7 +65,7 @@ impl<R: Runtime> Collector<R> {
     pub fn new(runtime: R, every: Duration) -> Collector<R> {
         let every_ns = every.as_nanos() as u64;
         let (open, over, known) = Default::default();
-        Collector { runtime, every_ns, open, over, known, rooms: BufferPool::new(KEPT_BYTES_MAX) }
+        Collector { runtime, every_ns, open, over, known, buffers: BufferPool::new(BUFFER_BYTES_MAX) }
     }
 
     /// The position up to which a partition is known to be archived.
@@ -91,13 +91,13 @@ impl<R: Runtime> Collector<R> {
         &mut self,
         frame: u64,
         record: &RecordView<'_>,
-        about: impl Fn(PartitionId, Generation) -> PartitionInfo,
+        info: impl Fn(PartitionId, Generation) -> PartitionInfo,
     ) {
         let header = &record.header;
         let of = (header.partition, header.generation);
         let at = Position { slot: header.slot, checksum: record.checksum };
         match header.kind {
-            RecordKind::Entry => self.take_entry(frame, record, about(of.0, of.1)),
+            RecordKind::Entry => self.take_entry(frame, record, info(of.0, of.1)),
             RecordKind::Accepted => self.choose(of, at, header.chosen),
             RecordKind::Split => {
                 self.choose(of, at, at.slot);
@@ -105,9 +105,9 @@ impl<R: Runtime> Collector<R> {
             }
             RecordKind::TakenOver => {
                 self.choose(of, at, at.slot);
-                if let Some(stretch) = self.open.get_mut(&of.0) {
-                    stretch.drop_tail();
-                    stretch.table = row_of(record.payload).map(|row| row.table).or(stretch.table);
+                if let Some(log_run) = self.open.get_mut(&of.0) {
+                    log_run.drop_tail();
+                    log_run.table = row_of(record.payload).map(|row| row.table).or(log_run.table);
                 }
             }
             RecordKind::Created | RecordKind::CreatedLog | RecordKind::Begin => self.close(of.0),
@@ -116,25 +116,25 @@ impl<R: Runtime> Collector<R> {
         }
     }
 
-    fn take_entry(&mut self, frame: u64, record: &RecordView<'_>, about: PartitionInfo) {
+    fn take_entry(&mut self, frame: u64, record: &RecordView<'_>, info: PartitionInfo) {
         let header = &record.header;
-        let (id, keeps) = (header.partition, about.keeps == Buffering::Records);
-        if about.keeps == Buffering::Nothing {
+        let (id, keeps) = (header.partition, info.keeps == Buffering::Records);
+        if info.keeps == Buffering::Nothing {
             return;
         }
-        if let Some(stretch) =
-            self.open.get_mut(&id).filter(|stretch| stretch.generation == header.generation)
+        if let Some(log_run) =
+            self.open.get_mut(&id).filter(|log_run| log_run.generation == header.generation)
         {
             let is_rival = |at: Position| at.checksum != record.checksum;
             if self.runtime.mutant_enabled(mutants::RIVAL_KEPT)
-                && stretch.position(header.slot).is_some_and(is_rival)
+                && log_run.position(header.slot).is_some_and(is_rival)
             {
                 return;
             }
             if keeps {
-                stretch.make_room(record, &mut self.rooms);
+                log_run.reserve(record, &mut self.buffers);
             }
-            if stretch.take(frame, record, keeps) {
+            if log_run.take(frame, record, keeps) {
                 self.choose_upto(id, header.chosen);
                 return;
             }
@@ -146,26 +146,26 @@ impl<R: Runtime> Collector<R> {
         }
         // Nothing is before the first slot of a partition that begins empty.
         let before = known.into_iter().chain([Position::default()]).find(|at| continues(*at, record));
-        let mut stretch = LogRun::new((id, header.generation), about.table, before, header.slot, frame);
-        stretch.push(frame, record, keeps);
-        self.open.insert(id, stretch);
+        let mut log_run = LogRun::new((id, header.generation), info.table, before, header.slot, frame);
+        log_run.push(frame, record, keeps);
+        self.open.insert(id, log_run);
         self.choose_upto(id, header.chosen);
     }
 
     /// Marks everything up to `upto` as chosen, if the entry `at` that proves it is present.
     pub fn choose(&mut self, (id, generation): (PartitionId, Generation), at: Position, upto: Slot) {
-        let stretch = self.open.get(&id).filter(|stretch| stretch.generation == generation);
-        if stretch.is_some_and(|stretch| stretch.position(at.slot) == Some(at)) {
+        let log_run = self.open.get(&id).filter(|log_run| log_run.generation == generation);
+        if log_run.is_some_and(|log_run| log_run.position(at.slot) == Some(at)) {
             self.choose_upto(id, upto);
         }
     }
 
     fn choose_upto(&mut self, id: PartitionId, upto: Slot) {
         let now_ns = self.runtime.now_ns();
-        if let Some(stretch) = self.open.get_mut(&id) {
-            stretch.choose(upto, now_ns);
-            if stretch.has_work() && stretch.due_ns == u64::MAX {
-                stretch.due_ns = now_ns + self.every_ns;
+        if let Some(log_run) = self.open.get_mut(&id) {
+            log_run.choose(upto, now_ns);
+            if log_run.has_work() && log_run.due_ns == u64::MAX {
+                log_run.due_ns = now_ns + self.every_ns;
             }
         }
     }
@@ -174,52 +174,53 @@ impl<R: Runtime> Collector<R> {
     /// the archive must record their parent.
     fn split(&mut self, frame: u64, record: &RecordView<'_>, end: Position) {
         let (id, now_ns) = (record.header.partition, self.runtime.now_ns());
-        let halves = read_split(record.payload).map(|(_, halves)| halves.map(|half| row_of(half.meta)));
-        let halves: Vec<_> = halves.into_iter().flatten().flatten().collect();
-        if let (Some(stretch), Some(half)) = (self.open.get_mut(&id), halves.first()) {
-            stretch.table = Some(half.table);
+        let children =
+            read_split(record.payload).map(|(_, children)| children.map(|child| row_of(child.meta)));
+        let children: Vec<_> = children.into_iter().flatten().flatten().collect();
+        if let (Some(log_run), Some(child)) = (self.open.get_mut(&id), children.first()) {
+            log_run.table = Some(child.table);
         }
         self.end(id);
-        for half in halves {
-            let of = (half.id, half.generation);
-            let mut stretch = LogRun::new(of, Some(half.table), Some(end), end.slot.next(), frame);
-            stretch.parent = Some(id);
-            (stretch.since_ns, stretch.due_ns) = (now_ns, now_ns + self.every_ns);
-            self.open.insert(half.id, stretch);
+        for child in children {
+            let of = (child.id, child.generation);
+            let mut log_run = LogRun::new(of, Some(child.table), Some(end), end.slot.next(), frame);
+            log_run.parent = Some(id);
+            (log_run.since_ns, log_run.due_ns) = (now_ns, now_ns + self.every_ns);
+            self.open.insert(child.id, log_run);
         }
     }
 
     /// Closes the partition's current run.
     fn close(&mut self, id: PartitionId) {
-        let Some(mut stretch) = self.open.remove(&id) else { return };
-        stretch.drop_tail();
-        stretch.unmark();
-        if stretch.has_work() {
-            let wait_ns = if stretch.is_at_hand() { 0 } else { OVER_NS.min(2 * self.every_ns) };
-            stretch.due_ns = stretch.due_ns.min(self.runtime.now_ns() + wait_ns);
-            stretch.is_over = true;
-            self.over.push(stretch);
+        let Some(mut log_run) = self.open.remove(&id) else { return };
+        log_run.drop_tail();
+        log_run.unmark();
+        if log_run.has_work() {
+            let wait_ns = if log_run.is_buffered() { 0 } else { CLOSED_NS.min(2 * self.every_ns) };
+            log_run.due_ns = log_run.due_ns.min(self.runtime.now_ns() + wait_ns);
+            log_run.is_over = true;
+            self.over.push(log_run);
         }
     }
 
     /// The partition has left this shard.
     fn end(&mut self, id: PartitionId) {
         self.close(id);
-        if self.over.iter().all(|stretch| stretch.partition != id) {
+        if self.over.iter().all(|log_run| log_run.partition != id) {
             self.forget(id);
         }
     }
 
     /// Handles a gap in the WAL: later records do not continue the current runs.
-    pub fn tear(&mut self) {
+    pub fn note_gap(&mut self) {
         let ids: Vec<PartitionId> = self.open.keys().copied().collect();
         ids.into_iter().for_each(|id| self.close(id));
     }
 
     /// Advances runs with unchosen tails from the applied position. Busy partitions advance through their next records.
-    pub fn ask(&mut self, applied: impl Fn(PartitionId, Generation) -> Option<Position>) {
-        let waiting = self.open.values().filter(|stretch| stretch.is_waiting());
-        let waiting: Vec<_> = waiting.map(|stretch| (stretch.partition, stretch.generation)).collect();
+    pub fn advance_tails(&mut self, applied: impl Fn(PartitionId, Generation) -> Option<Position>) {
+        let waiting = self.open.values().filter(|log_run| log_run.is_waiting());
+        let waiting: Vec<_> = waiting.map(|log_run| (log_run.partition, log_run.generation)).collect();
         for of in waiting {
             if self.runtime.mutant_enabled(mutants::UNCHOSEN_SENT) {
                 self.choose_upto(of.0, Slot(u64::MAX));
@@ -231,18 +232,18 @@ impl<R: Runtime> Collector<R> {
 
     /// Starts an empty run, due immediately, after a position that is not in the WAL.
     pub fn begin(&mut self, of: (PartitionId, Generation), table: TableId, place: Position) {
-        let mut stretch = LogRun::new(of, Some(table), Some(place), place.slot.next(), 0);
-        stretch.due_ns = self.runtime.now_ns();
-        assert!(self.open.insert(of.0, stretch).is_none(), "no unarchived run is replaced");
+        let mut log_run = LogRun::new(of, Some(table), Some(place), place.slot.next(), 0);
+        log_run.due_ns = self.runtime.now_ns();
+        assert!(self.open.insert(of.0, log_run).is_none(), "no unarchived run is replaced");
     }
 
     /// Whether the partition has a run.
     pub fn has(&self, id: PartitionId) -> bool {
-        self.open.contains_key(&id) || self.over.iter().any(|stretch| stretch.partition == id)
+        self.open.contains_key(&id) || self.over.iter().any(|log_run| log_run.partition == id)
     }
 
     /// All runs.
-    pub fn stretches(&self) -> impl Iterator<Item = &LogRun> {
+    pub fn runs(&self) -> impl Iterator<Item = &LogRun> {
         self.over.iter().chain(self.open.values())
     }
 
@@ -251,7 +252,7 @@ impl<R: Runtime> Collector<R> {
         let ends: Vec<_> =
             self.over.iter().map(|run| (run.partition, (run.table, run.upto().next()))).collect();
         for run in self.over.iter_mut().chain(self.open.values_mut()) {
-            run.awaits_parent = run.apart_since_ns.is_some()
+            run.awaits_parent = run.gap_since_ns.is_some()
                 && ends.iter().any(|&(id, end)| id < run.partition && end == (run.table, run.first()));
         }
     }
@@ -263,53 +264,53 @@ impl<R: Runtime> Collector<R> {
             self.over = others;
             return due;
         }
-        let due = self.open.values().filter(|stretch| is_due(stretch)).map(|stretch| stretch.partition);
+        let due = self.open.values().filter(|log_run| is_due(log_run)).map(|log_run| log_run.partition);
         let due: Vec<PartitionId> = due.collect();
         due.into_iter().filter_map(|id| self.open.remove(&id)).collect()
     }
 
     /// Puts back a run that was taken out.
-    pub fn give_back(&mut self, stretch: LogRun) {
-        if stretch.is_over {
-            assert!(!stretch.is_waiting(), "a closed run has only chosen entries");
-            self.over.push(stretch);
+    pub fn put_back(&mut self, log_run: LogRun) {
+        if log_run.is_over {
+            assert!(!log_run.is_waiting(), "a closed run has only chosen entries");
+            self.over.push(log_run);
         } else {
-            assert!(self.open.insert(stretch.partition, stretch).is_none(), "a partition has one open run");
+            assert!(self.open.insert(log_run.partition, log_run).is_none(), "a partition has one open run");
         }
     }
 
     /// Puts back a run that needs no further upload from this core.
-    pub fn pass(&mut self, mut stretch: LogRun) {
-        stretch.pass(&mut self.rooms);
-        if stretch.is_waiting() {
-            self.give_back(stretch);
-        } else if stretch.is_over && !self.has(stretch.partition) {
-            self.forget(stretch.partition);
+    pub fn pass(&mut self, mut log_run: LogRun) {
+        log_run.pass(&mut self.buffers);
+        if log_run.is_waiting() {
+            self.put_back(log_run);
+        } else if log_run.is_over && !self.has(log_run.partition) {
+            self.forget(log_run.partition);
         }
     }
 
     /// Makes a partition's run due as early as allowed.
-    pub fn hurry(&mut self, id: PartitionId) {
-        let stretch = self.open.get_mut(&id).filter(|stretch| stretch.due_ns < u64::MAX);
-        stretch.into_iter().for_each(|stretch| stretch.due_ns = 0);
+    pub fn expedite(&mut self, id: PartitionId) {
+        let log_run = self.open.get_mut(&id).filter(|log_run| log_run.due_ns < u64::MAX);
+        log_run.into_iter().for_each(|log_run| log_run.due_ns = 0);
     }
 
     /// Memory of all records.
     pub fn record_bytes(&self) -> usize {
-        self.stretches().map(LogRun::record_bytes).sum()
+        self.runs().map(LogRun::record_bytes).sum()
     }
 
     /// The partitions with the largest buffers, such that the rest use at most `bytes_max`.
     pub fn longest(&self, bytes_max: usize) -> BTreeSet<PartitionId> {
         let mut bytes = self.record_bytes();
-        let mut stretches: Vec<&LogRun> = self.stretches().collect();
-        stretches.sort_by_key(|stretch| stretch.record_bytes());
+        let mut runs: Vec<&LogRun> = self.runs().collect();
+        runs.sort_by_key(|log_run| log_run.record_bytes());
         let mut longest = BTreeSet::new();
         while bytes > bytes_max
-            && let Some(stretch) = stretches.pop()
+            && let Some(log_run) = runs.pop()
         {
-            bytes -= stretch.record_bytes();
-            longest.insert(stretch.partition);
+            bytes -= log_run.record_bytes();
+            longest.insert(log_run.partition);
         }
         longest
     }
@@ -318,7 +319,7 @@ impl<R: Runtime> Collector<R> {
     pub fn shed(&mut self, bytes_max: usize) {
         let longest = self.longest(bytes_max);
         let all = self.over.iter_mut().chain(self.open.values_mut());
-        all.filter(|stretch| longest.contains(&stretch.partition)).for_each(LogRun::forget);
+        all.filter(|log_run| longest.contains(&log_run.partition)).for_each(LogRun::forget);
     }
 
     /// The run of entries to which a partition's next record is added.

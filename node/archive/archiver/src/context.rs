@@ -2,7 +2,7 @@
 
 use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::counts::{Counts, add};
-use crate::limits::LOOK_EVERY;
+use crate::limits::POLL_EVERY;
 use crate::names::Folder;
 use crate::pacer::Pacer;
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
@@ -58,7 +58,7 @@ pub(crate) struct ArchiveContext<D: Disk, R: Runtime> {
     pub log: RefCell<Collector<R>>,
     /// When the store last failed, and whether no request has succeeded since.
     pub failed_ns: Cell<Option<u64>>,
-    pub is_away: Cell<bool>,
+    pub is_failing: Cell<bool>,
     pub pacer: Pacer<R>,
     pub closing: Shutdown,
 }
@@ -80,24 +80,24 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     /// Polling interval.
     pub(crate) fn pause_ns(&self) -> u64 {
-        self.every_ns().min(LOOK_EVERY.as_nanos() as u64)
+        self.every_ns().min(POLL_EVERY.as_nanos() as u64)
     }
 
     /// The collector's information on a partition with new WAL records.
-    pub(crate) fn about(&self, id: PartitionId, generation: Generation) -> PartitionInfo {
+    pub(crate) fn info(&self, id: PartitionId, generation: Generation) -> PartitionInfo {
         let Some(partition) = self.shard.serving(id, generation) else {
-            return PartitionInfo { keeps: Buffering::Places, table: None };
+            return PartitionInfo { keeps: Buffering::Positions, table: None };
         };
         let keeps = match partition.kind() {
             MemberKind::Log => Buffering::Nothing,
             MemberKind::Storage if partition.term().is_some() => Buffering::Records,
-            MemberKind::Storage => Buffering::Places,
+            MemberKind::Storage => Buffering::Positions,
         };
         PartitionInfo { keeps, table: Some(partition.row().table) }
     }
 
     /// A partition, if it is led here.
-    pub(crate) fn led(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
+    pub(crate) fn led_here(&self, id: PartitionId, generation: Generation) -> Option<Rc<Partition<D, R>>> {
         self.shard.serving(id, generation).filter(|partition| partition.term().is_some())
     }
 
@@ -123,7 +123,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
 
     /// Records a successful store request.
     pub(crate) fn succeeded(&self) {
-        self.is_away.set(false);
+        self.is_failing.set(false);
     }
 
     /// Records a store error.
@@ -131,7 +131,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         add(&self.counts.failures, 1);
         if let RebuildError::Store(_) = error {
             self.failed_ns.set(Some(self.runtime.now_ns()));
-            self.is_away.set(true);
+            self.is_failing.set(true);
         } else {
             tracing::warn!("the archive cannot be used: {error}");
         }

@@ -20,15 +20,19 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
                 .collect();
             converted.retain(|partition| partitions.contains(partition));
             for (id, generation) in &partitions - &converted {
-                let led =
-                    self.context.led(id, generation).filter(|_| self.context.store_proxy.is_converting());
-                let Some(wanted) = led.map(|led| self.context.wanted(led.row(), RebuildLimit::End)) else {
+                let led_here = self
+                    .context
+                    .led_here(id, generation)
+                    .filter(|_| self.context.store_proxy.is_converting());
+                let Some(wanted) =
+                    led_here.map(|led_here| self.context.wanted(led_here.row(), RebuildLimit::End))
+                else {
                     continue;
                 };
                 match self.replace_plaintext(wanted).await {
                     Ok(()) => drop(converted.insert((id, generation))),
                     // It has no objects of its own yet, or is about to be reseeded.
-                    Err(RebuildError::Lacking(_)) => {}
+                    Err(RebuildError::Missing(_)) => {}
                     Err(error) => {
                         tracing::warn!(partition = id.0, "cannot take an encrypted snapshot: {error}")
                     }

@@ -2,7 +2,7 @@
 
 use crate::archiver::Archiver;
 use crate::context::ArchiverError;
-use crate::gaps::{Gap, lacking};
+use crate::gaps::{Gap, gap_spans};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::time::time_text;
 use evenkeel_model::{TableId, Timestamp};
@@ -12,14 +12,14 @@ const NS_PER_MS: u64 = 1_000_000;
 impl<D: Disk, R: Runtime> Archiver<D, R> {
     /// Rejects a restore point that falls in a gap. If `is_now`, the same command can succeed later: once a partition's
     /// archive starts, it covers all later times.
-    pub async fn refuse_gap(
+    pub async fn reject_gap(
         &self,
         table: TableId,
         time: Timestamp,
         is_now: bool,
     ) -> Result<(), ArchiverError> {
         let list = async |folder: String, after: String| self.context.store_proxy.list(folder, after).await;
-        let gaps = lacking((self.context.cluster, table), list).await;
+        let gaps = gap_spans((self.context.cluster, table), list).await;
         let gaps = gaps.map_err(|error| ArchiverError::InProgress(error.to_string()))?;
         let at_ms = time.0 / NS_PER_MS;
         let Some(gap) = Gap::at(&gaps, at_ms) else { return Ok(()) };

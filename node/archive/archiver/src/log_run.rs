@@ -50,9 +50,9 @@ pub struct LogRun {
     /// When it is due.
     pub due_ns: u64,
     /// The earliest time to process it, even if urgent.
-    pub rests_until_ns: u64,
+    pub not_before_ns: u64,
     /// Since when a gap before this run has been known.
-    pub apart_since_ns: Option<u64>,
+    pub gap_since_ns: Option<u64>,
     /// Whether this core still held its parent's last entries when the current round of uploads began.
     pub awaits_parent: bool,
     /// The preceding entry; `None` if it is not in the WAL.
@@ -68,7 +68,7 @@ pub struct LogRun {
     records: Vec<u8>,
     chosen_bytes: usize,
     /// The slot before the first of these records.
-    kept_behind: Slot,
+    kept_after: Slot,
 }
 
 /// A run's entries after a position.
@@ -81,7 +81,7 @@ pub enum Suffix<'a> {
     /// Entries whose records are only in the WAL.
     InLog,
     /// Entries that are separated from the position by a gap, or diverge from it.
-    Apart,
+    Disjoint,
 }
 
 impl LogRun {
@@ -101,8 +101,8 @@ impl LogRun {
             is_over: false,
             since_ns: 0,
             due_ns: u64::MAX,
-            rests_until_ns: 0,
-            apart_since_ns: None,
+            not_before_ns: 0,
+            gap_since_ns: None,
             awaits_parent: false,
             before,
             first,
@@ -112,7 +112,7 @@ impl LogRun {
             tail: VecDeque::new(),
             records: Vec::new(),
             chosen_bytes: 0,
-            kept_behind: Slot(first.0 - 1),
+            kept_after: Slot(first.0 - 1),
         }
     }
 
@@ -142,8 +142,8 @@ impl LogRun {
     }
 
     /// Whether all chosen entries are buffered.
-    pub fn is_at_hand(&self) -> bool {
-        self.kept_behind < self.first
+    pub fn is_buffered(&self) -> bool {
+        self.kept_after < self.first
     }
 
     /// Whether the archive may lack anything of it.
@@ -169,13 +169,13 @@ impl LogRun {
     }
 
     /// Moves the records to a pooled buffer if the next one would not fit.
-    pub fn make_room(&mut self, record: &RecordView<'_>, rooms: &mut BufferPool) {
+    pub fn reserve(&mut self, record: &RecordView<'_>, buffers: &mut BufferPool) {
         let bytes = self.records.len() + record_bytes(record.payload.len());
         if bytes > self.records.capacity()
-            && let Some(mut room) = rooms.take(bytes)
+            && let Some(mut buffer) = buffers.take(bytes)
         {
-            room.extend_from_slice(&self.records);
-            self.records = room;
+            buffer.extend_from_slice(&self.records);
+            self.records = buffer;
         }
     }
 
@@ -221,7 +221,7 @@ impl LogRun {
             add_record(&mut self.records, record);
         } else {
             self.forget();
-            self.kept_behind = at.slot;
+            self.kept_after = at.slot;
         }
         let bytes = self.records.len().saturating_sub(before);
         self.tail.push_back(PendingEntry { at, frame, bytes });
@@ -231,7 +231,7 @@ impl LogRun {
         if let Some(last) = self.tail.pop_back() {
             assert!(last.at.slot > self.upto(), "a chosen entry is never dropped");
             self.records.truncate(self.records.len() - last.bytes);
-            self.kept_behind = self.kept_behind.min(Slot(last.at.slot.0 - 1));
+            self.kept_after = self.kept_after.min(Slot(last.at.slot.0 - 1));
         }
     }
 
@@ -263,7 +263,7 @@ impl LogRun {
             self.chosen_bytes = 0;
             self.tail.iter_mut().for_each(|waiting| waiting.bytes = 0);
         }
-        self.kept_behind = self.tail.back().map_or(self.upto(), |last| last.at.slot);
+        self.kept_after = self.tail.back().map_or(self.upto(), |last| last.at.slot);
     }
 
     /// Sets the chosen position as the expected upload progress. The WAL was read up to frame `read_upto`.
@@ -283,7 +283,7 @@ impl LogRun {
     }
 
     /// Whether `archived` reaches the expected position.
-    pub fn is_enough(&self, archived: Position) -> bool {
+    pub fn is_on_time(&self, archived: Position) -> bool {
         self.mark.is_some_and(|mark| mark.slot <= archived.slot)
     }
 
@@ -293,19 +293,19 @@ impl LogRun {
             assert!(mark.slot <= archived.slot, "only archived entries release the WAL");
             (self.before, self.first) = (Some(archived), archived.slot.next());
             (self.frame, self.since_ns) = (mark.frame, mark.since_ns);
-            self.apart_since_ns = None;
+            self.gap_since_ns = None;
         }
     }
 
     /// Trims all chosen entries, now archived, and releases their buffer.
-    pub fn pass(&mut self, rooms: &mut BufferPool) {
+    pub fn pass(&mut self, buffers: &mut BufferPool) {
         if let Some(chosen) = self.chosen.take() {
             let waiting = self.records[std::mem::take(&mut self.chosen_bytes)..].to_vec();
-            rooms.keep(std::mem::replace(&mut self.records, waiting));
+            buffers.keep(std::mem::replace(&mut self.records, waiting));
             (self.before, self.first) = (Some(chosen), chosen.slot.next());
-            self.kept_behind = self.kept_behind.max(chosen.slot);
+            self.kept_after = self.kept_after.max(chosen.slot);
         }
-        (self.due_ns, self.rests_until_ns, self.apart_since_ns) = (u64::MAX, 0, None);
+        (self.due_ns, self.not_before_ns, self.gap_since_ns) = (u64::MAX, 0, None);
         self.mark = None;
     }
 
@@ -316,16 +316,16 @@ impl LogRun {
             return Suffix::Nothing;
         }
         if at.slot == upto || at.slot.next() < self.first {
-            return Suffix::Apart;
+            return Suffix::Disjoint;
         }
-        if at.slot < self.kept_behind {
+        if at.slot < self.kept_after {
             return Suffix::InLog;
         }
         let mut rest = &self.records[..self.chosen_bytes];
         loop {
             let (record, taken) = read_record(rest).expect("these records were written here");
             if record.header.slot > at.slot {
-                return if continues(at, &record) { Suffix::Records(rest) } else { Suffix::Apart };
+                return if continues(at, &record) { Suffix::Records(rest) } else { Suffix::Disjoint };
             }
             rest = &rest[taken..];
         }
@@ -347,7 +347,7 @@ mod tests {
     const OF: (PartitionId, Generation) = (PartitionId(7), Generation(1));
 
     /// Adds an entry after a position. Returns its position if the run accepts it.
-    fn add(stretch: &mut LogRun, before: Position, note: &[u8], keeps: bool) -> Option<Position> {
+    fn add(log_run: &mut LogRun, before: Position, note: &[u8], keeps: bool) -> Option<Position> {
         let header = RecordHeader {
             partition: OF.0,
             generation: OF.1,
@@ -364,7 +364,7 @@ mod tests {
         write_payload(&mut payload, &[], note);
         let checksum = stored_checksum(&header, before.checksum, &payload);
         let record = RecordView { header, checksum, payload: &payload };
-        stretch.take(header.slot.0, &record, keeps).then_some(Position { slot: header.slot, checksum })
+        log_run.take(header.slot.0, &record, keeps).then_some(Position { slot: header.slot, checksum })
     }
 
     /// The slots of records.
@@ -380,91 +380,91 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_takes_a_slot_voids_what_was_there_and_behind() {
+    fn overwriting_a_slot_discards_its_entry_and_later_ones() {
         let begin = Position { slot: Slot(4), checksum: 9 };
-        let mut stretch = LogRun::new(OF, None, Some(begin), Slot(5), 1);
-        let first = add(&mut stretch, begin, b"5", true).unwrap();
-        let lost = add(&mut stretch, first, b"lost", true).unwrap();
-        add(&mut stretch, lost, b"lost too", true).unwrap();
-        let second = add(&mut stretch, first, b"6", true).unwrap();
-        assert_eq!(add(&mut stretch, Position { slot: Slot(7), checksum: 1 }, b"8", true), None);
-        stretch.choose(Slot(9), 0);
-        assert_eq!((stretch.place(), stretch.upto()), (Some(second), Slot(6)));
-        assert_eq!(slots(stretch.behind(begin)), [5, 6]);
-        assert_eq!(slots(stretch.behind(first)), [6]);
-        assert_eq!(stretch.behind(lost), Suffix::Apart, "it has the slot of another entry");
-        assert_eq!(stretch.behind(Position { slot: Slot(4), checksum: 8 }), Suffix::Apart);
-        assert_eq!(stretch.behind(Position { slot: Slot(3), checksum: 9 }), Suffix::Apart);
-        assert_eq!(stretch.behind(second), Suffix::Nothing);
+        let mut log_run = LogRun::new(OF, None, Some(begin), Slot(5), 1);
+        let first = add(&mut log_run, begin, b"5", true).unwrap();
+        let lost = add(&mut log_run, first, b"lost", true).unwrap();
+        add(&mut log_run, lost, b"lost too", true).unwrap();
+        let second = add(&mut log_run, first, b"6", true).unwrap();
+        assert_eq!(add(&mut log_run, Position { slot: Slot(7), checksum: 1 }, b"8", true), None);
+        log_run.choose(Slot(9), 0);
+        assert_eq!((log_run.place(), log_run.upto()), (Some(second), Slot(6)));
+        assert_eq!(slots(log_run.behind(begin)), [5, 6]);
+        assert_eq!(slots(log_run.behind(first)), [6]);
+        assert_eq!(log_run.behind(lost), Suffix::Disjoint, "it has the slot of another entry");
+        assert_eq!(log_run.behind(Position { slot: Slot(4), checksum: 8 }), Suffix::Disjoint);
+        assert_eq!(log_run.behind(Position { slot: Slot(3), checksum: 9 }), Suffix::Disjoint);
+        assert_eq!(log_run.behind(second), Suffix::Nothing);
         // A chosen entry is never replaced.
-        assert!(add(&mut stretch, first, b"late", true).is_some());
-        assert_eq!(stretch.place(), Some(second));
+        assert!(add(&mut log_run, first, b"late", true).is_some());
+        assert_eq!(log_run.place(), Some(second));
     }
 
     #[test]
-    fn the_memory_of_what_was_sent_takes_the_next_records() {
+    fn an_uploaded_buffer_is_reused() {
         let begin = Position::default();
-        let mut stretch = LogRun::new(OF, None, Some(begin), Slot(1), 1);
-        let mut rooms = BufferPool::new(1 << 20);
-        let sent = add(&mut stretch, begin, &[1; 200_000], true).unwrap();
-        let waiting = add(&mut stretch, sent, b"2", true).unwrap();
-        let memory = stretch.records.as_ptr();
-        stretch.choose(Slot(1), 0);
-        stretch.pass(&mut rooms);
-        assert!(stretch.records.capacity() < 200, "a partition that rests keeps nothing");
-        let (record, _) = read_record(&stretch.records).unwrap();
+        let mut log_run = LogRun::new(OF, None, Some(begin), Slot(1), 1);
+        let mut buffers = BufferPool::new(1 << 20);
+        let sent = add(&mut log_run, begin, &[1; 200_000], true).unwrap();
+        let waiting = add(&mut log_run, sent, b"2", true).unwrap();
+        let memory = log_run.records.as_ptr();
+        log_run.choose(Slot(1), 0);
+        log_run.pass(&mut buffers);
+        assert!(log_run.records.capacity() < 200, "a partition that rests keeps nothing");
+        let (record, _) = read_record(&log_run.records).unwrap();
         let next = RecordView { header: record.header, checksum: 0, payload: &[3; 100_000] };
-        stretch.make_room(&next, &mut rooms);
-        add(&mut stretch, waiting, next.payload, true).unwrap();
-        stretch.choose(Slot(3), 0);
-        assert_eq!((slots(stretch.behind(sent)), stretch.records.as_ptr()), (vec![2, 3], memory));
+        log_run.reserve(&next, &mut buffers);
+        add(&mut log_run, waiting, next.payload, true).unwrap();
+        log_run.choose(Slot(3), 0);
+        assert_eq!((slots(log_run.behind(sent)), log_run.records.as_ptr()), (vec![2, 3], memory));
     }
 
     #[test]
     fn records_that_are_not_kept_are_in_the_log() {
         let begin = Position::default();
-        let mut stretch = LogRun::new(OF, None, Some(begin), Slot(1), 1);
+        let mut log_run = LogRun::new(OF, None, Some(begin), Slot(1), 1);
         let mut at = vec![begin];
         for keeps in [true, false, true, true] {
-            at.push(add(&mut stretch, *at.last().unwrap(), b"entry", keeps).unwrap());
+            at.push(add(&mut log_run, *at.last().unwrap(), b"entry", keeps).unwrap());
         }
-        stretch.choose(Slot(3), 0);
-        assert!(!stretch.is_at_hand());
-        assert_eq!((stretch.behind(at[0]), stretch.behind(at[1])), (Suffix::InLog, Suffix::InLog));
-        assert_eq!(slots(stretch.behind(at[2])), [3], "the last one is not chosen");
-        assert_eq!(stretch.frame(), Some(1));
-        stretch.pass(&mut BufferPool::new(0));
-        assert_eq!((stretch.frame(), stretch.has_entries()), (Some(4), false));
-        stretch.choose(Slot(4), 0);
-        assert_eq!(slots(stretch.behind(at[3])), [4]);
-        stretch.forget();
-        assert_eq!((stretch.behind(at[3]), stretch.record_bytes()), (Suffix::InLog, 0));
+        log_run.choose(Slot(3), 0);
+        assert!(!log_run.is_buffered());
+        assert_eq!((log_run.behind(at[0]), log_run.behind(at[1])), (Suffix::InLog, Suffix::InLog));
+        assert_eq!(slots(log_run.behind(at[2])), [3], "the last one is not chosen");
+        assert_eq!(log_run.frame(), Some(1));
+        log_run.pass(&mut BufferPool::new(0));
+        assert_eq!((log_run.frame(), log_run.has_entries()), (Some(4), false));
+        log_run.choose(Slot(4), 0);
+        assert_eq!(slots(log_run.behind(at[3])), [4]);
+        log_run.forget();
+        assert_eq!((log_run.behind(at[3]), log_run.record_bytes()), (Suffix::InLog, 0));
     }
 
     #[test]
-    fn the_log_stays_for_what_is_behind_an_entry_that_was_written_once_more() {
+    fn the_wal_is_retained_for_entries_after_a_rewritten_one() {
         let begin = Position::default();
-        let mut stretch = LogRun::new(OF, None, Some(begin), Slot(1), 1);
-        let first = add(&mut stretch, begin, b"entry", true).unwrap();
-        add(&mut stretch, first, b"entry", true).unwrap();
-        stretch.tail[0].frame = 9;
-        assert_eq!(stretch.frame(), Some(2));
+        let mut log_run = LogRun::new(OF, None, Some(begin), Slot(1), 1);
+        let first = add(&mut log_run, begin, b"entry", true).unwrap();
+        add(&mut log_run, first, b"entry", true).unwrap();
+        log_run.tail[0].frame = 9;
+        assert_eq!(log_run.frame(), Some(2));
     }
 
     #[test]
-    fn a_copy_expects_of_others_what_was_chosen_a_while_ago() {
+    fn a_follower_expects_older_chosen_entries_to_be_archived() {
         let begin = Position::default();
-        let mut stretch = LogRun::new(OF, None, Some(begin), Slot(1), 1);
+        let mut log_run = LogRun::new(OF, None, Some(begin), Slot(1), 1);
         let mut at = vec![begin];
         for _ in 0..4 {
-            at.push(add(&mut stretch, *at.last().unwrap(), b"entry", false).unwrap());
+            at.push(add(&mut log_run, *at.last().unwrap(), b"entry", false).unwrap());
         }
-        stretch.choose(Slot(2), 5);
-        stretch.mark(9, 7);
-        stretch.choose(Slot(4), 8);
-        assert!(!stretch.is_enough(at[1]) && stretch.is_enough(at[2]));
-        stretch.pass_mark(at[3]);
-        assert_eq!((stretch.frame(), stretch.since_ns, stretch.is_marked()), (Some(3), 7, false));
-        assert_eq!((stretch.behind(at[3]), stretch.behind(at[4])), (Suffix::InLog, Suffix::Nothing));
+        log_run.choose(Slot(2), 5);
+        log_run.mark(9, 7);
+        log_run.choose(Slot(4), 8);
+        assert!(!log_run.is_on_time(at[1]) && log_run.is_on_time(at[2]));
+        log_run.pass_mark(at[3]);
+        assert_eq!((log_run.frame(), log_run.since_ns, log_run.is_marked()), (Some(3), 7, false));
+        assert_eq!((log_run.behind(at[3]), log_run.behind(at[4])), (Suffix::InLog, Suffix::Nothing));
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::context::{ArchiveContext, ArchiverError};
 use crate::format::{Item, SnapshotManifest};
-use crate::limits::{BROKEN_TIMEOUT, LACKING_TIMEOUT, LOAD_AGAIN_AFTER, ORDERED_WITHIN, REFUSED_TIMEOUT};
+use crate::limits::{ABANDON_AFTER, CORRUPT_TIMEOUT, DENIED_TIMEOUT, LOAD_RETRY_DELAY, MISSING_TIMEOUT};
 use crate::plan::Plan;
 use crate::rebuild::cause;
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, RebuildSummary};
@@ -64,7 +64,7 @@ enum RestoreError {
     Here(#[from] CreateError),
     /// The command has not been repeated recently.
     #[error("the control plane stopped requesting this partition's restore")]
-    Unwanted,
+    Abandoned,
 }
 
 impl From<ItemError> for RestoreError {
@@ -81,29 +81,29 @@ impl From<RowError> for RestoreError {
 
 impl RestoreError {
     /// How long attempts that fail in this way are repeated.
-    fn retried_for(&self, source: &Source, wall_ns: u64) -> Duration {
+    fn retry_limit(&self, source: &Source, wall_ns: u64) -> Duration {
         match self {
             RestoreError::Archive(RebuildError::Store(ObjectError::Refused(_) | ObjectError::Key(_))) => {
-                REFUSED_TIMEOUT
+                DENIED_TIMEOUT
             }
             // The store comes back, and each attempt excludes one more corrupt object.
             RestoreError::Archive(RebuildError::Store(_) | RebuildError::Corrupt { .. }) => Duration::MAX,
             // The outcome of a transaction that was open a moment ago may still be uploaded.
-            RestoreError::Archive(RebuildError::Lacking(MissingData::NotYet { .. }))
-                if Duration::from_nanos(wall_ns.saturating_sub(source.time.0)) < LACKING_TIMEOUT =>
+            RestoreError::Archive(RebuildError::Missing(MissingData::NotYet { .. }))
+                if Duration::from_nanos(wall_ns.saturating_sub(source.time.0)) < MISSING_TIMEOUT =>
             {
-                LACKING_TIMEOUT
+                MISSING_TIMEOUT
             }
-            RestoreError::Archive(_) | RestoreError::Broken(_) => BROKEN_TIMEOUT,
+            RestoreError::Archive(_) | RestoreError::Broken(_) => CORRUPT_TIMEOUT,
             RestoreError::Here(
                 CreateError::Load(_)
                 | CreateError::Forgotten { .. }
                 | CreateError::Engine(PartitionError::Refused(_) | PartitionError::Log(_)),
-            ) => LACKING_TIMEOUT,
+            ) => MISSING_TIMEOUT,
             RestoreError::Here(_)
             | RestoreError::Early(_)
             | RestoreError::Row(_)
-            | RestoreError::Unwanted => Duration::ZERO,
+            | RestoreError::Abandoned => Duration::ZERO,
         }
     }
 }
@@ -159,7 +159,7 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
             self.context.spawn(async move {
                 match this.load(&row, &partition, &source, &load).await {
                     // A later command starts over.
-                    Err(RestoreError::Unwanted) => drop(this.loads.borrow_mut().remove(&id)),
+                    Err(RestoreError::Abandoned) => drop(this.loads.borrow_mut().remove(&id)),
                     ended => drop(load.ended.replace(Some(ended))),
                 }
             });
@@ -182,10 +182,10 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
         loop {
             let Err(error) = self.load_once(row, &wanted, load).await else { return Ok(()) };
             let now_ns = self.context.runtime.now_ns();
-            if now_ns - load.ordered_ns.get() > ORDERED_WITHIN.as_nanos() as u64 {
-                return Err(RestoreError::Unwanted);
+            if now_ns - load.ordered_ns.get() > ABANDON_AFTER.as_nanos() as u64 {
+                return Err(RestoreError::Abandoned);
             }
-            let timeout = error.retried_for(source, self.context.runtime.wall_ns());
+            let timeout = error.retry_limit(source, self.context.runtime.wall_ns());
             // Hours of progress or of an outage do not count.
             let has_progressed = load.bytes_done.take() > 0 && !matches!(error, RestoreError::Archive(_));
             if has_progressed || timeout == Duration::MAX {
@@ -207,22 +207,22 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
                 wanted.without.insert(name.clone());
                 corrupt = Some(error.clone());
             }
-            self.context.runtime.sleep(LOAD_AGAIN_AFTER).await;
+            self.context.runtime.sleep(LOAD_RETRY_DELAY).await;
         }
     }
 
     async fn load_once(&self, row: &[u8], wanted: &RebuildRequest, load: &Load) -> Result<(), RestoreError> {
         let plan = match self.context.store_proxy.plan(wanted.clone()).await {
             // Excluding a corrupt object can make the archive seem to start later.
-            Err(RebuildError::Lacking(lacking @ MissingData::Earlier { from: Some(_), .. }))
+            Err(RebuildError::Missing(missing @ MissingData::Earlier { from: Some(_), .. }))
                 if wanted.without.is_empty() =>
             {
-                return Err(RestoreError::Early(lacking));
+                return Err(RestoreError::Early(missing));
             }
-            Err(error @ RebuildError::Lacking(_)) => return Err(RestoreError::Broken(error)),
+            Err(error @ RebuildError::Missing(_)) => return Err(RestoreError::Broken(error)),
             plan => plan?,
         };
-        load.bytes.set(plan.leg_bytes + self.base_bytes(&plan).await?);
+        load.bytes.set(plan.log_bytes + self.base_bytes(&plan).await?);
         load.bytes_done.set(0);
         load.waits_for.take();
         let mut wanted = wanted.clone();
@@ -273,5 +273,5 @@ fn ended(rebuilt: Result<RebuildSummary, RebuildError>, plan: &Plan) -> Result<(
     if at.slot <= plan.end.slot && time <= plan.time {
         return Ok(());
     }
-    Err(ObjectError::Away("the archive was modified concurrently".to_owned()).into())
+    Err(ObjectError::Transient("the archive was modified concurrently".to_owned()).into())
 }

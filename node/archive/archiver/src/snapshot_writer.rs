@@ -11,7 +11,7 @@ use evenkeel_storage::Position;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
     /// With the snapshots used for restores.
-    Bases,
+    Snapshots,
     /// Separately, so that operators can inspect what a repair replaced.
     Kept,
 }
@@ -26,14 +26,14 @@ pub(crate) struct SnapshotWriter<P, Y> {
 
 struct Uploader<P> {
     folder: Folder,
-    shelf: Destination,
+    target: Destination,
     put: P,
 }
 
 impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>> Uploader<P> {
     async fn store(&self, name: String, object: Bytes) -> Result<(), ObjectError> {
-        let name = match self.shelf {
-            Destination::Bases => name,
+        let name = match self.target {
+            Destination::Snapshots => name,
             Destination::Kept => name.replacen(&self.folder.to_string(), &self.folder.kept(), 1),
         };
         (self.put)(name, object).await
@@ -47,13 +47,13 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>, Y: AsyncFn()> Snapsho
         generation: Generation,
         slot: Slot,
         writer: u64,
-        shelf: Destination,
+        target: Destination,
         put: P,
         pause: Y,
     ) -> Self {
         SnapshotWriter {
             pause,
-            uploader: Uploader { folder, shelf, put },
+            uploader: Uploader { folder, target, put },
             parts: PartBuilder::new(folder, generation, slot, writer),
         }
     }
@@ -76,11 +76,11 @@ impl<P: AsyncFn(String, Bytes) -> Result<(), ObjectError>, Y: AsyncFn()> Snapsho
         mut self,
         at: Position,
         time: Timestamp,
-        is_sure: bool,
+        is_verified: bool,
     ) -> Result<SnapshotName, ObjectError> {
         self.store_part().await?;
         let SnapshotWriter { uploader, parts, .. } = self;
-        let (_, (name, manifest)) = parts.finish(at, time, is_sure);
+        let (_, (name, manifest)) = parts.finish(at, time, is_verified);
         uploader.store(name.in_folder(uploader.folder), manifest).await?;
         Ok(name)
     }

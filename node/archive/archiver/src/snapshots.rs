@@ -4,7 +4,7 @@
 use crate::context::ArchiveContext;
 use crate::counts::add;
 use crate::limits::{
-    BASE_AFTER_BYTES, BASE_AFTER_OBJECTS, BASES_AT_ONCE, CONTENT_PAGE_BYTES, HALF_BASE_AFTER,
+    CHILD_SNAPSHOT_AGE, CONTENT_PAGE_BYTES, SNAPSHOT_LOG_BYTES, SNAPSHOT_LOG_OBJECTS, SNAPSHOTS_MAX,
 };
 use crate::names::{Folder, GapName};
 use crate::plan::Plan;
@@ -36,20 +36,20 @@ impl LogsToReplay {
     /// Records the plan that restores the entire partition.
     pub(crate) fn note(&self, id: PartitionId, plan: &Plan) {
         let is_own = |folder: &Folder| folder.partition == id;
-        let of_whole = plan.legs.iter().filter(|(folder, _)| !is_own(folder));
-        let legs = RestoreLogs {
-            bytes: plan.leg_bytes,
-            objects: plan.legs.len(),
-            has_own: plan.legs.last().is_some_and(|(folder, _)| is_own(folder)),
-            whole_until: of_whole.map(|(_, log)| log.time).max(),
+        let of_parent = plan.chain.iter().filter(|(folder, _)| !is_own(folder));
+        let chain = RestoreLogs {
+            bytes: plan.log_bytes,
+            objects: plan.chain.len(),
+            has_own: plan.chain.last().is_some_and(|(folder, _)| is_own(folder)),
+            parent_until: of_parent.map(|(_, log)| log.time).max(),
         };
-        self.0.borrow_mut().insert(id, legs);
+        self.0.borrow_mut().insert(id, chain);
     }
 
     /// Records an uploaded log.
     pub(crate) fn add_log(&self, id: PartitionId, log_bytes: u64) {
-        if let Some(legs) = self.0.borrow_mut().get_mut(&id) {
-            (legs.bytes, legs.objects, legs.has_own) = (legs.bytes + log_bytes, legs.objects + 1, true);
+        if let Some(chain) = self.0.borrow_mut().get_mut(&id) {
+            (chain.bytes, chain.objects, chain.has_own) = (chain.bytes + log_bytes, chain.objects + 1, true);
         }
     }
 
@@ -64,13 +64,13 @@ impl LogsToReplay {
     }
 
     /// Whether restores read more log than content, or depend on an old parent.
-    fn are_old(&self, id: PartitionId, content_bytes: u64, wall_ns: u64) -> bool {
-        let legs = self.0.borrow().get(&id).copied().unwrap_or_default();
-        let is_late = |until: Timestamp| until.0 + HALF_BASE_AFTER.as_nanos() as u64 <= wall_ns;
-        let is_old = legs.bytes >= content_bytes.max(BASE_AFTER_BYTES)
-            || legs.objects >= BASE_AFTER_OBJECTS
-            || legs.whole_until.is_some_and(is_late);
-        legs.has_own && is_old
+    fn are_stale(&self, id: PartitionId, content_bytes: u64, wall_ns: u64) -> bool {
+        let chain = self.0.borrow().get(&id).copied().unwrap_or_default();
+        let is_late = |until: Timestamp| until.0 + CHILD_SNAPSHOT_AGE.as_nanos() as u64 <= wall_ns;
+        let is_old = chain.bytes >= content_bytes.max(SNAPSHOT_LOG_BYTES)
+            || chain.objects >= SNAPSHOT_LOG_OBJECTS
+            || chain.parent_until.is_some_and(is_late);
+        chain.has_own && is_old
     }
 }
 
@@ -82,7 +82,7 @@ struct RestoreLogs {
     /// Whether any is the partition's own, which a snapshot requires.
     has_own: bool,
     /// The greatest timestamp in the parent's logs, if restores read them too.
-    whole_until: Option<Timestamp>,
+    parent_until: Option<Timestamp>,
 }
 
 /// The gap before a snapshot of the local replica.
@@ -163,7 +163,7 @@ impl<D: Disk, R: Runtime> Content<D, R> {
 impl<D: Disk, R: Runtime> Snapshots<D, R> {
     pub(crate) fn new(context: Rc<ArchiveContext<D, R>>) -> Rc<Self> {
         Rc::new(Self {
-            turns: Semaphore::new(BASES_AT_ONCE),
+            turns: Semaphore::new(SNAPSHOTS_MAX),
             in_flight: RefCell::default(),
             logs: LogsToReplay::default(),
             context,
@@ -171,65 +171,65 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
     }
 
     /// Starts a snapshot of a partition, unless one is in progress.
-    fn begin_base(self: &Rc<Self>, id: PartitionId, generation: Generation, source: Source) {
+    fn start_snapshot(self: &Rc<Self>, id: PartitionId, generation: Generation, source: Source) {
         if !self.in_flight.borrow_mut().insert(id) {
             return;
         }
         let snapshots = Rc::clone(self);
         self.context.spawn(attributed(id, async move {
             let turn = snapshots.turns.acquire().await.expect("it is never closed");
-            let made = match source {
+            let result = match source {
                 Source::Archive => snapshots.extend(id, generation).await,
-                Source::Here(lost) => snapshots.make_anew(id, generation, lost).await,
+                Source::Here(lost) => snapshots.snapshot_local(id, generation, lost).await,
             };
-            snapshots.context.shard.health().record(Job::ArchiveSnapshot, id, &made);
-            if let Err(error) = made {
+            snapshots.context.shard.health().record(Job::ArchiveSnapshot, id, &result);
+            if let Err(error) = result {
                 add(&snapshots.context.counts.failures, 1);
                 tracing::warn!(partition = id.0, "cannot upload a snapshot: {error}");
             }
             drop(turn);
             snapshots.in_flight.borrow_mut().remove(&id);
-            snapshots.context.log.borrow_mut().hurry(id);
+            snapshots.context.log.borrow_mut().expedite(id);
         }));
     }
 
     /// Starts a snapshot from the archive if the last one is stale.
-    pub(crate) fn renew_base(self: &Rc<Self>, id: PartitionId, generation: Generation) {
+    pub(crate) fn renew_snapshot(self: &Rc<Self>, id: PartitionId, generation: Generation) {
         let is_old =
-            self.logs.are_old(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns());
-        if is_old && self.context.led(id, generation).is_some() {
-            self.begin_base(id, generation, Source::Archive);
+            self.logs.are_stale(id, self.context.engine.counts(id).bytes, self.context.runtime.wall_ns());
+        if is_old && self.context.led_here(id, generation).is_some() {
+            self.start_snapshot(id, generation, Source::Archive);
         }
     }
 
     /// Starts a snapshot of the local replica, if it is the leader.
-    pub(crate) fn begin_anew(self: &Rc<Self>, id: PartitionId, generation: Generation, lost: LostInterval) {
-        self.begin_base(id, generation, Source::Here(lost));
+    pub(crate) fn start_local(self: &Rc<Self>, id: PartitionId, generation: Generation, lost: LostInterval) {
+        self.start_snapshot(id, generation, Source::Here(lost));
     }
 
     /// Builds a snapshot from the archive, or from the local replica if the archive has lost objects.
     async fn extend(&self, id: PartitionId, generation: Generation) -> Result<(), SnapshotError> {
-        let Some(partition) = self.context.led(id, generation) else { return Ok(()) };
+        let Some(partition) = self.context.led_here(id, generation) else { return Ok(()) };
         let wanted = self.context.wanted(partition.row(), RebuildLimit::End);
         match self.context.store_proxy.extend(wanted).await {
             Ok(_) => {
                 self.logs.forget(id);
                 Ok(())
             }
-            Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => {
-                self.make_anew(id, generation, LostInterval::Missing).await
+            Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => {
+                self.snapshot_local(id, generation, LostInterval::Missing).await
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    async fn make_anew(
+    async fn snapshot_local(
         &self,
         id: PartitionId,
         generation: Generation,
         lost: LostInterval,
     ) -> Result<(), SnapshotError> {
-        let Some(partition) = self.context.led(id, generation) else { return Ok(()) };
+        let Some(partition) = self.context.led_here(id, generation) else { return Ok(()) };
         let lost_from = match lost {
             LostInterval::Nothing => None,
             LostInterval::Since(time) => Some(time),
@@ -244,7 +244,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
                 }
             }
         };
-        let at = self.store_content(&partition, Destination::Bases, lost_from).await?;
+        let at = self.store_content(&partition, Destination::Snapshots, lost_from).await?;
         self.context.log.borrow_mut().record_archived(id, at);
         self.logs.0.borrow_mut().insert(id, RestoreLogs::default());
         Ok(())
@@ -271,7 +271,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
             }
             Ok(oldest) => Ok(oldest.map_or(end_time, |prepared| Timestamp(prepared.0.saturating_sub(1)))),
             // Damaged objects must not prevent the snapshot that replaces them.
-            Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => Ok(end_time),
+            Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => Ok(end_time),
             Err(error) => Err(error),
         }
     }
@@ -280,7 +280,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
     pub(crate) async fn store_content(
         &self,
         partition: &Partition<D, R>,
-        shelf: Destination,
+        target: Destination,
         lost_from: Option<Timestamp>,
     ) -> Result<Position, SnapshotError> {
         let row = partition.row();
@@ -288,7 +288,7 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
         let (pinned, at, time) = partition.content()?;
         let put = async |name: String, object: Bytes| self.context.put(name, object).await;
         let writer = self.context.runtime.random();
-        let mut base = SnapshotWriter::new(folder, row.generation, at.slot, writer, shelf, put, || {
+        let mut base = SnapshotWriter::new(folder, row.generation, at.slot, writer, target, put, || {
             self.context.runtime.yield_if_due()
         });
         let mut content = Content::new(pinned);
@@ -318,16 +318,16 @@ impl<D: Disk, R: Runtime> Snapshots<D, R> {
     pub(crate) async fn reach(&self, folder: Folder) -> Result<ArchivedExtent, RebuildError> {
         let mut until = RebuildLimit::End;
         loop {
-            let lacking = match self.context.store_proxy.plan(RebuildRequest::all(folder, until)).await {
+            let missing = match self.context.store_proxy.plan(RebuildRequest::all(folder, until)).await {
                 Ok(plan) => {
                     self.context.succeeded();
                     self.logs.note(folder.partition, &plan);
                     return Ok(ArchivedExtent::Upto(plan.end, plan.time));
                 }
-                Err(RebuildError::Lacking(lacking)) => lacking,
+                Err(RebuildError::Missing(missing)) => missing,
                 Err(error) => return Err(error),
             };
-            until = match lacking {
+            until = match missing {
                 // Later entries exist. A replica with the missing ones may close the gap.
                 MissingData::Entries { from, .. } if until == RebuildLimit::End => {
                     RebuildLimit::Slot(Slot(from.0 - 1))
@@ -359,28 +359,31 @@ mod tests {
     use evenkeel_model::{ClusterId, Slot, TableId};
 
     #[test]
-    fn a_half_gets_a_base_of_its_own_a_day_after_the_split() {
-        const HALF: PartitionId = PartitionId(2);
-        let leg = |partition, slot, time| {
+    fn a_child_gets_its_own_snapshot_a_day_after_the_split() {
+        const CHILD: PartitionId = PartitionId(2);
+        let link = |partition, slot, time| {
             let folder = Folder { cluster: ClusterId(1), table: TableId(1), partition };
             let (first, last, time) = (Slot(slot), Slot(slot), Timestamp(time));
-            (folder, LogName { last, first, time, before: 0, after: 0, is_end: partition != HALF, key: None })
+            (
+                folder,
+                LogName { last, first, time, before: 0, after: 0, is_end: partition != CHILD, key: None },
+            )
         };
-        let (of_whole, own) = (leg(PartitionId(1), 1, 5), leg(HALF, 2, 9));
-        let day_ns = HALF_BASE_AFTER.as_nanos() as u64;
+        let (of_parent, own) = (link(PartitionId(1), 1, 5), link(CHILD, 2, 9));
+        let day_ns = CHILD_SNAPSHOT_AGE.as_nanos() as u64;
         let bases = LogsToReplay::default();
-        let are_old = |legs: &[(Folder, LogName)], wall_ns| {
+        let are_stale = |chain: &[(Folder, LogName)], wall_ns| {
             let (end, time) = (Position::default(), Timestamp(9));
-            let plan = Plan { base: None, legs: legs.to_vec(), leg_bytes: 2, end, time, is_sure: true };
-            bases.note(HALF, &plan);
-            bases.are_old(HALF, 0, wall_ns)
+            let plan = Plan { base: None, chain: chain.to_vec(), log_bytes: 2, end, time, is_verified: true };
+            bases.note(CHILD, &plan);
+            bases.are_stale(CHILD, 0, wall_ns)
         };
-        assert!(!are_old(&[of_whole, own], day_ns + 4));
-        assert!(are_old(&[of_whole, own], day_ns + 5));
-        assert!(!are_old(&[own], u64::MAX), "it has a beginning of its own");
-        assert!(!are_old(&[of_whole; BASE_AFTER_OBJECTS], 0), "it has nothing of which a base could be");
-        assert!(!are_old(&[of_whole], u64::MAX), "nor later");
-        bases.add_log(HALF, 1);
-        assert!(bases.are_old(HALF, 0, u64::MAX));
+        assert!(!are_stale(&[of_parent, own], day_ns + 4));
+        assert!(are_stale(&[of_parent, own], day_ns + 5));
+        assert!(!are_stale(&[own], u64::MAX), "it has a beginning of its own");
+        assert!(!are_stale(&[of_parent; SNAPSHOT_LOG_OBJECTS], 0), "it has nothing of which a base could be");
+        assert!(!are_stale(&[of_parent], u64::MAX), "nor later");
+        bases.add_log(CHILD, 1);
+        assert!(bases.are_stale(CHILD, 0, u64::MAX));
     }
 }

@@ -31,47 +31,47 @@ pub(crate) enum Request {
     Put {
         name: String,
         content: Bytes,
-        answer: Responder<(), ObjectError>,
+        reply: Responder<(), ObjectError>,
     },
     Get {
         name: String,
-        answer: Responder<Bytes, ObjectError>,
+        reply: Responder<Bytes, ObjectError>,
     },
     List {
         folder: String,
         after: String,
-        answer: Responder<ObjectListing, ObjectError>,
+        reply: Responder<ObjectListing, ObjectError>,
     },
     Plan {
         wanted: RebuildRequest,
-        answer: Responder<Plan, RebuildError>,
+        reply: Responder<Plan, RebuildError>,
     },
     OldestUnresolved {
         wanted: RebuildRequest,
         resolved_until: Timestamp,
-        answer: Responder<Option<Timestamp>, RebuildError>,
+        reply: Responder<Option<Timestamp>, RebuildError>,
     },
     Rebuild {
         wanted: RebuildRequest,
         pages: mpsc::Sender<Vec<Item>>,
-        answer: Responder<RebuildSummary, RebuildError>,
+        reply: Responder<RebuildSummary, RebuildError>,
     },
     Hash {
         wanted: RebuildRequest,
-        answer: Responder<RebuildSummary, RebuildError>,
+        reply: Responder<RebuildSummary, RebuildError>,
     },
     Extend {
         wanted: RebuildRequest,
-        answer: Responder<RebuildSummary, RebuildError>,
+        reply: Responder<RebuildSummary, RebuildError>,
     },
     Confirm {
         base: (Folder, SnapshotName),
-        answer: Responder<(), RebuildError>,
+        reply: Responder<(), RebuildError>,
     },
-    Tidy {
+    Gc {
         windows: Vec<Window>,
         others_from_ms: u64,
-        answer: Responder<GcCounts, RebuildError>,
+        reply: Responder<GcCounts, RebuildError>,
     },
 }
 
@@ -94,20 +94,20 @@ pub struct StoreProxy {
 #[derive(Debug)]
 pub struct RebuildStream {
     pages: mpsc::Receiver<Vec<Item>>,
-    answered: oneshot::Receiver<Result<RebuildSummary, RebuildError>>,
+    receiver: oneshot::Receiver<Result<RebuildSummary, RebuildError>>,
     shared: Arc<Shared>,
 }
 
 impl Shared {
     /// Awaits a request's result, unless the proxy closes first.
-    async fn answer<T, E: From<ObjectError>>(
+    async fn reply<T, E: From<ObjectError>>(
         &self,
-        answered: oneshot::Receiver<Result<T, E>>,
+        receiver: oneshot::Receiver<Result<T, E>>,
     ) -> Result<T, E> {
-        match unless(self.closing.closed(), answered).await {
+        match unless(self.closing.closed(), receiver).await {
             Some(Ok(result)) => result,
             // The other end was dropped or closed.
-            Some(Err(_)) | None => Err(ObjectError::Away("closing".to_owned()).into()),
+            Some(Err(_)) | None => Err(ObjectError::Transient("closing".to_owned()).into()),
         }
     }
 }
@@ -118,28 +118,28 @@ impl StoreProxy {
         let _ = self.requests.send(request);
     }
 
-    async fn ask<T, E: From<ObjectError>>(
+    async fn call<T, E: From<ObjectError>>(
         &self,
         request: impl FnOnce(Responder<T, E>) -> Request,
     ) -> Result<T, E> {
-        let (answer, answered) = oneshot::channel();
-        self.send(request(answer));
-        self.shared.answer(answered).await
+        let (reply, receiver) = oneshot::channel();
+        self.send(request(reply));
+        self.shared.reply(receiver).await
     }
 
-    /// Stores an object, retrying [for a while](crate::limits::TRIED_FOR).
+    /// Stores an object, retrying [for a while](crate::limits::RETRY_FOR).
     pub async fn put(&self, name: String, content: Bytes) -> Result<(), ObjectError> {
-        self.ask(|answer| Request::Put { name, content, answer }).await
+        self.call(|reply| Request::Put { name, content, reply }).await
     }
 
     /// The content of an object.
     pub async fn get(&self, name: String) -> Result<Bytes, ObjectError> {
-        self.ask(|answer| Request::Get { name, answer }).await
+        self.call(|reply| Request::Get { name, reply }).await
     }
 
     /// Lists a folder after the name `after`, like [`Objects::list`](evenkeel_host::Objects::list).
     pub async fn list(&self, folder: String, after: String) -> Result<ObjectListing, ObjectError> {
-        self.ask(|answer| Request::List { folder, after, answer }).await
+        self.call(|reply| Request::List { folder, after, reply }).await
     }
 
     /// Finds a plan for the target.
@@ -147,7 +147,7 @@ impl StoreProxy {
     /// # Errors
     /// See [`plan`](crate::plan()).
     pub async fn plan(&self, wanted: RebuildRequest) -> Result<Plan, RebuildError> {
-        self.ask(|answer| Request::Plan { wanted, answer }).await
+        self.call(|reply| Request::Plan { wanted, reply }).await
     }
 
     /// See [`oldest_unresolved`](crate::oldest_unresolved()).
@@ -156,30 +156,30 @@ impl StoreProxy {
         wanted: RebuildRequest,
         resolved_until: Timestamp,
     ) -> Result<Option<Timestamp>, RebuildError> {
-        self.ask(|answer| Request::OldestUnresolved { wanted, resolved_until, answer }).await
+        self.call(|reply| Request::OldestUnresolved { wanted, resolved_until, reply }).await
     }
 
     /// Starts rebuilding the target.
     pub fn rebuild(&self, wanted: RebuildRequest) -> RebuildStream {
         let (pages, taken) = mpsc::channel(PAGES_WAITING_MAX);
-        let (answer, answered) = oneshot::channel();
-        self.send(Request::Rebuild { wanted, pages, answer });
-        RebuildStream { pages: taken, answered, shared: Arc::clone(&self.shared) }
+        let (reply, receiver) = oneshot::channel();
+        self.send(Request::Rebuild { wanted, pages, reply });
+        RebuildStream { pages: taken, receiver, shared: Arc::clone(&self.shared) }
     }
 
     /// Rebuilds the target and discards the items.
     pub async fn hash(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
-        self.ask(|answer| Request::Hash { wanted, answer }).await
+        self.call(|reply| Request::Hash { wanted, reply }).await
     }
 
     /// Rebuilds the target and stores it as a snapshot.
     pub async fn extend(&self, wanted: RebuildRequest) -> Result<RebuildSummary, RebuildError> {
-        self.ask(|answer| Request::Extend { wanted, answer }).await
+        self.call(|reply| Request::Extend { wanted, reply }).await
     }
 
     /// Stores a snapshot's manifest under its verified name.
     pub async fn confirm(&self, base: (Folder, SnapshotName)) -> Result<(), RebuildError> {
-        self.ask(|answer| Request::Confirm { base, answer }).await
+        self.call(|reply| Request::Confirm { base, reply }).await
     }
 
     /// Garbage-collects the archive.
@@ -191,7 +191,7 @@ impl StoreProxy {
         windows: Vec<Window>,
         others_from_ms: u64,
     ) -> Result<GcCounts, RebuildError> {
-        self.ask(|answer| Request::Tidy { windows, others_from_ms, answer }).await
+        self.call(|reply| Request::Gc { windows, others_from_ms, reply }).await
     }
 
     /// Sets whether the store encrypts new objects but still holds plaintext, which leaders supersede with snapshots.
@@ -250,9 +250,9 @@ impl RebuildStream {
 
     /// The result, after the last item. The items are valid only if this succeeds.
     pub async fn end(self) -> Result<RebuildSummary, RebuildError> {
-        let RebuildStream { pages, answered, shared } = self;
+        let RebuildStream { pages, receiver, shared } = self;
         // Dropping the receiver cancels an unfinished rebuild.
         drop(pages);
-        shared.answer(answered).await
+        shared.reply(receiver).await
     }
 }

@@ -44,7 +44,7 @@ impl StoreWorker {
         let StoreWorker { cluster, limits, mut requests, shared } = self;
         let health = Arc::clone(&shared.health);
         let mutant_enabled = runtime.clone();
-        let desk = Rc::new(Handler {
+        let handler = Rc::new(Handler {
             retention: Mutex::new(Retention::new(cluster)),
             mutant_enabled: Box::new(move |mutant| mutant_enabled.mutant_enabled(mutant)),
             store: RetryStore::watched(store, runtime.clone(), limits, health),
@@ -55,13 +55,13 @@ impl StoreWorker {
             rebuilt: Cell::default(),
         });
         let serve = async {
-            if let Err(error) = empty(&desk.scratch).await {
+            if let Err(error) = empty(&handler.scratch).await {
                 tracing::warn!("cannot delete temporary files of earlier rebuilds: {error}");
             }
             while let Some(request) = requests.recv().await {
-                let (desk, shared) = (Rc::clone(&desk), Arc::clone(&shared));
+                let (handler, shared) = (Rc::clone(&handler), Arc::clone(&shared));
                 runtime.spawn(async move {
-                    unless(shared.closing.closed(), desk.serve(request)).await;
+                    unless(shared.closing.closed(), handler.serve(request)).await;
                 });
             }
         };
@@ -97,42 +97,40 @@ struct Handler<O, S, R> {
 }
 
 /// Replies; the caller may be gone.
-fn respond<T, E>(answer: Responder<T, E>, result: Result<T, E>) {
-    let _ = answer.send(result);
+fn respond<T, E>(reply: Responder<T, E>, result: Result<T, E>) {
+    let _ = reply.send(result);
 }
 
 impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
     async fn serve(&self, request: Request) {
         match request {
-            Request::Put { name, content, answer } => respond(answer, self.store.put(&name, content).await),
-            Request::Get { name, answer } => respond(answer, self.store.get(&name).await),
-            Request::List { folder, after, answer } => {
-                respond(answer, self.store.list(&folder, &after).await)
-            }
-            Request::Plan { wanted, answer } => respond(answer, self.plan(&wanted).await),
-            Request::OldestUnresolved { wanted, resolved_until, answer } => {
+            Request::Put { name, content, reply } => respond(reply, self.store.put(&name, content).await),
+            Request::Get { name, reply } => respond(reply, self.store.get(&name).await),
+            Request::List { folder, after, reply } => respond(reply, self.store.list(&folder, &after).await),
+            Request::Plan { wanted, reply } => respond(reply, self.plan(&wanted).await),
+            Request::OldestUnresolved { wanted, resolved_until, reply } => {
                 let oldest = async {
                     crate::oldest_unresolved(&self.store, &self.plan(&wanted).await?, resolved_until).await
                 };
-                respond(answer, oldest.await);
+                respond(reply, oldest.await);
             }
-            Request::Rebuild { wanted, pages, answer } => {
+            Request::Rebuild { wanted, pages, reply } => {
                 let take = async |page| match pages.send(page).await {
                     Ok(()) => ControlFlow::Continue(()),
                     Err(_) => ControlFlow::Break(()),
                 };
-                respond(answer, self.rebuild(&wanted, take).await);
+                respond(reply, self.rebuild(&wanted, take).await);
             }
-            Request::Hash { wanted, answer } => respond(answer, self.hash(wanted).await),
-            Request::Extend { wanted, answer } => respond(answer, self.extend(wanted).await),
-            Request::Confirm { base, answer } => respond(answer, self.confirm(base).await),
-            Request::Tidy { windows, others_from_ms, answer } => {
-                let store = self.store.listing_slowly(GC_LISTS_PER_SECOND);
+            Request::Hash { wanted, reply } => respond(reply, self.hash(wanted).await),
+            Request::Extend { wanted, reply } => respond(reply, self.extend(wanted).await),
+            Request::Confirm { base, reply } => respond(reply, self.confirm(base).await),
+            Request::Gc { windows, others_from_ms, reply } => {
+                let store = self.store.throttle_lists(GC_LISTS_PER_SECOND);
                 // The caller has the cluster time. A local clock that is ahead must not expire backups.
                 let now_ms = others_from_ms.min(self.runtime.wall_ns() / 1_000_000);
                 let archive = Archive { store: &store, mutant_enabled: &*self.mutant_enabled };
                 let mut retention = self.retention.lock().await;
-                respond(answer, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);
+                respond(reply, retention.run_on(&archive, &windows, others_from_ms, now_ms).await);
             }
         }
     }
@@ -153,9 +151,9 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
         let _turn = self.rebuilds.acquire().await.expect("it is never closed");
         let number = self.rebuilt.get();
         self.rebuilt.set(number + 1);
-        let corner = PrefixedStore { store: self.scratch.clone(), folder: format!("{number}/") };
-        let rebuilt = self.archive().rebuild(&corner, wanted, self.rebuild_bytes_max, take).await;
-        if let Err(error) = empty(&corner).await {
+        let scoped = PrefixedStore { store: self.scratch.clone(), folder: format!("{number}/") };
+        let rebuilt = self.archive().rebuild(&scoped, wanted, self.rebuild_bytes_max, take).await;
+        if let Err(error) = empty(&scoped).await {
             tracing::warn!("cannot delete temporary files of a rebuild: {error}");
         }
         rebuilt
@@ -186,7 +184,7 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
                 generation,
                 end.slot,
                 writer,
-                Destination::Bases,
+                Destination::Snapshots,
                 put,
                 async || {},
             );
@@ -208,7 +206,7 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
                 continue;
             }
             let rebuilt = rebuilt?;
-            let name = base.finish(rebuilt.at, rebuilt.time, rebuilt.is_sure).await?;
+            let name = base.finish(rebuilt.at, rebuilt.time, rebuilt.is_verified).await?;
             return Ok(RebuildSummary { base: Some((folder, name)), ..rebuilt });
         }
     }
@@ -216,7 +214,7 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
     /// Reads a partition's generation from one of its objects.
     async fn generation(&self, found: &Plan, folder: Folder) -> Result<Generation, RebuildError> {
         let base = found.base.iter().map(|(of, base)| (*of, base.in_folder(*of)));
-        let logs = found.legs.iter().rev().map(|(of, log)| (*of, log.in_folder(*of)));
+        let logs = found.chain.iter().rev().map(|(of, log)| (*of, log.in_folder(*of)));
         let none = MissingData::NotYet { partition: folder.partition, upto: found.end.slot };
         let (_, name) = base.chain(logs).find(|(of, _)| *of == folder).ok_or(none)?;
         match open(&self.store.get(&name).await?) {
@@ -224,14 +222,14 @@ impl<O: Objects, S: Objects, R: Runtime> Handler<O, S, R> {
             Err(FormatError::Corrupt(reason)) => {
                 Err(RebuildError::Corrupt { name, reason: reason.to_owned() })
             }
-            Err(later) => Err(RebuildError::Later(later)),
+            Err(later) => Err(RebuildError::Newer(later)),
         }
     }
 
     async fn confirm(&self, (folder, base): (Folder, SnapshotName)) -> Result<(), RebuildError> {
         let manifest = self.store.get(&base.in_folder(folder)).await?;
-        let sure = SnapshotName { is_sure: true, ..base };
-        Ok(self.store.put(&sure.in_folder(folder), manifest).await?)
+        let verified = SnapshotName { is_verified: true, ..base };
+        Ok(self.store.put(&verified.in_folder(folder), manifest).await?)
     }
 }
 
@@ -273,9 +271,12 @@ impl<S: Objects> Objects for PrefixedStore<S> {
 
 /// Creates both ends of the proxy for a cluster's archive.
 pub fn store_proxy(cluster: ClusterId, limits: StoreLimits) -> (StoreProxy, StoreWorker) {
-    let (requests, asked) = mpsc::unbounded_channel();
+    let (requests, incoming) = mpsc::unbounded_channel();
     let shared = Arc::<Shared>::default();
-    (StoreProxy { requests, shared: Arc::clone(&shared) }, StoreWorker::new(cluster, limits, asked, shared))
+    (
+        StoreProxy { requests, shared: Arc::clone(&shared) },
+        StoreWorker::new(cluster, limits, incoming, shared),
+    )
 }
 
 #[cfg(test)]
@@ -285,7 +286,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn cores_reach_the_store_and_closing_ends_what_waits_for_it() {
+    fn cores_reach_the_store_and_closing_cancels_pending_requests() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let store = MemoryObjects::new(runtime.clone(), 1);
         let scratch = MemoryObjects::new(runtime.clone(), 2);
@@ -306,25 +307,25 @@ mod tests {
         assert!(scratch.names().is_empty());
 
         store.set_faults(StoreFaults { latency_ns: 3_600_000_000_000, ..StoreFaults::default() });
-        let (asker, closer, clock) = (store_proxy.clone(), store_proxy.clone(), runtime.clone());
+        let (client, closer, clock) = (store_proxy.clone(), store_proxy.clone(), runtime.clone());
         runtime.spawn(async move {
             clock.sleep(Duration::from_secs(5)).await;
             closer.close();
         });
-        let put = runtime.block_on(&disk, asker.put("a/2".to_owned(), Bytes::new()));
-        assert_eq!(put, Err(ObjectError::Away("closing".to_owned())));
+        let put = runtime.block_on(&disk, client.put("a/2".to_owned(), Bytes::new()));
+        assert_eq!(put, Err(ObjectError::Transient("closing".to_owned())));
         runtime.run_ready();
         assert!(ended.get());
         assert_eq!(runtime.now_ns(), 5_000_000_000);
     }
 
     #[test]
-    fn a_corner_is_a_store_of_its_own() {
+    fn a_prefixed_store_is_isolated() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let store = MemoryObjects::new(runtime.clone(), 1);
-        let corner = |folder: &str| PrefixedStore { store: store.clone(), folder: folder.to_owned() };
+        let scoped = |folder: &str| PrefixedStore { store: store.clone(), folder: folder.to_owned() };
         runtime.block_on(&disk, async {
-            let (one, other) = (corner("1/"), corner("12/"));
+            let (one, other) = (scoped("1/"), scoped("12/"));
             for name in ["a/1", "a/2", "b"] {
                 one.put(name, Bytes::new()).await.unwrap();
                 other.put(name, Bytes::new()).await.unwrap();

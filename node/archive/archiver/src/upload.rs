@@ -29,7 +29,7 @@ use std::rc::Rc;
 /// Followers wait longer, so that the leader goes first.
 const LATE_PART: u64 = 8;
 /// The same for followers.
-const LATE_COPY_PART: u64 = 5;
+const LATE_FOLLOWER_PART: u64 = 5;
 /// Store failures that last for this many milliseconds count as an outage.
 const OUTAGE_MS_MIN: u64 = 2000;
 
@@ -67,9 +67,9 @@ pub(crate) enum UploadDecision {
     /// Entries after this position must be reread from the WAL.
     InLog(Position),
     /// The archive has a gap before it.
-    Apart,
+    Disjoint,
     /// The partition is not archived, and this run is not its start.
-    Unheard,
+    Unarchived,
 }
 
 impl<D: Disk, R: Runtime> Uploader<D, R> {
@@ -96,14 +96,14 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     }
 
     /// Whether there are new WAL records or due uploads. Free on an idle core.
-    pub(crate) fn has_something_to_do(&self) -> bool {
+    pub(crate) fn has_pending_work(&self) -> bool {
         let now_ns = self.context.runtime.now_ns();
-        let is_due = |stretch: &LogRun| {
-            stretch.due_ns <= now_ns || self.has_advanced(stretch) || self.delays_rotation(stretch)
+        let is_due = |log_run: &LogRun| {
+            log_run.due_ns <= now_ns || self.has_advanced(log_run) || self.delays_rotation(log_run)
         };
         self.context.engine.wal().next_frame() != self.upto()
             || self.waiters.has_any()
-            || self.context.log.borrow().stretches().any(is_due)
+            || self.context.log.borrow().runs().any(is_due)
     }
 
     /// Whether a key rotation would wait more than one of its steps for the run's regular upload.
@@ -123,25 +123,25 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     }
 
     /// Whether entries were chosen after they were read. Without later writes, no record shows that.
-    fn has_advanced(&self, stretch: &LogRun) -> bool {
-        let applied = || self.applied(stretch.partition, stretch.generation);
-        let is_news = |at: Position| stretch.upto() < at.slot && stretch.position(at.slot) == Some(at);
-        stretch.is_waiting() && applied().is_some_and(is_news)
+    fn has_advanced(&self, log_run: &LogRun) -> bool {
+        let applied = || self.applied(log_run.partition, log_run.generation);
+        let is_new_info = |at: Position| log_run.upto() < at.slot && log_run.position(at.slot) == Some(at);
+        log_run.is_waiting() && applied().is_some_and(is_new_info)
     }
 
     /// Reads the WAL to its end and uploads what is due.
-    pub(crate) async fn look(self: &Rc<Self>) {
+    pub(crate) async fn poll(self: &Rc<Self>) {
         let mut has_more = true;
         while has_more {
             has_more = self.is_full() || self.read().await;
-            self.context.log.borrow_mut().ask(|id, generation| self.applied(id, generation));
+            self.context.log.borrow_mut().advance_tails(|id, generation| self.applied(id, generation));
             self.waiters.begin_requested(self.upto());
             self.note_waiting();
             self.settle().await;
             self.note_waiting();
             self.hold();
             if self.is_full() {
-                if self.context.is_away.get() {
+                if self.context.is_failing.get() {
                     // The rest stays queued in the WAL, which has more space.
                     return;
                 }
@@ -162,15 +162,15 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         if from >= self.context.engine.wal().next_frame() {
             return false;
         }
-        let about = |id, generation| self.context.about(id, generation);
+        let info = |id, generation| self.context.info(id, generation);
         let bytes_max = READ_BYTES_MAX.min(self.context.settings.kept_bytes as u64);
         let reading = self.context.engine.wal().read_log(from, bytes_max, |frame, record| {
-            self.context.log.borrow_mut().take(frame, record, about);
+            self.context.log.borrow_mut().take(frame, record, info);
         });
         let upto = match reading.await {
             LogRead::Upto(next) => next,
             LogRead::Broken(next) => {
-                self.context.log.borrow_mut().tear();
+                self.context.log.borrow_mut().note_gap();
                 next
             }
         };
@@ -181,7 +181,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Retains the WAL from the first possibly unarchived entry.
     fn hold(&self) {
         let read_upto = self.upto();
-        let first = self.context.log.borrow().stretches().filter_map(LogRun::frame).min();
+        let first = self.context.log.borrow().runs().filter_map(LogRun::frame).min();
         let held_from = first.map_or(read_upto, |first| first.min(read_upto));
         self.held_from.set(held_from);
         let mutant_enabled = self.context.runtime.mutant_enabled(mutants::WAL_RELEASED_EARLY);
@@ -191,8 +191,8 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Records since when entries have been waiting. The collector does not show those being uploaded.
     fn note_waiting(&self) {
         let log = self.context.log.borrow();
-        let waits = log.stretches().filter(|stretch| stretch.has_entries());
-        self.waits_since_ns.set(waits.map(|stretch| stretch.since_ns).min());
+        let waits = log.runs().filter(|log_run| log_run.has_entries());
+        self.waits_since_ns.set(waits.map(|log_run| log_run.since_ns).min());
     }
 
     /// Estimated WAL bytes not yet archived.
@@ -209,7 +209,7 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         // A request is retried for a long time before the archiver sees it fail.
         let failing_since_ms = self.context.store_proxy.failing().map(|(since_ms, _)| since_ms);
         let outage_since_ms = failing_since_ms.filter(|since_ms| since_ms + OUTAGE_MS_MIN <= now_ms);
-        if !self.context.is_away.get() && outage_since_ms.is_none() {
+        if !self.context.is_failing.get() && outage_since_ms.is_none() {
             // Entries that are merely not due yet are uploaded on demand.
             return now_ms;
         }
@@ -226,24 +226,24 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         Urgency { longest, is_log_long: self.unsent_bytes() > self.log_bytes_max / LATE_PART }
     }
 
-    fn is_due(&self, stretch: &LogRun, urgent: &Urgency) -> bool {
+    fn is_due(&self, log_run: &LogRun, urgent: &Urgency) -> bool {
         let now_ns = self.context.runtime.now_ns();
-        if now_ns < stretch.rests_until_ns || stretch.due_ns == u64::MAX {
+        if now_ns < log_run.not_before_ns || log_run.due_ns == u64::MAX {
             return false;
         }
-        let is_at_hand = stretch.is_at_hand();
-        let held_max = self.log_bytes_max / if is_at_hand { LATE_PART } else { LATE_COPY_PART };
+        let is_buffered = log_run.is_buffered();
+        let held_max = self.log_bytes_max / if is_buffered { LATE_PART } else { LATE_FOLLOWER_PART };
         let is_old = |frame| self.context.engine.wal().log_bytes_from(frame) > held_max;
-        if self.waiters.has(stretch.partition)
-            || self.delays_rotation(stretch)
-            || urgent.longest.contains(&stretch.partition)
-            || urgent.is_log_long && stretch.frame().is_some_and(is_old)
+        if self.waiters.has(log_run.partition)
+            || self.delays_rotation(log_run)
+            || urgent.longest.contains(&log_run.partition)
+            || urgent.is_log_long && log_run.frame().is_some_and(is_old)
         {
             return true;
         }
         // After an outage all replicas have the same backlog. The leader goes first.
-        let failed_ns = self.context.failed_ns.get().filter(|_| !is_at_hand);
-        now_ns >= stretch.due_ns
+        let failed_ns = self.context.failed_ns.get().filter(|_| !is_buffered);
+        now_ns >= log_run.due_ns
             && failed_ns.is_none_or(|failed_ns| now_ns >= failed_ns + 2 * self.context.every_ns())
     }
 
@@ -255,15 +255,15 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         for is_over in [true, false] {
             let urgent = self.urgent();
             let due =
-                self.context.log.borrow_mut().take_due(is_over, |stretch| self.is_due(stretch, &urgent));
-            let settling = due.into_iter().map(|mut stretch| async move {
-                let settled = self.settle_one(&mut stretch).await;
-                (stretch, settled)
+                self.context.log.borrow_mut().take_due(is_over, |log_run| self.is_due(log_run, &urgent));
+            let settling = due.into_iter().map(|mut log_run| async move {
+                let settled = self.settle_one(&mut log_run).await;
+                (log_run, settled)
             });
-            for (stretch, settled) in at_most(PARTITIONS_AT_ONCE, settling).await {
+            for (log_run, settled) in at_most(PARTITIONS_AT_ONCE, settling).await {
                 match settled {
-                    Ok(UploadDecision::InLog(at)) => in_log.push((stretch, at)),
-                    settled => self.conclude(stretch, settled),
+                    Ok(UploadDecision::InLog(at)) => in_log.push((log_run, at)),
+                    settled => self.conclude(log_run, settled),
                 }
             }
         }
@@ -276,62 +276,62 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     /// Acts on the result for a run.
     pub(crate) fn conclude(
         self: &Rc<Self>,
-        mut stretch: LogRun,
+        mut log_run: LogRun,
         settled: Result<UploadDecision, RebuildError>,
     ) {
-        let (id, generation) = (stretch.partition, stretch.generation);
+        let (id, generation) = (log_run.partition, log_run.generation);
         self.context.shard.health().record(Job::Archive, id, &settled);
         match settled {
-            Ok(UploadDecision::Stored) if stretch.is_over => {
+            Ok(UploadDecision::Stored) if log_run.is_over => {
                 self.snapshots.logs.forget(id);
-                self.context.log.borrow_mut().pass(stretch);
+                self.context.log.borrow_mut().pass(log_run);
             }
             Ok(UploadDecision::Stored) => {
-                self.context.log.borrow_mut().pass(stretch);
-                self.snapshots.renew_base(id, generation);
+                self.context.log.borrow_mut().pass(log_run);
+                self.snapshots.renew_snapshot(id, generation);
             }
             Ok(UploadDecision::Enough(archived)) => {
                 self.context.log.borrow_mut().record_archived(id, archived);
-                stretch.pass_mark(archived);
-                self.see_again(stretch, self.context.every_ns());
+                log_run.pass_mark(archived);
+                self.reschedule(log_run, self.context.every_ns());
             }
             // Cores poll at different times.
             Ok(UploadDecision::Others) => {
-                self.see_again(stretch, self.context.every_ns() + 2 * self.context.pause_ns())
+                self.reschedule(log_run, self.context.every_ns() + 2 * self.context.pause_ns())
             }
             // Every archive starts this way, so do not wait for other replicas.
-            Ok(UploadDecision::Unheard) => self.handle_gap(stretch, true),
+            Ok(UploadDecision::Unarchived) => self.handle_gap(log_run, true),
             // Entries that had to be reread are no longer in the WAL.
-            Ok(UploadDecision::Apart | UploadDecision::InLog(_)) => self.handle_gap(stretch, false),
+            Ok(UploadDecision::Disjoint | UploadDecision::InLog(_)) => self.handle_gap(log_run, false),
             Err(error) => {
                 self.context.failed(&error);
                 // Other replicas could not upload the missing entries either.
-                stretch.apart_since_ns = None;
-                self.see_again(stretch, self.context.pause_ns());
+                log_run.gap_since_ns = None;
+                self.reschedule(log_run, self.context.pause_ns());
             }
         }
     }
 
-    fn see_again(&self, mut stretch: LogRun, after_ns: u64) {
+    fn reschedule(&self, mut log_run: LogRun, after_ns: u64) {
         let now_ns = self.context.runtime.now_ns();
-        stretch.due_ns = now_ns + after_ns;
-        stretch.rests_until_ns = now_ns + self.context.pause_ns();
-        self.context.log.borrow_mut().give_back(stretch);
+        log_run.due_ns = now_ns + after_ns;
+        log_run.not_before_ns = now_ns + self.context.pause_ns();
+        self.context.log.borrow_mut().put_back(log_run);
     }
 
     /// Handles a gap before a run. Other members may still upload the missing entries. If none does, the leader
     /// restarts the archive from its own content.
-    fn handle_gap(self: &Rc<Self>, mut stretch: LogRun, is_first: bool) {
+    fn handle_gap(self: &Rc<Self>, mut log_run: LogRun, is_first: bool) {
         let (now_ns, every_ns) = (self.context.runtime.now_ns(), self.context.every_ns());
-        let since_ns = *stretch.apart_since_ns.get_or_insert(now_ns);
+        let since_ns = *log_run.gap_since_ns.get_or_insert(now_ns);
         // Longer than followers wait for their leader before uploading. Entries that this core has yet to upload are
         // not lost, however long that takes.
         let is_late =
-            !stretch.awaits_parent && now_ns >= since_ns + 3 * every_ns + 8 * self.context.pause_ns();
-        let (id, generation) = (stretch.partition, stretch.generation);
-        if self.context.led(id, generation).is_some() {
+            !log_run.awaits_parent && now_ns >= since_ns + 3 * every_ns + 8 * self.context.pause_ns();
+        let (id, generation) = (log_run.partition, log_run.generation);
+        if self.context.led_here(id, generation).is_some() {
             if is_late || is_first {
-                self.snapshots.begin_anew(
+                self.snapshots.start_local(
                     id,
                     generation,
                     if is_late { LostInterval::Missing } else { LostInterval::All },
@@ -340,71 +340,72 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         } else if is_late {
             // The leader handles it.
             self.context.log.borrow_mut().forget(id);
-            return self.context.log.borrow_mut().pass(stretch);
+            return self.context.log.borrow_mut().pass(log_run);
         }
-        self.see_again(stretch, every_ns);
+        self.reschedule(log_run, every_ns);
     }
 
-    async fn settle_one(&self, stretch: &mut LogRun) -> Result<UploadDecision, RebuildError> {
-        let id = stretch.partition;
-        stretch.table = stretch.table.or_else(|| self.context.about(id, stretch.generation).table);
+    async fn settle_one(&self, log_run: &mut LogRun) -> Result<UploadDecision, RebuildError> {
+        let id = log_run.partition;
+        log_run.table = log_run.table.or_else(|| self.context.info(id, log_run.generation).table);
         // A dropped replica whose table is unknown here: the other replicas have its entries.
-        let Some(table) = stretch.table else { return Ok(UploadDecision::Stored) };
+        let Some(table) = log_run.table else { return Ok(UploadDecision::Stored) };
         let folder = self.context.folder(table, id);
-        if let Some(parent) = stretch.parent {
+        if let Some(parent) = log_run.parent {
             self.context.put(folder.parent(parent), Bytes::new()).await?;
-            stretch.parent = None;
+            log_run.parent = None;
         }
-        if stretch.is_over || stretch.is_at_hand() || self.context.led(id, stretch.generation).is_some() {
-            stretch.unmark();
-        } else if !stretch.is_marked() {
+        if log_run.is_over || log_run.is_buffered() || self.context.led_here(id, log_run.generation).is_some()
+        {
+            log_run.unmark();
+        } else if !log_run.is_marked() {
             // The leader uploads it. Check later that it has got this far.
-            stretch.mark(self.upto(), self.context.runtime.now_ns());
+            log_run.mark(self.upto(), self.context.runtime.now_ns());
             return Ok(UploadDecision::Others);
         }
         // The uploader must know the log size since the last snapshot.
-        let is_enough = !stretch.is_at_hand() || self.snapshots.logs.are_known(id);
-        let known = self.context.log.borrow().known(id).filter(|_| is_enough);
+        let is_on_time = !log_run.is_buffered() || self.snapshots.logs.are_known(id);
+        let known = self.context.log.borrow().known(id).filter(|_| is_on_time);
         if let Some(known) = known {
-            let mut settled = self.go_on(stretch, folder, known).await?;
+            let mut settled = self.resume(log_run, folder, known).await?;
             if let UploadDecision::InLog(_) = settled {
-                let archived = self.sent_behind(folder, known).await?;
-                settled = self.go_on(stretch, folder, archived).await?;
+                let archived = self.sent_after(folder, known).await?;
+                settled = self.resume(log_run, folder, archived).await?;
             }
             if let UploadDecision::Stored | UploadDecision::Enough(_) = settled {
                 return Ok(settled);
             }
         }
-        let (archived, apart) = match self.snapshots.reach(folder).await? {
-            ArchivedExtent::Upto(at, _) => (at, UploadDecision::Apart),
-            ArchivedExtent::Nothing => (Position::default(), UploadDecision::Unheard),
-            ArchivedExtent::Unknown => return Ok(UploadDecision::Apart),
+        let (archived, divergent) = match self.snapshots.reach(folder).await? {
+            ArchivedExtent::Upto(at, _) => (at, UploadDecision::Disjoint),
+            ArchivedExtent::Nothing => (Position::default(), UploadDecision::Unarchived),
+            ArchivedExtent::Unknown => return Ok(UploadDecision::Disjoint),
         };
-        match self.go_on(stretch, folder, archived).await? {
-            UploadDecision::Apart => Ok(apart),
+        match self.resume(log_run, folder, archived).await? {
+            UploadDecision::Disjoint => Ok(divergent),
             settled => Ok(settled),
         }
     }
 
     /// Uploads a run's entries after the archived position, if they are buffered.
-    pub(crate) async fn go_on(
+    pub(crate) async fn resume(
         &self,
-        stretch: &LogRun,
+        log_run: &LogRun,
         folder: Folder,
         archived: Position,
     ) -> Result<UploadDecision, ObjectError> {
-        match stretch.behind(archived) {
+        match log_run.behind(archived) {
             Suffix::Nothing => self.context.log.borrow_mut().record_archived(folder.partition, archived),
-            Suffix::Apart => return Ok(UploadDecision::Apart),
-            _ if stretch.is_enough(archived) => return Ok(UploadDecision::Enough(archived)),
-            Suffix::Records(records) => self.send(folder, stretch.generation, archived, records).await?,
+            Suffix::Disjoint => return Ok(UploadDecision::Disjoint),
+            _ if log_run.is_on_time(archived) => return Ok(UploadDecision::Enough(archived)),
+            Suffix::Records(records) => self.send(folder, log_run.generation, archived, records).await?,
             Suffix::InLog => return Ok(UploadDecision::InLog(archived)),
         }
         Ok(UploadDecision::Stored)
     }
 
     /// How far other replicas have uploaded past a position.
-    async fn sent_behind(&self, folder: Folder, behind: Position) -> Result<Position, ObjectError> {
+    async fn sent_after(&self, folder: Folder, behind: Position) -> Result<Position, ObjectError> {
         let listed =
             self.context.store_proxy.list(folder.logs(), LogName::behind(folder, behind.slot)).await?;
         self.context.succeeded();
@@ -428,22 +429,22 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
     ) -> Result<(), ObjectError> {
         let (mut at, mut rest) = (behind, records);
         if at.slot > Slot(0) && self.context.runtime.mutant_enabled(mutants::ENTRY_LEFT_OUT) {
-            (at, rest) = behind_first(rest);
+            (at, rest) = split_first(rest);
             self.context.log.borrow_mut().record_archived(folder.partition, at);
         }
         while !rest.is_empty() {
             let bytes = first_records(rest, &self.context.runtime).await;
             self.context.pacer.before(bytes).await;
-            let room = self.object_buffers.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
-            let (name, object) = encode_log_in(room, folder, generation, at, &rest[..bytes], || {
+            let buffer = self.object_buffers.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
+            let (name, object) = encode_log_in(buffer, folder, generation, at, &rest[..bytes], || {
                 self.context.runtime.yield_if_due()
             })
             .await;
             assert_eq!(name.first, at.slot.next(), "a log object leaves no unrecorded gap");
             self.snapshots.logs.add_log(folder.partition, object.len() as u64);
             self.context.put(name.in_folder(folder), object.clone()).await?;
-            if let Ok(room) = object.try_into_mut() {
-                self.object_buffers.borrow_mut().keep(room.into());
+            if let Ok(buffer) = object.try_into_mut() {
+                self.object_buffers.borrow_mut().keep(buffer.into());
             }
             at = Position { slot: name.last, checksum: name.after };
             self.context.log.borrow_mut().record_archived(folder.partition, at);
@@ -468,7 +469,7 @@ async fn first_records(records: &[u8], runtime: &impl Runtime) -> usize {
 }
 
 /// The first record's position, and the remaining records.
-fn behind_first(records: &[u8]) -> (Position, &[u8]) {
+fn split_first(records: &[u8]) -> (Position, &[u8]) {
     let (first, taken) = read_record(records).expect("these records were written here");
     (Position { slot: first.header.slot, checksum: first.checksum }, &records[taken..])
 }

@@ -11,7 +11,7 @@
 
 use crate::context::ArchiveContext;
 use crate::counts::add;
-use crate::limits::{MARKS_WAITING_MAX, RANGES_MAX, SENT_TIMEOUT};
+use crate::limits::{CHECKS_QUEUED_MAX, RANGES_MAX, UPLOAD_TIMEOUT};
 use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest};
 use crate::snapshot_writer::{Destination, SnapshotWriter};
 use crate::snapshots::{Content, LostInterval, SnapshotError, Snapshots};
@@ -31,7 +31,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore};
 
 /// Items between progress updates.
-const TOLD_EVERY: u64 = 10_000;
+const REPORT_EVERY: u64 = 10_000;
 
 /// A core's comparison state.
 pub struct Verifications<D: Disk, R: Runtime> {
@@ -94,7 +94,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
     }
 
     /// The next consistency point to check, round-robin over partitions.
-    fn next_mark(&self) -> Option<Agreement> {
+    fn next_point(&self) -> Option<Agreement> {
         let mut marks = self.marks.borrow_mut();
         let next = marks.range((Excluded(self.last.get()), Unbounded)).next().or_else(|| marks.iter().next());
         let id = *next?.0;
@@ -109,10 +109,10 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
     }
 
     /// Collects the consistency points at which replicas agreed.
-    pub(crate) fn take_agreed(&self) {
+    pub(crate) fn take_agreements(&self) {
         let mut marks = self.marks.borrow_mut();
-        for agreed in self.context.shard.take_agreed() {
-            if marks.len() < MARKS_WAITING_MAX || marks.contains_key(&agreed.partition) {
+        for agreed in self.context.shard.take_agreements() {
+            if marks.len() < CHECKS_QUEUED_MAX || marks.contains_key(&agreed.partition) {
                 marks.insert(agreed.partition, agreed);
                 self.new.notify_one();
             }
@@ -120,9 +120,9 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
     }
 
     /// Checks the archive against each agreed consistency point in turn.
-    pub(crate) async fn check_marks(self: &Rc<Self>) {
+    pub(crate) async fn check_points(self: &Rc<Self>) {
         loop {
-            let Some(agreed) = self.next_mark() else {
+            let Some(agreed) = self.next_point() else {
                 self.new.notified().await;
                 continue;
             };
@@ -131,14 +131,14 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
             // On-demand comparisons do not wait for the pause.
             drop(turn);
             match checked {
-                Ok(bytes) => self.rest_after(bytes).await,
+                Ok(bytes) => self.throttle(bytes).await,
                 Err(error) => self.context.failed(&error),
             }
         }
     }
 
     /// Sleeps to enforce the read rate limit.
-    async fn rest_after(&self, bytes: u64) {
+    async fn throttle(&self, bytes: u64) {
         let bytes_per_second = (self.context.settings.reference_bytes_per_second)().max(1);
         self.context
             .runtime
@@ -149,11 +149,11 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
     /// Rebuilds the content at a consistency point and returns its size.
     async fn check(self: &Rc<Self>, agreed: Agreement) -> Result<u64, RebuildError> {
         let Agreement { partition: id, generation, mark, copies } = agreed;
-        let Some(partition) = self.context.led(id, generation) else { return Ok(0) };
+        let Some(partition) = self.context.led_here(id, generation) else { return Ok(0) };
         let is_sent = self
             .context
             .runtime
-            .within(SENT_TIMEOUT, self.waiters.until_archived(&partition, mark.slot))
+            .within(UPLOAD_TIMEOUT, self.waiters.until_archived(&partition, mark.slot))
             .await;
         let wanted = self.context.wanted(partition.row(), RebuildLimit::Slot(mark.slot));
         drop(partition);
@@ -162,15 +162,15 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         }
         let rebuilt = match self.context.store_proxy.hash(wanted.clone()).await {
             // The archive starts after the consistency point.
-            Err(RebuildError::Lacking(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
-            Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => {
-                self.snapshots.begin_anew(id, generation, LostInterval::Missing);
+            Err(RebuildError::Missing(MissingData::Earlier { from: Some(_), .. })) => return Ok(0),
+            Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => {
+                self.snapshots.start_local(id, generation, LostInterval::Missing);
                 return Ok(0);
             }
             rebuilt => rebuilt?,
         };
         add(&self.context.counts.references, 1);
-        let base = rebuilt.base.filter(|_| !rebuilt.is_sure);
+        let base = rebuilt.base.filter(|_| !rebuilt.is_verified);
         if rebuilt.hash == mark.content_hash {
             // A single replica verifies nothing, and a child covers only part of its parent's snapshot.
             if let Some(base) = base.filter(|(folder, _)| copies > 1 && folder.partition == id) {
@@ -181,7 +181,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
                 partition = id.0,
                 "the archived snapshot came from a divergent replica; taking a new one"
             );
-            self.snapshots.begin_anew(id, generation, LostInterval::Since(base.time));
+            self.snapshots.start_local(id, generation, LostInterval::Since(base.time));
         } else {
             add(&self.context.counts.differences, 1);
             tracing::error!(
@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
                 "the archive differs from all replicas; run `evenkeel partition scrub --reference` for details"
             );
             self.keep_archived(wanted, generation, mark.slot).await?;
-            self.snapshots.begin_anew(id, generation, LostInterval::Nothing);
+            self.snapshots.start_local(id, generation, LostInterval::Nothing);
         }
         Ok(rebuilt.bytes)
     }
@@ -213,7 +213,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
             base.add(&item.key, &item.image).await?;
         }
         let rebuilt = items.end().await?;
-        base.finish(rebuilt.at, rebuilt.time, rebuilt.is_sure).await?;
+        base.finish(rebuilt.at, rebuilt.time, rebuilt.is_verified).await?;
         Ok(())
     }
 
@@ -231,7 +231,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         if !begin || is_in_flight {
             return last;
         }
-        if compared.len() >= MARKS_WAITING_MAX {
+        if compared.len() >= CHECKS_QUEUED_MAX {
             compared.retain(|_, one| !one.is_over);
         }
         let begun = ReferenceCompared { number: last.number + 1, ..ReferenceCompared::default() };
@@ -250,8 +250,11 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
         let (pinned, at, _) = partition.content()?;
         let id = partition.row().id;
         self.note(id, |compared| compared.slot = at.slot);
-        let sent =
-            self.context.runtime.within(SENT_TIMEOUT, self.waiters.until_archived(partition, at.slot)).await;
+        let sent = self
+            .context
+            .runtime
+            .within(UPLOAD_TIMEOUT, self.waiters.until_archived(partition, at.slot))
+            .await;
         sent.ok_or(SnapshotError::Unsent)?;
         let mut wanted = self.context.wanted(partition.row(), RebuildLimit::Slot(at.slot));
         loop {
@@ -295,7 +298,7 @@ impl<D: Disk, R: Runtime> Verifications<D, R> {
             if order.is_ge() {
                 there = archived.next().await;
             }
-            if found.items.is_multiple_of(TOLD_EVERY) {
+            if found.items.is_multiple_of(REPORT_EVERY) {
                 self.note(id, |compared| compared.items = found.items);
             }
         }
@@ -311,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_that_differ_are_one_range_and_what_is_too_much_goes_into_the_last_one() {
+    fn adjacent_differences_coalesce_and_overflow_joins_the_last_range() {
         let range = |lower: &[u8], last: &[u8]| KeyRange {
             lower: lower.to_vec(),
             upper: Some([last, &[0]].concat()),

@@ -1,7 +1,7 @@
 //! The archive as a tie-breaker between a partition's replicas.
 
 use crate::archiver::Archiver;
-use crate::limits::SENT_TIMEOUT;
+use crate::limits::UPLOAD_TIMEOUT;
 use crate::mutants;
 use crate::request::RebuildLimit;
 use crate::snapshot_writer::Destination;
@@ -27,7 +27,7 @@ impl<D: Disk, R: Runtime> ArchiveVerifier<D, R> {
     }
 
     /// Attaches the shard's archiver once it exists.
-    pub fn meet(&self, archiver: &Rc<Archiver<D, R>>) {
+    pub fn attach(&self, archiver: &Rc<Archiver<D, R>>) {
         self.archiver.replace(Rc::downgrade(archiver));
     }
 
@@ -43,21 +43,21 @@ impl<D: Disk, R: Runtime> Verifier for ArchiveVerifier<D, R> {
             let partition = archiver.context.shard.serving(row.id, row.generation)?;
             let known = async {
                 let sent = archiver.waiters.until_archived(&partition, mark);
-                archiver.context.runtime.within(SENT_TIMEOUT, sent).await?;
+                archiver.context.runtime.within(UPLOAD_TIMEOUT, sent).await?;
                 let rebuilt = self
                     .store_proxy
                     .hash(archiver.context.wanted(row, RebuildLimit::Slot(mark)))
                     .await
                     .ok()?;
-                let is_judge =
-                    rebuilt.is_sure || archiver.context.runtime.mutant_enabled(mutants::UNCONFIRMED_TRUSTED);
-                is_judge.then_some(rebuilt.hash)
+                let is_trusted = rebuilt.is_verified
+                    || archiver.context.runtime.mutant_enabled(mutants::UNCONFIRMED_TRUSTED);
+                is_trusted.then_some(rebuilt.hash)
             };
             unless(archiver.context.closing.closed(), known).await.flatten()
         })
     }
 
-    fn put_away<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()> {
+    fn preserve<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()> {
         Box::pin(async move {
             let Some(archiver) = self.archiver() else { return };
             let Some(partition) = archiver.context.shard.serving(row.id, row.generation) else { return };

@@ -1,7 +1,7 @@
 //! Requests to archive a partition up to a slot immediately.
 
 use crate::context::{ArchiveContext, ArchiverError};
-use crate::limits::ORDER_TIMEOUT;
+use crate::limits::COMMAND_TIMEOUT;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot, TableId, Timestamp};
@@ -29,7 +29,7 @@ pub struct Waiters<D: Disk, R: Runtime> {
     ended: RefCell<BTreeMap<PartitionId, End>>,
     new: Notify,
     /// Notified after each poll, which may have advanced the archived position.
-    looked: Notify,
+    polled: Notify,
 }
 
 /// An upload request for one partition.
@@ -56,13 +56,13 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
             wanted: RefCell::default(),
             ended: RefCell::default(),
             new: Notify::default(),
-            looked: Notify::default(),
+            polled: Notify::default(),
             context,
         })
     }
 
     /// Resolves on a new request.
-    pub(crate) async fn heard(&self) {
+    pub(crate) async fn requested(&self) {
         self.new.notified().await;
     }
 
@@ -83,7 +83,7 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
 
     /// Wakes the waiters.
     pub(crate) fn wake(&self) {
-        self.looked.notify_waiters();
+        self.polled.notify_waiters();
     }
 
     /// The closed time's last slot, if cached from an earlier command.
@@ -106,7 +106,7 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
             self.until_archived(&partition, slot).await;
             Ok::<(), WriteError>(())
         };
-        let timed = self.context.runtime.within(ORDER_TIMEOUT, done);
+        let timed = self.context.runtime.within(COMMAND_TIMEOUT, done);
         match unless(self.context.closing.closed(), timed).await.flatten() {
             Some(Ok(())) => Ok(()),
             Some(Err(WriteError::NotLeader(redirect))) => Err(ArchiverError::NotLeader(redirect)),
@@ -147,29 +147,29 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
         let mut is_due = true;
         while self.context.log.borrow().known(row.id).is_none_or(|known| known.slot < slot) {
             let until_ns = self.context.runtime.now_ns() + REQUESTED_NS;
-            let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.wanted.borrow_mut().insert(row.id, wish);
+            let waiter = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
+            self.wanted.borrow_mut().insert(row.id, waiter);
             if is_due {
                 self.new.notify_one();
             }
             // An unsuccessful poll must not trigger the next one at once, or they would spin.
-            is_due = self.context.runtime.within(REPOLL_INTERVAL, self.looked.notified()).await.is_none();
+            is_due = self.context.runtime.within(REPOLL_INTERVAL, self.polled.notified()).await.is_none();
         }
     }
 
     /// Requests an immediate upload of those of these partitions that are led here, without waiting for it.
     pub(crate) async fn request_uploads(&self, partitions: impl Iterator<Item = (PartitionId, Generation)>) {
-        let led = partitions.filter_map(|(id, generation)| self.context.led(id, generation));
-        let led: Vec<_> =
-            led.map(|partition| (self.context.engine.applied(partition.row().id), partition)).collect();
+        let led_here = partitions.filter_map(|(id, generation)| self.context.led_here(id, generation));
+        let led_here: Vec<_> =
+            led_here.map(|partition| (self.context.engine.applied(partition.row().id), partition)).collect();
         // A WAL failure stops the shard, including this task.
         let _ = self.context.engine.until_written().await;
         let (frame, until_ns) =
             (self.context.engine.wal().next_frame(), self.context.runtime.now_ns() + REQUESTED_NS);
-        for (applied, partition) in led {
+        for (applied, partition) in led_here {
             let row = partition.row();
-            let wish = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
-            self.wanted.borrow_mut().insert(row.id, wish);
+            let waiter = Waiter { generation: row.generation, table: row.table, applied, frame, until_ns };
+            self.wanted.borrow_mut().insert(row.id, waiter);
         }
         self.new.notify_one();
     }
@@ -180,12 +180,12 @@ impl<D: Disk, R: Runtime> Waiters<D, R> {
         let now_ns = self.context.runtime.now_ns();
         self.ended.borrow_mut().retain(|_, end| now_ns < end.until_ns);
         let mut wanted = self.wanted.borrow_mut();
-        wanted.retain(|_, wish| now_ns < wish.until_ns);
+        wanted.retain(|_, waiter| now_ns < waiter.until_ns);
         let mut log = self.context.log.borrow_mut();
-        for (&id, wish) in wanted.iter().filter(|(_, wish)| wish.frame <= read_upto) {
-            let is_known = log.known(id).is_some_and(|known| wish.applied.slot <= known.slot);
+        for (&id, waiter) in wanted.iter().filter(|(_, waiter)| waiter.frame <= read_upto) {
+            let is_known = log.known(id).is_some_and(|known| waiter.applied.slot <= known.slot);
             if !is_known && !log.has(id) {
-                log.begin((id, wish.generation), wish.table, wish.applied);
+                log.begin((id, waiter.generation), waiter.table, waiter.applied);
             }
         }
     }

@@ -58,7 +58,7 @@ fn object_name(cluster: ClusterId, place: ShardAddr) -> String {
 impl Watermark {
     /// Whether the archive bears it out: it reaches the slot, and no later log object ends within the closed time.
     pub fn holds_for(&self, plan: &Plan) -> bool {
-        let mut later = plan.legs.iter().filter(|(_, log)| log.first > self.slot);
+        let mut later = plan.chain.iter().filter(|(_, log)| log.first > self.slot);
         self.slot <= plan.end.slot && !later.any(|(_, log)| (Timestamp(1)..=self.time).contains(&log.time))
     }
 }

@@ -174,5 +174,5 @@ async fn offload<T: Send + 'static>(
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ObjectError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ObjectError::Away(error.to_string()))
+    tokio::task::spawn_blocking(work).await.map_err(|error| ObjectError::Transient(error.to_string()))
 }

@@ -124,7 +124,7 @@ impl KeyName {
 
     fn error(self, verb: &str, error: &KeyError) -> ObjectError {
         let text = format!("cannot {verb} data key {} of cluster {}: {error}", self.id, self.cluster);
-        if error.is_transient() { ObjectError::Away(text) } else { ObjectError::Key(text) }
+        if error.is_transient() { ObjectError::Transient(text) } else { ObjectError::Key(text) }
     }
 }
 

@@ -320,7 +320,7 @@ async fn an_encrypted_manifest_has_no_plaintext_parts() {
     fixture.snapshot(&old).await;
     new.keyring.enable(&fixture.raw).await.unwrap();
     let (name, manifest) = fixture.stored("/base/").await.pop_first().unwrap();
-    let confirmed = SnapshotName { is_sure: true, ..SnapshotName::parse(&name).unwrap() };
+    let confirmed = SnapshotName { is_verified: true, ..SnapshotName::parse(&name).unwrap() };
     new.put(&confirmed.in_folder(FOLDER), manifest).await.unwrap();
     assert!(!fixture.leaks("/part/").await);
     assert_eq!(restore(&new).await, Ok(1));

@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 /// What is missing, or why the store cannot be read.
 pub async fn check_chain(store: &impl Objects, wanted: &RebuildRequest) -> Result<(), RebuildError> {
     let attempt = async |wanted: &RebuildRequest| match plan(store, wanted).await?.base {
-        Some((folder, base)) => check_base(store, folder, &base).await,
+        Some((folder, base)) => check_snapshot(store, folder, &base).await,
         None => Ok(()),
     };
     avoiding_corrupt(wanted.clone(), attempt).await
@@ -57,14 +57,18 @@ async fn avoiding_corrupt<T>(
     }
 }
 
-async fn check_base(store: &impl Objects, folder: Folder, name: &SnapshotName) -> Result<(), RebuildError> {
+async fn check_snapshot(
+    store: &impl Objects,
+    folder: Folder,
+    name: &SnapshotName,
+) -> Result<(), RebuildError> {
     let corrupt = |reason: String| RebuildError::Corrupt { name: name.in_folder(folder), reason };
     let manifest = match store.get(&name.in_folder(folder)).await {
         Err(error @ ObjectError::Absent(_)) => return Err(corrupt(error.to_string())),
         manifest => manifest?,
     };
     let base = SnapshotManifest::open(name, folder, &manifest).map_err(|fault| match fault {
-        FormatError::Later { .. } => RebuildError::Later(fault),
+        FormatError::Newer { .. } => RebuildError::Newer(fault),
         FormatError::Corrupt(reason) => corrupt(reason.to_owned()),
     })?;
     let parts = folder.parts();

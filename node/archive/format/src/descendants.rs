@@ -21,8 +21,8 @@ pub async fn children(
     let (mut open, mut children) = (vec![row], Vec::new());
     while let Some(row) = open.pop() {
         let folder = Folder { cluster, table: row.table, partition: row.id };
-        match archive.halves(folder).await? {
-            Some(halves) => open.extend(halves),
+        match archive.child_rows(folder).await? {
+            Some(child_rows) => open.extend(child_rows),
             None => children.push(row),
         }
     }
@@ -37,14 +37,14 @@ pub(crate) fn children_in(entry: &RecordView<'_>) -> Option<[PartitionRow; 2]> {
 
 impl<O: Objects> Archive<'_, O> {
     /// A partition's children, if it was split.
-    async fn halves(&self, folder: Folder) -> Result<Option<[PartitionRow; 2]>, RebuildError> {
+    async fn child_rows(&self, folder: Folder) -> Result<Option<[PartitionRow; 2]>, RebuildError> {
         let base = self.bases(folder).await?.iter().map(|base| base.slot.0).max().unwrap_or_default();
         let logs = self.list(&folder.logs(), &LogName::behind(folder, Slot(base.saturating_sub(1)))).await?;
         let mut corrupt = None;
         for object in logs {
             let Some(name) = LogName::parse(&object.name).filter(|name| name.is_end) else { continue };
             match self.last_children(folder, &name).await {
-                Ok(halves) => return Ok(Some(halves)),
+                Ok(child_rows) => return Ok(Some(child_rows)),
                 // Another object may have the entry too.
                 Err(error @ (RebuildError::Corrupt { .. } | RebuildError::Store(ObjectError::Absent(_)))) => {
                     corrupt = Some(error);
@@ -56,16 +56,16 @@ impl<O: Objects> Archive<'_, O> {
     }
 
     async fn last_children(&self, folder: Folder, name: &LogName) -> Result<[PartitionRow; 2], RebuildError> {
-        let whole_name = name.in_folder(folder);
-        let object = self.store.get(&whole_name).await?;
-        let corrupt = |reason: String| RebuildError::Corrupt { name: whole_name, reason };
+        let full_name = name.in_folder(folder);
+        let object = self.store.get(&full_name).await?;
+        let corrupt = |reason: String| RebuildError::Corrupt { name: full_name, reason };
         let log = match Log::open(name, folder, &object) {
             Ok(log) => log,
-            Err(fault @ FormatError::Later { .. }) => return Err(RebuildError::Later(fault)),
+            Err(fault @ FormatError::Newer { .. }) => return Err(RebuildError::Newer(fault)),
             Err(fault) => return Err(corrupt(fault.to_string())),
         };
         let last = log.records().last().and_then(Result::ok);
-        let halves = last.and_then(|last| children_in(&last));
-        halves.ok_or_else(|| corrupt("it does not end with a split".to_owned()))
+        let child_rows = last.and_then(|last| children_in(&last));
+        child_rows.ok_or_else(|| corrupt("it does not end with a split".to_owned()))
     }
 }

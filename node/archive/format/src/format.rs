@@ -28,7 +28,7 @@
 use crate::limits::PART_BYTES;
 use crate::names::{Folder, LogName, PartName, SnapshotName};
 use bytes::Bytes;
-use evenkeel_host::join::without_waiting;
+use evenkeel_host::join::run_inline;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::log::entry_metadata::children_of;
 use evenkeel_model::log::record::{
@@ -80,7 +80,7 @@ pub struct Header {
 pub enum FormatError {
     /// It is intact, but written by a newer version.
     #[error("it was written by a later version of Evenkeel: its {what} is {found}")]
-    Later {
+    Newer {
         /// Which field.
         what: &'static str,
         /// Its value.
@@ -96,7 +96,7 @@ const OTHER: FormatError = FormatError::Corrupt("its content does not match its 
 
 impl From<RecordFault> for FormatError {
     fn from(RecordFault { what, found }: RecordFault) -> FormatError {
-        FormatError::Later { what, found }
+        FormatError::Newer { what, found }
     }
 }
 
@@ -174,7 +174,7 @@ pub fn open(object: &Bytes) -> Result<(Header, Bytes), FormatError> {
         3 => Some(ObjectKind::Base),
         _ => None,
     };
-    let later = |what, found| FormatError::Later { what, found };
+    let later = |what, found| FormatError::Newer { what, found };
     if version != VERSION {
         return Err(later("version", version.into()));
     }
@@ -217,7 +217,7 @@ pub fn encode_log(
     before: Position,
     records: &[u8],
 ) -> (LogName, Bytes) {
-    without_waiting(encode_log_in(Vec::new(), folder, generation, before, records, async || {}))
+    run_inline(encode_log_in(Vec::new(), folder, generation, before, records, async || {}))
 }
 
 /// The size of a log object with this many bytes of records.
@@ -461,7 +461,7 @@ impl PartBuilder {
     /// # Panics
     /// If the key does not follow the one before.
     pub fn add(&mut self, key: &[u8], image: &[u8]) -> Option<(PartName, Bytes)> {
-        self.push(key, image).then(|| without_waiting(self.end_part(async || {}))).flatten()
+        self.push(key, image).then(|| run_inline(self.end_part(async || {}))).flatten()
     }
 
     /// Like [`add`](Self::add), but only returns whether the caller must [end the part](Self::end_part).
@@ -503,10 +503,10 @@ impl PartBuilder {
         mut self,
         at: Position,
         time: Timestamp,
-        is_sure: bool,
+        is_verified: bool,
     ) -> (Option<(PartName, Bytes)>, (SnapshotName, Bytes)) {
         assert_eq!(at.slot, self.slot, "a base is as of one slot");
-        let last = without_waiting(self.end_part(async || {}));
+        let last = run_inline(self.end_part(async || {}));
         let PartBuilder { folder, generation, writer, parts, hash, bytes, .. } = self;
         let items: u64 = parts.iter().map(|part| part.items).sum();
         let count = u32::try_from(parts.len()).expect("parts are megabytes");
@@ -525,16 +525,13 @@ impl PartBuilder {
             object.extend(key_bytes.to_le_bytes());
             object.extend_from_slice(&part.first);
         }
-        let name = SnapshotName { slot: at.slot, time, checksum: at.checksum, writer, is_sure, key: None };
+        let name =
+            SnapshotName { slot: at.slot, time, checksum: at.checksum, writer, is_verified, key: None };
         (
             last,
             (
                 name,
-                without_waiting(seal(
-                    object,
-                    Header { folder, generation, kind: ObjectKind::Base },
-                    async || {},
-                )),
+                run_inline(seal(object, Header { folder, generation, kind: ObjectKind::Base }, async || {})),
             ),
         )
     }

@@ -26,14 +26,14 @@ impl Gap {
     pub fn at(gaps: &[Span], at_ms: u64) -> Option<Gap> {
         let around = |ms: u64| gaps.iter().find(|(from_ms, to_ms)| (from_ms + 1..*to_ms).contains(&ms));
         let out_of = |unit_ms: u64| {
-            let (mut before_ms, mut behind_ms) = (at_ms, at_ms);
+            let (mut before_ms, mut after_ms) = (at_ms, at_ms);
             while let Some((from_ms, _)) = around(before_ms) {
                 before_ms = from_ms - from_ms % unit_ms;
             }
-            while let Some((_, to_ms)) = around(behind_ms) {
-                behind_ms = to_ms.next_multiple_of(unit_ms);
+            while let Some((_, to_ms)) = around(after_ms) {
+                after_ms = to_ms.next_multiple_of(unit_ms);
             }
-            (before_ms, behind_ms)
+            (before_ms, after_ms)
         };
         around(at_ms).map(|_| Gap { span: out_of(1), seconds: out_of(MS_PER_SECOND) })
     }
@@ -54,19 +54,19 @@ impl fmt::Display for Gap {
 
 /// A table's gaps, each from the last restorable time before it to the first after it. `list` lists a folder after a
 /// given name.
-pub async fn lacking(
+pub async fn gap_spans(
     (cluster, table): (ClusterId, TableId),
     list: impl AsyncFn(String, String) -> Result<ObjectListing, ObjectError>,
 ) -> Result<Vec<Span>, ObjectError> {
     let (folder, mut after) = (gaps(cluster, table), String::new());
-    let mut lacking = Vec::new();
+    let mut gap_spans = Vec::new();
     loop {
         let listed = list(folder.clone(), after).await?;
         let names = listed.objects.iter().filter_map(|object| GapName::parse(&object.name));
-        lacking.extend(names.map(|gap| (gap.from.0 / NS_PER_MS, gap.to.0.div_ceil(NS_PER_MS))));
+        gap_spans.extend(names.map(|gap| (gap.from.0 / NS_PER_MS, gap.to.0.div_ceil(NS_PER_MS))));
         match listed.objects.into_iter().next_back().filter(|_| listed.more) {
             Some(last) => after = last.name,
-            None => return Ok(lacking),
+            None => return Ok(gap_spans),
         }
     }
 }

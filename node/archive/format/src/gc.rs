@@ -98,23 +98,23 @@ struct CatalogueSnapshot {
 struct Table {
     id: TableId,
     times: Times,
-    family: Lineage,
+    lineage: Lineage,
     /// Whether the table was deleted before its listing began.
-    is_gone: bool,
-    /// Whether `family` covers the table from its first partition. It does not if another node began the table.
+    is_deleted: bool,
+    /// Whether `lineage` covers the table from its first partition. It does not if another node began the table.
     is_complete: bool,
 }
 
 impl CatalogueSnapshot {
     /// Whether a table existed and was deleted. A newer one may just not be archived yet.
-    fn has_lost(&self, table: TableId) -> bool {
+    fn was_deleted(&self, table: TableId) -> bool {
         table != TableId::CATALOGUE && table.0 <= self.last_id && !self.tables.contains(&table)
     }
 }
 
 impl Table {
     /// Divides a group into the objects that are needed and those that have expired.
-    fn sort_out<'o>(&self, group: &'o Group, now_ms: u64) -> (Vec<&'o ObjectInfo>, Vec<&'o ObjectInfo>) {
+    fn classify<'o>(&self, group: &'o Group, now_ms: u64) -> (Vec<&'o ObjectInfo>, Vec<&'o ObjectInfo>) {
         if group.folder.is_none() {
             let is_needed = |gap: GapName| gap.to >= self.times.from;
             return group
@@ -196,17 +196,17 @@ impl Retention {
                 self.table = next.map(|id| Table {
                     id,
                     times: times(id),
-                    family: Lineage::default(),
-                    is_gone: known.as_ref().is_some_and(|known| known.has_lost(id)),
+                    lineage: Lineage::default(),
+                    is_deleted: known.as_ref().is_some_and(|known| known.was_deleted(id)),
                     is_complete: !start.starts_with(&table_folder(cluster, id)),
                 });
             }
             let (Some(group), Some(table)) = (group, &mut self.table) else { break };
-            let (kept, expired) = table.sort_out(&group, now_ms);
+            let (kept, expired) = table.classify(&group, now_ms);
             let result = archive.delete(expired, &mut self.outcome.collected).await;
             self.outcome.tolerate(result)?;
             if let Some(folder) = group.folder {
-                table.family.add(folder.partition, &kept);
+                table.lineage.add(folder.partition, &kept);
             }
             self.advance(store, &group).await;
         }
@@ -312,14 +312,15 @@ impl<O: Objects> Archive<'_, O> {
         table: &Table,
         collected: &mut GcCounts,
     ) -> Result<(), ObjectError> {
-        if table.is_gone && table.times.moments.is_empty() && table.family.last_time() < table.times.from {
+        if table.is_deleted && table.times.moments.is_empty() && table.lineage.last_time() < table.times.from
+        {
             let mut walk = Walk::new(self.store, table_folder(cluster, table.id));
             while let Some(group) = walk.next().await? {
                 self.delete(group.objects.iter().collect(), collected).await?;
             }
             return Ok(());
         }
-        for (partition, stays_known) in table.family.needless(&table.times, self.mutant_enabled) {
+        for (partition, stays_known) in table.lineage.obsolete(&table.times, self.mutant_enabled) {
             let folder = Folder { cluster, table: table.id, partition };
             let objects = self.list(&folder.to_string(), "").await?;
             let is_end = |object: &&ObjectInfo| LogName::parse(&object.name).is_some_and(|log| log.is_end);

@@ -24,34 +24,34 @@ pub const REBUILD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// List requests per second during GC.
 pub const GC_LISTS_PER_SECOND: u64 = 10;
 /// How long an object store request is retried.
-pub const TRIED_FOR: Duration = Duration::from_secs(30);
+pub const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// Interval at which a core polls its WAL for entries to upload.
-pub const LOOK_EVERY: Duration = Duration::from_secs(10);
+pub const POLL_EVERY: Duration = Duration::from_secs(10);
 /// WAL bytes read before due uploads are sent.
 pub const READ_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Memory per core for records awaiting upload. As much again may be kept for reuse.
-pub const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub const BUFFER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Memory per core for reusable object buffers.
 pub const OBJECT_POOL_BYTES_MAX: usize = 4 * LOG_BYTES_MAX;
 /// Memory per core for the newest WAL records. An archiver that lags further reads from disk.
-pub const FRESH_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const TAIL_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Partitions that a core processes concurrently.
 pub const PARTITIONS_AT_ONCE: usize = 64;
 /// How long an archive command blocks before it returns its progress instead.
-pub const ORDER_TIMEOUT: Duration = Duration::from_millis(1500);
+pub const COMMAND_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a comparison waits for its entries to be archived.
-pub const SENT_TIMEOUT: Duration = Duration::from_secs(120);
+pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a restore retries when objects are missing or corrupt.
-pub const BROKEN_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CORRUPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it retries when the store denies access.
-pub const REFUSED_TIMEOUT: Duration = Duration::from_secs(60);
+pub const DENIED_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long it waits for the outcome of an open transaction to be archived, or for the local shard.
-pub const LACKING_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub const MISSING_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Delay before such a restore is retried.
-pub const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(2);
+pub const LOAD_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// How long it keeps retrying without the command being repeated.
-pub const ORDERED_WITHIN: Duration = Duration::from_secs(60);
+pub const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
 /// How far a watermark stays behind the wall clock: the clock offset that it tolerates when leadership moves.
 pub const WATERMARK_CLOCK_MARGIN: Duration = Duration::from_millis(500);
@@ -59,26 +59,26 @@ pub const WATERMARK_CLOCK_MARGIN: Duration = Duration::from_millis(500);
 pub const WATERMARK_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// A new snapshot is taken once the log since the last one is as large as the content, and at least this large.
-pub const BASE_AFTER_BYTES: u64 = 64 * 1024 * 1024;
+pub const SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
 /// Or when it has this many objects.
-pub const BASE_AFTER_OBJECTS: usize = 1000;
+pub const SNAPSHOT_LOG_OBJECTS: usize = 1000;
 /// Age at which a child partition gets its own snapshot, so that it stops depending on its parent even if rarely
 /// written.
-pub const HALF_BASE_AFTER: Duration = Duration::from_secs(24 * 3600);
+pub const CHILD_SNAPSHOT_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Concurrent snapshots per core. Each holds one part in memory.
-pub const BASES_AT_ONCE: usize = 4;
+pub const SNAPSHOTS_MAX: usize = 4;
 /// Bytes of content that a core reads at a time.
 pub const CONTENT_PAGE_BYTES: usize = 256 * 1024;
 /// Consistency points per core at which replicas agreed and that await comparison with the archive.
-pub const MARKS_WAITING_MAX: usize = 1000;
+pub const CHECKS_QUEUED_MAX: usize = 1000;
 /// Key ranges reported per comparison.
 pub const RANGES_MAX: usize = 100;
 
 /// Retention of parts without a manifest, by the store's clock.
-pub const PARTS_KEPT: Duration = Duration::from_secs(2 * 24 * 3600);
+pub const PARTS_TTL: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Retention of content replaced by a repair, by the store's clock.
-pub const REPLACED_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const REPLACED_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 const _: () = assert!(LOG_BYTES_MAX < BODY_BYTES_MAX && PART_BYTES < BODY_BYTES_MAX);
-const _: () = assert!(LOG_BYTES_MAX < KEPT_BYTES_MAX, "an object can be full before records are dropped");
-const _: () = assert!(ORDER_TIMEOUT.as_millis() < 2000, "a call between cores has two seconds");
+const _: () = assert!(LOG_BYTES_MAX < BUFFER_BYTES_MAX, "an object can be full before records are dropped");
+const _: () = assert!(COMMAND_TIMEOUT.as_millis() < 2000, "a call between cores has two seconds");

@@ -77,7 +77,7 @@ pub struct SnapshotName {
     /// A random writer id. Part names include it, so parts from two writers never mix.
     pub writer: u64,
     /// Whether all replicas agreed with it. Otherwise it derives from one replica and is no reference for the others.
-    pub is_sure: bool,
+    pub is_verified: bool,
     /// The data key that it is stored under; `None` in plaintext, and until it is stored.
     pub key: Option<DataKeyId>,
 }
@@ -273,8 +273,8 @@ impl LogName {
 impl SnapshotName {
     /// The full name.
     pub fn in_folder(&self, folder: Folder) -> String {
-        let SnapshotName { slot, time, checksum, writer, is_sure, key } = self;
-        let kind = if *is_sure { "sure" } else { "live" };
+        let SnapshotName { slot, time, checksum, writer, is_verified, key } = self;
+        let kind = if *is_verified { "sure" } else { "live" };
         let place = format!("{:016x}-{:016x}", slot.0, time.0);
         with_key(format!("{}{place}-{checksum:032x}-{writer:016x}-{kind}", folder.bases()), *key)
     }
@@ -285,12 +285,12 @@ impl SnapshotName {
         let mut fields = Fields::of(name);
         let (slot, time) = (Slot(fields.short()?), Timestamp(fields.short()?));
         let (checksum, writer) = (fields.long()?, fields.short()?);
-        let is_sure = match fields.0.next()? {
+        let is_verified = match fields.0.next()? {
             "sure" => true,
             "live" => false,
             _ => return None,
         };
-        fields.end().map(|()| SnapshotName { slot, time, checksum, writer, is_sure, key })
+        fields.end().map(|()| SnapshotName { slot, time, checksum, writer, is_verified, key })
     }
 }
 
@@ -378,25 +378,25 @@ mod tests {
         time: Timestamp(0x4f),
         checksum: 0x5f,
         writer: 0x7f,
-        is_sure: false,
+        is_verified: false,
         key: None,
     };
 
     #[test]
-    fn names_are_frozen_and_say_what_they_were_made_of() {
+    fn names_are_frozen_and_round_trip() {
         let table = "1f000000000000000000000000000000/t/000000000000002f/";
         let folder = format!("{table}p/000000000000003f/");
         let long = |number: u8| format!("{number:032x}");
         let after = format!("6f{}", "0".repeat(30));
         let log = format!("0000000000000020-0000000000000010-000000000000004f-{}-{after}", long(0x5f));
         let base = format!("0000000000000020-000000000000004f-{}-000000000000007f", long(0x5f));
-        let (end, sure) = (LogName { is_end: true, ..LOG }, SnapshotName { is_sure: true, ..BASE });
+        let (end, verified) = (LogName { is_end: true, ..LOG }, SnapshotName { is_verified: true, ..BASE });
         let encrypted = (LogName { key: Some(DataKeyId(9)), ..end }, format!("{log}-e.0000000000000009"));
         for (name, text) in [(LOG, log.clone()), (end, format!("{log}-e")), encrypted] {
             assert_eq!(name.in_folder(FOLDER), format!("{folder}log/{text}"));
             assert_eq!(LogName::parse(&name.in_folder(FOLDER)), Some(name));
         }
-        for (name, kind) in [(BASE, "live"), (sure, "sure")] {
+        for (name, kind) in [(BASE, "live"), (verified, "sure")] {
             assert_eq!(name.in_folder(FOLDER), format!("{folder}base/{base}-{kind}"));
             assert_eq!(SnapshotName::parse(&name.in_folder(FOLDER)), Some(name));
         }
@@ -432,14 +432,14 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_may_hold_entries_behind_a_slot_are_listed_behind_its_name() {
+    fn listing_after_a_slot_finds_all_logs_with_later_entries() {
         let behind = LogName::behind(FOLDER, Slot(0x1f));
         assert!(LOG.in_folder(FOLDER) > behind);
         assert!(LOG.in_folder(FOLDER) < LogName::behind(FOLDER, Slot(0x20)));
     }
 
     #[test]
-    fn what_is_no_such_name_is_nothing() {
+    fn malformed_names_do_not_parse() {
         let log = LOG.in_folder(FOLDER);
         for name in [
             "",

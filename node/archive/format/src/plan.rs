@@ -26,15 +26,15 @@ pub struct Plan {
     /// The initial snapshot; `None` to start at the beginning of the root partition.
     pub base: Option<(Folder, SnapshotName)>,
     /// The logs after it, in order. Parents precede their children.
-    pub legs: Vec<(Folder, LogName)>,
+    pub chain: Vec<(Folder, LogName)>,
     /// Total size of these logs.
-    pub leg_bytes: u64,
+    pub log_bytes: u64,
     /// The last entry covered.
     pub end: Position,
     /// The greatest timestamp up to there.
     pub time: Timestamp,
     /// Whether it is based on a snapshot that all replicas agreed with, or on the complete log.
-    pub is_sure: bool,
+    pub is_verified: bool,
 }
 
 /// Finds a plan for the target.
@@ -77,14 +77,14 @@ impl<'a, O: Objects> Archive<'a, O> {
         Archive { store, mutant_enabled: &never }
     }
 
-    /// Like [`plan()`], but avoids the overlaps in `apart`, which are known to diverge.
+    /// Like [`plan()`], but avoids the overlaps in `divergent`, which are known to diverge.
     pub async fn plan(
         &self,
         wanted: &RebuildRequest,
-        apart: &BTreeSet<Junction>,
+        divergent: &BTreeSet<Junction>,
     ) -> Result<Plan, RebuildError> {
-        let search = Search { archive: self, wanted, apart };
-        Ok(search.lead(wanted.folder, false).await?.0)
+        let search = Search { archive: self, wanted, divergent };
+        Ok(search.plan_in(wanted.folder, false).await?.0)
     }
 
     /// The partition's logs that hold the entry after a position.
@@ -92,12 +92,12 @@ impl<'a, O: Objects> Archive<'a, O> {
         &self,
         (folder, at): (Folder, Position),
         wanted: &RebuildRequest,
-        apart: &BTreeSet<Junction>,
+        divergent: &BTreeSet<Junction>,
     ) -> Result<Vec<(Folder, LogName)>, RebuildError> {
         let wanted = &RebuildRequest { until: RebuildLimit::Slot(at.slot.next()), ..wanted.clone() };
-        let search = Search { archive: self, wanted, apart };
+        let search = Search { archive: self, wanted, divergent };
         let (path, _) = search.follow(folder, Plan::begin(at), &[], false).await?;
-        Ok(path.legs)
+        Ok(path.chain)
     }
 
     /// Lists all objects in a folder after a name.
@@ -127,17 +127,17 @@ impl Plan {
     /// Whether it reads an object that is not encrypted.
     pub fn reads_plaintext(&self) -> bool {
         self.base.is_some_and(|(_, base)| base.key.is_none())
-            || self.legs.iter().any(|(_, log)| log.key.is_none())
+            || self.chain.iter().any(|(_, log)| log.key.is_none())
     }
 
     /// A plan that starts empty at a position.
     fn begin(at: Position) -> Plan {
-        Plan { base: None, legs: Vec::new(), leg_bytes: 0, end: at, time: Timestamp(0), is_sure: true }
+        Plan { base: None, chain: Vec::new(), log_bytes: 0, end: at, time: Timestamp(0), is_verified: true }
     }
 
     fn from_base(folder: Folder, base: SnapshotName) -> Plan {
         let begin = Plan::begin(Position { slot: base.slot, checksum: base.checksum });
-        Plan { base: Some((folder, base)), time: base.time, is_sure: base.is_sure, ..begin }
+        Plan { base: Some((folder, base)), time: base.time, is_verified: base.is_verified, ..begin }
     }
 }
 
@@ -148,12 +148,12 @@ type SearchResult = (Plan, bool);
 struct Search<'a, O> {
     archive: &'a Archive<'a, O>,
     wanted: &'a RebuildRequest,
-    apart: &'a BTreeSet<Junction>,
+    divergent: &'a BTreeSet<Junction>,
 }
 
 impl<O: Objects> Search<'_, O> {
     /// Plans within one partition. For an ancestor of the target (`whole`), reaching its end suffices.
-    fn lead(
+    fn plan_in(
         &self,
         folder: Folder,
         whole: bool,
@@ -164,15 +164,15 @@ impl<O: Objects> Search<'_, O> {
             for base in self.usable(folder, &bases) {
                 match self.follow(folder, Plan::from_base(folder, base), &bases, whole).await {
                     // Logs after an earlier snapshot may hold the missing entries.
-                    Err(RebuildError::Lacking(lacking @ MissingData::Entries { .. })) => {
-                        hole = hole.or(Some(lacking));
+                    Err(RebuildError::Missing(missing @ MissingData::Entries { .. })) => {
+                        hole = hole.or(Some(missing));
                     }
-                    led => return led,
+                    led_here => return led_here,
                 }
             }
-            match (self.lead_without_base(folder, &bases, whole).await, hole) {
-                (Err(RebuildError::Lacking(_)), Some(hole)) => Err(hole.into()),
-                (led, _) => led,
+            match (self.plan_from_logs(folder, &bases, whole).await, hole) {
+                (Err(RebuildError::Missing(_)), Some(hole)) => Err(hole.into()),
+                (led_here, _) => led_here,
             }
         })
     }
@@ -187,11 +187,11 @@ impl<O: Objects> Search<'_, O> {
         let is_whole = |base: &SnapshotName| !self.wanted.without.contains(&base.in_folder(folder));
         let mut usable: Vec<SnapshotName> =
             bases.iter().copied().filter(|base| is_early(base) && is_whole(base)).collect();
-        usable.sort_by_key(|base| Reverse((base.slot, base.is_sure, base.key)));
+        usable.sort_by_key(|base| Reverse((base.slot, base.is_verified, base.key)));
         usable
     }
 
-    async fn lead_without_base(
+    async fn plan_from_logs(
         &self,
         folder: Folder,
         bases: &[SnapshotName],
@@ -202,12 +202,12 @@ impl<O: Objects> Search<'_, O> {
             Some(_) if (self.archive.mutant_enabled)(mutants::PARENT_FORGOTTEN) => {
                 self.first_log(folder).await?
             }
-            Some(parent) => match self.lead(parent, true).await {
+            Some(parent) => match self.plan_in(parent, true).await {
                 Ok((path, false)) => path,
-                Err(RebuildError::Lacking(MissingData::Earlier { .. })) if !bases.is_empty() => {
+                Err(RebuildError::Missing(MissingData::Earlier { .. })) if !bases.is_empty() => {
                     return Err(begins_later(folder, bases).into());
                 }
-                led => return led,
+                led_here => return led_here,
             },
         };
         self.follow(folder, begin, bases, whole).await
@@ -249,7 +249,7 @@ impl<O: Objects> Search<'_, O> {
             }
             let more = page.objects.last().filter(|_| page.more);
             if more.is_none() || until != RebuildLimit::End {
-                let chains = names.chains(&path, until, self.apart);
+                let chains = names.chains(&path, until, self.divergent);
                 if let Some((end, is_there)) = chains.goal(whole) {
                     return Ok((chains.extend_plan(path, folder, end), is_there));
                 }

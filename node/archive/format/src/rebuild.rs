@@ -45,7 +45,7 @@ pub async fn rebuild(
 
 /// Entries that are missing after a corrupt object was excluded are blamed on that object.
 pub fn cause(error: RebuildError, corrupt: Option<RebuildError>) -> RebuildError {
-    corrupt.filter(|_| matches!(error, RebuildError::Lacking(_))).unwrap_or(error)
+    corrupt.filter(|_| matches!(error, RebuildError::Missing(_))).unwrap_or(error)
 }
 
 /// The output of a rebuild.
@@ -56,7 +56,7 @@ struct PageSink<T> {
 }
 
 impl<T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>> PageSink<T> {
-    async fn give(&mut self, page: Vec<Item>) -> ControlFlow<()> {
+    async fn emit(&mut self, page: Vec<Item>) -> ControlFlow<()> {
         self.is_begun = true;
         (self.take)(page).await
     }
@@ -71,14 +71,14 @@ impl<O: Objects> Archive<'_, O> {
         memory_bytes: usize,
         take: impl AsyncFnMut(Vec<Item>) -> ControlFlow<()>,
     ) -> Result<RebuildSummary, RebuildError> {
-        let (mut wanted, mut apart) = (wanted.clone(), BTreeSet::new());
+        let (mut wanted, mut divergent) = (wanted.clone(), BTreeSet::new());
         let mut pages = PageSink { take, is_begun: false };
         let mut corrupt = None;
         loop {
-            let plan = self.plan(&wanted, &apart).await.map_err(|error| cause(error, corrupt.clone()))?;
+            let plan = self.plan(&wanted, &divergent).await.map_err(|error| cause(error, corrupt.clone()))?;
             let mut reading = Replay::begin(&wanted, &plan, LatestImages::new(scratch, memory_bytes));
-            let done = match self.read(&wanted, &apart, &plan, &mut reading).await {
-                Ok(base) => self.give_out(&plan, base, &mut reading, &mut pages).await,
+            let done = match self.read(&wanted, &divergent, &plan, &mut reading).await {
+                Ok(base) => self.emit_all(&plan, base, &mut reading, &mut pages).await,
                 Err(fault) => Err(fault),
             };
             reading.newest.clear().await;
@@ -93,8 +93,8 @@ impl<O: Objects> Archive<'_, O> {
                     wanted.without.insert(name.clone());
                     corrupt = Some(RebuildError::Corrupt { name, reason });
                 }
-                Err(AttemptError::Apart(joint)) => {
-                    apart.insert(joint);
+                Err(AttemptError::Disjoint(joint)) => {
+                    divergent.insert(joint);
                 }
             }
         }
@@ -104,26 +104,26 @@ impl<O: Objects> Archive<'_, O> {
     async fn read<S: Objects>(
         &self,
         wanted: &RebuildRequest,
-        apart: &BTreeSet<Junction>,
+        divergent: &BTreeSet<Junction>,
         plan: &Plan,
         reading: &mut Replay<'_, S>,
     ) -> Result<Option<SnapshotManifest>, AttemptError> {
         let mut base = None;
         if let Some((folder, name)) = &plan.base {
-            let whole_name = name.in_folder(*folder);
-            let manifest = self.fetch(&whole_name).await?;
+            let full_name = name.in_folder(*folder);
+            let manifest = self.fetch(&full_name).await?;
             let found = SnapshotManifest::open(name, *folder, &manifest)
-                .map_err(|fault| AttemptError::of(whole_name, fault))?;
+                .map_err(|fault| AttemptError::of(full_name, fault))?;
             if matches!(wanted.until, RebuildLimit::Time(_)) {
                 self.read_margin(SnapshotParts::new(*folder, name, &found, &[], None), reading).await?;
             }
             base = Some(found);
         }
-        self.read_logs(&plan.legs, wanted.folder, reading).await?;
+        self.read_logs(&plan.chain, wanted.folder, reading).await?;
         let begun_in = plan.base.as_ref().map_or(wanted.folder, |(folder, _)| *folder);
-        let folder = plan.legs.last().map_or(begun_in, |(folder, _)| *folder);
+        let folder = plan.chain.last().map_or(begun_in, |(folder, _)| *folder);
         while reading.cut.is_open() {
-            let logs = self.next_logs((folder, reading.at), wanted, apart).await?;
+            let logs = self.next_logs((folder, reading.at), wanted, divergent).await?;
             self.read_logs(&logs, wanted.folder, reading).await?;
         }
         Ok(base)
@@ -177,7 +177,7 @@ impl<O: Objects> Archive<'_, O> {
     }
 
     /// Emits the log's changes merged over the snapshot.
-    async fn give_out<S: Objects, T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>>(
+    async fn emit_all<S: Objects, T: AsyncFnMut(Vec<Item>) -> ControlFlow<()>>(
         &self,
         plan: &Plan,
         base: Option<SnapshotManifest>,
@@ -195,7 +195,7 @@ impl<O: Objects> Archive<'_, O> {
             hash: 0,
             items: 0,
             bytes: 0,
-            is_sure: plan.is_sure,
+            is_verified: plan.is_verified,
             base: plan.base,
         };
         let (mut page, mut page_bytes) = (Vec::new(), 0);
@@ -203,7 +203,7 @@ impl<O: Objects> Archive<'_, O> {
             let Some(image) = image.filter(|_| range.holds(&key)) else { continue };
             let bytes = key.len() + image.len();
             if !page.is_empty() && page_bytes + bytes > PAGE_BYTES {
-                if pages.give(std::mem::take(&mut page)).await.is_break() {
+                if pages.emit(std::mem::take(&mut page)).await.is_break() {
                     return Ok(rebuilt);
                 }
                 page_bytes = 0;
@@ -216,7 +216,7 @@ impl<O: Objects> Archive<'_, O> {
         }
         if !page.is_empty() {
             // This is the last page either way.
-            let _ = pages.give(page).await;
+            let _ = pages.emit(page).await;
         }
         Ok(rebuilt)
     }

@@ -62,7 +62,7 @@ pub struct RebuildSummary {
     /// Their size by DynamoDB's rules, in bytes.
     pub bytes: u64,
     /// Whether it is based on a snapshot that all replicas agreed with, or on the complete log.
-    pub is_sure: bool,
+    pub is_verified: bool,
     /// The snapshot it started from.
     pub base: Option<(Folder, SnapshotName)>,
 }
@@ -103,7 +103,7 @@ pub enum MissingData {
 pub enum RebuildError {
     /// Something is missing.
     #[error(transparent)]
-    Lacking(#[from] MissingData),
+    Missing(#[from] MissingData),
     /// An object store request failed.
     #[error(transparent)]
     Store(#[from] ObjectError),
@@ -117,5 +117,5 @@ pub enum RebuildError {
     },
     /// An object is newer than this program.
     #[error("an object cannot be read: {0}")]
-    Later(FormatError),
+    Newer(FormatError),
 }

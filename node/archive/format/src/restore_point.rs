@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_prepared_later_keeps_no_log_from_ending() {
+    fn a_later_prepare_does_not_prolong_replay() {
         let mut cut = RestorePoint::new(RebuildLimit::Time(Timestamp(5)), Position::default(), Timestamp(0));
         cut.add_row(&row());
         cut.add_row(b"an item of the same base");
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_that_counts_as_written_earlier_says_so() {
+    fn a_backdated_item_carries_the_earlier_position() {
         let at = Position { slot: Slot(3), checksum: 3 };
         let image = EntryPortion::AsOf(at, Timestamp(4)).image(&[&outline(9)[..], b"body"].concat());
         let header = StoredHeader { item_bytes: 9, timestamp: Timestamp(4), slot: Slot(3) };

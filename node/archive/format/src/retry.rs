@@ -3,7 +3,7 @@
 //! Stores often fail for a few seconds. Without retries, an operation of many requests would never finish.
 
 use crate::limits::{
-    BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX, TRIED_FOR,
+    BODY_BYTES_MAX, GETS_MAX, PART_BYTES, PUTS_MAX, REBUILD_BYTES_MAX, REBUILDS_MAX, RETRY_FOR,
 };
 use bytes::Bytes;
 use evenkeel_host::{ObjectError, ObjectListing, Objects, Runtime};
@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Attempts of a request however long they take: a single timeout uses up [`TRIED_FOR`].
+/// Attempts of a request however long they take: a single timeout uses up [`RETRY_FOR`].
 const ATTEMPTS_MIN: u32 = 3;
 /// Interval at which a failing store's error is logged again, in milliseconds.
 const LOG_INTERVAL_MS: u64 = 60_000;
@@ -76,28 +76,28 @@ pub struct Health(Mutex<Outage>);
 #[derive(Debug, Default)]
 struct Outage {
     since_ms: Option<u64>,
-    words: String,
-    told_ms: u64,
+    message: String,
+    logged_ms: u64,
 }
 
 impl Health {
     /// Since when all requests have failed, in Unix milliseconds, and the error. `None` if the last request succeeded.
     pub fn failing(&self) -> Option<(u64, String)> {
-        let trouble = self.0.lock().expect("no holder of this lock can panic");
-        trouble.since_ms.map(|since_ms| (since_ms, trouble.words.clone()))
+        let outage = self.0.lock().expect("no holder of this lock can panic");
+        outage.since_ms.map(|since_ms| (since_ms, outage.message.clone()))
     }
 
-    fn hear<T>(&self, result: &Result<T, ObjectError>, now_ms: u64) {
-        let mut trouble = self.0.lock().expect("no holder of this lock can panic");
-        let Err(error @ (ObjectError::Away(_) | ObjectError::Refused(_) | ObjectError::Key(_))) = result
+    fn record<T>(&self, result: &Result<T, ObjectError>, now_ms: u64) {
+        let mut outage = self.0.lock().expect("no holder of this lock can panic");
+        let Err(error @ (ObjectError::Transient(_) | ObjectError::Refused(_) | ObjectError::Key(_))) = result
         else {
-            trouble.since_ms = None;
+            outage.since_ms = None;
             return;
         };
-        trouble.since_ms.get_or_insert(now_ms);
-        trouble.words = error.to_string();
-        if now_ms.saturating_sub(trouble.told_ms) >= LOG_INTERVAL_MS {
-            trouble.told_ms = now_ms;
+        outage.since_ms.get_or_insert(now_ms);
+        outage.message = error.to_string();
+        if now_ms.saturating_sub(outage.logged_ms) >= LOG_INTERVAL_MS {
+            outage.logged_ms = now_ms;
             tracing::warn!("object store request failed: {error}");
         }
     }
@@ -123,21 +123,21 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
     }
 
     /// A handle whose list requests are rate-limited.
-    pub fn listing_slowly(&self, lists_per_second: u64) -> RetryStore<O, R> {
+    pub fn throttle_lists(&self, lists_per_second: u64) -> RetryStore<O, R> {
         RetryStore { list_pause: Duration::from_secs(1) / lists_per_second as u32, ..self.clone() }
     }
 
-    /// Retries until the request succeeds, the store rejects it, or [`TRIED_FOR`] elapses.
-    async fn tried<T>(&self, call: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
+    /// Retries until the request succeeds, the store rejects it, or [`RETRY_FOR`] elapses.
+    async fn retried<T>(&self, call: impl AsyncFn() -> Result<T, ObjectError>) -> Result<T, ObjectError> {
         let begun_ns = self.runtime.now_ns();
         let (mut pause, mut attempts) = (FIRST_PAUSE, 0);
         loop {
             attempts += 1;
             let result = call().await;
-            self.gate.health.hear(&result, self.runtime.wall_ns() / 1_000_000);
-            let tried = Duration::from_nanos(self.runtime.now_ns() - begun_ns);
-            let is_exhausted = attempts >= ATTEMPTS_MIN && tried + pause > TRIED_FOR;
-            if !matches!(result, Err(ObjectError::Away(_))) || is_exhausted {
+            self.gate.health.record(&result, self.runtime.wall_ns() / 1_000_000);
+            let retried = Duration::from_nanos(self.runtime.now_ns() - begun_ns);
+            let is_exhausted = attempts >= ATTEMPTS_MIN && retried + pause > RETRY_FOR;
+            if !matches!(result, Err(ObjectError::Transient(_))) || is_exhausted {
                 return result;
             }
             // Jitter, so that requests that failed together do not retry together.
@@ -149,36 +149,36 @@ impl<O: Objects, R: Runtime> RetryStore<O, R> {
 }
 
 impl ConcurrencyLimit {
-    async fn room(&self, bytes: usize) -> SemaphorePermit<'_> {
+    async fn reserve(&self, bytes: usize) -> SemaphorePermit<'_> {
         let bytes = u32::try_from(bytes.min(self.body_bytes_max)).unwrap_or(u32::MAX);
         self.bodies.acquire_many(bytes).await.expect("it is never closed")
     }
 }
 
-async fn turn(of: &Semaphore) -> SemaphorePermit<'_> {
+async fn acquire(of: &Semaphore) -> SemaphorePermit<'_> {
     of.acquire().await.expect("it is never closed")
 }
 
 impl<O: Objects, R: Runtime> Objects for RetryStore<O, R> {
     async fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {
-        self.tried(async || {
-            let (_turn, _room) = (turn(&self.gate.puts).await, self.gate.room(content.len()).await);
+        self.retried(async || {
+            let (_turn, _room) = (acquire(&self.gate.puts).await, self.gate.reserve(content.len()).await);
             self.store.put(name, content.clone()).await
         })
         .await
     }
 
     async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        self.tried(async || {
+        self.retried(async || {
             // The size is not known in advance. Few objects are larger than this.
-            let (_turn, _room) = (turn(&self.gate.gets).await, self.gate.room(PART_BYTES).await);
+            let (_turn, _room) = (acquire(&self.gate.gets).await, self.gate.reserve(PART_BYTES).await);
             self.store.get(name).await
         })
         .await
     }
 
     async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
-        let listed = self.tried(async || self.store.list(folder, after).await).await;
+        let listed = self.retried(async || self.store.list(folder, after).await).await;
         if !self.list_pause.is_zero() {
             self.runtime.sleep(self.list_pause).await;
         }
@@ -186,11 +186,11 @@ impl<O: Objects, R: Runtime> Objects for RetryStore<O, R> {
     }
 
     async fn delete(&self, name: &str) -> Result<(), ObjectError> {
-        self.tried(async || self.store.delete(name).await).await
+        self.retried(async || self.store.delete(name).await).await
     }
 
     async fn delete_batch(&self, names: &[&str]) -> Result<(), ObjectError> {
-        self.tried(async || self.store.delete_batch(names).await).await
+        self.retried(async || self.store.delete_batch(names).await).await
     }
 }
 
@@ -229,16 +229,16 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_is_away_is_given_up_after_a_while_and_says_so() {
+    fn an_unreachable_store_times_out_and_reports_the_outage() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let store = MemoryObjects::new(runtime.clone(), 1);
         store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
         let retrying = RetryStore::new(store.clone(), runtime.clone(), StoreLimits::default());
         let since_ms = runtime.wall_ns() / 1_000_000;
         let put = runtime.block_on(&disk, retrying.put("a", Bytes::new()));
-        assert!(matches!(put, Err(ObjectError::Away(_))), "{put:?}");
-        let tried = Duration::from_nanos(runtime.now_ns());
-        assert!(tried > TRIED_FOR - 2 * PAUSE_MAX && tried <= TRIED_FOR, "{tried:?}");
+        assert!(matches!(put, Err(ObjectError::Transient(_))), "{put:?}");
+        let retried = Duration::from_nanos(runtime.now_ns());
+        assert!(retried > RETRY_FOR - 2 * PAUSE_MAX && retried <= RETRY_FOR, "{retried:?}");
         assert_eq!(retrying.gate.health.failing().unwrap().0, since_ms);
         store.set_faults(StoreFaults::default());
         runtime.block_on(&disk, retrying.put("a", Bytes::new())).unwrap();

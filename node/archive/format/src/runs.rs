@@ -20,7 +20,7 @@ pub(crate) use merge::{Merge, MergeError, SnapshotParts};
 /// At this many, runs are merged into one. Reading a run holds one chunk in memory.
 const RUNS_MAX: usize = 32;
 /// A chunk is 1/N of the memory budget, so all runs together use half of it.
-const PIECES_IN_MEMORY: usize = 2 * RUNS_MAX;
+const CHUNKS_IN_MEMORY: usize = 2 * RUNS_MAX;
 /// Approximate memory overhead per item.
 const ITEM_OVERHEAD_BYTES: usize = 96;
 const CHECKSUM_BYTES: usize = 16;
@@ -66,14 +66,14 @@ impl<'a, S: Objects> LatestImages<'a, S> {
     ///
     /// # Errors
     /// If the scratch store fails.
-    pub async fn make_room(&mut self) -> Result<(), MergeError> {
+    pub async fn spill_if_full(&mut self) -> Result<(), MergeError> {
         if self.memory.is_empty() || self.memory_bytes < self.memory_bytes_max {
             return Ok(());
         }
         if self.runs.len() == RUNS_MAX {
-            self.unite().await?;
+            self.compact().await?;
         }
-        Ok(self.write_down().await?)
+        Ok(self.spill().await?)
     }
 
     /// Merges everything in key order over a snapshot whose parts are in `store`.
@@ -89,44 +89,44 @@ impl<'a, S: Objects> LatestImages<'a, S> {
         'a: 'b,
     {
         if !self.runs.is_empty() {
-            self.write_down().await?;
+            self.spill().await?;
         }
-        let (runs, memory) = (self.pieces(), std::mem::take(&mut self.memory));
+        let (runs, memory) = (self.chunks(), std::mem::take(&mut self.memory));
         Merge::begin(store, self.scratch, base, runs, memory).await
     }
 
     /// Deletes all runs. Leftovers are removed when the scratch store is cleared.
     pub async fn clear(&mut self) {
-        let pieces = self.pieces();
-        self.delete(&pieces).await;
+        let chunks = self.chunks();
+        self.delete(&chunks).await;
     }
 
     /// Spills memory to a new run.
-    async fn write_down(&mut self) -> Result<(), ObjectError> {
+    async fn spill(&mut self) -> Result<(), ObjectError> {
         self.begin_run();
-        let piece_bytes = self.piece_bytes();
+        let chunk_bytes = self.chunk_bytes();
         while !self.memory.is_empty() {
-            let piece = first_items(&mut self.memory, piece_bytes, CHECKSUM_BYTES);
-            self.write_piece(piece).await?;
+            let chunk = first_items(&mut self.memory, chunk_bytes, CHECKSUM_BYTES);
+            self.write_chunk(chunk).await?;
         }
         self.memory_bytes = 0;
         Ok(())
     }
 
     /// Merges all runs into one.
-    async fn unite(&mut self) -> Result<(), MergeError> {
-        let (scratch, former) = (self.scratch, self.pieces());
+    async fn compact(&mut self) -> Result<(), MergeError> {
+        let (scratch, former) = (self.scratch, self.chunks());
         self.begin_run();
         let mut merge = Merge::begin(scratch, scratch, None, former.clone(), Images::new()).await?;
-        let mut piece = vec![0; CHECKSUM_BYTES];
+        let mut chunk = vec![0; CHECKSUM_BYTES];
         while let Some((key, image)) = merge.next().await? {
-            add_item(&mut piece, &key, image.as_deref());
-            if piece.len() >= self.piece_bytes() {
-                self.write_piece(std::mem::replace(&mut piece, vec![0; CHECKSUM_BYTES])).await?;
+            add_item(&mut chunk, &key, image.as_deref());
+            if chunk.len() >= self.chunk_bytes() {
+                self.write_chunk(std::mem::replace(&mut chunk, vec![0; CHECKSUM_BYTES])).await?;
             }
         }
-        if piece.len() > CHECKSUM_BYTES {
-            self.write_piece(piece).await?;
+        if chunk.len() > CHECKSUM_BYTES {
+            self.write_chunk(chunk).await?;
         }
         self.delete(&former).await;
         Ok(())
@@ -134,14 +134,14 @@ impl<'a, S: Objects> LatestImages<'a, S> {
 
     /// Deletes the oldest runs, given their chunk names.
     async fn delete(&mut self, runs: &[Vec<String>]) {
-        for piece in runs.iter().flatten() {
-            let _ = self.scratch.delete(piece).await;
+        for chunk in runs.iter().flatten() {
+            let _ = self.scratch.delete(chunk).await;
         }
         self.runs.drain(..runs.len());
     }
 
-    fn piece_bytes(&self) -> usize {
-        self.memory_bytes_max / PIECES_IN_MEMORY
+    fn chunk_bytes(&self) -> usize {
+        self.memory_bytes_max / CHUNKS_IN_MEMORY
     }
 
     fn begin_run(&mut self) {
@@ -150,31 +150,31 @@ impl<'a, S: Objects> LatestImages<'a, S> {
     }
 
     /// Appends a chunk to the last run. It must start with space for its checksum.
-    async fn write_piece(&mut self, mut piece: Vec<u8>) -> Result<(), ObjectError> {
-        let checksum = xxh3_128(&piece[CHECKSUM_BYTES..]);
-        piece[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
-        let (run, pieces) = self.runs.last_mut().expect("a run was begun");
-        let name = piece_name(*run, *pieces);
+    async fn write_chunk(&mut self, mut chunk: Vec<u8>) -> Result<(), ObjectError> {
+        let checksum = xxh3_128(&chunk[CHECKSUM_BYTES..]);
+        chunk[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_le_bytes());
+        let (run, chunks) = self.runs.last_mut().expect("a run was begun");
+        let name = chunk_name(*run, *chunks);
         // Counted before the write, so that it is always deleted.
-        *pieces += 1;
-        self.scratch.put(&name, piece.into()).await
+        *chunks += 1;
+        self.scratch.put(&name, chunk.into()).await
     }
 
     /// The chunk names of each run.
-    fn pieces(&self) -> Vec<Vec<String>> {
-        let names = |&(run, pieces): &(u32, u32)| (0..pieces).map(|piece| piece_name(run, piece)).collect();
+    fn chunks(&self) -> Vec<Vec<String>> {
+        let names = |&(run, chunks): &(u32, u32)| (0..chunks).map(|chunk| chunk_name(run, chunk)).collect();
         self.runs.iter().map(names).collect()
     }
 }
 
-fn piece_name(run: u32, piece: u32) -> String {
-    format!("{run:08x}-{piece:08x}")
+fn chunk_name(run: u32, chunk: u32) -> String {
+    format!("{run:08x}-{chunk:08x}")
 }
 
 /// A chunk's items; `None` if it is corrupt.
-fn open_piece(piece: &Bytes) -> Option<Bytes> {
-    let (checksum, items) = piece.split_at_checked(CHECKSUM_BYTES)?;
-    (checksum == xxh3_128(items).to_le_bytes()).then(|| piece.slice(CHECKSUM_BYTES..))
+fn open_chunk(chunk: &Bytes) -> Option<Bytes> {
+    let (checksum, items) = chunk.split_at_checked(CHECKSUM_BYTES)?;
+    (checksum == xxh3_128(items).to_le_bytes()).then(|| chunk.slice(CHECKSUM_BYTES..))
 }
 
 /// Removes about `bytes` of the first images and encodes them after `room` reserved bytes.

@@ -26,7 +26,7 @@ pub async fn oldest_unresolved(
     resolved_until: Timestamp,
 ) -> Result<Option<Timestamp>, RebuildError> {
     let mut prepared = match plan.base.filter(|(_, base)| base.time > resolved_until) {
-        Some((folder, base)) => read_base(store, folder, &base).await?,
+        Some((folder, base)) => read_snapshot(store, folder, &base).await?,
         None => PrepareTimes::new(),
     };
     let mut replay = |record: &RecordView<'_>, payload: &PayloadView<'_>| {
@@ -51,7 +51,7 @@ pub async fn visit_entries(
     after: Timestamp,
     visit: &mut dyn FnMut(&RecordView<'_>, &PayloadView<'_>),
 ) -> Result<(), RebuildError> {
-    for (folder, log) in plan.legs.iter().filter(|(_, log)| log.time > after) {
+    for (folder, log) in plan.chain.iter().filter(|(_, log)| log.time > after) {
         let name = log.in_folder(*folder);
         let object = store.get(&name).await?;
         let visited = Log::open(log, *folder, &object).and_then(|log| {
@@ -67,7 +67,7 @@ pub async fn visit_entries(
 }
 
 /// At most one item of a snapshot sorts before the prepare rows.
-async fn read_base(
+async fn read_snapshot(
     store: &impl Objects,
     folder: Folder,
     base: &SnapshotName,
@@ -79,7 +79,7 @@ async fn read_base(
     let unreadable = |fault| match fault {
         MergeError::Base(name, reason) => RebuildError::Corrupt { name, reason },
         MergeError::Store(error) => error.into(),
-        MergeError::Later(fault) => RebuildError::Later(fault),
+        MergeError::Newer(fault) => RebuildError::Newer(fault),
     };
     let (mut prepared, mut items) = (PrepareTimes::new(), 0);
     while items < 2
@@ -100,7 +100,7 @@ async fn read_base(
 
 fn corrupt(name: &str, fault: FormatError) -> RebuildError {
     match fault {
-        FormatError::Later { .. } => RebuildError::Later(fault),
+        FormatError::Newer { .. } => RebuildError::Newer(fault),
         FormatError::Corrupt(reason) => {
             RebuildError::Corrupt { name: name.to_owned(), reason: reason.to_owned() }
         }

@@ -23,7 +23,7 @@ pub struct Walk<'a, O> {
     folder: String,
     page: vec::IntoIter<ObjectInfo>,
     /// The page's last name, if more pages follow.
-    more_behind: Option<String>,
+    more_after: Option<String>,
     /// The first object of the next group.
     next: Option<ObjectInfo>,
 }
@@ -36,8 +36,8 @@ impl<'a, O: Objects> Walk<'a, O> {
 
     /// The same, from the first object after a name.
     pub(crate) fn after(store: &'a O, folder: String, name: String) -> Walk<'a, O> {
-        let (page, more_behind) = (Vec::new().into_iter(), Some(name));
-        Walk { store, folder, page, more_behind, next: None }
+        let (page, more_after) = (Vec::new().into_iter(), Some(name));
+        Walk { store, folder, page, more_after, next: None }
     }
 
     /// The next group, in order of table and partition id.
@@ -67,9 +67,9 @@ impl<'a, O: Objects> Walk<'a, O> {
             return Ok(Some(object));
         }
         while self.page.as_slice().is_empty() {
-            let Some(after) = self.more_behind.take() else { return Ok(None) };
+            let Some(after) = self.more_after.take() else { return Ok(None) };
             let listed = self.store.list(&self.folder, &after).await?;
-            self.more_behind = listed.objects.last().filter(|_| listed.more).map(|last| last.name.clone());
+            self.more_after = listed.objects.last().filter(|_| listed.more).map(|last| last.name.clone());
             self.page = listed.objects.into_iter();
         }
         Ok(self.page.next())

@@ -38,7 +38,7 @@ impl Directory {
         let result = tokio::task::spawn_blocking(move || work(&this)).await;
         result.unwrap_or_else(|error| Err(error.into())).map_err(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => ObjectError::Refused(error.to_string()),
-            _ => ObjectError::Away(error.to_string()),
+            _ => ObjectError::Transient(error.to_string()),
         })
     }
 

@@ -70,7 +70,7 @@ impl Failure {
 
 impl From<Failure> for ObjectError {
     fn from(Failure { is_permanent, text, .. }: Failure) -> ObjectError {
-        if is_permanent { ObjectError::Refused(text) } else { ObjectError::Away(text) }
+        if is_permanent { ObjectError::Refused(text) } else { ObjectError::Transient(text) }
     }
 }
 

@@ -59,13 +59,13 @@ impl Marker {
                 Ok(())
             }
             Ok(Err(ObjectError::Absent(_))) if !self.is_required.load(Ordering::Relaxed) => Ok(()),
-            Ok(Err(ObjectError::Absent(_))) => Err(ObjectError::Away(format!(
+            Ok(Err(ObjectError::Absent(_))) => Err(ObjectError::Transient(format!(
                 "{} is missing: mount the archive or correct archive.url; if the archive is lost, run `evenkeel \
                  archive init`",
                 self.name
             ))),
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(ObjectError::Away("the request timed out".to_owned())),
+            Err(_) => Err(ObjectError::Transient("the request timed out".to_owned())),
         };
         *last = Some(Check { began, ended: Instant::now(), result: result.clone() });
         result

@@ -116,7 +116,7 @@ pub fn settings<Key: FromStr + AsRef<str>>(
     for always in TIMES.iter().chain(cloud.always) {
         settings.push(setting(always)?);
     }
-    if !say_who_asks(cloud, &options) {
+    if !check_credentials(cloud, &options) {
         let machine = if section.instance_credentials { cloud.machine } else { &[] };
         for &name in cloud.variables.iter().chain(machine) {
             if let Some(value) = environment(name) {
@@ -125,7 +125,7 @@ pub fn settings<Key: FromStr + AsRef<str>>(
         }
     }
     settings.extend(options);
-    if !say_who_asks(cloud, &settings) && !section.instance_credentials {
+    if !check_credentials(cloud, &settings) && !section.instance_credentials {
         return Err(SettingsError::NoCredentials);
     }
     if value(&settings, cloud.endpoint).is_some_and(|endpoint| endpoint.starts_with("http://")) {
@@ -168,7 +168,7 @@ pub fn is_on<Key: AsRef<str>>(settings: &[(Key, String)], name: &str) -> bool {
     value(settings, name).is_some_and(|value| on.contains(&value.to_ascii_lowercase().as_str()))
 }
 
-fn say_who_asks<Key: AsRef<str>>(cloud: &Cloud, settings: &[(Key, String)]) -> bool {
+fn check_credentials<Key: AsRef<str>>(cloud: &Cloud, settings: &[(Key, String)]) -> bool {
     let has = |name: &str| match name.ends_with("skip_signature") {
         true => is_on(settings, name),
         false => value(settings, name).is_some_and(|value| !value.is_empty()),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_is_asked_only_if_the_configuration_allows_it() {
+    fn instance_credentials_are_used_only_if_configured() {
         let container = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
         let environment = |name: &str| (name == container).then(|| "x".to_owned());
         let allowed = StoreSection { instance_credentials: true, ..section(&[]) };

@@ -125,7 +125,7 @@ impl Store {
         Ok(Store { client: Client::Directory(Directory::new(path, false)), prefix: "".into(), marker: None })
     }
 
-    /// A handle whose requests fail with [`ObjectError::Away`] while the store lacks the marker.
+    /// A handle whose requests fail with [`ObjectError::Transient`] while the store lacks the marker.
     pub fn guarded(self, marker: Arc<Marker>) -> Store {
         Store { marker: Some(marker), ..self }
     }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_there_as_a_whole_or_not_at_all() {
+    fn an_object_is_written_atomically() {
         with_directory(async |store, path| {
             let (old, new) = (Bytes::from_static(b"old"), Bytes::from(vec![7; 1 << 20]));
             store.put("a/b", old.clone()).await.unwrap();
@@ -290,8 +290,8 @@ mod tests {
             std::fs::write(path, b"not a directory").unwrap();
             let store =
                 Store::open(&section(&format!("file://{}/a", path.display()), &[]), |_| None).unwrap();
-            assert!(matches!(store.put("b/c", Bytes::new()).await, Err(ObjectError::Away(_))));
-            assert!(matches!(store.list("b/", "").await, Err(ObjectError::Away(_))));
+            assert!(matches!(store.put("b/c", Bytes::new()).await, Err(ObjectError::Transient(_))));
+            assert!(matches!(store.list("b/", "").await, Err(ObjectError::Transient(_))));
             std::fs::remove_file(path).unwrap();
             store.put("b/c", Bytes::new()).await.unwrap();
             store.delete_batch(&["b/c", "b/absent"]).await.unwrap();
@@ -317,7 +317,9 @@ mod tests {
                 store.list("", "").await.map(drop),
                 store.delete("a").await,
             ] {
-                assert!(matches!(result, Err(ObjectError::Away(text)) if text.contains("marker is missing")));
+                assert!(
+                    matches!(result, Err(ObjectError::Transient(text)) if text.contains("marker is missing"))
+                );
             }
             std::fs::rename(&elsewhere, path).expect("the mount point is still empty");
             store.put("a", Bytes::new()).await.unwrap();
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_made_only_for_those_who_say_who_they_are() {
+    fn opening_a_remote_store_requires_credentials() {
         let open = |url: &str, options: &[&str]| Store::open(&section(url, options), |_| None).map(drop);
         let (url, own) = ("s3://bucket/some/prefix", ["access_key_id=a", "secret_access_key=b"]);
         assert_eq!(open(url, &[]), Err(StoreError::NoCredentials { url: url.to_owned() }));

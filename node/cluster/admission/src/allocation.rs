@@ -11,18 +11,18 @@ use crate::{Bucket, Headroom};
 use evenkeel_model::Units;
 
 /// A partition may accumulate this much unused allocation as burst capacity.
-const SAVED_US_MAX: u64 = 300_000_000;
+const BURST_US_MAX: u64 = 300_000_000;
 /// Debt that would take longer than this to repay is forgiven: it comes from requests admitted while there was
 /// headroom.
 const DEBT_US_MAX: u64 = 10_000_000;
 /// Averaging window of the peak load.
-const PEAK_OVER_US: u64 = 10_000_000;
+const PEAK_WINDOW_US: u64 = 10_000_000;
 
 /// The admission decision for a request to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Admitted.
-    Go,
+    Admit,
     /// Rejected: the partition has reached the per-partition cap.
     KeyRange,
     /// Rejected: its allocation is exhausted and the core has no headroom.
@@ -35,7 +35,7 @@ pub struct Allocation {
     /// The per-partition cap; holds one second of tokens.
     cap: Bucket,
     /// The guaranteed allocation; holds one second of tokens.
-    allotted: Bucket,
+    allocated: Bucket,
     /// Refill rate of the allocation bucket, per second.
     rate: Units,
     /// Burst capacity: the overflow of that bucket.
@@ -57,19 +57,19 @@ impl Allocation {
     pub fn new(cap: Units, now_us: u64) -> Allocation {
         let bucket = Bucket::full(cap, cap, now_us);
         let (savings, used, peak) = (Units::ZERO, Units::ZERO, Units::ZERO);
-        Allocation { cap: bucket, allotted: bucket, rate: cap, savings, used, counted_us: now_us, peak }
+        Allocation { cap: bucket, allocated: bucket, rate: cap, savings, used, counted_us: now_us, peak }
     }
 
     /// Sets the per-second limits. Must be called once per second while the partition is active, even if they are
     /// unchanged, and before the first request after an idle period.
-    pub fn change(&mut self, cap: Units, allotted: Units, now_us: u64) {
+    pub fn change(&mut self, cap: Units, allocated: Units, now_us: u64) {
         self.save(now_us);
         self.cap.change(cap, cap, now_us);
-        self.allotted.change(allotted, allotted, now_us);
-        self.rate = allotted;
-        self.savings = self.savings.min(allotted.in_span(SAVED_US_MAX));
+        self.allocated.change(allocated, allocated, now_us);
+        self.rate = allocated;
+        self.savings = self.savings.min(allocated.in_span(BURST_US_MAX));
         let span_us = now_us.saturating_sub(self.counted_us);
-        if span_us >= PEAK_OVER_US {
+        if span_us >= PEAK_WINDOW_US {
             self.peak = self.peak.max(per_second(self.used, span_us));
             (self.used, self.counted_us) = (Units::ZERO, now_us);
         }
@@ -82,17 +82,17 @@ impl Allocation {
         if self.cap.level() <= Units::ZERO {
             return Verdict::KeyRange;
         }
-        if !self.allotted.take(load, now_us) && !self.burst(load, room) {
+        if !self.allocated.take(load, now_us) && !self.burst(load, room) {
             return Verdict::NoRoom;
         }
         self.cap.take(load, now_us);
         self.used += load;
-        Verdict::Go
+        Verdict::Admit
     }
 
     /// Charges the difference between a request's actual and prepaid cost. A negative amount is a refund.
     pub fn settle(&mut self, load: Units) {
-        for bucket in [&mut self.cap, &mut self.allotted] {
+        for bucket in [&mut self.cap, &mut self.allocated] {
             bucket.settle(load);
             bucket.forgive(DEBT_US_MAX);
         }
@@ -111,7 +111,7 @@ impl Allocation {
 
     /// Admits a load above the allocation if there is headroom.
     fn burst(&mut self, load: Units, room: Headroom) -> bool {
-        let debt = -self.allotted.level();
+        let debt = -self.allocated.level();
         assert!(debt >= Units::ZERO, "burst capacity is used only after the allocated capacity");
         let may = match room {
             Headroom::Plenty => true,
@@ -120,7 +120,7 @@ impl Allocation {
         };
         if may {
             // Bursting with ample headroom is harmless and must not leave debt for later.
-            self.allotted.forgive(0);
+            self.allocated.forgive(0);
             if room == Headroom::Scarce {
                 self.savings -= debt + load;
             }
@@ -130,9 +130,9 @@ impl Allocation {
 
     /// Adds the bucket's overflow to the burst capacity.
     fn save(&mut self, now_us: u64) {
-        let spilled = self.allotted.fill(now_us);
+        let spilled = self.allocated.fill(now_us);
         if spilled > Units::ZERO {
-            self.savings = (self.savings + spilled).min(self.rate.in_span(SAVED_US_MAX));
+            self.savings = (self.savings + spilled).min(self.rate.in_span(BURST_US_MAX));
         }
     }
 }
@@ -156,29 +156,29 @@ mod tests {
 
     /// Requests five units per millisecond. Returns how many were admitted.
     fn flood(allocation: &mut Allocation, from_us: u64, seconds: u64, room: Headroom) -> u64 {
-        let asked = (0..seconds * 5000).map(|turn| from_us + turn / 5 * 1000);
-        asked.filter(|&now_us| allocation.take(Units::ONE, room, now_us) == Verdict::Go).count() as u64
+        let arrivals = (0..seconds * 5000).map(|turn| from_us + turn / 5 * 1000);
+        arrivals.filter(|&now_us| allocation.take(Units::ONE, room, now_us) == Verdict::Admit).count() as u64
     }
 
     #[test]
-    fn each_line_of_the_table_has_its_verdict() {
+    fn verdicts_match_the_decision_table() {
         let cases = [
             ("the cap is used up, regardless of headroom", 1000, 0, Headroom::Plenty, Verdict::KeyRange),
-            ("allocated capacity remains", 99, 0, Headroom::None, Verdict::Go),
-            ("there is plenty of headroom", 500, 0, Headroom::Plenty, Verdict::Go),
-            ("little headroom, some burst capacity", 500, 60, Headroom::Scarce, Verdict::Go),
+            ("allocated capacity remains", 99, 0, Headroom::None, Verdict::Admit),
+            ("there is plenty of headroom", 500, 0, Headroom::Plenty, Verdict::Admit),
+            ("little headroom, some burst capacity", 500, 60, Headroom::Scarce, Verdict::Admit),
             ("little headroom, no burst capacity", 500, 0, Headroom::Scarce, Verdict::NoRoom),
             ("no headroom, regardless of burst capacity", 500, 60, Headroom::None, Verdict::NoRoom),
         ];
         for (what, used, idle_seconds, room, expected) in cases {
             let (mut allocation, now_us) = (partition(), idle_seconds * SECOND_US);
-            assert_eq!(allocation.take(units(used), Headroom::Plenty, now_us), Verdict::Go);
+            assert_eq!(allocation.take(units(used), Headroom::Plenty, now_us), Verdict::Admit);
             assert_eq!(allocation.take(Units::ONE, room, now_us), expected, "{what}");
         }
     }
 
     #[test]
-    fn a_flood_gets_what_the_room_allows() {
+    fn overload_is_admitted_according_to_headroom() {
         let near = |taken: u64, expected: u64| taken.abs_diff(expected) <= expected / 100;
         let taken = flood(&mut partition(), 0, 10, Headroom::Plenty);
         assert!(near(taken, 11_000), "its cap, after one second of it: {taken}");
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_while_there_was_plenty_does_not_count_later() {
+    fn usage_under_ample_headroom_is_not_charged_later() {
         let mut allocation = partition();
         flood(&mut allocation, 0, 10, Headroom::Plenty);
         allocation.settle(units(50));
@@ -200,15 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_costs_more_than_it_seemed_to_is_paid_off_in_time() {
+    fn an_underestimated_cost_is_repaid_over_time() {
         let mut allocation = partition();
-        assert_eq!(allocation.take(Units::ONE, Headroom::None, 0), Verdict::Go);
+        assert_eq!(allocation.take(Units::ONE, Headroom::None, 0), Verdict::Admit);
         allocation.settle(units(299));
         assert_eq!(allocation.take(Units::ONE, Headroom::None, 2 * SECOND_US - 1000), Verdict::NoRoom);
-        assert_eq!(allocation.take(Units::ONE, Headroom::None, 2 * SECOND_US + 1000), Verdict::Go);
+        assert_eq!(allocation.take(Units::ONE, Headroom::None, 2 * SECOND_US + 1000), Verdict::Admit);
         // Thousands of requests may have been admitted while there was headroom.
         allocation.settle(units(900_000));
-        assert_eq!(allocation.take(Units::ONE, Headroom::None, 13 * SECOND_US), Verdict::Go);
+        assert_eq!(allocation.take(Units::ONE, Headroom::None, 13 * SECOND_US), Verdict::Admit);
     }
 
     #[test]
@@ -219,8 +219,8 @@ mod tests {
             allocation.change(units(1000), units(100), (second + 1) * SECOND_US);
         }
         assert_eq!(allocation.peak(), units(30));
-        let mut half = partition();
-        half.inherit(allocation.peak());
-        assert_eq!(half.peak(), units(30));
+        let mut child = partition();
+        child.inherit(allocation.peak());
+        assert_eq!(child.peak(), units(30));
     }
 }

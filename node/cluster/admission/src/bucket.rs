@@ -15,21 +15,21 @@ pub struct Bucket {
     /// Tokens added per second.
     rate: Units,
     /// Capacity.
-    most: Units,
+    capacity: Units,
     filled_us: u64,
 }
 
 impl Bucket {
-    /// Creates a full bucket of capacity `most` that refills at `rate` per second.
-    pub fn full(rate: Units, most: Units, now_us: u64) -> Bucket {
-        Bucket { level: most, rate, most, filled_us: now_us }
+    /// Creates a full bucket of capacity `capacity` that refills at `rate` per second.
+    pub fn full(rate: Units, capacity: Units, now_us: u64) -> Bucket {
+        Bucket { level: capacity, rate, capacity, filled_us: now_us }
     }
 
     /// Changes the rate and the size from now on.
-    pub fn change(&mut self, rate: Units, most: Units, now_us: u64) {
+    pub fn change(&mut self, rate: Units, capacity: Units, now_us: u64) {
         self.fill(now_us);
-        (self.rate, self.most) = (rate, most);
-        self.level = self.level.min(most);
+        (self.rate, self.capacity) = (rate, capacity);
+        self.level = self.level.min(capacity);
     }
 
     /// Adds the tokens accrued since the last refill. Returns the overflow.
@@ -40,7 +40,7 @@ impl Bucket {
         }
         self.filled_us = now_us;
         let level = self.level + self.rate.in_span(span_us);
-        self.level = level.min(self.most);
+        self.level = level.min(self.capacity);
         level - self.level
     }
 
@@ -56,7 +56,7 @@ impl Bucket {
 
     /// Charges the difference between a request's actual and prepaid cost. A negative amount is a refund.
     pub fn settle(&mut self, units: Units) {
-        self.level = self.most.min(self.level - units);
+        self.level = self.capacity.min(self.level - units);
     }
 
     /// Forgives debt that would take longer than `span_us` to repay.
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn in_the_long_run_as_much_is_taken_as_comes_in() {
+    fn long_term_throughput_equals_the_refill_rate() {
         for (rate, cost) in [(units(1000), 1), (units(1000), 7), (units(5), 400), (Units(300_000), 1)] {
             let mut bucket = Bucket::full(rate, rate, 0);
             let seconds = 1000;
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_given_back() {
+    fn overflowing_tokens_are_returned() {
         let mut bucket = Bucket::full(units(10), units(15), 0);
         assert!(bucket.take(units(4), 0));
         assert_eq!(bucket.fill(SECOND_US), units(6));

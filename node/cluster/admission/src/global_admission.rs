@@ -17,13 +17,13 @@ use rustc_hash::FxHashMap;
 
 const SECOND_US: u64 = 1_000_000;
 /// Maximum burst capacity, as time at the limit.
-const SAVED_US: u64 = 300 * SECOND_US;
+const BURST_US: u64 = 300 * SECOND_US;
 /// Seconds in which burst capacity is granted or debt repaid, at the initial rate.
-const SAVINGS_SPENT_IN_S: i64 = 2;
+const BURST_SPENT_IN_S: i64 = 2;
 /// How long a new instance only collects reports. By then every requester has reported.
-const LISTENING_US: u64 = SECOND_US;
+const WARM_UP_US: u64 = SECOND_US;
 /// A requester that has not reported for this long loses its share.
-const SILENCE_US: u64 = 2 * SECOND_US;
+const SHARE_TTL_US: u64 = 2 * SECOND_US;
 /// The period that a requester's first report is assumed to cover.
 const FIRST_SPAN_US: u64 = SECOND_US / 2;
 /// Tables without requests for a day are evicted, with their burst capacity.
@@ -33,7 +33,7 @@ const DAY_US: u64 = 24 * 60 * 60 * SECOND_US;
 #[derive(Debug)]
 pub struct GlobalAdmission {
     since_us: u64,
-    looked_us: u64,
+    swept_us: u64,
     tables: FxHashMap<TableId, TableAccount>,
 }
 
@@ -45,120 +45,125 @@ struct TableAccount {
     limit: Rates,
     /// Burst capacity for reads and writes; negative after overuse.
     savings: [Bucket; 2],
-    askers: FxHashMap<u64, Requester>,
-    asked_us: u64,
+    requesters: FxHashMap<u64, Requester>,
+    seen_us: u64,
 }
 
 /// A worker or core that holds a share.
 #[derive(Clone, Copy, Debug)]
 struct Requester {
-    asked_us: u64,
+    seen_us: u64,
     /// The settings version it used.
     version: u64,
     /// Its demand per second, averaged over the last second.
-    needs: [Units; 2],
+    demands: [Units; 2],
 }
 
 impl GlobalAdmission {
     /// Creates an instance with no requesters.
     pub fn new(now_us: u64) -> GlobalAdmission {
-        GlobalAdmission { since_us: now_us, looked_us: now_us, tables: FxHashMap::default() }
+        GlobalAdmission { since_us: now_us, swept_us: now_us, tables: FxHashMap::default() }
     }
 
     /// Records a requester's usage and returns its next shares. `limited_us` returns how long a table has had its
     /// limit: a table not seen before counts as unused for that time.
-    pub fn give(&mut self, asked: &TakeShares, limited_us: impl Fn(&TableUse) -> u64, now_us: u64) -> Shares {
-        self.forget_tables(now_us);
+    pub fn grant(
+        &mut self,
+        query: &TakeShares,
+        limited_us: impl Fn(&TableUse) -> u64,
+        now_us: u64,
+    ) -> Shares {
+        self.evict_tables(now_us);
         let here_us = now_us.saturating_sub(self.since_us);
-        let only_listens = here_us < LISTENING_US;
-        let unused_us = |told: &TableUse| if only_listens { 0 } else { limited_us(told).min(here_us) };
-        let give = |told: &TableUse| {
-            let account = self.tables.entry(told.table);
-            let account = account.or_insert_with(|| TableAccount::new(told, unused_us(told), now_us));
-            account.renew(told, now_us);
-            account.hear(asked.asker, told, only_listens, now_us);
-            let share = if only_listens { told.share } else { account.share(asked.asker, told) };
-            TableShare { table: told.table, share }
+        let is_warming = here_us < WARM_UP_US;
+        let unused_us = |report: &TableUse| if is_warming { 0 } else { limited_us(report).min(here_us) };
+        let grant = |report: &TableUse| {
+            let account = self.tables.entry(report.table);
+            let account = account.or_insert_with(|| TableAccount::new(report, unused_us(report), now_us));
+            account.renew(report, now_us);
+            account.record(query.asker, report, is_warming, now_us);
+            let share = if is_warming { report.share } else { account.share(query.asker, report) };
+            TableShare { table: report.table, share }
         };
-        Shares { tables: asked.tables.iter().take(TABLES_PER_REQUEST_MAX).map(give).collect() }
+        Shares { tables: query.tables.iter().take(TABLES_PER_REQUEST_MAX).map(grant).collect() }
     }
 
-    fn forget_tables(&mut self, now_us: u64) {
-        if now_us.saturating_sub(self.looked_us) >= DAY_US {
-            self.looked_us = now_us;
-            self.tables.retain(|_, account| now_us.saturating_sub(account.asked_us) < DAY_US);
+    fn evict_tables(&mut self, now_us: u64) {
+        if now_us.saturating_sub(self.swept_us) >= DAY_US {
+            self.swept_us = now_us;
+            self.tables.retain(|_, account| now_us.saturating_sub(account.seen_us) < DAY_US);
         }
     }
 }
 
 impl TableAccount {
     /// Creates the account of a table that has been idle for `unused_us`.
-    fn new(told: &TableUse, unused_us: u64, now_us: u64) -> TableAccount {
+    fn new(report: &TableUse, unused_us: u64, now_us: u64) -> TableAccount {
         let savings = AccessKind::ALL.map(|access| {
-            let limit = access.rate(told.limit).unwrap_or(Units::ZERO);
-            let mut savings = Bucket::full(limit, limit.in_span(SAVED_US), now_us);
-            savings.settle(savings.level() - limit.in_span(unused_us.min(SAVED_US)));
+            let limit = access.rate(report.limit).unwrap_or(Units::ZERO);
+            let mut savings = Bucket::full(limit, limit.in_span(BURST_US), now_us);
+            savings.settle(savings.level() - limit.in_span(unused_us.min(BURST_US)));
             savings
         });
-        let (version, limit) = (told.version, told.limit);
-        TableAccount { version, limit, savings, askers: FxHashMap::default(), asked_us: now_us }
+        let (version, limit) = (report.version, report.limit);
+        TableAccount { version, limit, savings, requesters: FxHashMap::default(), seen_us: now_us }
     }
 
     /// Applies the limit from newer settings.
-    fn renew(&mut self, told: &TableUse, now_us: u64) {
-        if told.version <= self.version {
+    fn renew(&mut self, report: &TableUse, now_us: u64) {
+        if report.version <= self.version {
             return;
         }
-        (self.version, self.limit) = (told.version, told.limit);
+        (self.version, self.limit) = (report.version, report.limit);
         for access in AccessKind::ALL {
-            let limit = access.rate(told.limit).unwrap_or(Units::ZERO);
+            let limit = access.rate(report.limit).unwrap_or(Units::ZERO);
             let savings = &mut self.savings[access as usize];
-            savings.change(limit, limit.in_span(SAVED_US), now_us);
+            savings.change(limit, limit.in_span(BURST_US), now_us);
             savings.forgive(FORMER_DEBT_US);
         }
     }
 
     /// Records what a requester has admitted and throttled.
-    fn hear(&mut self, asker: u64, told: &TableUse, only_listens: bool, now_us: u64) {
-        self.asked_us = now_us;
-        self.askers.retain(|_, asker| now_us.saturating_sub(asker.asked_us) <= SILENCE_US);
-        let before = self.askers.get(&asker).copied();
-        let needs = AccessKind::ALL.map(|access| {
-            let (used, refused) = (access.part(told.used), access.part(told.refused));
+    fn record(&mut self, asker: u64, report: &TableUse, is_warming: bool, now_us: u64) {
+        self.seen_us = now_us;
+        self.requesters.retain(|_, asker| now_us.saturating_sub(asker.seen_us) <= SHARE_TTL_US);
+        let before = self.requesters.get(&asker).copied();
+        let demands = AccessKind::ALL.map(|access| {
+            let (used, refused) = (access.part(report.used), access.part(report.refused));
             let limit = access.rate(self.limit).unwrap_or(Units::ZERO);
             let savings = &mut self.savings[access as usize];
             savings.fill(now_us);
             savings.settle(match before {
-                _ if only_listens => Units::ZERO,
+                _ if is_warming => Units::ZERO,
                 Some(before) if before.version == self.version => used,
                 // Each new requester had the full limit, and others may have had a higher one. Cap their combined debt
                 // at one second.
                 _ => used.min(savings.level() + limit).max(Units::ZERO),
             });
-            need(
-                before.map(|before| (before.needs[access as usize], before.asked_us)),
+            demand(
+                before.map(|before| (before.demands[access as usize], before.seen_us)),
                 used + refused,
                 now_us,
             )
         });
-        self.askers.insert(asker, Requester { asked_us: now_us, version: told.version, needs });
+        self.requesters.insert(asker, Requester { seen_us: now_us, version: report.version, demands });
     }
 
     /// The next share of a requester that has just reported.
-    fn share(&self, asker: u64, told: &TableUse) -> Usage {
+    fn share(&self, asker: u64, report: &TableUse) -> Usage {
         let [reads, writes] = AccessKind::ALL.map(|access| match access.rate(self.limit) {
-            None => access.part(told.share),
+            None => access.part(report.share),
             Some(limit) => {
                 let wanted = |asker: &Requester| {
-                    let need = asker.needs[access as usize];
+                    let demand = asker.demands[access as usize];
                     // Add a margin so that growing load is not throttled.
-                    need + Units(need.0 / 5)
+                    demand + Units(demand.0 / 5)
                 };
-                let total = limit + Units(self.savings[access as usize].level().0 / SAVINGS_SPENT_IN_S);
-                let everyone = self.askers.values().map(wanted).collect();
-                let fair = fair(total.max(Units::ZERO), everyone, wanted(&self.askers[&asker]));
+                let total = limit + Units(self.savings[access as usize].level().0 / BURST_SPENT_IN_S);
+                let all_demands = self.requesters.values().map(wanted).collect();
+                let fair = fair(total.max(Units::ZERO), all_demands, wanted(&self.requesters[&asker]));
                 // A reserve for load that suddenly shifts between requesters.
-                fair + Units(limit.0 / 10 / count(self.askers.len()))
+                fair + Units(limit.0 / 10 / count(self.requesters.len()))
             }
         });
         Usage { reads, writes }
@@ -166,9 +171,9 @@ impl TableAccount {
 }
 
 /// Estimates a requester's demand per second from the previous estimate and its demand since the last report.
-fn need(before: Option<(Units, u64)>, wanted: Units, now_us: u64) -> Units {
-    let Some((former, asked_us)) = before else { return per_second(wanted, FIRST_SPAN_US) };
-    let span_us = now_us.saturating_sub(asked_us);
+fn demand(before: Option<(Units, u64)>, wanted: Units, now_us: u64) -> Units {
+    let Some((former, seen_us)) = before else { return per_second(wanted, FIRST_SPAN_US) };
+    let span_us = now_us.saturating_sub(seen_us);
     former - former.in_span(span_us.min(SECOND_US)) + per_second(wanted, span_us.max(SECOND_US))
 }
 
@@ -177,20 +182,20 @@ fn per_second(units: Units, span_us: u64) -> Units {
     Units(i64::try_from(rate).unwrap_or(i64::MAX))
 }
 
-/// The max-min fair share of `total` for the demand `own`, which is included in `everyone`. Any surplus is divided
+/// The max-min fair share of `total` for the demand `own`, which is included in `all_demands`. Any surplus is divided
 /// equally.
-fn fair(total: Units, mut everyone: Vec<Units>, own: Units) -> Units {
-    everyone.sort_unstable();
+fn fair(total: Units, mut all_demands: Vec<Units>, own: Units) -> Units {
+    all_demands.sort_unstable();
     let mut rest = total.0;
-    for (at, wanted) in everyone.iter().enumerate() {
-        let part = rest / count(everyone.len() - at);
+    for (at, wanted) in all_demands.iter().enumerate() {
+        let part = rest / count(all_demands.len() - at);
         if wanted.0 >= part {
             return Units(own.0.min(part));
         }
         rest -= wanted.0;
         assert!(rest >= 0, "no more than the total is shared out");
     }
-    own + Units(rest / count(everyone.len()))
+    own + Units(rest / count(all_demands.len()))
 }
 
 fn count(length: usize) -> i64 {
@@ -212,20 +217,24 @@ mod tests {
             (0, &[10, 0], &[0, 0]),
         ];
         for (total, wanted, expected) in cases {
-            let everyone: Vec<Units> = wanted.iter().copied().map(Units).collect();
-            let parts = everyone.iter().map(|own| fair(Units(total), everyone.clone(), *own).0);
+            let all_demands: Vec<Units> = wanted.iter().copied().map(Units).collect();
+            let parts = all_demands.iter().map(|own| fair(Units(total), all_demands.clone(), *own).0);
             assert_eq!(parts.collect::<Vec<_>>(), expected, "{total} {wanted:?}");
         }
     }
 
     #[test]
-    fn a_need_follows_what_is_wanted_within_about_a_second() {
+    fn the_demand_estimate_converges_within_about_a_second() {
         let wanted = |units| Units::whole(units);
-        let first = need(None, wanted(50), 0);
+        let first = demand(None, wanted(50), 0);
         assert_eq!(first, wanted(100), "in half a second");
-        let second = need(Some((first, 0)), wanted(0), SECOND_US / 2);
+        let second = demand(Some((first, 0)), wanted(0), SECOND_US / 2);
         assert_eq!(second, wanted(50));
-        assert_eq!(need(Some((second, 0)), wanted(300), 3 * SECOND_US), wanted(100), "the report came late");
-        assert_eq!(need(Some((second, 0)), wanted(20), SECOND_US), wanted(20));
+        assert_eq!(
+            demand(Some((second, 0)), wanted(300), 3 * SECOND_US),
+            wanted(100),
+            "the report came late"
+        );
+        assert_eq!(demand(Some((second, 0)), wanted(20), SECOND_US), wanted(20));
     }
 }

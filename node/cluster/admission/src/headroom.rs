@@ -11,7 +11,7 @@ const SCARCE_US_MAX: f64 = 10_000.0;
 /// Lag samples are clamped to this: a past stall of the machine says nothing about current load.
 const LATE_US_MAX: u64 = 40_000;
 /// Averaging window of the lag.
-const AVERAGED_OVER_US: f64 = 1_000_000.0;
+const AVERAGING_US: f64 = 1_000_000.0;
 
 /// Headroom level. Less headroom compares greater, so levels combine by maximum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,22 +29,22 @@ pub enum Headroom {
 #[derive(Clone, Copy, Debug)]
 pub struct TimerLag {
     average_us: f64,
-    noted_us: u64,
+    sampled_us: u64,
 }
 
 impl TimerLag {
     /// Starts as for an idle core.
     pub fn new(now_us: u64) -> TimerLag {
-        TimerLag { average_us: 0.0, noted_us: now_us }
+        TimerLag { average_us: 0.0, sampled_us: now_us }
     }
 
     /// Records a timer's lag, weighted by the time since the previous sample.
-    pub fn note(&mut self, late_us: u64, now_us: u64) {
-        let span_us = now_us.saturating_sub(self.noted_us) as f64;
-        let weight = (span_us / AVERAGED_OVER_US).min(1.0);
+    pub fn record(&mut self, late_us: u64, now_us: u64) {
+        let span_us = now_us.saturating_sub(self.sampled_us) as f64;
+        let weight = (span_us / AVERAGING_US).min(1.0);
         self.average_us += (late_us.min(LATE_US_MAX) as f64 - self.average_us) * weight;
         assert!(self.average_us >= 0.0, "the average delay is a non-negative number");
-        self.noted_us = now_us;
+        self.sampled_us = now_us;
     }
 
     /// The core's current headroom.
@@ -68,13 +68,13 @@ mod tests {
         let mut now_us = from_us;
         while now_us < from_us + seconds * 1_000_000 {
             now_us += PAUSE_US + late_us;
-            lateness.note(late_us, now_us);
+            lateness.record(late_us, now_us);
         }
         now_us
     }
 
     #[test]
-    fn room_follows_from_how_late_timers_come() {
+    fn headroom_follows_timer_lag() {
         for (late_us, expected) in [
             (0, Headroom::Plenty),
             (1_900, Headroom::Plenty),
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn a_pause_of_the_whole_machine_is_soon_forgotten() {
         let mut lateness = TimerLag::new(0);
-        lateness.note(5_000_000, 5_020_000);
+        lateness.record(5_000_000, 5_020_000);
         assert_eq!(lateness.room(), Headroom::None);
         run(&mut lateness, 5_020_000, 4, 0);
         assert_eq!(lateness.room(), Headroom::Plenty);
@@ -102,12 +102,12 @@ mod tests {
     fn one_late_timer_among_many_does_not_matter() {
         let mut lateness = TimerLag::new(0);
         let now_us = run(&mut lateness, 0, 2, 0);
-        lateness.note(30_000, now_us + PAUSE_US + 30_000);
+        lateness.record(30_000, now_us + PAUSE_US + 30_000);
         assert_eq!(lateness.room(), Headroom::Plenty);
     }
 
     #[test]
-    fn of_two_answers_the_worse_one_is_the_greater_one() {
+    fn less_headroom_compares_greater() {
         assert_eq!(Headroom::Plenty.max(Headroom::Scarce), Headroom::Scarce);
         assert_eq!(Headroom::None.max(Headroom::Scarce), Headroom::None);
     }

@@ -90,7 +90,7 @@ impl Heat {
     }
 
     /// Records the load of a request for `key`.
-    pub fn note(&mut self, key: &[u8], load: Units) {
+    pub fn record(&mut self, key: &[u8], load: Units) {
         self.load += load;
         self.until -= load;
         if self.until > Units::ZERO {
@@ -105,14 +105,14 @@ impl Heat {
             self.until.0 += self.step.0 / 2 + self.random.below(self.step.0.cast_unsigned()).cast_signed();
         }
         if self.samples.len() == SAMPLES_MAX {
-            self.thin_out();
+            self.downsample();
         }
         assert!(steps > 0 && self.samples.len() < SAMPLES_MAX, "a sample has weight and fits the buffer");
         self.samples.push(Sample::new(key, steps));
     }
 
     /// Downsamples to free space: each step now represents more load.
-    fn thin_out(&mut self) {
+    fn downsample(&mut self) {
         let Heat { samples, step, random, .. } = self;
         while samples.len() == SAMPLES_MAX {
             step.0 *= 2;
@@ -130,7 +130,7 @@ impl Heat {
     }
 
     /// Analyses the load since the last call. `cap` is the partition's limit per second. Call every ten seconds.
-    pub fn look(&mut self, cap: Units, now_us: u64) -> HeatAnalysis {
+    pub fn analyze(&mut self, cap: Units, now_us: u64) -> HeatAnalysis {
         let load = per_second(self.load, now_us.saturating_sub(self.began_us));
         let is_high = load.0.saturating_mul(100) >= cap.0.saturating_mul(HIGH_PERCENT);
         let (remedy, key) = match (is_high, self.was_high) {
@@ -149,7 +149,7 @@ impl Heat {
     fn remedy(&self) -> (Remedy, Option<Vec<u8>>) {
         match middle(&self.samples) {
             None => (Remedy::OneKey, None),
-            Some(_) if moves(&self.samples) => (Remedy::Moves, None),
+            Some(_) if is_sequential(&self.samples) => (Remedy::Moves, None),
             Some(key) => (Remedy::Split, Some(key.to_vec())),
         }
     }
@@ -188,7 +188,7 @@ fn middle(samples: &[Sample]) -> Option<&[u8]> {
 }
 
 /// Whether access is sequential: keys requested early are rarely requested again.
-fn moves(samples: &[Sample]) -> bool {
+fn is_sequential(samples: &[Sample]) -> bool {
     let (mut passed, total) = (0, steps(samples));
     let at = samples.iter().position(|sample| {
         passed += u64::from(sample.steps);
@@ -228,20 +228,20 @@ mod tests {
     const WINDOW_US: u64 = 10_000_000;
     const CAP: Units = Units(1_000_000_000);
 
-    /// Runs a ten-second window at `rate` requests per second, with keys and loads from `ask`.
-    fn window(heat: &mut Heat, number: u64, rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> HeatAnalysis {
+    /// Runs a ten-second window at `rate` requests per second, with keys and loads from `call`.
+    fn window(heat: &mut Heat, number: u64, rate: u64, call: impl Fn(u64) -> (Vec<u8>, u64)) -> HeatAnalysis {
         for turn in number * rate * 10..(number + 1) * rate * 10 {
-            let (key, load) = ask(turn);
-            heat.note(&key, Units::whole(load));
+            let (key, load) = call(turn);
+            heat.record(&key, Units::whole(load));
         }
-        heat.look(CAP, (number + 1) * WINDOW_US)
+        heat.analyze(CAP, (number + 1) * WINDOW_US)
     }
 
     /// The result of the second consecutive window.
-    fn second(rate: u64, ask: impl Fn(u64) -> (Vec<u8>, u64)) -> HeatAnalysis {
+    fn second(rate: u64, call: impl Fn(u64) -> (Vec<u8>, u64)) -> HeatAnalysis {
         let mut heat = Heat::new(0);
-        window(&mut heat, 0, rate, &ask);
-        window(&mut heat, 1, rate, &ask)
+        window(&mut heat, 0, rate, &call);
+        window(&mut heat, 1, rate, &call)
     }
 
     /// Keys all over the range.
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn each_line_of_the_table_has_its_remedy() {
+    fn remedies_match_the_decision_table() {
         let one_key = |turn: u64| if turn % 10 < 7 { vec![0x80] } else { scattered(turn) };
         type Case<'a> = (&'static str, u64, &'a dyn Fn(u64) -> Vec<u8>, Remedy);
         let cases: [Case<'_>; 4] = [
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_must_last_before_anything_is_done() {
+    fn only_sustained_load_triggers_a_remedy() {
         let mut heat = Heat::new(0);
         let remedies = [800, 800, 100, 800, 800].into_iter().zip(0..);
         let remedies = remedies
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_asked_for_in_a_rhythm_are_weighed_alike() {
+    fn periodic_access_does_not_bias_sampling() {
         let found = second(800, |turn| (vec![(turn % 2) as u8], 1));
         let [one, other] = &found.keys[..] else { panic!("two keys: {found:?}") };
         assert!(one.permille < 600 && other.permille > 400 && one.is_whole, "{found:?}");
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_key_the_beginning_counts() {
+    fn long_keys_are_sampled_by_prefix() {
         let long = |turn: u64| [vec![9; KEY_BYTES_MAX], scattered(turn)].concat();
         let found = second(800, |turn| (long(turn), 1));
         assert_eq!(found.remedy, Remedy::OneKey, "they look alike");

@@ -16,9 +16,9 @@ use std::cmp::Reverse;
 pub(crate) const TABLES_PER_REQUEST_MAX: usize = 256;
 /// A table unused for this long is evicted. Its burst capacity is full after half this time, and requesters that still
 /// track it already have their shares of that.
-const FORGOTTEN_AFTER_US: u64 = 600_000_000;
+const EVICT_AFTER_US: u64 = 600_000_000;
 /// Burst capacity included in a share expires after this long.
-const SAVINGS_LAST_US: u64 = 2_000_000;
+const BURST_TTL_US: u64 = 2_000_000;
 /// When a limit changes, debt that takes longer than this to repay is forgiven: it accrued under the old limit.
 pub(crate) const FORMER_DEBT_US: u64 = 1_000_000;
 
@@ -79,9 +79,9 @@ struct TableBuckets {
     version: u64,
     limit: Rates,
     /// For reads and for writes, if they have a limit.
-    ways: [Option<Allowance>; 2],
+    by_access: [Option<Allowance>; 2],
     used_us: u64,
-    answered_us: u64,
+    granted_us: u64,
 }
 
 /// A share and its usage since the last report.
@@ -122,7 +122,7 @@ impl LocalBuckets {
         if settings.version > table_buckets.version {
             table_buckets.renew(settings, now_us);
         }
-        let Some(allowance) = &mut table_buckets.ways[access as usize] else { return Ok(()) };
+        let Some(allowance) = &mut table_buckets.by_access[access as usize] else { return Ok(()) };
         table_buckets.used_us = now_us;
         if !allowance.bucket.take(units, now_us) {
             return Err(allowance.bucket.wait_us().unwrap_or(u64::MAX));
@@ -149,9 +149,8 @@ impl LocalBuckets {
     /// Builds the request for the next shares, which reports current usage. With too many tables it covers the busiest;
     /// the others follow once they have accumulated more usage.
     pub fn ask(&mut self, now_us: u64) -> TakeShares {
-        self.tables
-            .retain(|_, table_buckets| now_us.saturating_sub(table_buckets.used_us) < FORGOTTEN_AFTER_US);
-        self.tables.values_mut().for_each(|table_buckets| table_buckets.end_savings(now_us));
+        self.tables.retain(|_, table_buckets| now_us.saturating_sub(table_buckets.used_us) < EVICT_AFTER_US);
+        self.tables.values_mut().for_each(|table_buckets| table_buckets.expire_burst(now_us));
         let mut tables: Vec<(&TableId, &mut TableBuckets)> = self.tables.iter_mut().collect();
         if tables.len() > TABLES_PER_REQUEST_MAX {
             tables.select_nth_unstable_by_key(TABLES_PER_REQUEST_MAX, |(_, table_buckets)| {
@@ -168,9 +167,9 @@ impl LocalBuckets {
     pub fn receive(&mut self, shares: &Shares, now_us: u64) {
         for &TableShare { table, share } in &shares.tables {
             let Some(table_buckets) = self.tables.get_mut(&table) else { continue };
-            table_buckets.answered_us = now_us;
+            table_buckets.granted_us = now_us;
             for access in AccessKind::ALL {
-                if let Some(allowance) = &mut table_buckets.ways[access as usize] {
+                if let Some(allowance) = &mut table_buckets.by_access[access as usize] {
                     allowance.change(access.part(share), now_us);
                 }
             }
@@ -178,25 +177,26 @@ impl LocalBuckets {
     }
 
     fn allowance(&mut self, table: TableId, access: AccessKind) -> Option<&mut Allowance> {
-        self.tables.get_mut(&table)?.ways[access as usize].as_mut()
+        self.tables.get_mut(&table)?.by_access[access as usize].as_mut()
     }
 }
 
 impl TableBuckets {
     fn new(settings: &PartitionSettings, now_us: u64) -> TableBuckets {
         let limit = limits(settings);
-        let ways =
+        let by_access =
             AccessKind::ALL.map(|access| access.rate(limit).map(|limit| Allowance::whole(limit, now_us)));
-        TableBuckets { version: settings.version, limit, ways, used_us: now_us, answered_us: now_us }
+        TableBuckets { version: settings.version, limit, by_access, used_us: now_us, granted_us: now_us }
     }
 
     /// Burst capacity can raise a share above the limit. That must end when responses stop.
-    fn end_savings(&mut self, now_us: u64) {
-        if now_us.saturating_sub(self.answered_us) < SAVINGS_LAST_US {
+    fn expire_burst(&mut self, now_us: u64) {
+        if now_us.saturating_sub(self.granted_us) < BURST_TTL_US {
             return;
         }
         for access in AccessKind::ALL {
-            if let (Some(allowance), Some(limit)) = (&mut self.ways[access as usize], access.rate(self.limit))
+            if let (Some(allowance), Some(limit)) =
+                (&mut self.by_access[access as usize], access.rate(self.limit))
                 && allowance.share > limit
             {
                 allowance.change(limit, now_us);
@@ -209,7 +209,7 @@ impl TableBuckets {
         assert!(settings.version > self.version, "settings never go back");
         let (before, limit) = (self.limit, limits(settings));
         for access in AccessKind::ALL {
-            let allowance = &mut self.ways[access as usize];
+            let allowance = &mut self.by_access[access as usize];
             assert_eq!(allowance.is_some(), access.rate(before).is_some(), "every limit has a token bucket");
             match (allowance.as_mut(), access.rate(before), access.rate(limit)) {
                 (Some(_), Some(before), Some(limit)) if before == limit => {}
@@ -226,16 +226,16 @@ impl TableBuckets {
 
     /// Demand since the last report.
     fn wanted(&self) -> Units {
-        self.ways.iter().flatten().map(|allowance| allowance.used + allowance.refused).sum()
+        self.by_access.iter().flatten().map(|allowance| allowance.used + allowance.refused).sum()
     }
 
     /// Builds the usage report.
     fn usage_report(&mut self, table: TableId) -> TableUse {
         let usage = |of: fn(&Allowance) -> Units| {
-            let [reads, writes] = self.ways.map(|access| access.as_ref().map_or(Units::ZERO, of));
+            let [reads, writes] = self.by_access.map(|access| access.as_ref().map_or(Units::ZERO, of));
             Usage { reads, writes }
         };
-        let told = TableUse {
+        let report = TableUse {
             table,
             version: self.version,
             limit: self.limit,
@@ -243,27 +243,27 @@ impl TableBuckets {
             refused: usage(|allowance| allowance.refused),
             share: usage(|allowance| allowance.share),
         };
-        for allowance in self.ways.iter_mut().flatten() {
+        for allowance in self.by_access.iter_mut().flatten() {
             (allowance.used, allowance.refused) = (Units::ZERO, Units::ZERO);
         }
-        told
+        report
     }
 }
 
 impl Allowance {
     fn whole(limit: Units, now_us: u64) -> Allowance {
-        let bucket = Bucket::full(limit, room(limit), now_us);
+        let bucket = Bucket::full(limit, capacity(limit), now_us);
         Allowance { bucket, share: limit, used: Units::ZERO, refused: Units::ZERO }
     }
 
     fn change(&mut self, share: Units, now_us: u64) {
         self.share = share;
-        self.bucket.change(share, room(share), now_us);
+        self.bucket.change(share, capacity(share), now_us);
     }
 }
 
 /// The bucket capacity for a share: one second of tokens, and at least one request.
-fn room(share: Units) -> Units {
+fn capacity(share: Units) -> Units {
     share.max(Units::ONE)
 }
 
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_the_whole_limit_first_and_the_last_one_for_ever() {
+    fn a_share_starts_at_the_limit_and_keeps_its_last_value() {
         let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 100));
         assert_eq!(drain(&mut local_buckets, &settings, 0), 100);
         let refused = local_buckets.take(TABLE, &settings, AccessKind::Write, Units::ONE, 0);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn savings_in_a_share_do_not_last_without_answers() {
+    fn burst_capacity_expires_without_responses() {
         let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 100));
         drain(&mut local_buckets, &settings, 0);
         local_buckets.receive(&shares(Units::whole(500)), 0);
@@ -359,8 +359,8 @@ mod tests {
             30,
             "older settings say nothing"
         );
-        let told = local_buckets.ask(2 * SECOND_US).tables[0];
-        assert_eq!((told.version, told.limit.write_units), (2, Some(300)));
+        let report = local_buckets.ask(2 * SECOND_US).tables[0];
+        assert_eq!((report.version, report.limit.write_units), (2, Some(300)));
         assert_eq!(
             drain(&mut local_buckets, &PartitionSettings { version: 3, ..Default::default() }, 0),
             1000
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_owed_for_long_from_a_time_with_another_limit_or_none() {
+    fn debt_from_an_earlier_limit_is_capped() {
         let (mut local_buckets, on_demand) =
             (LocalBuckets::new(1), PartitionSettings { version: 2, ..Default::default() });
         drain(&mut local_buckets, &provisioned(1, 100), 0);
@@ -391,25 +391,25 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_was_used_and_refused_since_the_last_time() {
+    fn reports_cover_usage_and_throttling_since_the_last_one() {
         let (mut local_buckets, settings) = (LocalBuckets::new(9), provisioned(4, 100));
         local_buckets.take(TABLE, &settings, AccessKind::Write, Units::ONE, 0).unwrap();
         local_buckets.settle(TABLE, AccessKind::Write, Units::whole(6));
         local_buckets.settle(TABLE, AccessKind::Write, -Units::whole(2));
         local_buckets.refuse(TABLE, AccessKind::Read, Units::whole(3));
-        let asked = local_buckets.ask(0);
+        let request = local_buckets.ask(0);
         let usage = |reads, writes| Usage { reads: Units::whole(reads), writes: Units::whole(writes) };
         let limit = Rates { read_units: Some(5), write_units: Some(100) };
         let (used, refused, share) = (usage(0, 5), usage(3, 0), usage(5, 100));
         let expected = TableUse { table: TABLE, version: 4, limit, used, refused, share };
-        assert_eq!((asked.asker, &asked.tables[..]), (9, &[expected][..]));
+        assert_eq!((request.asker, &request.tables[..]), (9, &[expected][..]));
         let nothing = TableUse { used: usage(0, 0), refused: usage(0, 0), ..expected };
         assert_eq!(local_buckets.ask(599 * SECOND_US).tables, [nothing], "used or not");
         assert!(local_buckets.ask(600 * SECOND_US).tables.is_empty());
     }
 
     #[test]
-    fn of_too_many_tables_the_busiest_come_first_and_all_have_their_turn() {
+    fn busiest_tables_are_reported_first_and_none_starves() {
         let (mut local_buckets, settings) = (LocalBuckets::new(1), provisioned(1, 10));
         let tables = 2 * TABLES_PER_REQUEST_MAX as u64;
         for table in 0..tables {
@@ -417,9 +417,9 @@ mod tests {
             local_buckets.take(TableId(table), &settings, AccessKind::Write, Units::whole(units), 0).unwrap();
         }
         for odd in [1, 0] {
-            let asked = local_buckets.ask(0).tables;
-            assert_eq!(asked.len(), TABLES_PER_REQUEST_MAX);
-            assert!(asked.iter().all(|told| told.table.0 % 2 == odd));
+            let request = local_buckets.ask(0).tables;
+            assert_eq!(request.len(), TABLES_PER_REQUEST_MAX);
+            assert!(request.iter().all(|report| report.table.0 % 2 == odd));
         }
     }
 }

@@ -14,7 +14,7 @@ const TABLE: TableId = TableId(7);
 const LIMIT: u64 = 1000;
 const SECOND_US: u64 = 1_000_000;
 const STEP_US: u64 = 1000;
-const ASK_EVERY_US: u64 = SECOND_US / 2;
+const INTERVAL_US: u64 = SECOND_US / 2;
 /// Acceptable ratio of admitted throughput to the limit.
 const PROMISED: RangeInclusive<f64> = 0.97..=1.03;
 
@@ -30,7 +30,7 @@ struct World {
     late_us_max: u64,
     random: Random,
     /// When the table was created.
-    made_us: u64,
+    created_us: u64,
     /// The table's limit in writes per second, and its settings version.
     limit: u64,
     version: u64,
@@ -47,7 +47,7 @@ impl World {
             lost_permille: 0,
             late_us_max: 20_000,
             random: Random(1),
-            made_us: 0,
+            created_us: 0,
             limit: LIMIT,
             version: 1,
             now_us: 0,
@@ -91,13 +91,13 @@ impl World {
 
     /// Sends a requester's share request if it is due. Requests are staggered.
     fn ask(&mut self, at: usize) {
-        let turn_us = at as u64 * ASK_EVERY_US / self.all_buckets.len() as u64 / STEP_US * STEP_US;
-        if self.now_us % ASK_EVERY_US != turn_us {
+        let turn_us = at as u64 * INTERVAL_US / self.all_buckets.len() as u64 / STEP_US * STEP_US;
+        if self.now_us % INTERVAL_US != turn_us {
             return;
         }
-        let asked = self.all_buckets[at].ask(self.now_us);
+        let request = self.all_buckets[at].ask(self.now_us);
         let Some(global_admission) = &mut self.global_admission else { return };
-        let shares = global_admission.give(&asked, |_| self.now_us - self.made_us, self.now_us);
+        let shares = global_admission.grant(&request, |_| self.now_us - self.created_us, self.now_us);
         let (is_lost, late_us) =
             (self.random.below(1000) < self.lost_permille, self.random.below(self.late_us_max));
         if !is_lost {
@@ -146,7 +146,7 @@ fn load_may_change_over_from_one_to_the_other() {
 }
 
 #[test]
-fn what_was_used_under_a_higher_limit_is_not_owed_under_a_lower_one() {
+fn usage_under_a_higher_limit_is_no_debt_under_a_lower_one() {
     let mut world = World::new(2);
     world.run(10, &[1500, 1500]);
     (world.limit, world.version) = (10, 2);
@@ -168,12 +168,12 @@ fn a_start_neither_throttles_at_once_nor_later_for_long() {
 }
 
 #[test]
-fn what_is_left_unused_can_be_used_later_but_only_five_minutes_of_it() {
+fn burst_capacity_is_capped_at_five_minutes() {
     // The last table was created after 60 s and is still unused.
     for (quiet_s, load, made_s, saved_s) in
         [(100, 50, 0, 90.0), (400, 50, 0, 300.0), (100, 0, 0, 100.0), (100, 0, 60, 40.0)]
     {
-        let mut world = World { made_us: made_s * SECOND_US, ..World::new(2) };
+        let mut world = World { created_us: made_s * SECOND_US, ..World::new(2) };
         world.run(quiet_s, &[load, load]);
         let loud_s = 40;
         let used_s = world.run(loud_s, &[10_000, 10_000]) * loud_s as f64;
@@ -185,7 +185,7 @@ fn what_is_left_unused_can_be_used_later_but_only_five_minutes_of_it() {
 }
 
 #[test]
-fn a_lost_global_admission_costs_a_burst_and_no_promise() {
+fn losing_global_admission_costs_only_burst_capacity() {
     let (mut world, load) = (World::new(3), [2000, 800, 200]);
     world.run(10, &load);
     world.global_admission = None;

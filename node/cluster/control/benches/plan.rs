@@ -20,7 +20,7 @@ fn view() -> View {
         id: NodeId(id),
         zone: (id % ZONES).to_string(),
         shards: vec![load; SHARDS.into()],
-        life: NodeStatus::Up,
+        status: NodeStatus::Up,
         since_ms: 0,
     };
     let group = |id: u64| {
@@ -64,16 +64,16 @@ fn main() {
     let mut view = view();
     println!("{NODES} nodes, {PARTITIONS} partitions");
     measure("all is well", &view);
-    view.nodes[0].life = NodeStatus::Gone;
+    view.nodes[0].status = NodeStatus::Gone;
     measure("a node is lost", &view);
-    view.nodes[0].life = NodeStatus::Draining;
+    view.nodes[0].status = NodeStatus::Draining;
     measure("a node is drained", &view);
     for node in view.nodes.iter_mut().filter(|node| node.id.0 % ZONES == 0) {
-        node.life = if node.id.0 % 2 == 0 { NodeStatus::Gone } else { NodeStatus::Up };
+        node.status = if node.id.0 % 2 == 0 { NodeStatus::Gone } else { NodeStatus::Up };
     }
     measure("half a zone is lost", &view);
     for node in view.nodes.iter_mut().filter(|node| node.id.0 % ZONES == 0) {
-        node.life = NodeStatus::Gone;
+        node.status = NodeStatus::Gone;
     }
     measure("a zone is lost", &view);
 }

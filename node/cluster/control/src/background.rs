@@ -4,7 +4,7 @@
 //! deleting a hundred tables while a node is down would start a hundred catalogue scans.
 
 use crate::catalogue::Term;
-use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_A_PARTITION, RETRY_PAUSE_MAX};
+use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX, RETRY_PAUSE_PER_GROUP};
 use crate::{Completion, Control, StepError};
 use evenkeel_host::Runtime;
 use std::cell::Cell;
@@ -20,13 +20,13 @@ pub(super) struct BackgroundTask {
     /// The leader term of the running task.
     of: Cell<Option<Term>>,
     /// The number of requests.
-    asked: Cell<u64>,
+    requests: Cell<u64>,
 }
 
 impl BackgroundTask {
     /// Records a request. Returns whether a task must be spawned.
-    fn ask(&self, term: Term) -> bool {
-        self.asked.set(self.asked.get() + 1);
+    fn request(&self, term: Term) -> bool {
+        self.requests.set(self.requests.get() + 1);
         self.of.replace(Some(term)) != Some(term)
     }
 
@@ -51,11 +51,11 @@ impl Control {
         Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
-        let (control, (tell, finished)) = (Rc::clone(self), oneshot::channel());
+        let (control, (sender, finished)) = (Rc::clone(self), oneshot::channel());
         self.runtime.spawn(async move {
             if control.until_done(term, &what, work).await {
                 // There is usually no receiver.
-                let _ = tell.send(());
+                let _ = sender.send(());
             }
         });
         finished
@@ -72,15 +72,15 @@ impl Control {
         Work: Fn(Rc<Control>) -> Run + 'static,
         Run: Future<Output = Result<(), StepError>>,
     {
-        if !background_task(self).ask(term) {
+        if !background_task(self).request(term) {
             return;
         }
         let control = Rc::clone(self);
         self.runtime.spawn(async move {
             loop {
-                let asked = background_task(&control).asked.get();
+                let requests = background_task(&control).requests.get();
                 let is_done = control.until_done(term, what, &work).await;
-                if !is_done || background_task(&control).asked.get() == asked {
+                if !is_done || background_task(&control).requests.get() == requests {
                     return background_task(&control).end(term);
                 }
             }
@@ -89,7 +89,7 @@ impl Control {
 
     /// Runs work that visits many partitions and may be retried for hours while a node is down. A failure is returned
     /// after a delay that grows with the partition count.
-    pub(crate) async fn at_leisure(
+    pub(crate) async fn with_backoff(
         &self,
         work: impl Future<Output = Result<(), StepError>>,
     ) -> Result<(), StepError> {
@@ -137,7 +137,7 @@ pub(super) async fn timed<R: Runtime, F: Future>(runtime: &R, work: F) -> (F::Ou
 
 /// The extra delay, if any, in a catalogue with this many partitions.
 fn pause_after(partitions: usize) -> Option<Duration> {
-    let pause = RETRY_PAUSE_A_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
+    let pause = RETRY_PAUSE_PER_GROUP.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
     pause.min(RETRY_PAUSE_MAX).checked_sub(RETRY_PAUSE).filter(|longer| !longer.is_zero())
 }
 
@@ -147,7 +147,7 @@ mod tests {
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
-    fn work_that_gives_way_to_others_is_not_taken_for_longer_work() {
+    fn time_spent_yielding_does_not_count_as_work() {
         let (runtime, second) = (TestRuntime::new(1), Duration::from_secs(1));
         let work = timed(&runtime, runtime.sleep(second));
         let ((), worked) = runtime.block_on(&MemoryDisk::automatic(), work);
@@ -162,15 +162,15 @@ mod tests {
     }
 
     #[test]
-    fn one_task_a_term_does_what_many_ask_for() {
+    fn requests_coalesce_into_one_task_per_term() {
         let background_task = BackgroundTask::default();
-        assert!(background_task.ask(Term(1)));
-        assert!(!background_task.ask(Term(1)), "the task looks once more, for this one");
-        assert_eq!(background_task.asked.get(), 2);
-        assert!(background_task.ask(Term(2)), "the previous term's task has stopped");
+        assert!(background_task.request(Term(1)));
+        assert!(!background_task.request(Term(1)), "the task looks once more, for this one");
+        assert_eq!(background_task.requests.get(), 2);
+        assert!(background_task.request(Term(2)), "the previous term's task has stopped");
         background_task.end(Term(1));
-        assert!(!background_task.ask(Term(2)), "that one's end is not the end of this one");
+        assert!(!background_task.request(Term(2)), "that one's end is not the end of this one");
         background_task.end(Term(2));
-        assert!(background_task.ask(Term(2)));
+        assert!(background_task.request(Term(2)));
     }
 }

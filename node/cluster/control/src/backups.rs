@@ -9,7 +9,7 @@ use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::limits::{
-    ARCHIVE_POLL_INTERVAL, ARCHIVED_WITHIN, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_BEFORE, RETRY_PAUSE,
+    ARCHIVE_POLL_INTERVAL, ARCHIVE_TIMEOUT, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_LAG, RETRY_PAUSE,
 };
 use crate::members::CallError;
 use crate::tables::validation::table_name;
@@ -30,10 +30,10 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 #[derive(Default)]
 pub(crate) struct Recoveries {
     /// Tables being archived for the first time, each with the leader term of its task.
-    beginning: RefCell<BTreeSet<(Term, TableId)>>,
+    starting: RefCell<BTreeSet<(Term, TableId)>>,
     /// When the nodes were last polled, and since when the object store has been failing, if it is, in milliseconds
     /// since the Unix epoch.
-    asked: Cell<Option<(u64, Option<u64>)>>,
+    last_poll: Cell<Option<(u64, Option<u64>)>>,
 }
 
 /// The earliest restorable time, in milliseconds since the Unix epoch.
@@ -67,7 +67,7 @@ impl BackupController<'_> {
             let begins = change.is_some() && row.is_some_and(|row| row.since_ms.is_none());
             let is_late = self.runtime.now_ns() - began_ns >= max_wait.as_nanos() as u64;
             if !begins || is_late {
-                return Ok(self.described(table, row).await);
+                return Ok(self.describe(table, row).await);
             }
             self.runtime.sleep(RETRY_PAUSE).await;
         }
@@ -80,9 +80,9 @@ impl BackupController<'_> {
                 let text = format!("the recovery period must be 1 to {RECOVERY_DAYS_MAX} days");
                 return Err(ControlError::Invalid(text));
             }
-            self.need_archive().await?;
+            self.require_archive().await?;
         }
-        let turn = self.catalogue.turn_of(&name).await?;
+        let lock = self.catalogue.lock_table(&name).await?;
         let table = match change {
             RecoveryChange::On(_) => self.complete_table(name).await?,
             RecoveryChange::Off => self.control.tables().active_table(name).await?,
@@ -90,16 +90,16 @@ impl BackupController<'_> {
         let known = self.catalogue.recovery(table.id).await?;
         match change {
             RecoveryChange::Off if known.is_none() => {}
-            RecoveryChange::Off => self.catalogue.delete(turn.term, recovery_key(table.id)).await?,
+            RecoveryChange::Off => self.catalogue.delete(lock.term, recovery_key(table.id)).await?,
             RecoveryChange::On(days) => {
                 let days = days.or(known.map(|known| known.days)).unwrap_or(RECOVERY_DAYS_MAX);
                 let since_ms = known.and_then(|known| known.since_ms);
                 let row = RecoveryRow { table: table.id, days, since_ms };
                 if known != Some(row) {
-                    self.catalogue.put_recovery(turn.term, row).await?;
+                    self.catalogue.put_recovery(lock.term, row).await?;
                 }
                 if since_ms.is_none() {
-                    self.begin_recovery_in_background(turn.term, &table);
+                    self.begin_recovery_in_background(lock.term, &table);
                 }
             }
         }
@@ -115,7 +115,7 @@ impl BackupController<'_> {
         Ok(table)
     }
 
-    async fn described(self, table: TableId, row: Option<RecoveryRow>) -> Recovery {
+    async fn describe(self, table: TableId, row: Option<RecoveryRow>) -> Recovery {
         let Some(row) = row else {
             return Recovery { table, days: None, earliest_ms: None, latest_ms: None };
         };
@@ -130,8 +130,8 @@ impl BackupController<'_> {
     /// The latest restorable time: a moment ago, unless the object store is failing.
     async fn latest_ms(self) -> u64 {
         let now_ns = self.runtime.now_ns();
-        let is_new = |asked_ns: u64| now_ns - asked_ns < ARCHIVE_POLL_INTERVAL.as_nanos() as u64;
-        let known = self.recoveries.asked.get().filter(|(asked_ns, _)| is_new(*asked_ns));
+        let is_new = |probed_ns: u64| now_ns - probed_ns < ARCHIVE_POLL_INTERVAL.as_nanos() as u64;
+        let known = self.recoveries.last_poll.get().filter(|(probed_ns, _)| is_new(*probed_ns));
         let fails_since_ms = match known {
             Some((_, fails_since_ms)) => fails_since_ms,
             None => {
@@ -139,27 +139,27 @@ impl BackupController<'_> {
                 let states = states.into_iter().filter_map(|(_, state)| state.ok());
                 let failing = states.filter(|state| state.is_on && state.failure.is_some());
                 let fails_since_ms = failing.map(|state| state.sent_ms).min();
-                self.recoveries.asked.set(Some((now_ns, fails_since_ms)));
+                self.recoveries.last_poll.set(Some((now_ns, fails_since_ms)));
                 fails_since_ms
             }
         };
-        fails_since_ms.unwrap_or(self.control.now_ms().saturating_sub(RESTORABLE_BEFORE.as_millis() as u64))
+        fails_since_ms.unwrap_or(self.control.now_ms().saturating_sub(RESTORABLE_LAG.as_millis() as u64))
     }
 
     /// The archive state of every core on the nodes that are up.
     pub(crate) async fn archive_states(self) -> Vec<(ShardAddr, Result<ArchiveState, CallError>)> {
         let nodes = self.reports.nodes(self.runtime.now_ns());
-        let up = nodes.into_iter().filter(|node| node.life == NodeStatus::Up);
+        let up = nodes.into_iter().filter(|node| node.status == NodeStatus::Up);
         let cores = up.flat_map(|node| {
             (0..node.row.shards).map(move |shard| ShardAddr { node: node.row.id, shard: ShardId(shard) })
         });
-        let ask = |core: ShardAddr| async move { (core, self.control.members.ask_archive(core).await) };
-        at_most(GROUPS_AT_ONCE, cores.map(ask)).await
+        let call = |core: ShardAddr| async move { (core, self.control.members.query_archive(core).await) };
+        at_most(GROUPS_AT_ONCE, cores.map(call)).await
     }
 
     /// Rejects an operation that needs an archive if this node has none. Other nodes may not know of it yet.
-    pub(crate) async fn need_archive(self) -> Result<(), ControlError> {
-        match self.control.members.ask_archive(self.control.own).await {
+    pub(crate) async fn require_archive(self) -> Result<(), ControlError> {
+        match self.control.members.query_archive(self.control.own).await {
             Err(CallError::Refused { message, .. }) => Err(ControlError::Unsupported(message)),
             _ => Ok(()),
         }
@@ -182,12 +182,12 @@ impl BackupController<'_> {
     /// Archives all partitions of a table, which starts its restorable window. One task per table.
     fn begin_recovery_in_background(self, term: Term, table: &TableRow) {
         let id = table.id;
-        if !self.recoveries.beginning.borrow_mut().insert((term, id)) {
+        if !self.recoveries.starting.borrow_mut().insert((term, id)) {
             return;
         }
         let control = Rc::clone(self.control);
         let end = DropGuard(move || {
-            control.backups().recoveries.beginning.borrow_mut().remove(&(term, id));
+            control.backups().recoveries.starting.borrow_mut().remove(&(term, id));
         });
         let name = Rc::<str>::from(table.name.as_str());
         self.control.in_background(term, format!("point-in-time recovery of table {name}"), move |control| {
@@ -204,8 +204,8 @@ impl BackupController<'_> {
             return Ok(());
         }
         let since = Timestamp(self.control.shard.wall_ns());
-        self.cut(&table, since, ARCHIVED_WITHIN).await?;
-        let _turn = self.catalogue.turn_of(name).await?;
+        self.cut(&table, since, ARCHIVE_TIMEOUT).await?;
+        let _lock = self.catalogue.lock_table(name).await?;
         if let Some(row) = self.catalogue.recovery(id).await?.filter(begins) {
             let since_ms = Some(since.0.div_ceil(1_000_000));
             self.catalogue.put_recovery(term, RecoveryRow { since_ms, ..row }).await?;

@@ -36,7 +36,7 @@ pub struct Catalogue {
     partition: Rc<dyn CatalogueReplica>,
     shard: Rc<dyn LocalShard>,
     runtime: DynRuntime,
-    turns: locks::CatalogueLocks,
+    lock_set: locks::CatalogueLocks,
     trails: audit::Trails,
     view: Mutex<view::CatalogueView>,
     partition_count: Cell<usize>,
@@ -52,12 +52,12 @@ impl Catalogue {
         shard: Rc<dyn LocalShard>,
         runtime: DynRuntime,
     ) -> Catalogue {
-        let (turns, trails, view, partition_count, rows_decoded, term_ended) = Default::default();
+        let (lock_set, trails, view, partition_count, rows_decoded, term_ended) = Default::default();
         Catalogue {
             partition,
             runtime,
             shard,
-            turns,
+            lock_set,
             trails,
             view,
             partition_count,
@@ -176,12 +176,12 @@ impl Catalogue {
     pub async fn part(
         &self,
         term: Term,
-        whole: PartitionId,
-        halves: &[PartitionRow; 2],
+        parent: PartitionId,
+        children: &[PartitionRow; 2],
     ) -> Result<(), ControlError> {
-        assert!(halves.iter().all(|half| half.parent == Some(whole)), "only its children replace a row");
-        let put = |half: &PartitionRow| (partition_key(half.id), Some(encode_item(&half.to_attributes())));
-        let changes = [put(&halves[0]), put(&halves[1]), (partition_key(whole), None)];
+        assert!(children.iter().all(|child| child.parent == Some(parent)), "only its children replace a row");
+        let put = |child: &PartitionRow| (partition_key(child.id), Some(encode_item(&child.to_attributes())));
+        let changes = [put(&children[0]), put(&children[1]), (partition_key(parent), None)];
         self.write_all(term, &changes).await
     }
 
@@ -248,7 +248,7 @@ impl Catalogue {
     }
 
     /// Atomically writes the row of a restored partition and deletes its origin row.
-    pub async fn put_begun(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
+    pub async fn put_restored(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
         let put = (partition_key(row.id), Some(encode_item(&row.to_attributes())));
         self.write_all(term, &[put, (origin_key(row.id), None)]).await
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Creates a replica from a partition's stored row; durable on return. The intended first leader then runs for
 /// election: it is created last, so the others exist.
-pub async fn make_member<D: Disk, R: Runtime>(
+pub async fn create_member<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     id: PartitionId,
     stored_row: &[u8],
@@ -40,43 +40,43 @@ pub async fn make_member<D: Disk, R: Runtime>(
 /// leader.
 pub async fn renew_settings<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    order: &RenewSettings,
+    command: &RenewSettings,
     max_wait: Duration,
 ) -> Result<(), WriteError> {
-    let partition = shard.serving(order.partition, order.generation);
-    let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
+    let partition = shard.serving(command.partition, command.generation);
+    let partition = partition.ok_or(WriteError::NotOwned(command.partition))?;
     partition.until_led(max_wait).await;
-    partition.renew_settings(order.settings).await
+    partition.renew_settings(command.settings).await
 }
 
 /// Like [`renew_settings`], for table features.
 pub async fn renew_features<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    order: &RenewDuties<'_>,
+    command: &RenewDuties<'_>,
     max_wait: Duration,
 ) -> Result<(), WriteError> {
-    let partition = shard.serving(order.partition, order.generation);
-    let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
+    let partition = shard.serving(command.partition, command.generation);
+    let partition = partition.ok_or(WriteError::NotOwned(command.partition))?;
     partition.until_led(max_wait).await;
-    partition.changelog().renew_table(order.row).await
+    partition.changelog().update_features(command.row).await
 }
 
 /// Like [`renew_settings`], for the replication of a global table.
 pub async fn configure_replication<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    order: &ConfigureReplication,
+    command: &ConfigureReplication,
     max_wait: Duration,
 ) -> Result<ReplicationConfigured, WriteError> {
-    let partition = shard.serving(order.partition, order.generation);
-    let partition = partition.ok_or(WriteError::NotOwned(order.partition))?;
+    let partition = shard.serving(command.partition, command.generation);
+    let partition = partition.ok_or(WriteError::NotOwned(command.partition))?;
     partition.until_led(max_wait).await;
-    Ok(ReplicationConfigured { last_write: partition.global().configure(&order.config).await? })
+    Ok(ReplicationConfigured { last_write: partition.global().configure(&command.config).await? })
 }
 
 /// The partition's feed state, if the local replica leads.
-pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &AskFeed) -> Result<FeedState, ReadError> {
-    let partition = shard.serving(asked.partition, asked.generation);
-    let partition = partition.ok_or(ReadError::NotOwned(asked.partition))?;
+pub fn feed_state<D: Disk, R: Runtime>(shard: &Shard<D, R>, query: &AskFeed) -> Result<FeedState, ReadError> {
+    let partition = shard.serving(query.partition, query.generation);
+    let partition = partition.ok_or(ReadError::NotOwned(query.partition))?;
     let lower = partition.row().lower.clone();
     let Some(report) = partition.changelog().feed_report()? else {
         return Ok(FeedState { lower, ..FeedState::default() });
@@ -97,26 +97,26 @@ pub fn shard_state(StreamShard { partition, parent, begins, ends, began_ms }: St
 /// their rows. Idempotent, and may be sent to any member.
 pub async fn split_partition<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    order: &SplitPartition,
+    command: &SplitPartition,
     max_wait: Duration,
 ) -> Result<SplitResponse, ReconfigureError> {
-    if let Some(parted) = parted(shard, order) {
-        return Ok(parted);
+    if let Some(split_result) = split_result(shard, command) {
+        return Ok(split_result);
     }
-    let whole = shard.serving(order.partition, order.generation).ok_or(ReconfigureError::NotHere)?;
-    let planned = PlannedSplit { key: order.key.clone(), left: order.left, right: order.right };
+    let parent = shard.serving(command.partition, command.generation).ok_or(ReconfigureError::NotHere)?;
+    let planned = PlannedSplit { key: command.key.clone(), left: command.left, right: command.right };
     let ended = {
         // No slot is higher, so this is just a sleep.
         let (mut split, mut late) =
-            (pin!(whole.splitter().split(&planned)), pin!(whole.changed(Slot(u64::MAX), max_wait)));
+            (pin!(parent.splitter().split(&planned)), pin!(parent.changed(Slot(u64::MAX), max_wait)));
         poll_fn(|context| match split.as_mut().poll(context) {
             Poll::Ready(ended) => Poll::Ready(ended),
             Poll::Pending => late.as_mut().poll(context).map(|_| Ok(())),
         })
         .await
     };
-    match (parted(shard, order), ended) {
-        (Some(parted), _) => Ok(parted),
+    match (split_result(shard, command), ended) {
+        (Some(split_result), _) => Ok(split_result),
         (None, Ok(())) => Err(ReconfigureError::InProgress("it is being split".to_owned())),
         (None, Err(WriteError::NotLeader(redirect))) => Err(ReconfigureError::NotLeader(redirect)),
         (None, Err(error)) => Err(ReconfigureError::InProgress(error.to_string())),
@@ -124,20 +124,20 @@ pub async fn split_partition<D: Disk, R: Runtime>(
 }
 
 /// A partition's children, if both are on this shard.
-fn parted<D: Disk, R: Runtime>(shard: &Shard<D, R>, order: &SplitPartition) -> Option<SplitResponse> {
-    let children = shard.children(order.partition);
+fn split_result<D: Disk, R: Runtime>(shard: &Shard<D, R>, command: &SplitPartition) -> Option<SplitResponse> {
+    let children = shard.children(command.partition);
     let [left, right] = children.as_slice() else { return None };
-    let are_meant = (left.row().id, right.row().id) == (order.left, order.right);
-    are_meant.then(|| SplitResponse { rows: [left, right].map(|half| row_now(half)) })
+    let are_meant = (left.row().id, right.row().id) == (command.left, command.right);
+    are_meant.then(|| SplitResponse { rows: [left, right].map(|child| current_row(child)) })
 }
 
 /// A child's row with its current members. Its initial members are listed as uncreated until their cores have been
 /// queried.
-fn row_now<D: Disk, R: Runtime>(half: &Partition<D, R>) -> Vec<u8> {
-    let row = half.row();
-    let replicas: Vec<ReplicaDescriptor> = half.redirect().members.descriptors().collect();
-    let founders = replicas.iter().filter(|descriptor| row.founders.contains(descriptor));
-    let unmade = founders.map(|descriptor| descriptor.member).collect();
+fn current_row<D: Disk, R: Runtime>(child: &Partition<D, R>) -> Vec<u8> {
+    let row = child.row();
+    let replicas: Vec<ReplicaDescriptor> = child.redirect().members.descriptors().collect();
+    let initial_members = replicas.iter().filter(|descriptor| row.founders.contains(descriptor));
+    let unmade = initial_members.map(|descriptor| descriptor.member).collect();
     encode_item(&PartitionRow { replicas, unmade, ..row.clone() }.to_attributes())
 }
 

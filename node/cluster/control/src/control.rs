@@ -157,7 +157,7 @@ impl Control {
     }
 
     /// Whether it is attached to this replica.
-    pub fn is_beside<D: Disk, R: Runtime>(&self, partition: &Rc<Partition<D, R>>) -> bool {
+    pub fn is_attached<D: Disk, R: Runtime>(&self, partition: &Rc<Partition<D, R>>) -> bool {
         std::ptr::addr_eq(self.catalogue.partition(), Rc::as_ptr(partition))
     }
 
@@ -192,7 +192,7 @@ impl Control {
     }
 
     /// Whether a node is currently unreachable, judging by its links or heartbeats.
-    pub(crate) fn is_away(&self, node: NodeId) -> bool {
+    pub(crate) fn is_offline(&self, node: NodeId) -> bool {
         self.shard.is_silent(node) || self.reports.is_silent(node, self.runtime.now_ns())
     }
 

@@ -37,13 +37,13 @@ controller! {
 impl<'a> GroupController<'a> {
     /// Creates the replicas of groups, the intended leaders last. Returns the rows of incomplete groups with the ids of
     /// their missing members. Fails if a group lacks a majority, with [`StepError::Lost`] if it can never have one.
-    pub(crate) async fn make_groups(
+    pub(crate) async fn create_groups(
         self,
         term: Term,
         rows: &[Rc<PartitionRow>],
     ) -> Result<Vec<PartitionRow>, StepError> {
         let make = move |control: Rc<Control>, row: Rc<PartitionRow>, descriptor| async move {
-            control.groups().make_member(term, &row, &descriptor).await
+            control.groups().create_member(term, &row, &descriptor).await
         };
         let is_first = |row: &PartitionRow, one: &ReplicaDescriptor| row.replicas.first() == Some(one);
         let others = rows.iter().flat_map(initial_members_of).filter(|(row, one)| !is_first(row, one));
@@ -76,43 +76,43 @@ impl<'a> GroupController<'a> {
         Work: Fn(Rc<Control>, Rc<PartitionRow>, ReplicaDescriptor) -> Run,
         Run: Future<Output = Result<(), StepError>> + 'static,
     {
-        let (tell, mut told) = mpsc::unbounded_channel();
+        let (sender, mut receiver) = mpsc::unbounded_channel();
         let (mut left, mut waiting) = (FailedMembers::new(), BTreeMap::new());
         let mut leave = |(id, member), error| left.entry(id).or_default().push((member, error));
         for (row, descriptor) in members {
             let member = (row.id, descriptor.member);
             let node = descriptor.place.node;
-            if self.control.is_away(node) {
+            if self.control.is_offline(node) {
                 leave(member, StepError::Away(node));
                 continue;
             }
             waiting.insert(member, node);
-            let (tell, control) = (tell.clone(), Rc::clone(self.control));
+            let (sender, control) = (sender.clone(), Rc::clone(self.control));
             let run = work(Rc::clone(self.control), row, descriptor);
             self.runtime.spawn(async move {
                 let _end = control.begin_work();
                 let _one = control.groups().permit().await;
                 // The node may have become unreachable while this was queued.
-                let done = match control.is_away(node) {
+                let done = match control.is_offline(node) {
                     true => Err(StepError::Away(node)),
                     false => run.await,
                 };
                 // The receiver may be gone.
-                let _ = tell.send((member, done));
+                let _ = sender.send((member, done));
             });
         }
         while !waiting.is_empty() {
-            match self.runtime.within(LIVENESS_POLL_INTERVAL, told.recv()).await.flatten() {
+            match self.runtime.within(LIVENESS_POLL_INTERVAL, receiver.recv()).await.flatten() {
                 Some((member, done)) => {
                     waiting.remove(&member);
                     done.err().into_iter().for_each(|error| leave(member, error));
                 }
                 None => waiting.retain(|&member, &mut node| {
-                    let is_away = self.control.is_away(node);
-                    if is_away {
+                    let is_offline = self.control.is_offline(node);
+                    if is_offline {
                         leave(member, StepError::Away(node));
                     }
-                    !is_away
+                    !is_offline
                 }),
             }
         }
@@ -122,7 +122,7 @@ impl<'a> GroupController<'a> {
     /// Creates the replicas that could not be created with their tables.
     pub(crate) fn complete_in_background(self, term: Term) {
         let work = move |control: Rc<Control>| async move {
-            control.at_leisure(control.groups().complete(term)).await
+            control.with_backoff(control.groups().complete(term)).await
         };
         self.control.background_task(
             term,
@@ -152,28 +152,28 @@ impl<'a> GroupController<'a> {
             let hold = Rc::clone(&hold);
             async move {
                 let _hold = hold;
-                control.groups().make_member(term, &row, &descriptor).await
+                control.groups().create_member(term, &row, &descriptor).await
             }
         };
         let mut left = self.for_members(unmade, make_held).await.remove(&row.id).unwrap_or_default();
-        let mut made = row.unmade.clone();
-        made.retain(|member| !left.iter().any(|(other, _)| other == member));
-        if !made.is_empty() {
-            self.strike_unmade(term, row.id, &made).await?;
+        let mut created = row.unmade.clone();
+        created.retain(|member| !left.iter().any(|(other, _)| other == member));
+        if !created.is_empty() {
+            self.mark_created(term, row.id, &created).await?;
         }
         left.pop().map_or(Ok(()), |(_, error)| Err(error))
     }
 
     /// Removes these members from the row's list of uncreated replicas. The caller holds the group lock, so a deleted
     /// row is not resurrected.
-    pub(crate) async fn strike_unmade(
+    pub(crate) async fn mark_created(
         self,
         term: Term,
         id: PartitionId,
         members: &[MemberId],
     ) -> Result<(), ControlError> {
         assert!(self.changes.is_busy(id), "the group is locked");
-        let _turn = self.catalogue.turn().await?;
+        let _lock = self.catalogue.lock().await?;
         if let Some(mut row) = self.catalogue.partition_row(id).await? {
             row.unmade.retain(|member| !members.contains(member));
             self.catalogue.put_partition(term, &row).await?;
@@ -182,24 +182,24 @@ impl<'a> GroupController<'a> {
     }
 
     /// Creates one replica of a partition, unless the catalogue's leader term has ended.
-    async fn make_member(
+    async fn create_member(
         self,
         term: Term,
         row: &PartitionRow,
         descriptor: &ReplicaDescriptor,
     ) -> Result<(), StepError> {
         assert!(row.founders.contains(descriptor), "only the group's leader creates later members");
-        let row_now = PartitionRow { unmade: Vec::new(), ..row.clone() };
-        let stored = encode_item(&row_now.to_attributes());
+        let current_row = PartitionRow { unmade: Vec::new(), ..row.clone() };
+        let stored = encode_item(&current_row.to_attributes());
         // Only the catalogue leader can perform this read. A later term may have dropped the replica, and recreating it
         // under the same id would lose its Paxos promises.
         let known = self.catalogue.node(descriptor.place.node).await?;
         self.catalogue.check(term)?;
         if descriptor.place == self.control.own {
-            return Ok(self.control.shard.make_member(row.id, &stored, (*descriptor).into()).await?);
+            return Ok(self.control.shard.create_member(row.id, &stored, (*descriptor).into()).await?);
         }
         let store = known.ok_or(StepError::Unregistered(descriptor.place.node))?.store;
-        let order = CreatePartition {
+        let command = CreatePartition {
             partition: row.id,
             generation: row.generation,
             member: descriptor.member,
@@ -207,7 +207,7 @@ impl<'a> GroupController<'a> {
             store,
             row: &stored,
         };
-        Ok(self.control.members.make_member(descriptor.place, &order).await?)
+        Ok(self.control.members.create_member(descriptor.place, &command).await?)
     }
 
     /// Drops whichever replica of a partition is on a shard, and any children split from it. If it knows a newer
@@ -228,8 +228,8 @@ impl<'a> GroupController<'a> {
         }
         self.drop_at(descriptor.place, row.id, row.generation).await?;
         // With the parent dropped, no further split can happen there.
-        for half in row.split.iter().flat_map(|split| [split.left, split.right]) {
-            self.drop_at(descriptor.place, half, ANY_GENERATION).await?;
+        for child in row.split.iter().flat_map(|split| [split.left, split.right]) {
+            self.drop_at(descriptor.place, child, ANY_GENERATION).await?;
         }
         Ok(())
     }
@@ -243,8 +243,8 @@ impl<'a> GroupController<'a> {
         if at == self.control.own {
             return Ok(self.control.shard.drop_partition(partition, generation).await?);
         }
-        let order = DropPartition { partition, generation, member: None };
-        Ok(self.control.members.drop_member(at, &order).await?)
+        let command = DropPartition { partition, generation, member: None };
+        Ok(self.control.members.drop_member(at, &command).await?)
     }
 
     /// The state of a partition's replica on a shard, if an intact one exists.
@@ -256,8 +256,8 @@ impl<'a> GroupController<'a> {
         if at == self.control.own {
             return Ok(self.control.shard.member_state(row.id, row.generation));
         }
-        let question = PartitionState { partition: row.id, generation: row.generation };
-        Ok(self.control.members.ask_member(at, &question).await?)
+        let query = PartitionState { partition: row.id, generation: row.generation };
+        Ok(self.control.members.query_member(at, &query).await?)
     }
 
     /// Limits the requests to replicas that are in flight.

@@ -15,7 +15,7 @@ pub(crate) use reports::HealthReports;
 
 use crate::ControlError;
 use crate::control::controller;
-use crate::limits::{NODE_SUSPECT_AFTER, REPORT_SOON};
+use crate::limits::{HEARTBEAT_RETRY, NODE_SUSPECT_AFTER};
 use census::CachedCensus;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeStatus, PartitionId};
@@ -60,7 +60,7 @@ impl HealthController<'_> {
         let now_ns = self.runtime.now_ns();
         self.reports.is_recent(now_ns)
             && self.reports.nodes(now_ns).iter().any(|node| {
-                matches!(node.life, NodeStatus::Up | NodeStatus::Draining)
+                matches!(node.status, NodeStatus::Up | NodeStatus::Draining)
                     && u128::from(node.silent_ns) < NODE_SUSPECT_AFTER.as_nanos()
                     && !self.reports.is_heard(node.row.id, node.row.shards)
             })
@@ -69,7 +69,7 @@ impl HealthController<'_> {
     /// Waits until every running node has reported to this leader or has become suspect.
     pub(crate) async fn until_reported(self) {
         while self.awaits_reports() && !self.control.is_closing() {
-            self.runtime.sleep(REPORT_SOON).await;
+            self.runtime.sleep(HEARTBEAT_RETRY).await;
         }
     }
 }

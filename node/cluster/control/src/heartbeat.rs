@@ -8,7 +8,8 @@ mod outage;
 
 use crate::ControlError;
 use crate::limits::{
-    GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX, REPORT_EVERY, REPORT_SOON, REPORT_TIMEOUT, TRAFFIC_AVERAGED_OVER,
+    GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX, HEARTBEAT_INTERVAL, HEARTBEAT_RETRY, REPORT_TIMEOUT,
+    TRAFFIC_WINDOW,
 };
 use crate::nodes::Nodes;
 use evenkeel_host::{Disk, Runtime};
@@ -26,7 +27,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeartbeatOutcome {
     /// The catalogue leader acknowledged it.
-    Heard(ShardReportAck),
+    Acked(ShardReportAck),
     /// The node is no longer in the cluster, with a human-readable reason.
     Refused(String),
     /// Redirect to another shard, with its address if known.
@@ -38,7 +39,7 @@ pub enum HeartbeatOutcome {
 impl From<Result<ShardReportAck, ControlError>> for HeartbeatOutcome {
     fn from(result: Result<ShardReportAck, ControlError>) -> HeartbeatOutcome {
         match result {
-            Ok(heard) => HeartbeatOutcome::Heard(heard),
+            Ok(ack) => HeartbeatOutcome::Acked(ack),
             Err(error @ ControlError::Removed(_)) => HeartbeatOutcome::Refused(error.to_string()),
             Err(_) => HeartbeatOutcome::Elsewhere(None),
         }
@@ -52,7 +53,7 @@ pub struct Reporter {
     /// The groups led here.
     led: BTreeMap<PartitionId, LedGroup>,
     /// Those whose members the catalogue may not know.
-    unheard: BTreeSet<PartitionId>,
+    unacked: BTreeSet<PartitionId>,
     /// The last group reported in rotation; `None` to start from the first.
     turn: Option<PartitionId>,
     /// Identifies the last change list, which has these groups and membership versions.
@@ -83,9 +84,9 @@ struct Traffic {
 
 impl Traffic {
     /// Updates the rate from the total `seconds` later.
-    fn later(self, total: u64, seconds: f64) -> Traffic {
+    fn updated(self, total: u64, seconds: f64) -> Traffic {
         let now = total.saturating_sub(self.total) as f64 / seconds;
-        let weight = (seconds / TRAFFIC_AVERAGED_OVER.as_secs_f64()).min(1.0);
+        let weight = (seconds / TRAFFIC_WINDOW.as_secs_f64()).min(1.0);
         Traffic { total, average: self.average + (now - self.average) * weight }
     }
 }
@@ -94,7 +95,7 @@ impl LedGroup {
     /// Describes the group for a report.
     fn describe<D: Disk, R: Runtime>(&mut self, group: &Partition<D, R>, now_ns: u64) -> GroupReport {
         if now_ns > self.at_ns {
-            self.traffic = self.traffic.later(group.request_count(), seconds(self.at_ns, now_ns));
+            self.traffic = self.traffic.updated(group.request_count(), seconds(self.at_ns, now_ns));
             self.at_ns = now_ns;
         }
         let members = group.redirect().members;
@@ -106,45 +107,45 @@ impl LedGroup {
             descriptors: members.descriptors().collect(),
             bytes: group.counts().bytes,
             traffic: self.traffic.average as u64,
-            needs_copy_soon: group.needs_copy_soon(),
+            needs_replica: group.needs_replica(),
         }
     }
 }
 
 /// The time between two counts of requests.
 fn seconds(from_ns: u64, to_ns: u64) -> f64 {
-    Duration::from_nanos(to_ns.saturating_sub(from_ns)).max(REPORT_SOON).as_secs_f64()
+    Duration::from_nanos(to_ns.saturating_sub(from_ns)).max(HEARTBEAT_RETRY).as_secs_f64()
 }
 
 impl Reporter {
     /// For a shard that has not reported since its node started.
     pub fn new(own: ShardAddr, incarnation: u64) -> Reporter {
-        let (led, unheard, turn, upto, changed, traffic) = Default::default();
-        Reporter { own, incarnation, led, unheard, turn, upto, changed, traffic, at_ns: 0 }
+        let (led, unacked, turn, upto, changed, traffic) = Default::default();
+        Reporter { own, incarnation, led, unacked, turn, upto, changed, traffic, at_ns: 0 }
     }
 
-    /// Builds the next report. `news` lists changes to the groups that the shard leads.
+    /// Builds the next report. `watch` lists changes to the groups that the shard leads.
     pub fn report<D: Disk, R: Runtime>(
         &mut self,
         shard: &Shard<D, R>,
-        news: &LeadershipWatch,
+        watch: &LeadershipWatch,
         map_version: u64,
         free_bytes: u64,
         now_ns: u64,
     ) -> ShardReport {
-        self.follow(shard, news, now_ns);
+        self.follow(shard, watch, now_ns);
         let changed = self.changed(shard, now_ns);
         let others = self.others(shard, &changed, now_ns);
         self.upto += u64::from(!changed.is_empty());
-        let settled = changed.iter().filter(|group| !group.needs_copy_soon);
+        let settled = changed.iter().filter(|group| !group.needs_replica);
         self.changed = settled.map(|group| (group.partition, group.version)).collect();
-        self.traffic = self.traffic.later(shard.request_count(), seconds(self.at_ns, now_ns));
+        self.traffic = self.traffic.updated(shard.request_count(), seconds(self.at_ns, now_ns));
         self.at_ns = now_ns;
         let load = ShardLoad {
             used_bytes: shard.disk_use().used_bytes,
             // A failed snapshot transfer frees its pages. Reporting them would attract the replica again.
             free_bytes: if shard.is_out_of_space() { 0 } else { free_bytes },
-            partitions: shard.copy_count() as u32,
+            partitions: shard.replica_count() as u32,
             leaders: shard.leader_count() as u32,
             traffic: self.traffic.average as u64,
         };
@@ -153,47 +154,47 @@ impl Reporter {
     }
 
     /// Records the groups added, changed or removed since the last report.
-    fn follow<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, news: &LeadershipWatch, now_ns: u64) {
+    fn follow<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, watch: &LeadershipWatch, now_ns: u64) {
         let mut gone = Vec::new();
-        for id in news.take() {
-            let Some(group) = shard.led_one(id) else {
+        for id in watch.take() {
+            let Some(group) = shard.get_led(id) else {
                 gone.push(id);
                 continue;
             };
             let generation = group.row().generation;
             if self.led.get(&id).is_none_or(|known| known.generation != generation) {
                 // Each child starts with half of its parent's request rate.
-                let whole = group.row().parent.and_then(|whole| self.led.get(&whole));
-                let average = whole.map_or(0.0, |whole| whole.traffic.average / 2.0);
+                let parent = group.row().parent.and_then(|parent| self.led.get(&parent));
+                let average = parent.map_or(0.0, |parent| parent.traffic.average / 2.0);
                 let traffic = Traffic { total: group.request_count(), average };
                 self.led.insert(id, LedGroup { generation, known: 0, traffic, at_ns: now_ns });
             }
-            self.unheard.insert(id);
+            self.unacked.insert(id);
         }
         for id in gone {
             self.led.remove(&id);
-            self.unheard.remove(&id);
+            self.unacked.remove(&id);
         }
     }
 
     /// The groups whose membership the catalogue does not know yet, up to the report limit.
     fn changed<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, now_ns: u64) -> Vec<GroupReport> {
-        let (mut changed, mut heard) = (Vec::new(), Vec::new());
-        for &id in &self.unheard {
+        let (mut changed, mut ack) = (Vec::new(), Vec::new());
+        for &id in &self.unacked {
             if changed.len() == GROUPS_CHANGED_MAX {
                 break;
             }
-            let Some((group, led)) = shard.led_one(id).zip(self.led.get_mut(&id)) else { continue };
-            if group.needs_copy_soon() {
+            let Some((group, led)) = shard.get_led(id).zip(self.led.get_mut(&id)) else { continue };
+            if group.needs_replica() {
                 // It is reported as long as that is so, and once more after that.
                 led.known = 0;
             }
             match group.members_version() == led.known {
-                true => heard.push(id),
+                true => ack.push(id),
                 false => changed.push(led.describe(&group, now_ns)),
             }
         }
-        self.unheard.retain(|id| heard.binary_search(id).is_err());
+        self.unacked.retain(|id| ack.binary_search(id).is_err());
         changed
     }
 
@@ -208,7 +209,7 @@ impl Reporter {
         let is_other = |id: &PartitionId| changed.binary_search_by_key(id, |group| group.partition).is_err();
         let others = self.led.range_mut((behind, Unbounded)).filter(|(id, _)| is_other(id));
         let describe = |(&id, led): (&PartitionId, &mut LedGroup)| {
-            let group = shard.led_one(id)?;
+            let group = shard.get_led(id)?;
             Some(led.describe(&group, now_ns))
         };
         let others: Vec<GroupReport> = others.take(GROUPS_IN_TURN_MAX).filter_map(describe).collect();
@@ -218,7 +219,7 @@ impl Reporter {
     }
 
     /// Handles the acknowledgement of the last report.
-    pub fn hear(&mut self, upto: u64) {
+    pub fn on_ack(&mut self, upto: u64) {
         if upto != self.upto {
             return;
         }
@@ -232,35 +233,35 @@ impl Reporter {
 
 /// Sends heartbeats for as long as it is polled. Sets `is_heard` on the first acknowledgement. `free_bytes` returns the
 /// shard's free space.
-pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = HeartbeatOutcome>>(
+pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>(
     runtime: &R,
     shard: &Shard<D, R>,
     nodes: &Nodes,
     mut reporter: Reporter,
     free_bytes: impl Fn() -> u64,
-    ask: impl Fn(ShardAddr, Rc<ShardReport>) -> Asking,
+    call: impl Fn(ShardAddr, Rc<ShardReport>) -> Fut,
     is_heard: &Cell<bool>,
 ) {
-    let (news, mut leader, mut guide, mut refused) = (shard.led_changes(), None, None, String::new());
+    let (watch, mut leader, mut seed, mut refused) = (shard.watch_led(), None, None, String::new());
     let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
     loop {
-        let report = reporter.report(shard, &news, nodes.map().version, free_bytes(), runtime.now_ns());
+        let report = reporter.report(shard, &watch, nodes.map().version, free_bytes(), runtime.now_ns());
         let report = Rc::new(report);
         let mut holders = nodes.holders();
         // Try unreachable hosts last.
         holders.sort_by_key(|holder| shard.is_silent(holder.node));
-        let asked: VecDeque<ShardAddr> = leader.take().into_iter().chain(holders).chain(guide).collect();
-        let ask = |place| runtime.within(REPORT_TIMEOUT, ask(place, report.clone()));
+        let targets: VecDeque<ShardAddr> = leader.take().into_iter().chain(holders).chain(seed).collect();
+        let call = |place| runtime.within(REPORT_TIMEOUT, call(place, report.clone()));
         let mut unreachable = Vec::new();
-        let (told, any_responded) = send_in_turn(asked, ask, &mut unreachable).await;
-        match told {
+        let (reply, any_responded) = send_in_turn(targets, call, &mut unreachable).await;
+        match reply {
             Some(_) => outage.leader_responded(runtime.now_ns()),
             None => outage.no_leader(runtime.now_ns(), &unreachable),
         }
-        match told {
-            Some((place, HeartbeatOutcome::Heard(heard))) => {
-                reporter.hear(heard.upto);
-                heard.map.into_iter().for_each(|map| nodes.take_map(map));
+        match reply {
+            Some((place, HeartbeatOutcome::Acked(ack))) => {
+                reporter.on_ack(ack.upto);
+                ack.map.into_iter().for_each(|map| nodes.take_map(map));
                 is_heard.set(true);
                 leader = Some(place);
             }
@@ -273,27 +274,27 @@ pub async fn report<D: Disk, R: Runtime, Asking: Future<Output = HeartbeatOutcom
         // If the catalogue moved while this node was down, any other node can redirect to it. One that has just started
         // cannot, so rotate through them until a heartbeat is acknowledged.
         let is_lost = !any_responded || !is_heard.get();
-        guide = is_lost.then(|| next_guide(nodes, reporter.own, guide)).flatten();
-        runtime.until_round(if is_heard.get() { REPORT_EVERY } else { REPORT_SOON }).await;
+        seed = is_lost.then(|| next_seed(nodes, reporter.own, seed)).flatten();
+        runtime.until_round(if is_heard.get() { HEARTBEAT_INTERVAL } else { HEARTBEAT_RETRY }).await;
     }
 }
 
 /// Tries shards in turn until one gives a final response. Returns that shard and response, and whether any responded.
-async fn send_in_turn<Asking: Future<Output = Option<HeartbeatOutcome>>>(
+async fn send_in_turn<Fut: Future<Output = Option<HeartbeatOutcome>>>(
     mut places: VecDeque<ShardAddr>,
-    ask: impl Fn(ShardAddr) -> Asking,
+    call: impl Fn(ShardAddr) -> Fut,
     unreachable: &mut Vec<ShardAddr>,
 ) -> (Option<(ShardAddr, HeartbeatOutcome)>, bool) {
-    let (mut asked, mut any_responded) = (Vec::new(), false);
+    let (mut targets, mut any_responded) = (Vec::new(), false);
     while let Some(place) = places.pop_front() {
-        if asked.contains(&place) {
+        if targets.contains(&place) {
             continue;
         }
-        asked.push(place);
-        let told = ask(place).await.unwrap_or(HeartbeatOutcome::Silent);
-        any_responded |= told != HeartbeatOutcome::Silent;
-        match told {
-            HeartbeatOutcome::Heard(_) | HeartbeatOutcome::Refused(_) => return (Some((place, told)), true),
+        targets.push(place);
+        let reply = call(place).await.unwrap_or(HeartbeatOutcome::Silent);
+        any_responded |= reply != HeartbeatOutcome::Silent;
+        match reply {
+            HeartbeatOutcome::Acked(_) | HeartbeatOutcome::Refused(_) => return (Some((place, reply)), true),
             HeartbeatOutcome::Elsewhere(leader) => {
                 leader.into_iter().for_each(|leader| places.push_front(leader))
             }
@@ -305,20 +306,16 @@ async fn send_in_turn<Asking: Future<Output = Option<HeartbeatOutcome>>>(
 
 /// The next shard to try for a redirect: the first shards of other nodes, then this node's other shards. When all nodes
 /// start together, only the catalogue's hosts know its location, and possibly none is a first shard.
-fn next_guide(nodes: &Nodes, own: ShardAddr, after: Option<ShardAddr>) -> Option<ShardAddr> {
+fn next_seed(nodes: &Nodes, own: ShardAddr, after: Option<ShardAddr>) -> Option<ShardAddr> {
     let shards = |node: NodeAddress| {
-        let asked = if node.id == own.node { node.shards } else { 1 };
-        (0..asked).map(move |shard| ShardAddr { node: node.id, shard: ShardId(shard) })
+        let targets = if node.id == own.node { node.shards } else { 1 };
+        (0..targets).map(move |shard| ShardAddr { node: node.id, shard: ShardId(shard) })
     };
     let turn = |place: &ShardAddr| (place.node == own.node, place.node, place.shard);
-    let mut guides: Vec<ShardAddr> =
+    let mut seeds: Vec<ShardAddr> =
         nodes.all().into_iter().flat_map(shards).filter(|place| *place != own).collect();
-    guides.sort_unstable_by_key(turn);
-    guides
-        .iter()
-        .find(|guide| after.is_some_and(|after| turn(guide) > turn(&after)))
-        .or(guides.first())
-        .copied()
+    seeds.sort_unstable_by_key(turn);
+    seeds.iter().find(|seed| after.is_some_and(|after| turn(seed) > turn(&after))).or(seeds.first()).copied()
 }
 
 #[cfg(test)]
@@ -335,46 +332,46 @@ mod tests {
 
     #[test]
     fn heartbeats_follow_leader_hints_and_try_no_shard_twice() {
-        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
-        let ask = |at: ShardAddr| {
-            asked.borrow_mut().push(at.node.0);
-            let told = match at.node.0 {
+        let (runtime, targets) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let call = |at: ShardAddr| {
+            targets.borrow_mut().push(at.node.0);
+            let reply = match at.node.0 {
                 1 => None,
                 2 => Some(HeartbeatOutcome::Elsewhere(Some(place(7)))),
                 7 => Some(HeartbeatOutcome::Elsewhere(Some(place(2)))),
-                3 => Some(HeartbeatOutcome::Heard(ShardReportAck { upto: 4, map: None })),
+                3 => Some(HeartbeatOutcome::Acked(ShardReportAck { upto: 4, map: None })),
                 _ => Some(HeartbeatOutcome::Elsewhere(None)),
             };
-            async move { told }
+            async move { reply }
         };
         let send_in_turn = |nodes: &[u32]| {
             let places = nodes.iter().map(|&node| place(node)).collect();
-            runtime.block_on(&MemoryDisk::automatic(), send_in_turn(places, ask, &mut Vec::new()))
+            runtime.block_on(&MemoryDisk::automatic(), send_in_turn(places, call, &mut Vec::new()))
         };
-        let heard = HeartbeatOutcome::Heard(ShardReportAck { upto: 4, map: None });
-        assert_eq!(send_in_turn(&[1, 2, 3, 5]), (Some((place(3), heard)), true));
-        assert_eq!(asked.take(), [1, 2, 7, 3]);
+        let ack = HeartbeatOutcome::Acked(ShardReportAck { upto: 4, map: None });
+        assert_eq!(send_in_turn(&[1, 2, 3, 5]), (Some((place(3), ack)), true));
+        assert_eq!(targets.take(), [1, 2, 7, 3]);
         assert_eq!((send_in_turn(&[1]), send_in_turn(&[5, 1])), ((None, false), (None, true)));
     }
 
     #[test]
     fn a_short_peak_of_requests_hardly_counts_and_a_long_one_does() {
         let seconds = |traffic: Traffic, seconds: u64, rate: u64| {
-            (0..seconds).fold(traffic, |traffic, _| traffic.later(traffic.total + rate, 1.0))
+            (0..seconds).fold(traffic, |traffic, _| traffic.updated(traffic.total + rate, 1.0))
         };
         let peak = seconds(Traffic::default(), 5, 1000);
         assert!((30.0..50.0).contains(&peak.average), "{peak:?}");
         let long = seconds(peak, 600, 1000);
         assert!((980.0..1000.0).contains(&long.average), "{long:?}");
         assert_eq!(
-            Traffic::default().later(500, 1000.0).average,
+            Traffic::default().updated(500, 1000.0).average,
             0.5,
             "after a long time only the new rate counts"
         );
     }
 
     #[test]
-    fn other_nodes_and_the_shards_of_the_own_one_are_guides_in_turn() {
+    fn seeds_rotate_over_other_nodes_and_local_shards() {
         let address = |id: u32| NodeAddress {
             id: NodeId(id),
             zone: "a".to_owned(),
@@ -384,11 +381,11 @@ mod tests {
         };
         let nodes = Nodes::new([3, 1, 2].map(address).to_vec(), Vec::new());
         let own = |shard| ShardAddr { shard: ShardId(shard), ..place(2) };
-        let next = |after: Option<ShardAddr>| next_guide(&nodes, own(1), after);
-        let guides: Vec<ShardAddr> =
-            std::iter::successors(next(None), |&guide| next(Some(guide))).take(5).collect();
-        assert_eq!(guides, [place(1), place(3), own(0), own(2), place(1)]);
+        let next = |after: Option<ShardAddr>| next_seed(&nodes, own(1), after);
+        let seeds: Vec<ShardAddr> =
+            std::iter::successors(next(None), |&seed| next(Some(seed))).take(5).collect();
+        assert_eq!(seeds, [place(1), place(3), own(0), own(2), place(1)]);
         let alone = Nodes::new(vec![NodeAddress { shards: 1, ..address(2) }], Vec::new());
-        assert_eq!(next_guide(&alone, own(0), None), None);
+        assert_eq!(next_seed(&alone, own(0), None), None);
     }
 }

@@ -58,20 +58,20 @@ pub(crate) trait LocalShard {
     fn may_lack_replicas(&self) -> bool;
     fn member_state(&self, id: PartitionId, generation: Generation) -> Option<MemberState>;
     fn feed_state(&self, request: &AskFeed) -> Result<FeedState, ReadError>;
-    fn make_member<'a>(
+    fn create_member<'a>(
         &'a self,
         id: PartitionId,
         row: &'a [u8],
         new: Member,
     ) -> Fallible<'a, (), CreateError>;
     fn drop_partition(&self, id: PartitionId, generation: Generation) -> Fallible<'_, (), CreateError>;
-    fn renew_settings<'a>(&'a self, order: &'a RenewSettings) -> Fallible<'a, ()>;
-    fn renew_features<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()>;
+    fn renew_settings<'a>(&'a self, command: &'a RenewSettings) -> Fallible<'a, ()>;
+    fn renew_features<'a>(&'a self, command: &'a RenewDuties<'a>) -> Fallible<'a, ()>;
     fn split_partition<'a>(
         &'a self,
-        order: &'a SplitPartition,
+        command: &'a SplitPartition,
     ) -> Fallible<'a, SplitResponse, ReconfigureError>;
-    fn reconfigure(&self, order: &Command) -> Result<(), ReconfigureError>;
+    fn reconfigure(&self, command: &Command) -> Result<(), ReconfigureError>;
 }
 
 trait Executor {
@@ -185,39 +185,39 @@ impl<D: Disk, R: Runtime> LocalShard for Local<D, R> {
         commands::feed_state(&self.shard, request)
     }
 
-    fn make_member<'a>(
+    fn create_member<'a>(
         &'a self,
         id: PartitionId,
         row: &'a [u8],
         new: Member,
     ) -> Fallible<'a, (), CreateError> {
-        Box::pin(commands::make_member(&self.shard, id, row, new))
+        Box::pin(commands::create_member(&self.shard, id, row, new))
     }
 
     fn drop_partition(&self, id: PartitionId, generation: Generation) -> Fallible<'_, (), CreateError> {
         Box::pin(self.shard.drop_partition(id, generation, None))
     }
 
-    fn renew_settings<'a>(&'a self, order: &'a RenewSettings) -> Fallible<'a, ()> {
-        Box::pin(commands::renew_settings(&self.shard, order, LEADER_TIMEOUT))
+    fn renew_settings<'a>(&'a self, command: &'a RenewSettings) -> Fallible<'a, ()> {
+        Box::pin(commands::renew_settings(&self.shard, command, LEADER_TIMEOUT))
     }
 
-    fn renew_features<'a>(&'a self, order: &'a RenewDuties<'a>) -> Fallible<'a, ()> {
-        Box::pin(commands::renew_features(&self.shard, order, LEADER_TIMEOUT))
+    fn renew_features<'a>(&'a self, command: &'a RenewDuties<'a>) -> Fallible<'a, ()> {
+        Box::pin(commands::renew_features(&self.shard, command, LEADER_TIMEOUT))
     }
 
     fn split_partition<'a>(
         &'a self,
-        order: &'a SplitPartition,
+        command: &'a SplitPartition,
     ) -> Fallible<'a, SplitResponse, ReconfigureError> {
-        Box::pin(commands::split_partition(&self.shard, order, LEADER_TIMEOUT))
+        Box::pin(commands::split_partition(&self.shard, command, LEADER_TIMEOUT))
     }
 
-    fn reconfigure(&self, order: &Command) -> Result<(), ReconfigureError> {
-        match order {
-            Command::Replace(order) => self.reconfigurator.replace(order),
-            Command::Grow(order) => self.reconfigurator.grow(order),
-            Command::Lead(order) => self.reconfigurator.pass_lead(order),
+    fn reconfigure(&self, command: &Command) -> Result<(), ReconfigureError> {
+        match command {
+            Command::Replace(command) => self.reconfigurator.replace(command),
+            Command::Grow(command) => self.reconfigurator.grow(command),
+            Command::Lead(command) => self.reconfigurator.pass_lead(command),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 /// Delay between retries of a step.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Minimum retry delay per partition for steps that may visit many partitions, so retries never monopolize the core.
-pub const RETRY_PAUSE_A_PARTITION: Duration = Duration::from_micros(100);
+pub const RETRY_PAUSE_PER_GROUP: Duration = Duration::from_micros(100);
 /// Upper limit of that delay.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Maximum tables whose groups are created or dropped concurrently.
@@ -26,9 +26,9 @@ pub const MEMBER_LOST_AFTER: Duration = Duration::from_secs(2);
 /// Maximum log replicas that one shard creates concurrently.
 pub const LOG_REPLICAS_AT_ONCE: usize = 128;
 /// Backoff after a failed membership change; doubles with each failure.
-pub const CHANGE_AGAIN_AFTER: Duration = Duration::from_millis(500);
+pub const CHANGE_BACKOFF: Duration = Duration::from_millis(500);
 /// Upper limit of that backoff.
-pub const CHANGE_AGAIN_AFTER_MAX: Duration = Duration::from_secs(30);
+pub const CHANGE_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Initial interval at which a leader polls for a new member's admission; it doubles.
 pub const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Upper limit of that interval.
@@ -44,19 +44,19 @@ pub const NODE_AVOIDED_FOR: Duration = Duration::from_secs(10);
 pub const FULL_SHARD_AVOIDED_FOR: Duration = Duration::from_secs(300);
 /// A returning replica may preempt a rebuild once per this period. Its readmission may fail, for example if its shard
 /// rejects it, and then the rebuild must be able to finish. An hour suffices for the largest partition.
-pub const OVERTAKES_AGAIN_AFTER: Duration = Duration::from_secs(3600);
+pub const PREEMPT_COOLDOWN: Duration = Duration::from_secs(3600);
 /// How often orphaned replicas poll their leaders.
-pub const ORPHANS_ASK_EVERY: Duration = Duration::from_secs(1);
+pub const ORPHAN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum concurrent orphan polls.
 pub const ORPHANS_AT_ONCE: usize = 32;
 /// Other replicas that verify their membership in each round.
-pub const MEMBERS_IN_TURN: usize = 4;
+pub const CHECKS_PER_ROUND: usize = 4;
 /// Timeout of a membership check. It is retried in a later round.
-pub const MEMBER_ANSWERS_WITHIN: Duration = Duration::from_millis(500);
+pub const MEMBER_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time allowed for the early readmission of an orphan on the shard chosen for the next log replica.
-pub const COPY_RETURNS_WITHIN: Duration = Duration::from_secs(5);
+pub const READMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// If that expires, a log replica replaces the orphan and does not wait for it again for this long.
-pub const COPY_SPARED_AGAIN_AFTER: Duration = Duration::from_secs(60);
+pub const READMISSION_COOLDOWN: Duration = Duration::from_secs(60);
 /// Rounds between scans for replicas that may have missed their removal.
 pub const ORPHAN_CANDIDATE_ROUNDS: u64 = 5;
 /// A replica that has been an orphan candidate for this long starts polling too.
@@ -67,31 +67,31 @@ pub const LOG_REPLICA_JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a follower has stalled for this long, its leader checks that it exists.
 pub const MISSING_AFTER: Duration = Duration::from_secs(30);
 /// Backoff before resending a command to a group's leader; it doubles.
-pub const ORDER_AGAIN_AFTER: Duration = Duration::from_millis(50);
+pub const COMMAND_BACKOFF: Duration = Duration::from_millis(50);
 /// Upper limit of that backoff.
-pub const ORDER_AGAIN_AFTER_MAX: Duration = Duration::from_secs(1);
+pub const COMMAND_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A command is abandoned after this many failures. The next plan may pick another shard.
-pub const ORDER_FAILURES_MAX: u32 = 12;
+pub const COMMAND_FAILURES_MAX: u32 = 12;
 /// How long a member is skipped after a failed leadership transfer, unless no other can lead.
-pub const LEAD_AGAIN_AFTER: Duration = Duration::from_secs(60);
+pub const TRANSFER_BACKOFF: Duration = Duration::from_secs(60);
 /// Maximum concurrent splits in a small cluster, excluding blocked ones.
 pub const SPLITS_AT_ONCE: usize = 4;
 /// A larger cluster runs one split for this many shards.
 pub const SHARDS_PER_SPLIT: usize = 8;
 /// Load-based splits stop when a table has this many partitions per shard in the cluster. More would not spread the
 /// load further.
-pub const PARTITIONS_A_SHARD_MAX: usize = 8;
+pub const SHARD_PARTITIONS_MAX: usize = 8;
 /// After this many failed attempts a split counts as blocked, for example by a lost replica.
-pub const SPLIT_WAITS_AFTER: u32 = 12;
+pub const SPLIT_BLOCKED_AFTER: u32 = 12;
 /// How long to wait for a lost replica whose node is up. Its leader readmits it after a period of stability that grows
 /// with each relapse.
-pub const COPY_EXPECTED_FOR: Duration = Duration::from_secs(300);
+pub const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum point-in-time recovery window, in days.
 pub const RECOVERY_DAYS_MAX: u16 = 35;
 /// The latest restorable time lags by this much, to allow for clock skew.
-pub const RESTORABLE_BEFORE: Duration = Duration::from_secs(1);
+pub const RESTORABLE_LAG: Duration = Duration::from_secs(1);
 /// Timeout for archiving all partitions of a table up to one time. After it, a new time is picked.
-pub const ARCHIVED_WITHIN: Duration = Duration::from_secs(300);
+pub const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often nodes are polled for the health of their object store.
 pub const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the control plane polls the progress of a restore.
@@ -99,9 +99,9 @@ pub const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum failed restores whose reasons are retained.
 pub const RESTORES_FAILED_MAX: usize = 10;
 /// Interval of the repair loop.
-pub const HEAL_EVERY: Duration = Duration::from_secs(1);
+pub const HEAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Its interval while the cluster is stable and fully replicated.
-pub const HEAL_EVERY_AT_REST: Duration = Duration::from_secs(30);
+pub const HEAL_INTERVAL_IDLE: Duration = Duration::from_secs(30);
 /// Its shortest interval, after a step has completed.
 pub const REFILL_AFTER: Duration = Duration::from_millis(200);
 /// Planning uses at most 1/N of the time while no step completes.
@@ -127,7 +127,7 @@ pub const REGISTER_REMINDER: Duration = Duration::from_secs(60);
 /// Delay before a shard repeats its request to replace lost replicas.
 pub const REJOIN_PAUSE: Duration = Duration::from_millis(500);
 /// Delay before retrying to drop an unneeded replica.
-pub const DROP_AGAIN_AFTER: Duration = Duration::from_secs(2);
+pub const DROP_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// A node without a heartbeat for this long is suspect.
 pub const NODE_SUSPECT_AFTER: Duration = Duration::from_secs(2);
 /// A node without a heartbeat for this long is down.
@@ -135,13 +135,13 @@ pub const NODE_DOWN_AFTER: Duration = Duration::from_secs(10);
 /// How often the control plane evaluates heartbeats.
 pub const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A shard's heartbeat interval.
-pub const REPORT_EVERY: Duration = Duration::from_secs(1);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// The heartbeat interval until the first acknowledgement.
-pub const REPORT_SOON: Duration = Duration::from_millis(100);
+pub const HEARTBEAT_RETRY: Duration = Duration::from_millis(100);
 /// Heartbeat timeout, after which a shard tries the next catalogue replica.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Requests are averaged over about this long, so that short peaks move no data.
-pub const TRAFFIC_AVERAGED_OVER: Duration = Duration::from_secs(120);
+pub const TRAFFIC_WINDOW: Duration = Duration::from_secs(120);
 /// Maximum groups with changed membership per report.
 pub const GROUPS_CHANGED_MAX: usize = 128;
 /// Maximum other groups per report.
@@ -153,12 +153,12 @@ pub const CENSUS_INTERVAL: Duration = Duration::from_secs(1);
 /// Partitions that a census counts before it lets other tasks use the catalogue view.
 pub const CENSUS_BATCH: usize = 1024;
 /// Sleep that yields the core to other tasks.
-pub const TURN_PAUSE: Duration = Duration::from_micros(20);
+pub const YIELD_PAUSE: Duration = Duration::from_micros(20);
 /// Size of one catalogue read for the metadata map. Applying it takes less than a millisecond.
-pub const COPY_READ_BYTES_MAX: usize = 32 * 1024;
+pub const MAP_READ_BYTES_MAX: usize = 32 * 1024;
 /// Maximum changed catalogue keys tracked for the map, on the order of ten megabytes. Overflow forces a full reload, so
 /// this must cover the changes during one.
-pub const KEYS_NOTED_MAX: usize = 128 * 1024;
+pub const DIRTY_KEYS_MAX: usize = 128 * 1024;
 /// How often the map updater checks for a local catalogue replica.
 pub const REPLICA_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before the next long poll of another map. It batches the steps of a table creation.
@@ -176,13 +176,13 @@ pub const LED_CHANGES_MAX: usize = 56;
 pub const ROUTE_COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 
 const _: () = assert!(LED_CHANGES_MAX < LED_GROUPS_MAX, "groups have their turns even if everything changes");
-const _: () = assert!(REPORT_EVERY.as_nanos() < NODE_SUSPECT_AFTER.as_nanos());
+const _: () = assert!(HEARTBEAT_INTERVAL.as_nanos() < NODE_SUSPECT_AFTER.as_nanos());
 const _: () = assert!(NODE_SUSPECT_AFTER.as_nanos() < NODE_DOWN_AFTER.as_nanos());
 const _: () =
     assert!(GROUPS_AT_ONCE * MEMBERS_MAX <= MEMBERS_AT_ONCE, "one piece of work leaves room for others");
-const _: () = assert!(COPY_RETURNS_WITHIN.as_nanos() < COPY_SPARED_AGAIN_AFTER.as_nanos());
-const _: () = assert!(MEMBER_ANSWERS_WITHIN.as_nanos() < ORPHANS_ASK_EVERY.as_nanos());
+const _: () = assert!(READMISSION_TIMEOUT.as_nanos() < READMISSION_COOLDOWN.as_nanos());
+const _: () = assert!(MEMBER_CHECK_TIMEOUT.as_nanos() < ORPHAN_POLL_INTERVAL.as_nanos());
 const _: () = assert!(MEMBER_CHECK_INTERVAL.as_nanos() < MEMBER_LOST_AFTER.as_nanos());
 
 /// Replicas per partition, one per zone, given enough zones.
-pub(crate) const COPIES: usize = 3;
+pub(crate) const REPLICAS: usize = 3;

@@ -70,59 +70,56 @@ pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + 'a>>
 /// continues in the background and returns an error until it completes.
 pub trait Members {
     /// Creates a replica; durable on response.
-    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()>;
+    fn create_member<'a>(&'a self, at: ShardAddr, command: &'a CreatePartition<'a>) -> Reply<'a, ()>;
 
     /// Drops a replica and its data; durable on response.
-    fn drop_member<'a>(&'a self, at: ShardAddr, order: &'a DropPartition) -> Reply<'a, ()>;
+    fn drop_member<'a>(&'a self, at: ShardAddr, command: &'a DropPartition) -> Reply<'a, ()>;
 
     /// Requests that a group's leader replace a member. Fails until complete.
-    fn replace_member<'a>(&'a self, at: ShardAddr, order: &'a ReplaceMember) -> Reply<'a, ()>;
+    fn replace_member<'a>(&'a self, at: ShardAddr, command: &'a ReplaceMember) -> Reply<'a, ()>;
 
     /// Requests that a single-member group add two members. Fails until complete.
-    fn grow_group<'a>(&'a self, at: ShardAddr, order: &'a GrowGroup) -> Reply<'a, ()>;
+    fn grow_group<'a>(&'a self, at: ShardAddr, command: &'a GrowGroup) -> Reply<'a, ()>;
 
     /// Requests that a group's leader transfer leadership.
-    fn pass_lead<'a>(&'a self, at: ShardAddr, order: &'a PassLead) -> Reply<'a, ()>;
+    fn pass_lead<'a>(&'a self, at: ShardAddr, command: &'a PassLead) -> Reply<'a, ()>;
 
     /// Requests that a leader split its partition. Returns the children's rows, and fails until they exist.
-    fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse>;
+    fn split_partition<'a>(&'a self, at: ShardAddr, command: &'a SplitPartition) -> Reply<'a, SplitResponse>;
 
     /// Polls a group's leader on behalf of an orphaned replica. Fails until the group no longer needs it.
-    fn take_back<'a>(&'a self, at: ShardAddr, asked: &'a TakeBack) -> Reply<'a, ()>;
+    fn take_back<'a>(&'a self, at: ShardAddr, request: &'a TakeBack) -> Reply<'a, ()>;
 
     /// Sends table settings to a group's leader, which responds once they are chosen.
-    fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()>;
+    fn renew_settings<'a>(&'a self, at: ShardAddr, command: &'a RenewSettings) -> Reply<'a, ()>;
 
     /// Sends table features to a group's leader, which responds once they are chosen.
-    fn renew_features<'a>(&'a self, at: ShardAddr, order: &'a RenewDuties<'a>) -> Reply<'a, ()>;
+    fn renew_features<'a>(&'a self, at: ShardAddr, command: &'a RenewDuties<'a>) -> Reply<'a, ()>;
 
     /// Queries a group's leader for its feed state.
-    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState>;
+    fn query_feed<'a>(&'a self, at: ShardAddr, request: &'a AskFeed) -> Reply<'a, FeedState>;
 
     /// Queries a replica's state. `None` if the shard has no intact replica of the partition.
-    fn ask_member<'a>(
-        &'a self,
-        at: ShardAddr,
-        question: &'a PartitionState,
-    ) -> Reply<'a, Option<MemberState>>;
+    fn query_member<'a>(&'a self, at: ShardAddr, query: &'a PartitionState)
+    -> Reply<'a, Option<MemberState>>;
 
     /// A partition's current catalogue row as a stored item, if any.
     fn partition_row(&self, id: PartitionId) -> Reply<'_, Option<Vec<u8>>>;
 
     /// Requests that a group's leader close a time and archive everything up to it. Fails until complete.
-    fn archive_up_to<'a>(&'a self, at: ShardAddr, order: &'a ArchiveUpTo) -> Reply<'a, ()> {
-        let _ = order;
+    fn archive_up_to<'a>(&'a self, at: ShardAddr, command: &'a ArchiveUpTo) -> Reply<'a, ()> {
+        let _ = command;
         no_archive(at)
     }
 
     /// Creates an initial member of a new group from archived data. Fails until it exists.
-    fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
-        let _ = order;
+    fn begin_with_content<'a>(&'a self, at: ShardAddr, command: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
+        let _ = command;
         no_archive(at)
     }
 
     /// Queries how much of a shard's WAL is archived.
-    fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
+    fn query_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         no_archive(at)
     }
 }

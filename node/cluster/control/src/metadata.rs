@@ -36,10 +36,10 @@ use tokio::sync::{Mutex, Notify};
 /// The RPC client for the maps and groups of other cores. Each call resolves or fails within a bounded time.
 pub trait Sources {
     /// Requests the differences from a core's map. Fails if `at` is this core.
-    fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared>;
+    fn compare<'a>(&'a self, at: ShardAddr, query: &'a CompareMaps) -> Reply<'a, MapsCompared>;
 
     /// Polls a node for the groups it leads.
-    fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse>;
+    fn led(&self, at: ShardAddr, query: AskLed) -> Reply<'_, LedResponse>;
 
     /// The catalogue leader's applied slot, from a strong one-row `Range` on partition 0. An implementation that had to
     /// search for the leader passes its address to [`Nodes::record_holder`].
@@ -69,14 +69,14 @@ pub struct MapUpdater<R: Runtime> {
     /// Notified whenever a field above changes. Waiters wake in FIFO order, which keeps simulations deterministic.
     changes: Notify,
     /// The number of queries for the catalogue leader's applied slot.
-    asked: Cell<u64>,
+    queries: Cell<u64>,
     /// The last response, with its sequence number.
     latest: Mutex<(u64, Result<Slot, CallError>)>,
     /// The catalogue's location, as reported by its leader.
     catalogue: RefCell<Option<PartitionLocation>>,
     /// Node addresses from the map's rows.
     addresses: RefCell<Vec<NodeAddress>>,
-    heard: RefCell<HashMap<NodeId, NodeCursor>>,
+    cursors: RefCell<HashMap<NodeId, NodeCursor>>,
     counts: Cell<MapUpdateCounts>,
 }
 
@@ -92,11 +92,11 @@ impl<R: Runtime> MapUpdater<R> {
             wanted: Cell::default(),
             is_closed: Cell::default(),
             changes: Notify::new(),
-            asked: Cell::default(),
+            queries: Cell::default(),
             latest: Mutex::new((0, Ok(Slot(0)))),
             catalogue: RefCell::default(),
             addresses: RefCell::default(),
-            heard: RefCell::default(),
+            cursors: RefCell::default(),
             counts: Cell::default(),
         }
     }
@@ -139,12 +139,12 @@ impl<R: Runtime> MapUpdater<R> {
     /// # Errors
     /// The catalogue leader does not respond, or the updater was closed.
     pub async fn until_current(&self) -> Result<(), CallError> {
-        let asked = self.asked.get();
+        let queries = self.queries.get();
         let mut latest = self.latest.lock().await;
-        if latest.0 <= asked {
+        if latest.0 <= queries {
             // The previous query may have been answered before this call began.
-            self.asked.set(self.asked.get() + 1);
-            *latest = (self.asked.get(), self.sources.latest().await);
+            self.queries.set(self.queries.get() + 1);
+            *latest = (self.queries.get(), self.sources.latest().await);
         }
         let slot = latest.1.clone()?;
         drop(latest);
@@ -160,20 +160,20 @@ impl<R: Runtime> MapUpdater<R> {
 
     /// Serves another updater's comparison within its timeout. A long poll returns on the first difference or after
     /// half the timeout. While this map is incomplete, the slot is 0 and the response must be ignored.
-    pub async fn compare(&self, question: &CompareMaps, max_wait: Duration) -> MapsCompared {
-        let answer = || self.map.borrow().compare(question, self.slot());
+    pub async fn compare(&self, query: &CompareMaps, max_wait: Duration) -> MapsCompared {
+        let reply = || self.map.borrow().compare(query, self.slot());
         let differing = async {
             loop {
                 let changed = self.changes.notified();
-                let answer = answer();
-                let differs = !answer.told.is_empty() || !answer.differing.is_empty();
-                if !question.waits || differs || self.is_closed.get() {
-                    return answer;
+                let reply = reply();
+                let differs = !reply.told.is_empty() || !reply.differing.is_empty();
+                if !query.waits || differs || self.is_closed.get() {
+                    return reply;
                 }
                 changed.await;
             }
         };
-        self.runtime.within(max_wait / 2, differing).await.unwrap_or_else(answer)
+        self.runtime.within(max_wait / 2, differing).await.unwrap_or_else(reply)
     }
 
     /// The update counts since startup.
@@ -184,11 +184,11 @@ impl<R: Runtime> MapUpdater<R> {
     /// Follows the local catalogue replica while it is readable, and remote ones otherwise.
     async fn follow<D: Disk>(&self, copy: &impl Fn() -> Option<Rc<Partition<D, R>>>) {
         // A replica that lags the map is of no use.
-        let readable = || copy().filter(|copy| copy.shows_content() && copy.applied() >= self.slot());
+        let readable = || copy().filter(|copy| copy.serves_eventual() && copy.applied() >= self.slot());
         loop {
             match readable() {
-                Some(copy) => self.follow_copy(&copy).await,
-                None => self.follow_holders(|| readable().is_some()).await,
+                Some(copy) => self.follow_local(&copy).await,
+                None => self.follow_remote(|| readable().is_some()).await,
             }
         }
     }

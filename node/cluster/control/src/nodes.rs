@@ -88,7 +88,7 @@ impl Nodes {
 
     /// Records a node's address from a possibly stale source, unless one is known. The node may have moved, so the
     /// configuration and the node itself take precedence.
-    pub fn hear_of(&self, node: NodeAddress) {
+    pub fn add_hint(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
         if !known.iter().any(|present| present.id == node.id) {
             self.unconfirmed.borrow_mut().insert(node.id);
@@ -96,7 +96,7 @@ impl Nodes {
         }
     }
 
-    /// Like [`Nodes::hear_of`] for an address from the catalogue, but also raises the shard count, which the
+    /// Like [`Nodes::add_hint`] for an address from the catalogue, but also raises the shard count, which the
     /// configuration may omit or understate, and overrides a second-hand address.
     pub fn merge_registered(&self, node: NodeAddress) {
         let mut known = self.known.borrow_mut();
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn the_catalogue_raises_a_shard_count_but_another_configuration_does_not() {
         let nodes = Nodes::new(vec![node(1, 7000)], Vec::new());
-        nodes.hear_of(NodeAddress { shards: 9, ..node(1, 8000) });
+        nodes.add_hint(NodeAddress { shards: 9, ..node(1, 8000) });
         nodes.merge_registered(NodeAddress { shards: 4, ..node(1, 8000) });
         nodes.merge_registered(node(1, 8000));
         assert_eq!(nodes.all(), [NodeAddress { shards: 4, ..node(1, 7000) }]);
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!((address(1, 1), address(1, 2), address(2, 0)), (Some(7001), Some(7002), None));
         nodes.learn(node(2, 8000));
         nodes.learn(node(1, 9000));
-        nodes.hear_of(node(1, 7000));
+        nodes.add_hint(node(1, 7000));
         assert_eq!((address(1, 0), address(2, 0), nodes.all().len()), (Some(9000), Some(8000), 2));
     }
 

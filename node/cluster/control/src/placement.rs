@@ -11,7 +11,7 @@
 //!   flapping node therefore moves no data.
 //!
 //! A plan is a pure function of its view. Planning converges if only its steps change the cluster. New tables
-//! ([`place`]) and log replicas ([`stand_in()`]) follow the same rules.
+//! ([`place`]) and log replicas ([`pick_shard()`]) follow the same rules.
 
 mod accounting;
 mod balance;
@@ -33,7 +33,7 @@ pub(crate) use accounting::is_full;
 pub use copysets::Copysets;
 pub(crate) use copysets::{Topology, Usage};
 pub use initial::{place, place_content, shard_count};
-pub use log_replica::stand_in;
+pub use log_replica::pick_shard;
 pub(crate) use partition_count::{initial_partitions, partitions_for_throughput, subdivide};
 pub use view::{
     BlockedPartitions, GroupView, NodeView, PlacementLimits, Plan, Relocation, ShardLoad, Step, View,
@@ -86,11 +86,11 @@ pub(crate) async fn plan_in_slices(view: &View, limits: &PlacementLimits, slices
         waiting: BTreeMap::new(),
     };
     planner.repair().await;
-    planner.relieve().await;
+    planner.shed_leaders().await;
     if !planner.is_healing().await {
         if view.copysets.all().is_empty() {
             planner.place_preferred_replicas().await;
-            planner.even_out().await;
+            planner.rebalance().await;
         } else {
             planner.relocate().await;
         }
@@ -98,7 +98,7 @@ pub(crate) async fn plan_in_slices(view: &View, limits: &PlacementLimits, slices
     planner.return_leads().await;
     planner.spread_leads().await;
     let waiting = |(reason, (partitions, example)): (Reason, (u64, PartitionId))| BlockedPartitions {
-        reason: reason.words(&planner.ledger.zones),
+        reason: reason.describe(&planner.ledger.zones),
         partitions,
         example,
     };

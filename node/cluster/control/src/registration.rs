@@ -4,7 +4,7 @@
 //! The caller supplies the transport.
 
 use crate::ControlError;
-use crate::limits::{DROP_AGAIN_AFTER, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT, REJOIN_PAUSE};
+use crate::limits::{DROP_RETRY_PAUSE, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT, REJOIN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
 use evenkeel_partition::{BrokenReplica, Job, Shard};
@@ -49,11 +49,11 @@ impl From<Result<(), ControlError>> for Registration {
 ///
 /// # Errors
 /// The cluster rejects the node.
-pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
+pub async fn register<R: Runtime, Fut: Future<Output = Registration>>(
     runtime: &R,
     own: ShardAddr,
     holders: impl Fn() -> Vec<ShardAddr>,
-    ask: impl Fn(ShardAddr) -> Asking,
+    call: impl Fn(ShardAddr) -> Fut,
     waits: impl Fn(&[ShardAddr]),
 ) -> Result<(), RegistrationError> {
     let mut next = None;
@@ -62,9 +62,9 @@ pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
         let mut silent = Vec::new();
         let mut known = holders();
         known.sort_by_key(|holder| holder.node != own.node);
-        let asked: Vec<ShardAddr> = next.take().into_iter().chain(known).collect();
-        for place in asked {
-            match ask(place).await {
+        let targets: Vec<ShardAddr> = next.take().into_iter().chain(known).collect();
+        for place in targets {
+            match call(place).await {
                 Registration::Done => return Ok(()),
                 Registration::Refused(rejected) => return Err(rejected),
                 Registration::Elsewhere(leader) => next = next.or(leader),
@@ -83,30 +83,30 @@ pub async fn register<R: Runtime, Asking: Future<Output = Registration>>(
 }
 
 /// Whether other members of the group have the data that a broken replica lacks.
-fn has_others(copy: &BrokenReplica) -> bool {
-    copy.member.is_some() && !copy.is_only
+fn has_others(replica: &BrokenReplica) -> bool {
+    replica.member.is_some() && !replica.is_only
 }
 
-/// Resolves when every replica assigned to this shard is intact, except for single-replica partitions. `is_seen_to`
+/// Resolves when every replica assigned to this shard is intact, except for single-replica partitions. `is_handled`
 /// checks that with the catalogue leader, which also triggers the replacements.
-pub async fn replace_lost<D: Disk, R: Runtime, Asking: Future<Output = bool>>(
+pub async fn replace_lost<D: Disk, R: Runtime, Fut: Future<Output = bool>>(
     runtime: &R,
     shard: &Shard<D, R>,
-    is_seen_to: impl Fn() -> Asking,
+    is_handled: impl Fn() -> Fut,
 ) {
     while shard.may_lack_replicas() || shard.broken().iter().any(has_others) {
-        if !is_seen_to().await {
+        if !is_handled().await {
             runtime.sleep(REJOIN_PAUSE).await;
             continue;
         }
         shard.confirm_replicas();
         // The remaining broken replicas are not in the catalogue.
-        for copy in shard.broken().into_iter().filter(has_others) {
-            let dropped = shard.drop_partition(copy.id, copy.generation, copy.member).await;
+        for replica in shard.broken().into_iter().filter(has_others) {
+            let dropped = shard.drop_partition(replica.id, replica.generation, replica.member).await;
             let dropped = dropped.map_err(|error| format!("dropping a damaged replica: {error}"));
-            shard.health().record(Job::Membership, copy.id, &dropped);
+            shard.health().record(Job::Membership, replica.id, &dropped);
             if dropped.is_err() {
-                runtime.sleep(DROP_AGAIN_AFTER).await;
+                runtime.sleep(DROP_RETRY_PAUSE).await;
             }
         }
     }
@@ -125,34 +125,34 @@ mod tests {
 
     #[test]
     fn a_node_tries_itself_first_and_then_the_hinted_leader() {
-        let (runtime, asked) = (TestRuntime::new(1), RefCell::new(Vec::new()));
-        let ask = |place: ShardAddr| {
-            asked.borrow_mut().push(place.node.0);
-            let answer = match place.node.0 {
+        let (runtime, targets) = (TestRuntime::new(1), RefCell::new(Vec::new()));
+        let call = |place: ShardAddr| {
+            targets.borrow_mut().push(place.node.0);
+            let reply = match place.node.0 {
                 2 => Registration::Elsewhere(None),
                 1 => Registration::Silent,
                 3 => Registration::Elsewhere(Some(self::place(4))),
                 _ => Registration::Done,
             };
-            async move { answer }
+            async move { reply }
         };
         let holders = || vec![place(1), place(2), place(3)];
-        let registering = register(&runtime, place(2), holders, ask, |_| {});
+        let registering = register(&runtime, place(2), holders, call, |_| {});
         assert_eq!(runtime.block_on(&MemoryDisk::automatic(), registering), Ok(()));
-        assert_eq!(*asked.borrow(), [2, 1, 3, 4]);
+        assert_eq!(*targets.borrow(), [2, 1, 3, 4]);
     }
 
     #[test]
-    fn a_refusal_ends_the_registration_and_silence_is_reported() {
+    fn a_rejection_ends_registration_and_timeouts_are_reported() {
         let (runtime, silent) = (TestRuntime::new(1), RefCell::new(Vec::new()));
         let rejected = RegistrationError { reason: "no".to_owned(), is_removed: true };
-        let ask = |_| {
-            let is_told = !silent.borrow().is_empty();
+        let call = |_| {
+            let is_reported = !silent.borrow().is_empty();
             let refused = Registration::Refused(rejected.clone());
-            async move { if is_told { refused } else { Registration::Silent } }
+            async move { if is_reported { refused } else { Registration::Silent } }
         };
         let waits = |places: &[ShardAddr]| silent.borrow_mut().extend_from_slice(places);
-        let registering = register(&runtime, place(1), || vec![place(7)], ask, waits);
+        let registering = register(&runtime, place(1), || vec![place(7)], call, waits);
         let refused = runtime.block_on(&MemoryDisk::automatic(), registering);
         assert_eq!((refused, silent.take()), (Err(rejected), vec![place(7)]));
     }

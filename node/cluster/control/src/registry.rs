@@ -26,10 +26,10 @@ controller! {
 
 impl NodeController<'_> {
     /// See [`crate::Control::register_node`].
-    pub(crate) async fn register_node(self, asked: &ArchivedRegisterNode) -> Result<(), ControlError> {
-        let NodeAddress { id, zone, host, port_base, shards } = (&asked.node).into();
-        let (store, replaces) = (u128::from(asked.store), asked.replaces.as_ref().map(NodeId::from));
-        let turn = self.catalogue.turn().await?;
+    pub(crate) async fn register_node(self, request: &ArchivedRegisterNode) -> Result<(), ControlError> {
+        let NodeAddress { id, zone, host, port_base, shards } = (&request.node).into();
+        let (store, replaces) = (u128::from(request.store), request.replaces.as_ref().map(NodeId::from));
+        let lock = self.catalogue.lock().await?;
         let rows = self.catalogue.nodes().await?;
         if let Some(successor) = rows.iter().find(|successor| successor.replaces == Some(id)) {
             return Err(ControlError::Replaced { node: id, successor: successor.id });
@@ -60,15 +60,15 @@ impl NodeController<'_> {
         let shards = present.filter(|_| is_ignored).map_or(shards, |present| present.shards);
         let row = NodeRow { id, zone, host, port_base, shards, store, replaces, life, since_ms };
         if present.is_some_and(|present| present.shards < shards) {
-            self.reports.note_added_shards(id, self.runtime.now_ns());
+            self.reports.record_new_shards(id, self.runtime.now_ns());
         }
         if present != Some(&row) {
-            self.put_node(turn.term, row.clone()).await?;
+            self.put_node(lock.term, row.clone()).await?;
             self.control.nodes.learn(address_of(&row));
-            self.take_over_in_background(turn.term, row.clone());
+            self.take_over_in_background(lock.term, row.clone());
             // A heartbeat during that write found no row. The node is about to report ready, so new tables must use it.
             if life == NodeStatus::Joining && self.reports.is_heard(id, shards) {
-                self.put_node(turn.term, NodeRow { life: NodeStatus::Up, ..row }).await?;
+                self.put_node(lock.term, NodeRow { life: NodeStatus::Up, ..row }).await?;
             }
         }
         Ok(())
@@ -89,12 +89,12 @@ impl NodeController<'_> {
             // No heartbeat has arrived yet, or the configuration lists an unregistered node.
             let is_replaced = rows.iter().any(|successor| successor.replaces == Some(node.id));
             let row = rows.iter().find(|row| row.id == node.id).filter(|_| !is_replaced);
-            let life = row.map_or(NodeStatus::Joining, |row| row.life);
+            let status = row.map_or(NodeStatus::Joining, |row| row.life);
             NodeView {
                 id: node.id,
                 zone: node.zone,
                 shards: vec![ShardLoad::default(); node.shards.into()],
-                life: if is_replaced { NodeStatus::Gone } else { life },
+                status: if is_replaced { NodeStatus::Gone } else { status },
                 since_ms: 0,
             }
         };
@@ -107,7 +107,7 @@ impl NodeController<'_> {
         let node = Rc::new(node);
         self.control.in_background(term, format!("node {} replaces node {old}", node.id), move |control| {
             let node = Rc::clone(&node);
-            async move { control.at_leisure(control.registry().take_over(term, old, &node)).await }
+            async move { control.with_backoff(control.registry().take_over(term, old, &node)).await }
         });
     }
 

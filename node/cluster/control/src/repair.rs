@@ -21,7 +21,7 @@ use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::{Command, GroupGuard};
 use crate::limits::{
-    GROUPS_PLANNED_MAX, HEAL_EVERY, PART_TO_PLAN, PART_TO_REFILL, REFILL_AFTER, REPORT_EVERY,
+    GROUPS_PLANNED_MAX, HEAL_INTERVAL, HEARTBEAT_INTERVAL, PART_TO_PLAN, PART_TO_REFILL, REFILL_AFTER,
     SHARDS_PER_STEP, STEPS_AT_ONCE,
 };
 use crate::placement::{GroupView, NodeView, PlacementLimits, Step, View, plan_in_slices};
@@ -66,8 +66,8 @@ impl RepairController<'_> {
     async fn pause(self, took: Duration) -> bool {
         // A partial view takes its loads from heartbeats, which must first show the completed steps.
         let is_partial = self.catalogue.partition_count() > GROUPS_PLANNED_MAX;
-        let least = (took * PART_TO_REFILL).max(if is_partial { REPORT_EVERY } else { REFILL_AFTER });
-        let rest = HEAL_EVERY.max(took * PART_TO_PLAN).saturating_sub(least);
+        let least = (took * PART_TO_REFILL).max(if is_partial { HEARTBEAT_INTERVAL } else { REFILL_AFTER });
+        let rest = HEAL_INTERVAL.max(took * PART_TO_PLAN).saturating_sub(least);
         self.catalogue.sleep_while_leading(least).await
             || unless(self.survey.step_completed.notified(), self.catalogue.sleep_while_leading(rest)).await
                 == Some(true)
@@ -78,7 +78,7 @@ impl RepairController<'_> {
         self.control.groups().follow_reports(term).await?;
         let basis = (self.catalogue.partition().applied(), self.reports.map().version);
         let began_ns = self.runtime.now_ns();
-        if self.survey.is_at_rest(basis, began_ns, |id| self.reports.group(id).is_some()) {
+        if self.survey.is_quiescent(basis, began_ns, |id| self.reports.group(id).is_some()) {
             return Ok(Duration::ZERO);
         }
         let slices = Slices::new(self.runtime);
@@ -87,14 +87,14 @@ impl RepairController<'_> {
             let replace_after_ms = (self.control.replace_after)().as_millis() as u64;
             let limits = PlacementLimits { replace_after_ms, ..PlacementLimits::default() };
             let plan = plan_in_slices(&view, &limits, slices).await;
-            let is_at_rest =
-                plan.steps.is_empty() && plan.waiting.is_empty() && is_whole(&view, slices).await;
+            let is_quiescent =
+                plan.steps.is_empty() && plan.waiting.is_empty() && is_healthy(&view, slices).await;
             self.catalogue.check(term)?;
-            Ok::<_, ControlError>((view, plan, is_at_rest))
+            Ok::<_, ControlError>((view, plan, is_quiescent))
         };
         let (planned, took) = timed(self.runtime, planning).await;
-        let (view, plan, is_at_rest) = planned?;
-        if !is_at_rest {
+        let (view, plan, is_quiescent) = planned?;
+        if !is_quiescent {
             self.survey.unexamined.set(self.catalogue.partition_count());
         } else if self.survey.unexamined.get() == 0 {
             self.survey.rest(basis, began_ns, &view.groups);
@@ -115,7 +115,7 @@ impl RepairController<'_> {
                 }
                 if let Err(error) = taken {
                     // The next plan retries or drops the step.
-                    control.survey.note_failure(&step, control.now_ms());
+                    control.survey.record_failure(&step, control.now_ms());
                     tracing::debug!(?step, %error, "a repair step failed");
                 } else {
                     control.survey.step_completed.notify_one();
@@ -129,7 +129,7 @@ impl RepairController<'_> {
     async fn take_step(self, term: Term, step: Step, hold: &GroupGuard) -> Result<(), StepError> {
         let Some(row) = self.catalogue.partition_row(step.partition()).await? else { return Ok(()) };
         let (partition, generation) = (row.id, row.generation);
-        let order = match step {
+        let command = match step {
             Step::Replace { lost, to, kind, .. } => {
                 // Let operators distinguish repairs from moves.
                 let is_log = |descriptor: &ReplicaDescriptor| {
@@ -144,7 +144,7 @@ impl RepairController<'_> {
             Step::MoveLeader { lost, to, interim, .. } => {
                 tracing::debug!("partition {partition} moves its leader's replica to {to}");
                 let hand_over = Command::Lead(PassLead { partition, generation, to: interim });
-                self.control.groups().carry_out(term, &row, &hand_over, hold).await?;
+                self.control.groups().execute(term, &row, &hand_over, hold).await?;
                 Command::Replace(ReplaceMember { partition, generation, lost, to, kind: MemberKind::Storage })
             }
             Step::Relocate { relocation, .. } => {
@@ -160,14 +160,14 @@ impl RepairController<'_> {
             }
             Step::Lead { member, .. } => Command::Lead(PassLead { partition, generation, to: member }),
         };
-        self.control.groups().carry_out(term, &row, &order, hold).await
+        self.control.groups().execute(term, &row, &command, hold).await
     }
 }
 
 /// Whether no step is in progress and none will become due through time alone. Nodes without replicas are ignored,
 /// because removed nodes stay registered forever.
-async fn is_whole(view: &View, slices: Slices<'_>) -> bool {
-    let is_up = |node: &&NodeView| node.life == NodeStatus::Up;
+async fn is_healthy(view: &View, slices: Slices<'_>) -> bool {
+    let is_up = |node: &&NodeView| node.status == NodeStatus::Up;
     let up: HashSet<NodeId> = view.nodes.iter().filter(is_up).map(|node| node.id).collect();
     let is_settled = |group: &GroupView| {
         let mut descriptors = group.descriptors.iter();
@@ -184,12 +184,12 @@ mod tests {
     use super::*;
     use evenkeel_model::{MemberId, ShardAddr, ShardId};
 
-    fn is_whole(view: &View) -> bool {
-        Slices::unsliced(|slices| super::is_whole(view, slices))
+    fn is_healthy(view: &View) -> bool {
+        Slices::unsliced(|slices| super::is_healthy(view, slices))
     }
 
-    fn node(id: u32, life: NodeStatus) -> NodeView {
-        NodeView { id: NodeId(id), zone: "a".to_owned(), shards: Vec::new(), life, since_ms: 0 }
+    fn node(id: u32, status: NodeStatus) -> NodeView {
+        NodeView { id: NodeId(id), zone: "a".to_owned(), shards: Vec::new(), status, since_ms: 0 }
     }
 
     fn descriptor(id: u32) -> ReplicaDescriptor {
@@ -198,29 +198,29 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_at_rest_whatever_became_of_nodes_that_hold_nothing() {
+    fn empty_nodes_do_not_affect_quiescence() {
         let group =
             GroupView { descriptors: vec![descriptor(1)], leader: Some(MemberId(1)), ..GroupView::default() };
-        let is_whole = |own, other| {
+        let is_healthy = |own, other| {
             let nodes = vec![node(1, own), node(2, other)];
-            is_whole(&View { nodes, groups: vec![group.clone()], ..View::default() })
+            is_healthy(&View { nodes, groups: vec![group.clone()], ..View::default() })
         };
-        for life in NodeStatus::ALL {
-            assert!(is_whole(NodeStatus::Up, life), "{life}");
-            assert_eq!(is_whole(life, NodeStatus::Up), life == NodeStatus::Up, "{life}");
+        for status in NodeStatus::ALL {
+            assert!(is_healthy(NodeStatus::Up, status), "{status}");
+            assert_eq!(is_healthy(status, NodeStatus::Up), status == NodeStatus::Up, "{status}");
         }
     }
 
     #[test]
     fn only_a_group_that_may_have_to_grow_is_waited_for() {
-        let is_whole = |members| {
+        let is_healthy = |members| {
             let groups = vec![GroupView {
                 descriptors: (1..=members).map(descriptor).collect(),
                 ..GroupView::default()
             }];
             let nodes = (1..=members).map(|id| node(id, NodeStatus::Up)).collect();
-            is_whole(&View { nodes, groups, ..View::default() })
+            is_healthy(&View { nodes, groups, ..View::default() })
         };
-        assert_eq!((is_whole(1), is_whole(3)), (false, true));
+        assert_eq!((is_healthy(1), is_healthy(3)), (false, true));
     }
 }

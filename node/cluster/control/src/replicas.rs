@@ -152,14 +152,14 @@ impl<'a> ReplicaController<'a> {
         known: &GlobalTableRow,
         edit: impl FnOnce(&mut GlobalTableRow),
     ) -> Result<GlobalTableRow, ControlError> {
-        let turn = self.catalogue.turn_of(known.name()).await?;
+        let lock = self.catalogue.lock_table(known.name()).await?;
         let old = self.row(known.name()).await?;
         let mut row = old.clone();
         if membership::is_same_replica(known, &row) {
             edit(&mut row);
         }
         if row != old {
-            self.store(turn.term, &old, &mut row).await?;
+            self.store(lock.term, &old, &mut row).await?;
         }
         Ok(row)
     }

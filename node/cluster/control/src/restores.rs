@@ -63,11 +63,11 @@ pub(crate) struct Restores {
 /// The restore stage of a partition.
 enum Stage {
     /// Waiting or loading, with the initial member's status message.
-    Begins(String),
+    Loading(String),
     /// The initial member exists.
     Loaded,
     /// All members exist, or as many as possible while a zone is down.
-    Whole,
+    Complete,
 }
 
 /// The context of one poll of a table restore.
@@ -119,23 +119,23 @@ impl Restores {
 impl Stage {
     /// Adds a partition to its table's progress report.
     fn add_to(self, state: &mut Restoring) {
-        state.loaded += u64::from(!matches!(self, Stage::Begins(_)));
-        state.whole += u64::from(matches!(self, Stage::Whole));
-        let Stage::Begins(says) = self else { return };
-        match megabytes(&says) {
+        state.loaded += u64::from(!matches!(self, Stage::Loading(_)));
+        state.whole += u64::from(matches!(self, Stage::Complete));
+        let Stage::Loading(message) = self else { return };
+        match megabytes(&message) {
             Some((done, all)) => {
                 state.bytes_done += done * 1_000_000;
                 state.bytes += all * 1_000_000;
             }
-            None if state.waits.contains(&says) => {}
-            None => state.waits.push(says),
+            None if state.waits.contains(&message) => {}
+            None => state.waits.push(message),
         }
     }
 }
 
 /// Parses the progress from a status message such as "40 of 100 MB".
-fn megabytes(says: &str) -> Option<(u64, u64)> {
-    let (done, all) = says.strip_suffix(" MB")?.split_once(" of ")?;
+fn megabytes(message: &str) -> Option<(u64, u64)> {
+    let (done, all) = message.strip_suffix(" MB")?.split_once(" of ")?;
     Some((done.parse().ok()?, all.parse().ok()?))
 }
 
@@ -146,7 +146,7 @@ fn has_grown(row: &PartitionRow) -> bool {
 
 /// How many zones have a node that is up.
 fn zones_up(nodes: &[KnownNode]) -> usize {
-    let up = nodes.iter().filter(|node| node.life == NodeStatus::Up);
+    let up = nodes.iter().filter(|node| node.status == NodeStatus::Up);
     up.map(|node| node.row.zone.as_str()).collect::<BTreeSet<_>>().len()
 }
 
@@ -159,45 +159,45 @@ impl RestoreController<'_> {
     /// See [`crate::Control::restore_table`].
     pub(crate) async fn restore_table(
         self,
-        asked: &ArchivedRestoreTable,
+        request: &ArchivedRestoreTable,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        self.restore_with(asked, &IndexCapacity::default(), max_wait).await
+        self.restore_with(request, &IndexCapacity::default(), max_wait).await
     }
 
     pub(crate) async fn restore_with(
         self,
-        asked: &ArchivedRestoreTable,
+        query: &ArchivedRestoreTable,
         capacity: &IndexCapacity,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
-        let mut table = self.control.tables().requested_table(&asked.table, (&asked.settings).into())?;
-        table.settings.restored = Some((&asked.restored).into());
-        if !asked.duties.is_empty() {
+        let mut table = self.control.tables().requested_table(&query.table, (&query.settings).into())?;
+        table.settings.restored = Some((&query.restored).into());
+        if !query.duties.is_empty() {
             table.duties =
-                restored_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
+                restored_features(TableFeatures::decode(&query.duties).map_err(malformed)?, table.created_ms);
             check_features(&table)?;
         }
         capacity.check(&table)?;
-        let parts: Vec<Part> = asked.parts.iter().map(Part::from).collect();
+        let parts: Vec<Part> = query.parts.iter().map(Part::from).collect();
         if !tile(&parts) {
             let text = "the key ranges of a restored table must be ordered and cover every key once";
             return Err(ControlError::Invalid(text.to_owned()));
         }
         if !table.duties.is_none() {
-            self.control.tables().until_features_are_read(max_wait).await?;
+            self.control.tables().await_feature_support(max_wait).await?;
         }
-        let hosts = self.archivists(max_wait).await?;
+        let hosts = self.archive_nodes(max_wait).await?;
         let parts = subdivide(&parts, partitions_for_throughput(&table, shard_count(&hosts)));
         let content = Content { parts, hosts };
         let waited = Duration::from_nanos(self.runtime.now_ns() - began_ns);
         let max_wait = max_wait.saturating_sub(waited);
-        self.control.tables().make_table(table, capacity, Some(&content), None, max_wait).await
+        self.control.tables().add_table(table, capacity, Some(&content), None, max_wait).await
     }
 
-    /// See [`crate::Control::ask_restore`].
-    pub(crate) async fn ask_restore(self, table: &str) -> Result<Restoring, ControlError> {
+    /// See [`crate::Control::poll_restore`].
+    pub(crate) async fn poll_restore(self, table: &str) -> Result<Restoring, ControlError> {
         let name = table_name(table)?;
         let found = self.catalogue.table(&name).await?;
         self.catalogue.term()?;
@@ -221,7 +221,7 @@ impl RestoreController<'_> {
 
     /// The nodes that can restore data because all their cores have an archive, plus unreachable ones. Every possible
     /// catalogue leader must have one too: an older release would create such partitions empty.
-    async fn archivists(self, max_wait: Duration) -> Result<Vec<NodeView>, ControlError> {
+    async fn archive_nodes(self, max_wait: Duration) -> Result<Vec<NodeView>, ControlError> {
         let began_ns = self.runtime.now_ns();
         loop {
             let states = self.control.backups().archive_states().await;
@@ -230,13 +230,13 @@ impl RestoreController<'_> {
                 own.peek().is_some() && own.all(|(_, state)| state.as_ref().is_ok_and(|state| state.is_on))
             };
             let mut hosts = self.control.registry().nodes_to_place_on().await?;
-            hosts.retain(|node| match node.life {
+            hosts.retain(|node| match node.status {
                 NodeStatus::Up => keeps(node.id),
-                life => life != NodeStatus::Joining,
+                status => status != NodeStatus::Joining,
             });
-            let is_any_up = hosts.iter().any(|node| node.life == NodeStatus::Up);
+            let is_any_up = hosts.iter().any(|node| node.status == NodeStatus::Up);
             let mut members = self.catalogue.partition().redirect().members.places;
-            members.retain(|member| !self.control.is_away(member.node));
+            members.retain(|member| !self.control.is_offline(member.node));
             if is_any_up && members.iter().all(|member| keeps(member.node)) {
                 return Ok(hosts);
             }
@@ -280,18 +280,18 @@ impl RestoreController<'_> {
             })?;
             let nodes = self.reports.nodes(self.runtime.now_ns());
             let copies = copies_wanted(&nodes);
-            let look =
-                RestorePoll { table: now, copies, lost: self.control.cleanup().given_up(), loaded: &loaded };
-            let mut state = self.load_groups(term, &look).await?;
+            let poll =
+                RestorePoll { table: now, copies, lost: self.control.cleanup().abandoned(), loaded: &loaded };
+            let mut state = self.load_groups(term, &poll).await?;
             if state.whole < state.loaded && zones_up(&nodes) < copies {
                 // A group adds its second and third members together.
                 state.waits.push(format!("replication requires running nodes in {copies} zones"));
             }
             if state.whole == state.partitions {
-                self.restores.in_flight.borrow_mut().remove(&look.table.name);
-                return Ok(look.table);
+                self.restores.in_flight.borrow_mut().remove(&poll.table.name);
+                return Ok(poll.table);
             }
-            self.restores.in_flight.borrow_mut().insert(look.table.name, state);
+            self.restores.in_flight.borrow_mut().insert(poll.table.name, state);
             if self.control.is_closing() {
                 return Err(StepError::Waiting("the next catalogue leader resumes the restore".to_owned()));
             }
@@ -301,12 +301,12 @@ impl RestoreController<'_> {
     }
 
     /// Advances the restore of each partition of a table and returns the overall progress.
-    async fn load_groups(self, term: Term, look: &RestorePoll<'_>) -> Result<Restoring, StepError> {
-        let rows = self.catalogue.partitions_of(&look.table).await?;
+    async fn load_groups(self, term: Term, poll: &RestorePoll<'_>) -> Result<Restoring, StepError> {
+        let rows = self.catalogue.partitions_of(&poll.table).await?;
         let origins = self.catalogue.origins().await?;
         let origins: BTreeMap<_, _> = origins.iter().map(|row| (row.partition, row.source)).collect();
         let left = rows.iter().filter_map(|row| Some((row, *origins.get(&row.id)?)));
-        let steps = left.map(|(row, source)| self.load_group(term, look, row, source));
+        let steps = left.map(|(row, source)| self.load_group(term, poll, row, source));
         let stages = at_most(GROUPS_AT_ONCE, steps).await;
         let whole = (rows.len() - stages.len()) as u64;
         let mut state =
@@ -322,46 +322,46 @@ impl RestoreController<'_> {
     async fn load_group(
         self,
         term: Term,
-        look: &RestorePoll<'_>,
+        poll: &RestorePoll<'_>,
         row: &PartitionRow,
         source: Source,
     ) -> Result<Stage, StepError> {
         let is_alone = row.founders.len() == 1;
         if !is_alone && self.control.groups().leader_of(row).await.is_ok() {
-            self.begin_without_third(term, &look.table, row.id).await?;
-            return Ok(Stage::Whole);
+            self.begin_without_third(term, &poll.table, row.id).await?;
+            return Ok(Stage::Complete);
         }
         let is_forgotten = self.restores.forgotten.borrow().contains(&row.id);
-        let is_lost = |founder: &&ReplicaDescriptor| is_forgotten || look.lost.contains(&founder.place.node);
+        let is_lost = |member: &&ReplicaDescriptor| is_forgotten || poll.lost.contains(&member.place.node);
         if let Some(lost) = loaders(&row.founders).iter().find(is_lost).filter(|_| !has_grown(row)) {
-            self.begin_elsewhere(term, &look.table, row, source).await?;
+            self.restart_group(term, &poll.table, row, source).await?;
             let node = lost.place.node;
-            return Ok(Stage::Begins(format!(
+            return Ok(Stage::Loading(format!(
                 "restarting the restore of partitions that were on node {node}"
             )));
         }
-        if !self.has_content(row, look) {
+        if !self.has_content(row, poll) {
             let orders = loaders(&row.founders)
                 .iter()
-                .map(|one| self.take_in(term, &look.table, row, one.place, source));
-            let said = all(orders).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-            if let Some(says) = said.into_iter().flatten().next() {
-                return Ok(Stage::Begins(says));
+                .map(|one| self.request_load(term, &poll.table, row, one.place, source));
+            let messages = all(orders).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+            if let Some(message) = messages.into_iter().flatten().next() {
+                return Ok(Stage::Loading(message));
             }
-            look.loaded.borrow_mut().insert(row.id);
+            poll.loaded.borrow_mut().insert(row.id);
         }
         if !is_alone {
-            return Ok(Stage::Begins("partitions are still without a leader".to_owned()));
+            return Ok(Stage::Loading("partitions are still without a leader".to_owned()));
         }
-        if row.replicas.len() < look.copies {
+        if row.replicas.len() < poll.copies {
             return Ok(Stage::Loaded);
         }
         self.catalogue.delete(term, origin_key(row.id)).await?;
-        Ok(Stage::Whole)
+        Ok(Stage::Complete)
     }
 
     /// Requests that an initial member load its data. Returns its status message until it has finished.
-    async fn take_in(
+    async fn request_load(
         self,
         term: Term,
         table: &TableRow,
@@ -377,9 +377,9 @@ impl RestoreController<'_> {
         let store = store.ok_or(StepError::Unregistered(at.node))?;
         // Only the catalogue leader can perform this read. A later term may have dropped the partition.
         self.catalogue.check(term)?;
-        let order = BeginWithContent { partition: row.id, store, row: &stored, source };
+        let command = BeginWithContent { partition: row.id, store, row: &stored, source };
         let _one = self.control.groups().permit().await;
-        match self.control.members.begin_with_content(at, &order).await {
+        match self.control.members.begin_with_content(at, &command).await {
             Ok(()) => Ok(None),
             Err(CallError::InProgress { message, .. }) => Ok(Some(message)),
             // The shard has already waited for data that might be only temporarily missing.
@@ -399,48 +399,48 @@ impl RestoreController<'_> {
         table: &TableRow,
         id: PartitionId,
     ) -> Result<(), StepError> {
-        let _turn = self.catalogue.turn_of(&table.name).await?;
+        let _lock = self.catalogue.lock_table(&table.name).await?;
         let Some(mut row) = self.catalogue.partition_row(id).await? else { return Ok(()) };
         let third = row.founders.iter().skip(loaders(&row.founders).len());
         // It may have been replaced.
         let left = third.filter(|descriptor| row.replicas.contains(descriptor));
         row.unmade = left.map(|descriptor| descriptor.member).collect();
-        self.catalogue.put_begun(term, &row).await?;
+        self.catalogue.put_restored(term, &row).await?;
         self.control.groups().complete_in_background(term);
         Ok(())
     }
 
     /// Whether the initial members that load a partition's data exist. They must not be created twice: the group may
     /// have changed since its row was written.
-    fn has_content(self, row: &PartitionRow, look: &RestorePoll<'_>) -> bool {
+    fn has_content(self, row: &PartitionRow, poll: &RestorePoll<'_>) -> bool {
         let is_led = || self.reports.group(row.id).is_some_and(|known| known.generation == row.generation);
-        has_grown(row) || look.loaded.borrow().contains(&row.id) || is_led()
+        has_grown(row) || poll.loaded.borrow().contains(&row.id) || is_led()
     }
 
     /// Restarts the restore of partitions under new ids, because a core lacks their only members and may have lost
     /// them. Other partitions stay in the list.
-    pub(crate) async fn begin_anew(self, gone: &mut Vec<PartitionId>) -> Result<(), ControlError> {
+    pub(crate) async fn restart_lost(self, gone: &mut Vec<PartitionId>) -> Result<(), ControlError> {
         if gone.is_empty() {
             return Ok(());
         }
         let origins = self.catalogue.origins().await?;
-        let begins: BTreeSet<PartitionId> = origins.iter().map(|origin| origin.partition).collect();
-        self.restores.forgotten.borrow_mut().extend(gone.iter().filter(|&id| begins.contains(id)));
-        gone.retain(|id| !begins.contains(id));
+        let loading: BTreeSet<PartitionId> = origins.iter().map(|origin| origin.partition).collect();
+        self.restores.forgotten.borrow_mut().extend(gone.iter().filter(|&id| loading.contains(id)));
+        gone.retain(|id| !loading.contains(id));
         Ok(())
     }
 
     /// Restarts a partition's restore, on other cores if possible, because a target core has failed or lost the
     /// replica. Surviving replicas are dropped like those of deleted tables.
-    async fn begin_elsewhere(
+    async fn restart_group(
         self,
         term: Term,
         table: &TableRow,
         lost: &PartitionRow,
         source: Source,
     ) -> Result<(), StepError> {
-        let hosts = self.archivists(Duration::ZERO).await?;
-        let turn = self.catalogue.turn_of(&table.name).await?;
+        let hosts = self.archive_nodes(Duration::ZERO).await?;
+        let lock = self.catalogue.lock_table(&table.name).await?;
         self.catalogue.check(term)?;
         // One for the partition, and one that no table will ever have.
         let first = self.catalogue.take_ids(term, 2).await?;
@@ -454,26 +454,26 @@ impl RestoreController<'_> {
         let table = TableRow { is_split: true, ..table.clone() };
         let origin = OriginRow { partition: row.id, source };
         self.catalogue.put_with_origin(term, &row, origin, Some((&table, lost))).await?;
-        drop(turn);
+        drop(lock);
         self.restores.forgotten.borrow_mut().remove(&former);
         self.control.cleanup().sweep_in_background(term);
         Ok(())
     }
 
     /// Deletes a table whose restore failed because the archive lacks the data.
-    pub(crate) async fn give_up_restore(
+    pub(crate) async fn abort_restore(
         self,
         term: Term,
         table: &TableRow,
         reason: String,
     ) -> Result<(), ControlError> {
-        let turn = self.catalogue.turn_of(&table.name).await?;
+        let lock = self.catalogue.lock_table(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(()) };
         tracing::error!("restore of table {} failed: {reason}", now.name);
         self.restores.fail(&now.name, reason);
-        let now = self.control.tables().give_up(term, now).await?;
-        drop(turn);
+        let now = self.control.tables().mark_deleting(term, now).await?;
+        drop(lock);
         self.control.tables().finish_in_background(term, now, Vec::new());
         self.forget_origins_in_background(term);
         Ok(())
@@ -490,7 +490,7 @@ impl RestoreController<'_> {
     async fn forget_origins(self, term: Term) -> Result<(), StepError> {
         let needless = {
             // A table being created has partition rows before its own row.
-            let _turn = self.catalogue.turn().await?;
+            let _lock = self.catalogue.lock().await?;
             let mut origins = self.catalogue.origins().await?;
             if origins.is_empty() {
                 return Ok(());
@@ -513,15 +513,15 @@ mod tests {
     #[test]
     fn reports_of_initial_members_are_summed() {
         let mut state = Restoring::default();
-        let begins = |says: &str| Stage::Begins(says.to_owned());
+        let loading = |message: &str| Stage::Loading(message.to_owned());
         let away = "node 3 is away";
         for stage in [
-            begins("40 of 100 MB"),
-            begins("0 of 10 MB"),
-            begins(away),
-            begins(away),
+            loading("40 of 100 MB"),
+            loading("0 of 10 MB"),
+            loading(away),
+            loading(away),
             Stage::Loaded,
-            Stage::Whole,
+            Stage::Complete,
         ] {
             stage.add_to(&mut state);
         }

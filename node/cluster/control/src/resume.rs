@@ -15,8 +15,8 @@ use std::rc::Rc;
 impl Control {
     /// Resumes work left unfinished by previous leaders or runs.
     async fn resume(self: &Rc<Self>) -> Result<(), ControlError> {
-        let turn = self.catalogue.turn().await?;
-        let term = turn.term;
+        let lock = self.catalogue.lock().await?;
+        let term = lock.term;
         let tables = self.catalogue.tables().await?;
         let splitting = self.catalogue.partitions_in(Subset::Splitting).await?;
         let own = self.catalogue.partition().row();
@@ -33,7 +33,7 @@ impl Control {
         self.replicas().resume(term, &tables).await?;
         self.restores.begin();
         self.survey.begin(self.now_ms());
-        if self.backups().need_archive().await.is_ok() {
+        if self.backups().require_archive().await.is_ok() {
             self.backups().resume_recoveries(term, &tables).await?;
         }
         // Do this before accepting heartbeats, which may list child partitions without rows.
@@ -52,7 +52,7 @@ impl Control {
                 let own = unfinished.remove(&table.id).unwrap_or_default();
                 self.tables().finish_in_background(term, table, own);
             } else if has_index_in_flight(&table) {
-                self.indexes().see_to_indexes_in_background(term, &table);
+                self.indexes().advance_in_background(term, &table);
             }
         }
         self.registry().begin_reports(term, nodes.clone());
@@ -69,7 +69,7 @@ impl Control {
         if has_origins {
             self.restores().forget_origins_in_background(term);
         }
-        self.tables().tell_all_settings_in_background(term);
+        self.tables().propagate_all_in_background(term);
         Ok(())
     }
 

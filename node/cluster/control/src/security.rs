@@ -32,7 +32,7 @@ impl SecurityController<'_> {
             )));
         }
         self.control.replicas().share_sse(name, value).await?;
-        let turn = self.catalogue.turn().await?;
+        let lock = self.catalogue.lock().await?;
         let present = self.catalogue.security(name).await?;
         let revision = present.as_ref().map_or(0, |row| row.revision);
         if present.as_ref().map(|row| row.value.as_slice()) == value {
@@ -42,7 +42,7 @@ impl SecurityController<'_> {
             return Ok(SecurityChanged { is_applied: false, revision });
         }
         let Some(value) = value else {
-            self.catalogue.delete(turn.term, security_key(name)).await?;
+            self.catalogue.delete(lock.term, security_key(name)).await?;
             return Ok(SecurityChanged { is_applied: true, revision: 0 });
         };
         self.catalogue.require_version_5("security settings")?;
@@ -51,17 +51,17 @@ impl SecurityController<'_> {
         if !expects_absent || split_user_security_name(name).is_none() {
             self.check_scope(name).await?;
         }
-        Ok(SecurityChanged { is_applied: true, revision: self.put(turn.term, name, value, revision).await? })
+        Ok(SecurityChanged { is_applied: true, revision: self.put(lock.term, name, value, revision).await? })
     }
 
     /// See [`crate::Control::enforce_if_new`].
     pub(crate) async fn enforce_if_new(self) -> Result<(), ControlError> {
-        let turn = self.catalogue.turn().await?;
+        let lock = self.catalogue.lock().await?;
         if self.catalogue.security(ENFORCEMENT).await?.is_none()
             && self.catalogue.nodes().await?.is_empty()
             && self.catalogue.partition().has_version_5()
         {
-            self.put(turn.term, ENFORCEMENT, &[], 0).await?;
+            self.put(lock.term, ENFORCEMENT, &[], 0).await?;
         }
         Ok(())
     }

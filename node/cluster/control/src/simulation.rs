@@ -9,7 +9,7 @@ pub(crate) mod host;
 mod tests;
 
 use crate::host::DynRuntime;
-use crate::limits::{HEAL_EVERY_AT_REST, NODE_DOWN_AFTER};
+use crate::limits::{HEAL_INTERVAL_IDLE, NODE_DOWN_AFTER};
 use crate::placement::{Copysets, place};
 use crate::registry::reports::lists;
 use crate::{Control, ControlError, Nodes};
@@ -32,7 +32,7 @@ const TABLE_PARTITIONS_MIN: usize = 60;
 /// After a failure, leaders create log replicas this many seconds later.
 const LOG_REPLICAS_AFTER_S: u64 = 4;
 /// A cluster without a step for this many seconds has settled.
-const SETTLED_AFTER_S: u64 = HEAL_EVERY_AT_REST.as_secs() + 5;
+const SETTLED_AFTER_S: u64 = HEAL_INTERVAL_IDLE.as_secs() + 5;
 /// A scenario fails if no step completes for this many seconds beyond the grace period.
 const STALLED_AFTER_S: u64 = 600;
 /// An added node must receive this share of the average in its zone, in percent.
@@ -179,7 +179,7 @@ impl Simulation {
         self.pass(LOG_REPLICAS_AFTER_S);
         self.cluster.borrow_mut().add_log_replicas(&self.control.reports.map());
         self.pass(NODE_DOWN_AFTER.as_secs() + 2 - LOG_REPLICAS_AFTER_S);
-        let state = |id| self.control.reports.node(id, self.clock.now_ns()).map(|node| node.life);
+        let state = |id| self.control.reports.node(id, self.clock.now_ns()).map(|node| node.status);
         match nodes.iter().find(|&&id| state(id) != Some(NodeStatus::Down)) {
             Some(id) => Err(format!("node {id} was not declared down in time")),
             None => Ok(()),
@@ -190,9 +190,9 @@ impl Simulation {
         let rows: Vec<_> =
             zones.map(|zone| self.cluster.borrow_mut().add_node(zone, NodeStatus::Joining)).collect();
         self.call(async move |control| {
-            let turn = control.catalogue.turn().await?;
+            let lock = control.catalogue.lock().await?;
             for row in &rows {
-                control.registry().put_node(turn.term, row.clone()).await?;
+                control.registry().put_node(lock.term, row.clone()).await?;
             }
             Ok(rows.iter().map(|row| row.id).collect())
         })

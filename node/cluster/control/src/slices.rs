@@ -2,7 +2,7 @@
 
 use crate::host::DynRuntime;
 use evenkeel_host::Runtime;
-use evenkeel_host::join::without_waiting;
+use evenkeel_host::join::run_inline;
 
 /// Lets a computation yield to requests, without giving it access to time or I/O.
 #[derive(Clone, Copy)]
@@ -15,7 +15,7 @@ impl<'a> Slices<'a> {
 
     /// Runs a computation to its end without yielding.
     pub fn unsliced<F: Future>(compute: impl FnOnce(Slices<'a>) -> F) -> F::Output {
-        without_waiting(compute(Slices(None)))
+        run_inline(compute(Slices(None)))
     }
 
     pub async fn yield_if_due(self) {

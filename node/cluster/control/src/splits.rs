@@ -17,7 +17,7 @@ use crate::catalogue::Term;
 use crate::commands;
 use crate::control::controller;
 use crate::groups::reconfiguration::{Command, GroupGuard, waiting};
-use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, SPLIT_WAITS_AFTER};
+use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, SPLIT_BLOCKED_AFTER};
 use crate::members::CallError;
 use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
@@ -40,7 +40,7 @@ pub(crate) struct Splits {
 
 /// A split in progress.
 struct ActiveSplit {
-    halves: [PartitionId; 2],
+    children: [PartitionId; 2],
     /// Whether it is blocked.
     waits: bool,
 }
@@ -53,23 +53,23 @@ impl Splits {
 
     /// Whether a partition may exist although it has no row yet.
     pub(crate) fn is_awaited(&self, id: PartitionId) -> bool {
-        self.in_flight.borrow().iter().any(|split| split.halves.contains(&id))
+        self.in_flight.borrow().iter().any(|split| split.children.contains(&id))
     }
 
-    fn begin(&self, halves: [PartitionId; 2]) {
-        self.in_flight.borrow_mut().push(ActiveSplit { halves, waits: false });
+    fn begin(&self, children: [PartitionId; 2]) {
+        self.in_flight.borrow_mut().push(ActiveSplit { children, waits: false });
     }
 
-    fn wait(&self, halves: [PartitionId; 2]) {
+    fn wait(&self, children: [PartitionId; 2]) {
         let mut in_flight = self.in_flight.borrow_mut();
-        in_flight.iter_mut().filter(|split| split.halves == halves).for_each(|split| split.waits = true);
+        in_flight.iter_mut().filter(|split| split.children == children).for_each(|split| split.waits = true);
     }
 
     /// Removes one registration of a split. There can be several if this member regained leadership before noticing its
     /// loss.
-    fn end(&self, halves: [PartitionId; 2]) {
+    fn end(&self, children: [PartitionId; 2]) {
         let mut in_flight = self.in_flight.borrow_mut();
-        let at = in_flight.iter().position(|split| split.halves == halves);
+        let at = in_flight.iter().position(|split| split.children == children);
         in_flight.swap_remove(at.expect("it has started"));
     }
 }
@@ -104,25 +104,26 @@ impl SplitController<'_> {
         split: &PlannedSplit,
         hold: Option<GroupGuard>,
     ) {
-        let (control, table, halves) = (Rc::clone(self.control), table.to_owned(), [split.left, split.right]);
-        assert!(split.left != split.right && !halves.contains(&id), "children have ids of their own");
-        self.splits.begin(halves);
+        let (control, table, children) =
+            (Rc::clone(self.control), table.to_owned(), [split.left, split.right]);
+        assert!(split.left != split.right && !children.contains(&id), "children have ids of their own");
+        self.splits.begin(children);
         self.runtime.spawn(async move {
-            let _end = (control.begin_work(), DropGuard(|| control.splits.end(halves)));
-            control.splits().see_through(term, &table, id, halves, hold).await;
+            let _end = (control.begin_work(), DropGuard(|| control.splits.end(children)));
+            control.splits().drive_split(term, &table, id, children, hold).await;
         });
     }
 
     /// Retries a planned split until it completes, or a new catalogue leader takes it over.
-    async fn see_through(
+    async fn drive_split(
         self,
         term: Term,
         table: &str,
         id: PartitionId,
-        halves: [PartitionId; 2],
+        children: [PartitionId; 2],
         mut hold: Option<GroupGuard>,
     ) {
-        let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
+        let (mut failures, mut pause) = (0, COMMAND_BACKOFF);
         let retry = self.control.shard.health().retry(Job::Split, id);
         while let Err(error) = self.try_split(term, table, id, hold.take()).await {
             if self.control.is_closing() || self.catalogue.check(term).is_err() {
@@ -130,12 +131,12 @@ impl SplitController<'_> {
             }
             retry.failed(&error);
             failures += 1;
-            if failures == SPLIT_WAITS_AFTER {
+            if failures == SPLIT_BLOCKED_AFTER {
                 tracing::warn!("partition {id} is not split yet: {error}");
-                self.splits.wait(halves);
+                self.splits.wait(children);
             }
             self.catalogue.back_off(pause).await;
-            pause = (pause * 2).min(ORDER_AGAIN_AFTER_MAX);
+            pause = (pause * 2).min(COMMAND_BACKOFF_MAX);
         }
     }
 
@@ -147,27 +148,27 @@ impl SplitController<'_> {
         id: PartitionId,
         hold: Option<GroupGuard>,
     ) -> Result<(), StepError> {
-        let Some((row, split)) = self.still_to_be_split(table, id).await? else { return Ok(()) };
+        let Some((row, split)) = self.pending_split(table, id).await? else { return Ok(()) };
         // Block membership changes meanwhile.
         let hold = hold.or_else(|| self.control.groups().hold(id, None));
         let _hold = hold.ok_or_else(|| waiting(&row, "its membership is changing"))?;
-        let halves = self.order_split(&row, &split).await?;
-        let turn = self.catalogue.turn_of(table).await?;
+        let children = self.send_split(&row, &split).await?;
+        let lock = self.catalogue.lock_table(table).await?;
         self.catalogue.check(term)?;
-        if self.still_to_be_split(table, id).await?.is_none() {
+        if self.pending_split(table, id).await?.is_none() {
             return Ok(());
         }
         assert!(self.control.changes.is_busy(id), "a split excludes healing, moves and deletion");
-        self.catalogue.part(term, id, &halves).await?;
-        drop(turn);
+        self.catalogue.part(term, id, &children).await?;
+        drop(lock);
         tracing::info!("partition {id} is split into {} and {}", split.left, split.right);
-        self.settle_children_in_background(term, halves);
+        self.settle_children_in_background(term, children);
         Ok(())
     }
 
     /// The row of a partition with an unfinished split. `None` if its table is being dropped, which also drops the
     /// children.
-    async fn still_to_be_split(
+    async fn pending_split(
         self,
         table: &str,
         id: PartitionId,
@@ -187,24 +188,24 @@ impl SplitController<'_> {
     }
 
     /// Tries a group's members in turn until the leader has split it. Returns the children's rows.
-    async fn order_split(
+    async fn send_split(
         self,
         row: &PartitionRow,
         split: &PlannedSplit,
     ) -> Result<[PartitionRow; 2], StepError> {
         let PlannedSplit { key, left, right } = split.clone();
-        let order = SplitPartition { partition: row.id, generation: row.generation, key, left, right };
+        let command = SplitPartition { partition: row.id, generation: row.generation, key, left, right };
         let mut last = waiting(row, "none of its nodes is up");
         for at in self.control.groups().may_lead(row) {
             let parted = if at == self.control.own {
-                let parted = self.control.shard.split_partition(&order).await;
+                let parted = self.control.shard.split_partition(&command).await;
                 parted.map_err(|unfinished| unfinished.at(at))
             } else {
-                self.control.members.split_partition(at, &order).await
+                self.control.members.split_partition(at, &command).await
             };
             match parted {
                 Ok(SplitResponse { rows: [one, other] }) => {
-                    return Ok([read_half(row, left, &one)?, read_half(row, right, &other)?]);
+                    return Ok([decode_child(row, left, &one)?, decode_child(row, right, &other)?]);
                 }
                 // The leader has received the command.
                 Err(error @ CallError::InProgress { .. }) => return Err(error.into()),
@@ -215,15 +216,16 @@ impl SplitController<'_> {
     }
 
     /// Ensures that each core has its replicas of both children, then separates their leaders.
-    fn settle_children_in_background(self, term: Term, halves: [PartitionRow; 2]) {
+    fn settle_children_in_background(self, term: Term, children: [PartitionRow; 2]) {
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
-            let completed = all(halves.iter().map(|half| control.groups().complete_group(term, half))).await;
+            let completed =
+                all(children.iter().map(|half| control.groups().complete_group(term, half))).await;
             if completed.iter().any(Result::is_err) {
                 control.groups().complete_in_background(term);
             }
-            if let Err(error) = control.splits().lead_elsewhere(term, &halves[1]).await {
+            if let Err(error) = control.splits().move_leader(term, &children[1]).await {
                 // Placement eventually balances leaders.
                 tracing::debug!(%error, "both child partitions are led by the same core");
             }
@@ -232,33 +234,33 @@ impl SplitController<'_> {
 
     /// Transfers a new child's leadership to the member on the least loaded core. Until then both children are led
     /// where the parent was. With a leader zone, placement separates them within that zone instead.
-    async fn lead_elsewhere(self, term: Term, half: &PartitionRow) -> Result<(), StepError> {
-        if self.catalogue.view().await?.leader_zone(half.table, |_| true).is_some() {
+    async fn move_leader(self, term: Term, child: &PartitionRow) -> Result<(), StepError> {
+        if self.catalogue.view().await?.leader_zone(child.table, |_| true).is_some() {
             return Ok(());
         }
         let now_ns = self.runtime.now_ns();
         let traffic = |descriptor: &ReplicaDescriptor| {
             let node = self.reports.node(descriptor.place.node, now_ns)?;
             let shard = node.shards.get(usize::from(descriptor.place.shard.0))?;
-            (node.life == NodeStatus::Up).then_some(shard.traffic)
+            (node.status == NodeStatus::Up).then_some(shard.traffic)
         };
-        let Some((first, others)) = half.replicas.split_first() else { return Ok(()) };
+        let Some((first, others)) = child.replicas.split_first() else { return Ok(()) };
         let children = others.iter().filter_map(|descriptor| Some((traffic(descriptor)?, descriptor.member)));
         let Some((least, to)) = children.min() else { return Ok(()) };
         if traffic(first).is_some_and(|own| own < least) {
             return Ok(());
         }
-        let hold = self.control.groups().hold(half.id, None);
-        let hold = hold.ok_or_else(|| waiting(half, "its membership is changing"))?;
-        let order = Command::Lead(PassLead { partition: half.id, generation: half.generation, to });
-        self.control.groups().carry_out(term, half, &order, &hold).await
+        let hold = self.control.groups().hold(child.id, None);
+        let hold = hold.ok_or_else(|| waiting(child, "its membership is changing"))?;
+        let command = Command::Lead(PassLead { partition: child.id, generation: child.generation, to });
+        self.control.groups().execute(term, child, &command, &hold).await
     }
 }
 
 /// Decodes a child's row as returned by its group.
-fn read_half(whole: &PartitionRow, id: PartitionId, stored: &[u8]) -> Result<PartitionRow, StepError> {
+fn decode_child(parent: &PartitionRow, id: PartitionId, stored: &[u8]) -> Result<PartitionRow, StepError> {
     let row = commands::partition_row(id, stored)?;
-    if row.id == id && row.parent == Some(whole.id) {
+    if row.id == id && row.parent == Some(parent.id) {
         return Ok(row);
     }
     let reason = format!("it describes partition {}", row.id);

@@ -47,32 +47,32 @@ impl TableController<'_> {
     /// See [`crate::Control::create_table`].
     pub(crate) async fn create_table(
         self,
-        asked: &ArchivedCreateTable,
+        request: &ArchivedCreateTable,
         settings: SettingsChange,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let table = self.requested_table(asked, settings)?;
-        self.make_table(table, &IndexCapacity::default(), None, None, max_wait).await
+        let table = self.requested_table(request, settings)?;
+        self.add_table(table, &IndexCapacity::default(), None, None, max_wait).await
     }
 
     /// The row of a requested table, without an id yet.
     pub(crate) fn requested_table(
         self,
-        asked: &ArchivedCreateTable,
+        request: &ArchivedCreateTable,
         settings: SettingsChange,
     ) -> Result<TableRow, ControlError> {
-        let schema = read_schema(asked)?;
-        let name = table_name(&asked.name)?;
-        let tags: BTreeMap<String, String> = asked.tags().collect();
+        let schema = read_schema(request)?;
+        let name = table_name(&request.name)?;
+        let tags: BTreeMap<String, String> = request.tags().collect();
         check_tags(&tags)?;
-        let row = new_table(name, schema, throughput(&asked.billing), self.control.now_ms());
+        let row = new_table(name, schema, throughput(&request.billing), self.control.now_ms());
         let settings = TableSettings::new(settings);
-        Ok(TableRow { deletion_protection: asked.deletion_protection, tags, settings, ..row })
+        Ok(TableRow { deletion_protection: request.deletion_protection, tags, settings, ..row })
     }
 
     /// Creates a table with its indexes, optionally from an archive, unless the name is taken. Responds like
     /// [`Self::create_table`].
-    pub(crate) async fn make_table(
+    pub(crate) async fn add_table(
         self,
         mut table: TableRow,
         capacity: &IndexCapacity,
@@ -81,8 +81,8 @@ impl TableController<'_> {
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
-        let turn = self.catalogue.turn_of(&table.name).await?;
-        let term = turn.term;
+        let lock = self.catalogue.lock_table(&table.name).await?;
+        let term = lock.term;
         // A backup may come from a cluster with other zones.
         if content.is_none() {
             self.check_leader_zone(&table).await?;
@@ -108,10 +108,10 @@ impl TableController<'_> {
             Ok((table, partitions))
         };
         let (table, partitions) = self.or_sweep(term, writes).await?;
-        drop(turn);
+        drop(lock);
         let finished = self.finish_in_background(term, table.clone(), partitions);
         let is_made = self.is_finished(finished, began_ns, max_wait).await;
-        let table = if is_made { opened(table) } else { table };
+        let table = if is_made { activated(table) } else { table };
         Ok(encode_item(&table.to_attributes()))
     }
 
@@ -125,10 +125,10 @@ impl TableController<'_> {
     /// See [`crate::Control::update_table`].
     pub(crate) async fn update_table(
         self,
-        asked: &ArchivedUpdateTable,
+        request: &ArchivedUpdateTable,
         settings: SettingsChange,
     ) -> Result<Vec<u8>, ControlError> {
-        let (table, _) = self.change_table(asked, settings, None, &IndexCapacity::default()).await?;
+        let (table, _) = self.change_table(request, settings, None, &IndexCapacity::default()).await?;
         Ok(encode_item(&table.to_attributes()))
     }
 
@@ -136,43 +136,43 @@ impl TableController<'_> {
     /// resolves once all partitions have the change.
     async fn change_table(
         self,
-        asked: &ArchivedUpdateTable,
+        request: &ArchivedUpdateTable,
         settings: SettingsChange,
         full: Option<&ArchivedUpdateFullTable>,
         capacity: &IndexCapacity,
     ) -> Result<(TableRow, Option<Completion>), ControlError> {
-        let name = table_name(&asked.name)?;
-        let turn = self.catalogue.turn_of(&name).await?;
+        let name = table_name(&request.name)?;
+        let lock = self.catalogue.lock_table(&name).await?;
         let old = self.active_table(name).await?;
-        let shared = SharedChange { table: asked, settings, features: full, indexes: capacity };
+        let shared = SharedChange { table: request, settings, features: full, indexes: capacity };
         if !shared.is_empty() && self.control.replicas().is_global(&old).await? {
-            drop(turn);
+            drop(lock);
             return Box::pin(self.control.replicas().update_table(&old.name, &shared)).await;
         }
         let (mut table, now_ms) = (old.clone(), self.control.now_ms());
-        if let Some(billing) = asked.billing.as_ref() {
+        if let Some(billing) = request.billing.as_ref() {
             table.pay_by(throughput(billing), now_ms);
         }
         table.settings.change(settings, now_ms);
-        self.change_regional(&mut table, asked).await?;
-        let hidden = self.change_features(turn.term, &mut table, full, capacity).await?;
-        self.commit_change(turn.term, &old, table, hidden).await
+        self.change_regional(&mut table, request).await?;
+        let hidden = self.change_features(lock.term, &mut table, full, capacity).await?;
+        self.commit_change(lock.term, &old, table, hidden).await
     }
 
     /// Updates the settings that each replica of a global table has for itself.
     pub(crate) async fn change_regional(
         self,
         table: &mut TableRow,
-        asked: &ArchivedUpdateTable,
+        request: &ArchivedUpdateTable,
     ) -> Result<(), ControlError> {
-        if let Some(protection) = asked.deletion_protection.as_ref() {
+        if let Some(protection) = request.deletion_protection.as_ref() {
             table.deletion_protection = *protection;
         }
         let leader_zone = table.leader_zone().map(str::to_owned);
-        for key in asked.tags_removed.iter() {
+        for key in request.tags_removed.iter() {
             table.tags.remove(key.as_str());
         }
-        table.tags.extend(asked.tags_set());
+        table.tags.extend(request.tags_set());
         check_tags(&table.tags)?;
         if table.leader_zone() != leader_zone.as_deref() {
             self.check_leader_zone(table).await?;
@@ -189,22 +189,22 @@ impl TableController<'_> {
         mut table: TableRow,
         mut rows: Vec<TableRow>,
     ) -> Result<(TableRow, Option<Completion>), ControlError> {
-        let is_news = table.count_change(old.for_partitions(), &old.duties, self.control.now_ms());
+        let is_new = table.count_change(old.for_partitions(), &old.duties, self.control.now_ms());
         if let Some(stream) = table.duties.stream.as_mut().filter(|stream| stream.since == 0) {
             stream.since = table.version;
         }
         rows.push(table.clone());
         self.or_sweep(term, self.control.streams().put_tables(term, &rows, &old.duties)).await?;
-        let is_told = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
-        for index in rows.iter().filter(is_told) {
+        let needs_update = |row: &&TableRow| row.id != table.id && row.status == TableStatus::Active;
+        for index in rows.iter().filter(needs_update) {
             self.propagate_settings_in_background(term, index);
         }
         if table.duties.global != old.duties.global {
-            self.control.indexes().see_to_indexes_in_background(term, &table);
+            self.control.indexes().advance_in_background(term, &table);
             return Ok((table, None));
         }
-        let told = is_news.then(|| self.propagate_settings_in_background(term, &table));
-        Ok((table, told))
+        let acked = is_new.then(|| self.propagate_settings_in_background(term, &table));
+        Ok((table, acked))
     }
 
     /// Rejects a leader zone without nodes.
@@ -216,7 +216,7 @@ impl TableController<'_> {
             )));
         }
         let nodes = self.control.registry().nodes_to_place_on().await?;
-        let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
+        let present = nodes.iter().filter(|node| node.status != NodeStatus::Gone);
         let zones: BTreeSet<&str> = present.map(|node| node.zone.as_str()).collect();
         if zones.contains(zone) {
             return Ok(());
@@ -240,7 +240,7 @@ impl TableController<'_> {
         table_name(remnant_of(name).unwrap_or(name))?;
         let name = name.to_owned();
         let began_ns = self.runtime.now_ns();
-        let turn = self.catalogue.turn_of(&name).await?;
+        let lock = self.catalogue.lock_table(&name).await?;
         let table = self.active_table(name).await?;
         if table.deletion_protection {
             return Err(ControlError::Protected(table.name));
@@ -249,20 +249,20 @@ impl TableController<'_> {
             return Err(ControlError::IndexInProgress(table.name));
         }
         if self.control.replicas().is_global(&table).await? {
-            drop(turn);
+            drop(lock);
             return Box::pin(self.control.replicas().delete_table(table, max_wait)).await;
         }
-        let table = self.give_up(turn.term, table).await?;
+        let table = self.mark_deleting(lock.term, table).await?;
         let stored = encode_item(&table.to_attributes());
-        let finished = self.finish_in_background(turn.term, table, Vec::new());
-        drop(turn);
+        let finished = self.finish_in_background(lock.term, table, Vec::new());
+        drop(lock);
         self.is_finished(finished, began_ns, max_wait).await;
         Ok(stored)
     }
 
     /// Marks a table and its indexes for deletion and returns its row. The caller holds the table lock and then starts
     /// the deletion.
-    pub(crate) async fn give_up(self, term: Term, table: TableRow) -> Result<TableRow, ControlError> {
+    pub(crate) async fn mark_deleting(self, term: Term, table: TableRow) -> Result<TableRow, ControlError> {
         let table = TableRow { status: TableStatus::Deleting, ..table };
         let mut rows = self.control.indexes().indexes_of(&table).await?;
         rows.iter_mut().for_each(|index| index.status = TableStatus::Deleting);
@@ -278,10 +278,10 @@ impl TableController<'_> {
         table: TableRow,
         partitions: Vec<PartitionRow>,
     ) -> Completion {
-        let (tell, finished) = oneshot::channel();
+        let (sender, finished) = oneshot::channel();
         let what = format!("table {}, {}", table.name, table.status.name());
         let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
-        let work = Rc::new((table, partitions, Cell::new(Some(tell))));
+        let work = Rc::new((table, partitions, Cell::new(Some(sender))));
         self.control.in_background(term, what, move |control| {
             let work = Rc::clone(&work);
             async move {
@@ -295,12 +295,12 @@ impl TableController<'_> {
                         return Ok(());
                     }
                     Err(StepError::NoContent(reason)) => {
-                        return Ok(control.restores().give_up_restore(term, &work.0, reason).await?);
+                        return Ok(control.restores().abort_restore(term, &work.0, reason).await?);
                     }
                     finished => finished?,
                 }
                 // The caller may have timed out.
-                let _ = work.2.take().map(|tell| tell.send(()));
+                let _ = work.2.take().map(|sender| sender.send(()));
                 Ok(())
             }
         });
@@ -317,11 +317,11 @@ impl TableController<'_> {
         let indexes = table.duties.global.iter().map(|index| index_table(&table.name, &index.name));
         let finished = all(indexes.map(|index| self.control.indexes().finish_index(term, index))).await;
         finished.into_iter().collect::<Result<(), StepError>>()?;
-        self.finish_alone(term, table, partitions).await
+        self.finish_one(term, table, partitions).await
     }
 
     /// The same for one table without its indexes.
-    async fn finish_alone(
+    async fn finish_one(
         self,
         term: Term,
         table: &TableRow,
@@ -339,12 +339,12 @@ impl TableController<'_> {
                     loaded = self.control.restores().load(term, table).await?;
                     (&loaded, Vec::new())
                 } else {
-                    (table, self.control.groups().make_groups(term, partitions).await?)
+                    (table, self.control.groups().create_groups(term, partitions).await?)
                 };
                 let written = incomplete.iter().map(|row| self.catalogue.put_partition(term, row));
                 all(written).await.into_iter().collect::<Result<(), _>>()?;
                 if table.duties.is_none() {
-                    let active = opened(table.clone());
+                    let active = activated(table.clone());
                     self.catalogue.put_table(term, &active).await?;
                     self.propagate_settings_in_background(term, &active);
                 }
@@ -379,17 +379,17 @@ impl TableController<'_> {
     async fn propagate_and_activate(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
         let is_made = |table: &TableRow| table.id == id && table.status == TableStatus::Creating;
         let Some(table) = self.catalogue.table(name).await?.filter(is_made) else { return Ok(()) };
-        let active = opened(table.clone());
+        let active = activated(table.clone());
         self.send_to_groups(&active).await?;
         self.control.replicas().configure_new(&table).await?;
-        let _turn = self.catalogue.turn_of(name).await?;
+        let _lock = self.catalogue.lock_table(name).await?;
         if self.catalogue.table(name).await? != Some(table) {
             return Err(StepError::Waiting(format!("table {name} was modified concurrently")));
         }
         self.catalogue.put_table(term, &active).await?;
         self.catalogue.put_settings_ack(term, SettingsAckRow { table: id, version: active.version }).await?;
         if has_index_in_flight(&active) {
-            self.control.indexes().see_to_indexes_in_background(term, &active);
+            self.control.indexes().advance_in_background(term, &active);
         }
         Ok(())
     }
@@ -420,7 +420,7 @@ pub(super) fn new_table(
 }
 
 /// Marks a table and its indexes as created. The indexes of a restored table still need a backfill.
-fn opened(mut table: TableRow) -> TableRow {
+fn activated(mut table: TableRow) -> TableRow {
     table.status = TableStatus::Active;
     table.duties.told = table.duties.version;
     let empty = table.duties.global.iter_mut().filter(|index| index.status == IndexStatus::Creating);

@@ -19,55 +19,55 @@ controller! {
 
 impl UserController<'_> {
     /// See [`crate::Control::change_user`].
-    pub(crate) async fn change_user(self, asked: &ArchivedChangeUser) -> Result<(), ControlError> {
-        let name = user_name(&asked.name)?;
+    pub(crate) async fn change_user(self, request: &ArchivedChangeUser) -> Result<(), ControlError> {
+        let name = user_name(&request.name)?;
         let now_ms = self.control.now_ms();
-        let turn = self.catalogue.turn().await?;
+        let lock = self.catalogue.lock().await?;
         let present = self.catalogue.user(name).await?;
-        match &asked.action {
+        match &request.action {
             ArchivedUserAction::Create(key) => {
                 if present.is_some() {
                     return Err(ControlError::UserExists(name.to_owned()));
                 }
-                self.catalogue.put_user(turn.term, &UserRow::new(name, access_key(key, now_ms)?)).await
+                self.catalogue.put_user(lock.term, &UserRow::new(name, access_key(key, now_ms)?)).await
             }
             ArchivedUserAction::Rotate(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
                 user.keys.insert(0, access_key(key, now_ms)?);
                 user.keys.truncate(ACCESS_KEYS_MAX);
-                self.catalogue.put_user(turn.term, &user).await
+                self.catalogue.put_user(lock.term, &user).await
             }
             ArchivedUserAction::Replace(key) => {
                 let mut user = present.ok_or_else(|| ControlError::UserNotFound(name.to_owned()))?;
                 user.keys = vec![access_key(key, now_ms)?];
-                self.catalogue.put_user(turn.term, &user).await
+                self.catalogue.put_user(lock.term, &user).await
             }
             ArchivedUserAction::Delete => match present {
-                Some(_) => self.catalogue.delete_user(turn.term, name, now_ms).await,
+                Some(_) => self.catalogue.delete_user(lock.term, name, now_ms).await,
                 None => Err(ControlError::UserNotFound(name.to_owned())),
             },
         }
     }
 
     /// See [`crate::Control::reseal_secret`].
-    pub(crate) async fn reseal_secret(self, asked: &ArchivedResealSecret) -> Result<(), ControlError> {
-        let (name, resealed) = (user_name(&asked.name)?, access_key(&asked.key, 0)?);
-        let turn = self.catalogue.turn().await?;
+    pub(crate) async fn reseal_secret(self, request: &ArchivedResealSecret) -> Result<(), ControlError> {
+        let (name, resealed) = (user_name(&request.name)?, access_key(&request.key, 0)?);
+        let lock = self.catalogue.lock().await?;
         let Some(mut user) = self.catalogue.user(name).await? else { return Ok(()) };
         let Some(key) = user.keys.iter_mut().find(|key| key.id == resealed.id) else { return Ok(()) };
         key.sealed_secret = resealed.sealed_secret;
-        self.catalogue.put_user(turn.term, &user).await
+        self.catalogue.put_user(lock.term, &user).await
     }
 
     /// See [`crate::Control::set_user`].
-    pub(crate) async fn set_user(self, asked: &ArchivedSetUser) -> Result<(), ControlError> {
-        let name = user_name(&asked.name)?;
+    pub(crate) async fn set_user(self, request: &ArchivedSetUser) -> Result<(), ControlError> {
+        let name = user_name(&request.name)?;
         let rights =
-            asked.rights.as_ref().map(|words| Permissions::parse(words.iter().map(|word| word.as_str())));
+            request.rights.as_ref().map(|words| Permissions::parse(words.iter().map(|word| word.as_str())));
         let rights = rights.transpose().map_err(|error| ControlError::Invalid(error.to_string()))?;
         let now_ms = self.control.now_ms();
-        let turn = self.catalogue.turn().await?;
-        let mut user = match (self.catalogue.user(name).await?, asked.create.as_ref()) {
+        let lock = self.catalogue.lock().await?;
+        let mut user = match (self.catalogue.user(name).await?, request.create.as_ref()) {
             (Some(_), Some(_)) => return Err(ControlError::UserExists(name.to_owned())),
             (None, None) => return Err(ControlError::UserNotFound(name.to_owned())),
             (None, Some(key)) => UserRow::new(name, access_key(key, now_ms)?),
@@ -76,32 +76,32 @@ impl UserController<'_> {
         if let Some(rights) = rights {
             user.rights = rights;
         }
-        if let Some(pass) = asked.pass.as_ref() {
+        if let Some(pass) = request.pass.as_ref() {
             user.pass = Some(*pass);
         }
-        self.catalogue.put_user(turn.term, &user).await
+        self.catalogue.put_user(lock.term, &user).await
     }
 }
 
-fn user_name(asked: &str) -> Result<&str, ControlError> {
+fn user_name(wanted: &str) -> Result<&str, ControlError> {
     let text = "a user name must have 1 to 64 characters from a-z, A-Z, 0-9, +, =, comma, ., @, _ and -";
-    match is_user_name(asked) {
-        true => Ok(asked),
+    match is_user_name(wanted) {
+        true => Ok(wanted),
         false => Err(ControlError::Invalid(text.to_owned())),
     }
 }
 
-fn access_key(asked: &ArchivedNewAccessKey, created_ms: u64) -> Result<AccessKeyRow, ControlError> {
-    let id = asked.id.as_str();
+fn access_key(request: &ArchivedNewAccessKey, created_ms: u64) -> Result<AccessKeyRow, ControlError> {
+    let id = request.id.as_str();
     let is_id = (1..=ACCESS_KEY_ID_BYTES_MAX).contains(&id.len())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if !is_id {
         let text = format!("an access key id must have 1 to {ACCESS_KEY_ID_BYTES_MAX} letters and digits");
         return Err(ControlError::Invalid(text));
     }
-    if asked.sealed_secret.len() > SEALED_SECRET_BYTES_MAX {
+    if request.sealed_secret.len() > SEALED_SECRET_BYTES_MAX {
         let text = format!("an encrypted secret is limited to {SEALED_SECRET_BYTES_MAX} bytes");
         return Err(ControlError::Invalid(text));
     }
-    Ok(AccessKeyRow { id: id.to_owned(), sealed_secret: asked.sealed_secret.to_vec(), created_ms })
+    Ok(AccessKeyRow { id: id.to_owned(), sealed_secret: request.sealed_secret.to_vec(), created_ms })
 }

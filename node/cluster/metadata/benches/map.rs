@@ -17,7 +17,7 @@ use evenkeel_wire::{Frame, decode, encode, frame};
 use std::hint::black_box;
 use std::time::Instant;
 
-const PARTITIONS_A_TABLE: u64 = 64;
+const TABLE_PARTITIONS: u64 = 64;
 const NODES: u64 = 300;
 const SHARDS: u64 = 8;
 /// Partitions inserted per batch.
@@ -34,7 +34,7 @@ fn spread(number: u64) -> u64 {
 }
 
 fn table_of(partition: u64) -> u64 {
-    partition / PARTITIONS_A_TABLE + 1
+    partition / TABLE_PARTITIONS + 1
 }
 
 fn table_name(table: u64) -> String {
@@ -49,7 +49,7 @@ fn partition(number: u64, version: u32) -> PartitionLocation {
     };
     PartitionLocation {
         table: TableId(table_of(number)),
-        lower: even_bound(number % PARTITIONS_A_TABLE, PARTITIONS_A_TABLE),
+        lower: even_bound(number % TABLE_PARTITIONS, TABLE_PARTITIONS),
         upper: None,
         word: RouteVersion {
             partition: PartitionId(number + 1),
@@ -83,12 +83,12 @@ fn put_partitions(map: &mut Map, count: u64) {
 
 /// Syncs a part of a map with another. Returns the number of requests and the milliseconds taken.
 fn follow(follower: &mut Map, leader: &Map, part: MapPart) -> (u64, f64) {
-    let (start, mut questions, mut comparison) = (Instant::now(), 0, Comparison::new(part));
+    let (start, mut queries, mut comparison) = (Instant::now(), 0, Comparison::new(part));
     while let Some(question) = comparison.question(follower, false) {
         comparison.take(follower, &leader.compare(&question, Slot(1)));
-        questions += 1;
+        queries += 1;
     }
-    (questions, start.elapsed().as_secs_f64() * 1e3)
+    (queries, start.elapsed().as_secs_f64() * 1e3)
 }
 
 /// The mean time per call, in nanoseconds.
@@ -127,25 +127,25 @@ fn measure(count: u64) {
     });
     let frames = look_ups(count);
     let batch = nanoseconds(TIMES / BATCH, |number| {
-        let asked = decode::<LookUps>(&frames[number as usize % frames.len()]).expect("it is such a message");
-        black_box(map.look_up(asked));
+        let query = decode::<LookUps>(&frames[number as usize % frames.len()]).expect("it is such a message");
+        black_box(map.look_up(query));
     });
     println!("  a partition is found in {owner:.0} ns, a look-up answered in {:.0} ns", batch / BATCH as f64);
 
     let mut follower = Map::new();
-    let (questions, spent_ms) = follow(&mut follower, &map, MapPart::Routes);
-    println!("  another map has all of them after {questions} questions and {spent_ms:.0} ms");
+    let (queries, spent_ms) = follow(&mut follower, &map, MapPart::Routes);
+    println!("  another map has all of them after {queries} questions and {spent_ms:.0} ms");
     let heard = nanoseconds(TIMES.min(count), |number| {
         let told = partition(spread(number) % count, number as u32 + 2);
-        assert!(map.hear(&told));
+        assert!(map.merge_route(&told));
     });
-    let (questions, spent_ms) = follow(&mut follower, &map, MapPart::Words);
+    let (queries, spent_ms) = follow(&mut follower, &map, MapPart::Words);
     println!(
-        "  a leader is heard in {heard:.0} ns; another map has heard all after {spent_ms:.0} ms, {questions} questions"
+        "  a leader is heard in {heard:.0} ns; another map has heard all after {spent_ms:.0} ms, {queries} questions"
     );
-    assert!(map.hear(&partition(count / 3, u32::MAX)));
-    let (questions, spent_ms) = follow(&mut follower, &map, MapPart::Words);
-    println!("  a single difference is found after {questions} questions and {spent_ms:.3} ms");
+    assert!(map.merge_route(&partition(count / 3, u32::MAX)));
+    let (queries, spent_ms) = follow(&mut follower, &map, MapPart::Words);
+    println!("  a single difference is found after {queries} questions and {spent_ms:.3} ms");
 }
 
 fn main() {

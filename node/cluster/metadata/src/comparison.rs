@@ -3,7 +3,7 @@
 //! The requester sends the hash of a range. The responder skips equal ranges, returns small ones in full and subdivides
 //! large ones. Finding a single difference takes one request per level of subdivision.
 
-use crate::map::{Map, is_same, route_key, whereabouts};
+use crate::map::{Map, is_same, route_key, to_location};
 use crate::route::{self, PARTITION_HASH, ROUTE_HASH};
 use crate::tree::Tree;
 use evenkeel_model::Slot;
@@ -62,15 +62,15 @@ impl Comparison {
     pub fn question(&self, map: &Map, waits: bool) -> Option<CompareMaps> {
         let hashed =
             |(lower, upper): &(Vec<u8>, Option<Vec<u8>>)| map.hashed(self.part, lower.clone(), upper.clone());
-        let ranges: Vec<HashedRange> = self.pending[self.unasked()..].iter().map(hashed).collect();
+        let ranges: Vec<HashedRange> = self.pending[self.unsent()..].iter().map(hashed).collect();
         (!ranges.is_empty()).then_some(CompareMaps { part: self.part, waits, ranges })
     }
 
     /// Applies a response and queues the ranges it leaves open. Returns the number of entries changed.
-    pub fn take(&mut self, map: &mut Map, answer: &MapsCompared) -> usize {
-        self.pending.truncate(self.unasked());
-        let changed = answer.told.iter().map(|told| map.take_over(self.part, told)).sum();
-        for HashedRange { lower, upper, hash } in &answer.differing {
+    pub fn take(&mut self, map: &mut Map, reply: &MapsCompared) -> usize {
+        self.pending.truncate(self.unsent());
+        let changed = reply.told.iter().map(|told| map.overwrite(self.part, told)).sum();
+        for HashedRange { lower, upper, hash } in &reply.differing {
             if map.hashed(self.part, lower.clone(), upper.clone()).hash != *hash {
                 self.pending.push((lower.clone(), upper.clone()));
             }
@@ -79,7 +79,7 @@ impl Comparison {
     }
 
     /// The number of ranges not in the current request.
-    fn unasked(&self) -> usize {
+    fn unsent(&self) -> usize {
         self.pending.len().saturating_sub(REQUEST_RANGES_MAX)
     }
 }
@@ -108,26 +108,26 @@ impl ResponseBudget {
 
 impl Map {
     /// The differences between this map and the requester's. `slot` is the catalogue slot that this map reflects.
-    pub fn compare(&self, asked: &CompareMaps, slot: Slot) -> MapsCompared {
-        let mut answer = MapsCompared { slot, ..MapsCompared::default() };
+    pub fn compare(&self, request: &CompareMaps, slot: Slot) -> MapsCompared {
+        let mut reply = MapsCompared { slot, ..MapsCompared::default() };
         let mut room = ResponseBudget { entries: RESPONSE_ENTRIES_MAX, bytes: RESPONSE_BYTES_MAX };
-        for range in asked.ranges.iter().take(REQUEST_RANGES_MAX) {
-            let sum = self.sum(asked.part, &range.lower, range.upper.as_deref());
+        for range in request.ranges.iter().take(REQUEST_RANGES_MAX) {
+            let sum = self.sum(request.part, &range.lower, range.upper.as_deref());
             if sum.hash == range.hash {
                 continue;
             }
             // A requester with an empty range needs all of it.
             if sum.entries > FULL_RANGE_ENTRIES_MAX && range.hash != 0 {
-                answer.differing.extend(self.parts(asked.part, range, sum.entries));
+                reply.differing.extend(self.parts(request.part, range, sum.entries));
                 continue;
             }
-            let told = self.first_entries(asked.part, range, &mut room);
+            let told = self.first_entries(request.part, range, &mut room);
             if let Some(rest) = told.upper.clone().filter(|_| told.upper != range.upper) {
-                answer.differing.push(self.hashed(asked.part, rest, range.upper.clone()));
+                reply.differing.push(self.hashed(request.part, rest, range.upper.clone()));
             }
-            answer.told.push(told);
+            reply.told.push(told);
         }
-        answer
+        reply
     }
 
     /// Subdivides a range into parts with about equal entry counts.
@@ -135,7 +135,7 @@ impl Map {
         let (tree, _) = self.tree(part);
         let (first, size) = (tree.rank(&range.lower), count.div_ceil(PARTS));
         let ends = (first + size..first + count).step_by(size);
-        let ends = ends.filter_map(|at| Some(tree.from(at).next()?.key_behind(0)));
+        let ends = ends.filter_map(|at| Some(tree.from(at).next()?.key_suffix(0)));
         let mut lower = range.lower.clone();
         let mut parts = Vec::with_capacity(PARTS);
         for end in ends.map(Some).chain([range.upper.clone()]) {
@@ -148,11 +148,11 @@ impl Map {
     /// The first entries of a range, up to the budget.
     fn first_entries(&self, part: MapPart, range: &HashedRange, room: &mut ResponseBudget) -> MapRange {
         let HashedRange { lower, upper, .. } = range.clone();
-        let mut told = MapRange { lower, upper, ..MapRange::default() };
+        let mut remote = MapRange { lower, upper, ..MapRange::default() };
         let (tree, _) = self.tree(part);
         let mut entries = tree.from(tree.rank(&range.lower)).peekable();
         while let Some(entry) = entries.next() {
-            let key = entry.key_behind(0);
+            let key = entry.key_suffix(0);
             if range.upper.as_ref().is_some_and(|upper| key >= *upper) {
                 break;
             }
@@ -160,15 +160,15 @@ impl Map {
             let bytes =
                 row.map_or(2 * key.len() + size_of::<PartitionLocation>(), |row| key.len() + row.len());
             if !room.take(bytes) {
-                told.upper = Some(key);
+                remote.upper = Some(key);
                 break;
             }
             match row {
-                Some(row) => told.rows.push(MapRow { key, row: row.to_vec() }),
-                None => told.routes.push(whereabouts(entry, entries.peek().copied())),
+                Some(row) => remote.rows.push(MapRow { key, row: row.to_vec() }),
+                None => remote.routes.push(to_location(entry, entries.peek().copied())),
             }
         }
-        told
+        remote
     }
 
     /// A range with the hash of its entries.
@@ -195,45 +195,45 @@ impl Map {
 
     /// Overwrites a range with the remote entries, taking membership only if newer. Returns the number of entries
     /// changed.
-    fn take_over(&mut self, part: MapPart, told: &MapRange) -> usize {
+    fn overwrite(&mut self, part: MapPart, told: &MapRange) -> usize {
         match part {
             MapPart::Rows => {
                 let gone = self.missing(part, told, told.rows.iter().map(|row| row.key.clone()).collect());
                 gone.iter().for_each(|key| self.remove(key));
-                let is_news = |MapRow { key, row }: &&MapRow| {
-                    let is_news = self.rows.get(key).is_none_or(|known| **known != **row);
-                    if is_news {
+                let is_new = |MapRow { key, row }: &&MapRow| {
+                    let is_new = self.rows.get(key).is_none_or(|known| **known != **row);
+                    if is_new {
                         // Keep a row that only newer releases can read: other maps can use it, and it need not be
                         // resent.
-                        let _ = self.keep(key, row);
+                        let _ = self.put_row(key, row);
                     }
-                    is_news
+                    is_new
                 };
-                gone.len() + told.rows.iter().filter(is_news).count()
+                gone.len() + told.rows.iter().filter(is_new).count()
             }
             MapPart::Routes => {
                 let key = |route: &PartitionLocation| route_key(route.table, &route.lower);
                 let gone = self.missing(part, told, told.routes.iter().map(key).collect());
                 gone.iter().for_each(|key| self.routes.remove(key));
-                let is_news = |route: &&PartitionLocation| {
+                let is_new = |route: &&PartitionLocation| {
                     let known = self.routes.get(&key(route)).map(route::word);
-                    let is_news = known.is_none_or(|known| !is_same(known, route.word));
-                    if is_news {
+                    let is_new = known.is_none_or(|known| !is_same(known, route.word));
+                    if is_new {
                         self.place(route);
                     }
-                    is_news
+                    is_new
                 };
-                gone.len() + told.routes.iter().filter(is_news).count()
+                gone.len() + told.routes.iter().filter(is_new).count()
             }
-            MapPart::Words => told.routes.iter().filter(|route| self.hear(route)).count(),
+            MapPart::Words => told.routes.iter().filter(|route| self.merge_route(route)).count(),
         }
     }
 
     /// The local entries that are absent from the remote range.
-    fn missing(&self, part: MapPart, told: &MapRange, there: HashSet<Vec<u8>>) -> Vec<Vec<u8>> {
+    fn missing(&self, part: MapPart, remote: &MapRange, there: HashSet<Vec<u8>>) -> Vec<Vec<u8>> {
         let (tree, _) = self.tree(part);
-        let own = tree.from(tree.rank(&told.lower)).map(|entry| entry.key_behind(0));
-        let own = own.take_while(|key| told.upper.as_ref().is_none_or(|upper| key < upper));
+        let own = tree.from(tree.rank(&remote.lower)).map(|entry| entry.key_suffix(0));
+        let own = own.take_while(|key| remote.upper.as_ref().is_none_or(|upper| key < upper));
         own.filter(|key| !there.contains(key)).collect()
     }
 }

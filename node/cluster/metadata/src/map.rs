@@ -137,7 +137,7 @@ impl Map {
         if let Kind::Partition = kind {
             let row = PartitionRow::from_attributes(&attributes)?;
             if self.made_ms.contains_key(&row.table) {
-                self.place(&whereabouts_of(&row));
+                self.place(&location_of(&row));
             } else if row.table != TableId::CATALOGUE {
                 self.waiting.insert(key.to_vec(), row);
             }
@@ -155,11 +155,11 @@ impl Map {
             _ => true,
         });
         // Omit the write timestamp, so that equal rows have equal bytes everywhere.
-        self.keep(key, &encode_item(&Attributes::new(attributes)))
+        self.put_row(key, &encode_item(&Attributes::new(attributes)))
     }
 
     /// Stores a table, node or user row in the form exchanged between maps.
-    pub(crate) fn keep(&mut self, key: &[u8], row: &[u8]) -> Result<(), InvalidRow> {
+    pub(crate) fn put_row(&mut self, key: &[u8], row: &[u8]) -> Result<(), InvalidRow> {
         let kind = match self.kind_of(key) {
             Some(Kind::Partition) | None => return Ok(()),
             Some(kind) => kind,
@@ -169,7 +169,7 @@ impl Map {
         self.rows.insert(key.to_vec(), Arc::clone(&row));
         let attributes = ItemView::parse(&row)?.to_attributes();
         match kind {
-            Kind::Table => self.enter(TableRow::from_attributes(&attributes)?, row),
+            Kind::Table => self.add_table(TableRow::from_attributes(&attributes)?, row),
             Kind::Node => {
                 let node = NodeRow::from_attributes(&attributes)?;
                 self.addresses.insert(node.id, address_of(&node));
@@ -180,7 +180,7 @@ impl Map {
         Ok(())
     }
 
-    fn enter(&mut self, table: TableRow, row: Arc<[u8]>) {
+    fn add_table(&mut self, table: TableRow, row: Arc<[u8]>) {
         let TableRow { id, name, schema, created_ms, status, .. } = table;
         if remnant_of(&name).is_some() && self.remnants.insert(id) && status == TableStatus::Active {
             self.new_remnants.push(id);
@@ -196,7 +196,7 @@ impl Map {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (own, others): (Rows, Rows) = waiting.partition(|(_, partition)| partition.table == id);
         self.waiting = others;
-        own.values().for_each(|partition| self.place(&whereabouts_of(partition)));
+        own.values().for_each(|partition| self.place(&location_of(partition)));
     }
 
     /// Applies the deletion of a catalogue row. A table's partitions are removed with it. A split partition has already
@@ -240,29 +240,29 @@ impl Map {
         let beginning = table.0.to_be_bytes();
         let from = self.routes.from(self.routes.rank(&beginning));
         let own = from.take_while(|route| route.begins_with(&beginning));
-        let own: Vec<Vec<u8>> = own.map(|route| route.key_behind(0)).collect();
+        let own: Vec<Vec<u8>> = own.map(|route| route.key_suffix(0)).collect();
         own.iter().for_each(|key| self.routes.remove(key));
     }
 
     /// Sets a partition's location from the catalogue, unless its leader has reported a newer one.
-    pub(crate) fn place(&mut self, told: &PartitionLocation) {
-        let key = route_key(told.table, &told.lower);
-        let is_newer = |known: RouteVersion| is_same(known, told.word) && known > told.word;
+    pub(crate) fn place(&mut self, location: &PartitionLocation) {
+        let key = route_key(location.table, &location.lower);
+        let is_newer = |known: RouteVersion| is_same(known, location.word) && known > location.word;
         if !self.routes.get(&key).map(route::word).is_some_and(is_newer) {
-            self.routes.put(&key, &route::write(told));
+            self.routes.put(&key, &route::write(location));
         }
     }
 
     /// Applies a leader's route update, direct or relayed. Returns whether it changed the map. Only the catalogue can
     /// add partitions.
-    pub fn hear(&mut self, told: &PartitionLocation) -> bool {
-        let key = route_key(told.table, &told.lower);
-        let is_older = |known: RouteVersion| is_same(known, told.word) && known < told.word;
-        let is_news = self.routes.get(&key).map(route::word).is_some_and(is_older);
-        if is_news {
-            self.routes.put(&key, &route::write(told));
+    pub fn merge_route(&mut self, location: &PartitionLocation) -> bool {
+        let key = route_key(location.table, &location.lower);
+        let is_older = |known: RouteVersion| is_same(known, location.word) && known < location.word;
+        let is_new = self.routes.get(&key).map(route::word).is_some_and(is_older);
+        if is_new {
+            self.routes.put(&key, &route::write(location));
         }
-        is_news
+        is_new
     }
 
     /// The partition that owns an encoded key: the last one that begins at the key, or below it.
@@ -286,7 +286,7 @@ impl Map {
     pub fn ceiling(&self, table: TableId, key: &[u8]) -> Option<PartitionLocation> {
         let mut routes = self.routes.from(self.routes.rank(&route_key(table, key)));
         let route = routes.next()?;
-        route.begins_with(&table.0.to_be_bytes()).then(|| whereabouts(route, routes.next()))
+        route.begins_with(&table.0.to_be_bytes()).then(|| to_location(route, routes.next()))
     }
 
     /// The first partition that begins above an encoded key.
@@ -297,7 +297,7 @@ impl Map {
     /// The partitions of a table that own keys with this prefix, in order.
     pub fn with_prefix(&self, table: TableId, prefix: &[u8]) -> impl Iterator<Item = PartitionLocation> {
         let all = self.between(table, prefix, None);
-        all.take_while(move |told| told.lower.as_slice() <= prefix || told.lower.starts_with(prefix))
+        all.take_while(move |entry| entry.lower.as_slice() <= prefix || entry.lower.starts_with(prefix))
     }
 
     /// The partitions of a table that own keys from `lower` on and before `upper`, in order.
@@ -311,14 +311,14 @@ impl Map {
         let mut routes = self.routes.from(self.routes.rank(&route_key(table, &first))).peekable();
         std::iter::from_fn(move || {
             let route = routes.next()?;
-            let told = whereabouts(route, routes.peek().copied());
-            let is_wanted = upper.is_none_or(|upper| told.lower.as_slice() < upper);
-            (told.table == table && is_wanted).then_some(told)
+            let location = to_location(route, routes.peek().copied());
+            let is_wanted = upper.is_none_or(|upper| location.lower.as_slice() < upper);
+            (location.table == table && is_wanted).then_some(location)
         })
     }
 
     fn last_before(&self, table: TableId, end: &[u8]) -> Option<PartitionLocation> {
-        whereabouts_in(table, self.routes.last_before(end)?)
+        location_in(table, self.routes.last_before(end)?)
     }
 
     /// All nodes, by id.
@@ -367,12 +367,12 @@ fn name_in(key: &[u8]) -> Option<String> {
 }
 
 /// A partition that was found, if it is one of this table.
-fn whereabouts_in(table: TableId, (route, next): SearchResult<'_>) -> Option<PartitionLocation> {
-    (route.beginning() == table.0.to_be_bytes()).then(|| whereabouts(route, next))
+fn location_in(table: TableId, (route, next): SearchResult<'_>) -> Option<PartitionLocation> {
+    (route.beginning() == table.0.to_be_bytes()).then(|| to_location(route, next))
 }
 
 /// Builds a partition's location from its entry and the next one.
-pub(crate) fn whereabouts(route: Entry<'_>, next: Option<Entry<'_>>) -> PartitionLocation {
+pub(crate) fn to_location(route: Entry<'_>, next: Option<Entry<'_>>) -> PartitionLocation {
     let mut location = PartitionLocation::default();
     read_location(route, next, &mut location);
     location
@@ -391,8 +391,8 @@ fn read_location(route: Entry<'_>, next: Option<Entry<'_>>, location: &mut Parti
 }
 
 /// A partition's location according to the catalogue.
-fn whereabouts_of(row: &PartitionRow) -> PartitionLocation {
-    let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+fn location_of(row: &PartitionRow) -> PartitionLocation {
+    let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
         row.replicas
             .iter()
             .filter(|descriptor| descriptor.kind == kind)
@@ -409,8 +409,8 @@ fn whereabouts_of(row: &PartitionRow) -> PartitionLocation {
             version: 0,
             ballot: Ballot::default(),
         },
-        copies: that_keep(MemberKind::Storage),
-        logs: that_keep(MemberKind::Log),
+        copies: of_kind(MemberKind::Storage),
+        logs: of_kind(MemberKind::Log),
     }
 }
 

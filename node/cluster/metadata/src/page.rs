@@ -77,21 +77,21 @@ impl<'a> Entry<'a> {
 
     /// What it adds to a sum.
     pub fn sum(&self, hash: Hash) -> Sum {
-        Sum { entries: 1, hashes: hash(&self.key_behind(0), self.value) }
+        Sum { entries: 1, hashes: hash(&self.key_suffix(0), self.value) }
     }
 
     /// Its key without the first `bytes` bytes.
-    pub fn key_behind(&self, bytes: usize) -> Vec<u8> {
-        self.pieces_behind(bytes).concat()
+    pub fn key_suffix(&self, bytes: usize) -> Vec<u8> {
+        self.suffix_pieces(bytes).concat()
     }
 
     /// The same, replacing the content of `to`.
     pub fn copy_key(&self, bytes: usize, to: &mut Vec<u8>) {
         to.clear();
-        self.pieces_behind(bytes).iter().for_each(|piece| to.extend_from_slice(piece));
+        self.suffix_pieces(bytes).iter().for_each(|piece| to.extend_from_slice(piece));
     }
 
-    fn pieces_behind(&self, bytes: usize) -> [&'a [u8]; 2] {
+    fn suffix_pieces(&self, bytes: usize) -> [&'a [u8]; 2] {
         let [first, second] = self.key;
         let of_first = bytes.min(first.len());
         [&first[of_first..], &second[bytes - of_first..]]
@@ -142,7 +142,7 @@ impl Page {
     /// A page of these entries, which are in order.
     pub fn new(entries: &[Entry<'_>]) -> Page {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Page::default() };
-        let first = first.key_behind(0);
+        let first = first.key_suffix(0);
         let shared = last.common(&first);
         let slots = shared..shared + entries.len() * size_of::<Slot>();
         let mut bytes = Vec::with_capacity(slots.end + entries.len() * ENTRY_BYTES);
@@ -150,7 +150,7 @@ impl Page {
         bytes.resize(slots.end, 0);
         for (at, entry) in slots.step_by(size_of::<Slot>()).zip(entries) {
             let begin = bytes.len() as u32;
-            let rest = entry.pieces_behind(shared);
+            let rest = entry.suffix_pieces(shared);
             varint::write(&mut bytes, (rest[0].len() + rest[1].len()) as u64);
             let key = bytes.len();
             rest.iter().for_each(|piece| bytes.extend_from_slice(piece));

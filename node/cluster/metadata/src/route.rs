@@ -18,13 +18,13 @@ pub(crate) const PARTITION_HASH: usize = 0;
 /// The index of the full route hash.
 pub(crate) const ROUTE_HASH: usize = 1;
 
-pub(crate) fn write(told: &PartitionLocation) -> Vec<u8> {
-    let RouteVersion { partition, generation, version, ballot } = told.word;
-    let places = told.copies.iter().chain(&told.logs);
+pub(crate) fn write(location: &PartitionLocation) -> Vec<u8> {
+    let RouteVersion { partition, generation, version, ballot } = location.word;
+    let places = location.copies.iter().chain(&location.logs);
     let mut to = Vec::with_capacity(32);
     let numbers = [partition.0, generation.0.into(), version.into(), ballot.round, ballot.replica.into()];
     numbers.into_iter().for_each(|number| varint::write(&mut to, number));
-    varint::write(&mut to, told.copies.len() as u64);
+    varint::write(&mut to, location.copies.len() as u64);
     for place in places {
         varint::write(&mut to, place.node.0.into());
         varint::write(&mut to, place.shard.0.into());
@@ -50,12 +50,12 @@ pub(crate) fn word(mut route: &[u8]) -> RouteVersion {
 /// Decodes a route's version, storage replicas and log replicas.
 pub(crate) fn read(mut route: &[u8], to: &mut PartitionLocation) {
     to.word = read_version(&mut route);
-    let copy_count = varint::read(&mut route) as usize;
+    let replica_count = varint::read(&mut route) as usize;
     to.copies.clear();
     to.logs.clear();
     while !route.is_empty() {
         let (node, shard) = (varint::read(&mut route) as u32, varint::read(&mut route) as u16);
-        let replicas = if to.copies.len() < copy_count { &mut to.copies } else { &mut to.logs };
+        let replicas = if to.copies.len() < replica_count { &mut to.copies } else { &mut to.logs };
         replicas.push(ShardAddr { node: NodeId(node), shard: ShardId(shard) });
     }
 }
@@ -76,9 +76,9 @@ mod tests {
     use evenkeel_model::TableId;
 
     #[test]
-    fn a_route_comes_back_from_its_bytes_which_stay_as_they_are() {
+    fn routes_round_trip_and_their_encoding_is_stable() {
         let place = |node, shard| ShardAddr { node: NodeId(node), shard: ShardId(shard) };
-        let told = PartitionLocation {
+        let location = PartitionLocation {
             table: TableId(1),
             lower: Vec::new(),
             upper: None,
@@ -91,12 +91,12 @@ mod tests {
             copies: vec![place(1, 0), place(200, 2)],
             logs: vec![place(3, 1)],
         };
-        let route = write(&told);
+        let route = write(&location);
         assert_eq!(route, [0xAC, 2, 1, 2, 0x80, 0x80, 0x40, 3, 2, 1, 0, 0xC8, 1, 2, 3, 1]);
-        let mut found = PartitionLocation { logs: told.copies.clone(), ..PartitionLocation::default() };
+        let mut found = PartitionLocation { logs: location.copies.clone(), ..PartitionLocation::default() };
         read(&route, &mut found);
-        assert_eq!((found.word, found.copies, found.logs), (told.word, told.copies, told.logs));
-        assert_eq!(word(&route), told.word);
+        assert_eq!((found.word, found.copies, found.logs), (location.word, location.copies, location.logs));
+        assert_eq!(word(&route), location.word);
     }
 
     #[test]

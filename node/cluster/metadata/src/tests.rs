@@ -122,12 +122,12 @@ fn the_children_take_the_place_of_a_partition_and_a_deleted_table_leaves_nothing
 fn the_newest_route_version_wins_and_only_the_catalogue_adds_partitions() {
     let mut map = berths();
     let (newer, older) = (route_version_of(&map, b"a", 2, 1), route_version_of(&map, b"a", 1, 2));
-    assert!(map.hear(&newer) && !map.hear(&older) && !map.hear(&newer));
+    assert!(map.merge_route(&newer) && !map.merge_route(&older) && !map.merge_route(&newer));
     put_partition(&mut map, 5, 6, b"");
     assert_eq!(map.owner(TableId(5), b"a"), Some(newer.clone()), "its row is older");
     let strange = PartitionLocation { lower: b"c".to_vec(), ..newer.clone() };
     let split = PartitionLocation { word: RouteVersion { partition: PartitionId(8), ..newer.word }, ..newer };
-    assert!(!map.hear(&strange) && !map.hear(&split));
+    assert!(!map.merge_route(&strange) && !map.merge_route(&split));
 }
 
 #[test]
@@ -138,11 +138,11 @@ fn lookups_are_answered_in_order_and_name_each_table_and_node_once() {
     let whole =
         encode_item(&Attributes::from_iter([("port", text("Hull")), ("number", number), ("x", text("y"))]));
     let part = encode_item(&Attributes::from_iter([("port", text("Hull"))]));
-    let stranger = encode_item(&Attributes::from_iter([("harbour", text("Hull"))]));
+    let unknown = encode_item(&Attributes::from_iter([("harbour", text("Hull"))]));
     let key = encode_key(&KeyValue::S("Hull".to_owned()), Some(&KeyValue::N(Number::from(7))));
     /// A table, a lookup target, a key, and the expected partition if the table exists.
     type Question<'a> = (&'static str, LookupTarget, &'a [u8], Option<Option<u64>>);
-    let questions: [Question<'_>; 9] = [
+    let queries: [Question<'_>; 9] = [
         ("berths", LookupTarget::Owner, b"a", Some(Some(6))),
         ("berths", LookupTarget::Below, b"m", Some(Some(6))),
         ("berths", LookupTarget::Last, b"", Some(Some(7))),
@@ -150,24 +150,24 @@ fn lookups_are_answered_in_order_and_name_each_table_and_node_once() {
         ("berths", LookupTarget::Nothing, b"", Some(None)),
         ("berths", LookupTarget::Item, &whole, Some(owner(&map, 5, &key))),
         ("berths", LookupTarget::Item, &part, Some(owner(&map, 5, &key))),
-        ("berths", LookupTarget::Item, &stranger, Some(None)),
+        ("berths", LookupTarget::Item, &unknown, Some(None)),
         ("berths", LookupTarget::Item, b"no item", Some(None)),
     ];
-    let asked = questions.iter().map(|&(table, sought, key, _)| Lookup { table, sought, key }).collect();
+    let asked = queries.iter().map(|&(table, sought, key, _)| Lookup { table, sought, key }).collect();
     let frame = frame::open(encode(&LookUps { is_sure: false, asked }, 1, 0)).unwrap();
-    let answer = map.look_up(decode::<LookUps>(&frame).unwrap());
-    let found = answer.answers.iter().map(|found| {
+    let reply = map.look_up(decode::<LookUps>(&frame).unwrap());
+    let found = reply.answers.iter().map(|found| {
         let route = found.route.as_ref().map(|route| route.word.partition.0);
         found.table.map(|_| route)
     });
-    assert!(found.eq(questions.iter().map(|question| question.3)));
-    let tags = ItemView::parse(answer.tables[0].row).unwrap().get("tags").is_some();
-    assert_eq!((answer.tables.len(), answer.nodes.len(), tags), (1, 3, false));
+    assert!(found.eq(queries.iter().map(|query| query.3)));
+    let tags = ItemView::parse(reply.tables[0].row).unwrap().get("tags").is_some();
+    assert_eq!((reply.tables.len(), reply.nodes.len(), tags), (1, 3, false));
 
     // Reused buffers leave no trace of earlier batches, whatever their sizes.
     let mut buffers = crate::LookupBuffers::default();
     for (skipped, count) in [40, 1, 17, 0, 16, 33, 33].into_iter().enumerate() {
-        let batch = questions.iter().zip(&answer.answers).cycle().skip(skipped).take(count);
+        let batch = queries.iter().zip(&reply.answers).cycle().skip(skipped).take(count);
         let asked =
             batch.clone().map(|(&(table, sought, key, _), _)| Lookup { table, sought, key }).collect();
         let frame = frame::open(encode(&LookUps { is_sure: false, asked }, 1, 0)).unwrap();
@@ -179,21 +179,21 @@ fn lookups_are_answered_in_order_and_name_each_table_and_node_once() {
 
 /// Syncs one map with another. Returns the number of requests.
 fn follow(follower: &mut Map, leader: &Map) -> usize {
-    let mut questions = 0;
+    let mut queries = 0;
     for part in PARTS {
         let mut comparison = Comparison::new(part);
         while let Some(question) = comparison.question(follower, false) {
-            let answer = leader.compare(&question, Slot(9));
-            assert_eq!(answer.slot, Slot(9));
-            comparison.take(follower, &answer);
-            questions += 1;
+            let reply = leader.compare(&question, Slot(9));
+            assert_eq!(reply.slot, Slot(9));
+            comparison.take(follower, &reply);
+            queries += 1;
         }
     }
-    questions
+    queries
 }
 
 #[test]
-fn a_map_becomes_equal_to_another_and_asks_little_if_little_differs() {
+fn maps_converge_with_few_requests_if_little_differs() {
     let mut leader = berths();
     for table in (1_000..21_000).step_by(10) {
         put_table(&mut leader, table, &format!("table{table}"));
@@ -206,13 +206,13 @@ fn a_map_becomes_equal_to_another_and_asks_little_if_little_differs() {
     assert_eq!(follower.owner(TableId(1_000), b"z"), leader.owner(TableId(1_000), b"z"));
     assert_eq!(follow(&mut follower, &leader), PARTS.len(), "equal maps ask once for each part");
 
-    let news = route_version_of(&leader, b"a", 1, 2);
-    assert!(leader.hear(&news));
+    let update = route_version_of(&leader, b"a", 1, 2);
+    assert!(leader.merge_route(&update));
     leader.remove(&table_key("table9000"));
     put_partition(&mut leader, 5, 30_000, b"m");
-    let questions = follow(&mut follower, &leader);
-    assert!(questions <= 4 * PARTS.len(), "{questions} questions");
-    assert_eq!((follower.owner(TableId(5), b"a"), owner(&follower, 5, b"m")), (Some(news), Some(30_000)));
+    let queries = follow(&mut follower, &leader);
+    assert!(queries <= 4 * PARTS.len(), "{queries} questions");
+    assert_eq!((follower.owner(TableId(5), b"a"), owner(&follower, 5, b"m")), (Some(update), Some(30_000)));
     assert_eq!((follower.table_count(), owner(&follower, 9_000, b"")), (2_000, None));
     assert_eq!(follow(&mut follower, &leader), PARTS.len());
 }
@@ -220,14 +220,14 @@ fn a_map_becomes_equal_to_another_and_asks_little_if_little_differs() {
 #[test]
 fn an_older_route_version_is_ignored() {
     let (mut one, other) = (berths(), berths());
-    let news = route_version_of(&one, b"a", 1, 2);
-    assert!(one.hear(&news));
+    let update = route_version_of(&one, b"a", 1, 2);
+    assert!(one.merge_route(&update));
     follow(&mut one, &other);
-    assert_eq!(one.owner(TableId(5), b"a"), Some(news));
+    assert_eq!(one.owner(TableId(5), b"a"), Some(update));
 }
 
 #[test]
-fn an_answer_has_a_greatest_size_however_long_the_rows_are() {
+fn response_size_is_bounded_regardless_of_row_size() {
     let (mut leader, mut follower) = (Map::new(), Map::new());
     for user in 0..40 {
         let secret = AttributeValue::B(vec![user; 100_000]);
@@ -237,15 +237,15 @@ fn an_answer_has_a_greatest_size_however_long_the_rows_are() {
     }
     let mut comparison = Comparison::new(MapPart::Rows);
     while let Some(question) = comparison.question(&follower, false) {
-        let answer = leader.compare(&question, Slot(9));
-        assert!(encode(&answer, 1, 0).len() < 1_500_000);
-        assert!(comparison.take(&mut follower, &answer) > 0);
+        let reply = leader.compare(&question, Slot(9));
+        assert!(encode(&reply, 1, 0).len() < 1_500_000);
+        assert!(comparison.take(&mut follower, &reply) > 0);
     }
     assert!(follower.rows(&users_prefix()).eq(leader.rows(&users_prefix())));
 }
 
 #[test]
-fn a_row_that_only_later_programs_can_read_is_handed_on_until_it_is_gone() {
+fn a_row_of_a_newer_format_is_propagated_until_deleted() {
     let (mut leader, mut follower) = (berths(), Map::new());
     let strange = encode_item(&Attributes::from_iter([("status", AttributeValue::S("SLEEPING".to_owned()))]));
     for name in ["later", "berths"] {

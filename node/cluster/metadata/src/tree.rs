@@ -23,7 +23,7 @@ pub(crate) struct Tree {
 #[derive(Debug)]
 enum Node {
     Page(Page),
-    Fork(Box<Branch>),
+    Inner(Box<Branch>),
 }
 
 /// The totals of a subtree.
@@ -50,7 +50,7 @@ struct Descent<'a, 'k> {
     node: &'a Node,
     /// The neighbours of the current node.
     before: Option<&'a Node>,
-    behind: Option<&'a Node>,
+    after: Option<&'a Node>,
     /// The number of entries before the key in its page, once the descent has reached one.
     place: usize,
 }
@@ -81,7 +81,7 @@ impl Node {
     fn keys(&self) -> &Page {
         match self {
             Node::Page(page) => page,
-            Node::Fork(fork) => &fork.bounds,
+            Node::Inner(fork) => &fork.bounds,
         }
     }
 
@@ -90,7 +90,7 @@ impl Node {
         match self {
             Node::Page(page) => page.fetch(),
             // There are two or three nodes in a cache line.
-            Node::Fork(fork) => {
+            Node::Inner(fork) => {
                 black_box(fork.nodes.iter().step_by(2).filter(|node| matches!(node, Node::Page(_))).count());
             }
         }
@@ -99,14 +99,14 @@ impl Node {
     fn first(&self) -> Option<Entry<'_>> {
         match self {
             Node::Page(page) => page.entry(0),
-            Node::Fork(fork) => fork.nodes.first()?.first(),
+            Node::Inner(fork) => fork.nodes.first()?.first(),
         }
     }
 
     fn last(&self) -> Option<Entry<'_>> {
         match self {
             Node::Page(page) => page.entry(page.len().checked_sub(1)?),
-            Node::Fork(fork) => fork.nodes.last()?.last(),
+            Node::Inner(fork) => fork.nodes.last()?.last(),
         }
     }
 }
@@ -120,10 +120,10 @@ impl<'a> Descent<'a, '_> {
                 self.place = place;
                 false
             }
-            Node::Fork(fork) => {
+            Node::Inner(fork) => {
                 let at = fork.place(self.key);
                 self.before = fork.nodes[..at].last().or(self.before);
-                self.behind = fork.nodes.get(at + 1).or(self.behind);
+                self.after = fork.nodes.get(at + 1).or(self.after);
                 self.node = &fork.nodes[at];
                 true
             }
@@ -137,7 +137,7 @@ impl<'a> Descent<'a, '_> {
             Some(last) => page.entry(last),
             None => self.before.and_then(Node::last),
         };
-        let next = page.entry(self.place).or_else(|| self.behind?.first());
+        let next = page.entry(self.place).or_else(|| self.after?.first());
         Some((last?, next))
     }
 }
@@ -167,7 +167,7 @@ impl Tree {
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let mut node = &self.root;
-        while let Node::Fork(fork) = node {
+        while let Node::Inner(fork) = node {
             node = &fork.nodes[fork.place(key)];
         }
         let page = node.keys();
@@ -183,7 +183,7 @@ impl Tree {
                     let (Ok(before) | Err(before)) = page.seek(key);
                     return sum + of_page(page, before);
                 }
-                Node::Fork(fork) => {
+                Node::Inner(fork) => {
                     let at = fork.place(key);
                     sum = fork.totals[..at].iter().fold(sum, |sum, total| sum + total.sum);
                     node = &fork.nodes[at];
@@ -209,7 +209,7 @@ impl Tree {
 
     /// Starts a key's descent at the root.
     fn descent<'k>(&self, key: &'k [u8]) -> Descent<'_, 'k> {
-        Descent { key, node: &self.root, before: None, behind: None, place: 0 }
+        Descent { key, node: &self.root, before: None, after: None, place: 0 }
     }
 
     /// The last entry before a key, and its successor.
@@ -233,11 +233,11 @@ impl Tree {
             // Nothing precedes the empty key.
             *descent = (!key.is_empty()).then(|| self.descent(key));
         }
-        let mut goes_on = true;
-        while goes_on {
+        let mut continues = true;
+        while continues {
             descents.iter().flatten().for_each(|descent| descent.node.keys().fetch_slots());
             // All pages are equally deep, so all keys arrive in the same step.
-            goes_on = descents.iter_mut().flatten().fold(false, |_, descent| descent.descend());
+            continues = descents.iter_mut().flatten().fold(false, |_, descent| descent.descend());
         }
         descents.iter().flatten().for_each(|descent| descent.node.keys().fetch_around(descent.place));
         for (index, descent) in descents.iter().enumerate() {
@@ -256,7 +256,7 @@ impl Tree {
         loop {
             match node {
                 Node::Page(page) => return (at < page.len()).then_some((page, at)),
-                Node::Fork(fork) => {
+                Node::Inner(fork) => {
                     let mut below = fork.nodes.iter().zip(&fork.totals);
                     let mut part = below.next()?;
                     while at >= part.1.sum.entries {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     fn check(tree: &Tree, model: &Model, keys: &[Vec<u8>]) {
-        let entries = tree.from(0).map(|entry| (entry.key_behind(0), entry.value[0]));
+        let entries = tree.from(0).map(|entry| (entry.key_suffix(0), entry.value[0]));
         assert!(entries.eq(model.iter().map(|(key, value)| (key.clone(), *value))));
         assert_eq!(tree.len(), model.len());
         for (lower, upper) in keys.iter().zip(&keys[1..]) {
@@ -312,7 +312,7 @@ mod tests {
             assert_eq!(tree.rank(lower), before);
             let last = tree
                 .last_before(lower)
-                .map(|(last, next)| (last.key_behind(0), next.map(|next| next.key_behind(0))));
+                .map(|(last, next)| (last.key_suffix(0), next.map(|next| next.key_suffix(0))));
             let at = |at: usize| model.keys().nth(at).cloned();
             assert_eq!(last, before.checked_sub(1).map(|last| (at(last).unwrap(), at(before))));
             let in_range = model.iter().filter(|(key, _)| (lower..upper).contains(key));

@@ -406,13 +406,13 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn features_come_back_from_their_items() {
-        for duties in [
+    fn features_round_trip_through_items() {
+        for features in [
             all(),
             TableFeatures { role: Role::Index, ..all() },
             TableFeatures { role: Role::Ledger, ..all() },
         ] {
-            assert_eq!(TableFeatures::decode(&duties.encode()), Ok(duties));
+            assert_eq!(TableFeatures::decode(&features.encode()), Ok(features));
         }
         assert_eq!(TableFeatures::decode(&TableFeatures::default().encode()), Ok(TableFeatures::default()));
         let projection = Projection::KeysOnly;
@@ -431,14 +431,14 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn an_index_gets_changes_from_when_its_table_is_there_until_it_is_deleted() {
-        let duties = all();
-        let followed: Vec<&str> = duties.followed().map(|index| index.name.as_str()).collect();
+    fn an_index_gets_changes_from_table_creation_until_deletion() {
+        let features = all();
+        let followed: Vec<&str> = features.followed().map(|index| index.name.as_str()).collect();
         assert_eq!(followed, ["BACKFILLING", "ACTIVE"]);
     }
 
     #[test]
-    fn hidden_tables_have_names_that_no_user_can_give() {
+    fn hidden_table_names_are_invalid_for_users() {
         assert_eq!(index_table("orders", "byCustomer"), "orders:byCustomer");
         assert!(is_hidden(&index_table("a", "b")) && is_hidden(LEDGER) && !is_hidden("orders"));
     }

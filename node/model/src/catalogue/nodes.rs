@@ -71,7 +71,7 @@ impl NodeRow {
     pub fn from_attributes(attributes: &Attributes) -> Result<NodeRow, RowError> {
         let row = Reader(attributes);
         let store = row.binary("store")?.try_into().map_err(|_| RowError { attribute: "store" })?;
-        let life = |name: String| NodeStatus::from_name(&name).ok_or(RowError { attribute: "life" });
+        let status = |name: String| NodeStatus::from_name(&name).ok_or(RowError { attribute: "life" });
         Ok(NodeRow {
             id: NodeId(row.integer("id")?),
             zone: row.text("zone")?,
@@ -84,7 +84,7 @@ impl NodeRow {
                 false => None,
             },
             // Rows of earlier builds lack both.
-            life: row.has("life").then(|| row.text("life").and_then(life)).transpose()?.unwrap_or_default(),
+            life: row.has("life").then(|| row.text("life").and_then(status)).transpose()?.unwrap_or_default(),
             since_ms: row.integer_if_any("since_ms")?.unwrap_or_default(),
         })
     }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back_from_their_items_and_stand_under_their_prefix() {
+    fn node_rows_round_trip_and_have_their_prefix() {
         let later = NodeRow {
             replaces: Some(NodeId(1)),
             life: NodeStatus::Draining,

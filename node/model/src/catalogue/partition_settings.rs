@@ -9,7 +9,7 @@ use crate::key::{KeyValue, collection_prefix};
 use crate::value::Attributes;
 use rkyv::{Archive, Deserialize, Serialize};
 
-const TOLD: &str = "told";
+const SETTINGS_ACK: &str = "told";
 
 /// The version of a new table's row, and of rows that earlier programs wrote without one.
 pub const FIRST_VERSION: u64 = 1;
@@ -68,12 +68,12 @@ impl TableRow {
 
 /// Key of a table's settings propagation row.
 pub fn told_key(table: TableId) -> Vec<u8> {
-    row_key(TOLD, &sort_key(table))
+    row_key(SETTINGS_ACK, &sort_key(table))
 }
 
 /// The common prefix of the keys of all such rows.
 pub fn told_prefix() -> Vec<u8> {
-    collection_prefix(&KeyValue::S(TOLD.to_owned()))
+    collection_prefix(&KeyValue::S(SETTINGS_ACK.to_owned()))
 }
 
 fn sort_key(table: TableId) -> String {
@@ -84,7 +84,7 @@ impl SettingsAckRow {
     /// Encodes the row as an item.
     pub fn to_attributes(&self) -> Attributes {
         let pairs = [
-            ("pk", text(TOLD)),
+            ("pk", text(SETTINGS_ACK)),
             ("sk", text(&sort_key(self.table))),
             ("table", integer(self.table.0)),
             ("version", integer(self.version)),
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_gets_another_version_only_with_what_partitions_must_know() {
+    fn only_partition_settings_bump_the_version() {
         let (mut row, none) = (table(), TableFeatures::default());
         let before = row.for_partitions();
         row.deletion_protection = !row.deletion_protection;

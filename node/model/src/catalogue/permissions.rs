@@ -136,7 +136,7 @@ impl Grant {
     }
 }
 
-fn is_of_name(byte: u8) -> bool {
+fn is_name_char(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_.-".contains(&byte)
 }
 
@@ -152,7 +152,7 @@ fn object_prefix(location: &str) -> Option<String> {
         Some(prefix) => prefix.to_owned(),
         None => format!("{}/", location.strip_suffix('/').unwrap_or(location)),
     };
-    let is_valid = prefix.bytes().take_while(|byte| *byte != b'/').all(is_of_name)
+    let is_valid = prefix.bytes().take_while(|byte| *byte != b'/').all(is_name_char)
         && !prefix.starts_with('/')
         && !prefix.contains("//")
         && !prefix.contains(|character: char| character == '*' || character.is_control())
@@ -179,7 +179,7 @@ impl FromStr for Grant {
             Some(beginning) => (beginning, 0),
             None => (tables, TABLE_NAME_BYTES_MIN),
         };
-        if !(bytes_min..=TABLE_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_of_name) {
+        if !(bytes_min..=TABLE_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_name_char) {
             return Err(PermissionsError::Tables(tables.to_owned()));
         }
         Ok(Grant(Scope::Tables(right, tables.to_owned())))
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_hold_for_the_tables_that_they_name() {
+    fn permissions_apply_to_the_named_tables() {
         let some = rights("read write:orders manage:logs-*").unwrap();
         assert!(some.allow(Permission::Read, "orders") && some.allow(Permission::Read, "any"));
         assert!(some.allow(Permission::Write, "orders") && !some.allow(Permission::Write, "orders2"));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_come_back_from_their_words() {
+    fn permissions_round_trip_through_text() {
         for words in ["all", "nothing", "read", "read:a.b_c-D9 write:logs-* manage"] {
             assert_eq!(rights(words).unwrap().words().join(" "), words);
         }
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_right_is_named() {
+    fn errors_name_the_invalid_permission() {
         let cases = [
             ("reed", "\"reed\" is not a permission"),
             ("", "\"\" is not a permission"),

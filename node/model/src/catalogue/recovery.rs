@@ -114,7 +114,7 @@ mod tests {
     use crate::time::Timestamp;
 
     #[test]
-    fn rows_about_archives_come_back_from_their_items_and_stand_under_their_prefixes() {
+    fn archive_rows_round_trip_and_have_their_prefixes() {
         let schema = super::super::schema();
         for since_ms in [None, Some(1 << 50)] {
             let row = RecoveryRow { table: TableId(7), days: 35, since_ms };

@@ -97,9 +97,9 @@ impl Rates {
 
 impl TableSettings {
     /// The settings of a new table.
-    pub fn new(asked: SettingsChange) -> TableSettings {
-        let mut settings = TableSettings { class: asked.class, ..TableSettings::default() };
-        settings.change(asked, 0);
+    pub fn new(given: SettingsChange) -> TableSettings {
+        let mut settings = TableSettings { class: given.class, ..TableSettings::default() };
+        settings.change(given, 0);
         settings
     }
 
@@ -157,11 +157,11 @@ impl TableRow {
     pub fn warm(&self) -> Throughput {
         let none = Throughput { read_units: 0, write_units: 0 };
         let on_demand = self.on_demand_since_ms.map_or(none, |_| WARM_ON_DEMAND);
-        let (set_aside, asked) = (self.throughput.unwrap_or(none), self.settings.warm);
+        let (reserved, given) = (self.throughput.unwrap_or(none), self.settings.warm);
         let most = |units: [u64; 3]| units.into_iter().max().unwrap_or_default();
         Throughput {
-            read_units: most([on_demand.read_units, set_aside.read_units, asked.read_units.unwrap_or(0)]),
-            write_units: most([on_demand.write_units, set_aside.write_units, asked.write_units.unwrap_or(0)]),
+            read_units: most([on_demand.read_units, reserved.read_units, given.read_units.unwrap_or(0)]),
+            write_units: most([on_demand.write_units, reserved.write_units, given.write_units.unwrap_or(0)]),
         }
     }
 
@@ -197,35 +197,35 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_named_stays_and_zero_takes_a_limit_away() {
-        let asked = SettingsChange {
+    fn omitted_settings_are_kept_and_zero_removes_a_limit() {
+        let given = SettingsChange {
             class: Some(TableClass::Standard),
             on_demand_max: rates(10, 5),
             ..SettingsChange::default()
         };
-        let mut settings = TableSettings::new(asked);
-        let made = TableSettings {
+        let mut settings = TableSettings::new(given);
+        let created = TableSettings {
             class: Some(TableClass::Standard),
             on_demand_max: rates(10, 5),
             ..TableSettings::default()
         };
-        assert_eq!(settings, made);
-        settings.change(SettingsChange { on_demand_max: rates(0, None), ..asked }, 7);
-        assert_eq!(settings, TableSettings { on_demand_max: rates(None, 5), ..made });
+        assert_eq!(settings, created);
+        settings.change(SettingsChange { on_demand_max: rates(0, None), ..given }, 7);
+        assert_eq!(settings, TableSettings { on_demand_max: rates(None, 5), ..created });
         let class = Some(TableClass::StandardInfrequentAccess);
         settings.change(SettingsChange { class, ..SettingsChange::default() }, 8);
         assert_eq!((settings.class, settings.class_changed_ms), (class, Some(8)));
     }
 
     #[test]
-    fn a_class_that_was_never_named_is_the_standard_one() {
+    fn the_table_class_defaults_to_standard() {
         let mut settings = TableSettings::default();
         settings.change(SettingsChange { class: Some(TableClass::Standard), ..SettingsChange::default() }, 7);
         assert_eq!(settings, TableSettings::default());
     }
 
     #[test]
-    fn what_a_table_bears_never_becomes_less() {
+    fn warm_throughput_never_decreases() {
         let units = |read_units, write_units| Throughput { read_units, write_units };
         let mut row = table();
         assert_eq!(row.warm(), units(5, 6));

@@ -49,20 +49,20 @@ impl PartitionRow {
         descriptors: &[ReplicaDescriptor],
     ) -> [PartitionRow; 2] {
         assert!(self.owns(&split.key) && self.lower < split.key, "a partition is split inside its range");
-        let founder = |(number, descriptor): (u32, &ReplicaDescriptor)| ReplicaDescriptor {
+        let initial = |(number, descriptor): (u32, &ReplicaDescriptor)| ReplicaDescriptor {
             member: MemberId(number),
             ..*descriptor
         };
-        let founders: Vec<ReplicaDescriptor> = (1..).zip(descriptors).map(founder).collect();
+        let initial_members: Vec<ReplicaDescriptor> = (1..).zip(descriptors).map(initial).collect();
         let half = |id, lower: &[u8], upper: Option<&[u8]>| PartitionRow {
             table: self.table,
             lower: lower.to_vec(),
             upper: upper.map(<[u8]>::to_vec),
             id,
             generation,
-            founders: founders.clone(),
-            replicas: founders.clone(),
-            unmade: founders.iter().map(|founder| founder.member).collect(),
+            founders: initial_members.clone(),
+            replicas: initial_members.clone(),
+            unmade: initial_members.iter().map(|initial| initial.member).collect(),
             split: None,
             parent: Some(self.id),
         };
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn children_own_what_the_whole_owned_and_have_new_members() {
+    fn children_cover_the_parent_range_and_have_new_members() {
         let whole = PartitionRow {
             id: PartitionId(9),
             lower: vec![10],

@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_user_comes_back_from_its_item() {
+    fn a_user_row_round_trips() {
         let key = |id: &str| AccessKeyRow { id: id.into(), sealed_secret: vec![0, 255], created_ms: 7 };
         let rights = |words: &[&str]| Permissions::parse(words.iter().copied()).unwrap();
         let kinds = [
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_without_rights_know_no_user_whose_rights_are_limited() {
+    fn releases_without_permissions_ignore_restricted_users() {
         let key = AccessKeyRow { id: "a".into(), sealed_secret: vec![1], created_ms: 7 };
         let mut row = UserRow::new("ann", key);
         // The only attribute that those versions read.
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_of_a_later_version_allows_nothing() {
+    fn an_unknown_permission_allows_nothing() {
         let mut row =
             UserRow::new("ann", AccessKeyRow { id: "a".into(), sealed_secret: vec![], created_ms: 7 });
         row.rights = Permissions::parse(["read:orders"]).unwrap();

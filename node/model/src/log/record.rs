@@ -144,7 +144,7 @@ fn chained_fields(header: &RecordHeader, previous: u128) -> [u8; 48] {
     let mut fields = [0; 48];
     fields[0..8].copy_from_slice(&header.partition.0.to_le_bytes());
     fields[8..12].copy_from_slice(&header.generation.0.to_le_bytes());
-    fields[12] = note_flags(header);
+    fields[12] = metadata_flags(header);
     fields[16..24].copy_from_slice(&header.slot.0.to_le_bytes());
     fields[24..32].copy_from_slice(&header.timestamp.0.to_le_bytes());
     fields[32..48].copy_from_slice(&previous.to_le_bytes());
@@ -152,7 +152,7 @@ fn chained_fields(header: &RecordHeader, previous: u128) -> [u8; 48] {
 }
 
 /// The flags that describe the entry metadata.
-fn note_flags(header: &RecordHeader) -> u8 {
+fn metadata_flags(header: &RecordHeader) -> u8 {
     u8::from(header.lasting) | u8::from(header.has_kind) << 2
 }
 
@@ -173,7 +173,7 @@ pub fn write_record(
     head[0..8].copy_from_slice(&header.partition.0.to_le_bytes());
     head[8..12].copy_from_slice(&header.generation.0.to_le_bytes());
     head[12] = header.kind as u8;
-    head[13] = note_flags(header) | u8::from(header.again) << 1;
+    head[13] = metadata_flags(header) | u8::from(header.again) << 1;
     head[14..16].copy_from_slice(&lag(header).to_le_bytes());
     head[16..24].copy_from_slice(&header.ballot.round.to_le_bytes());
     head[24..28].copy_from_slice(&header.ballot.replica.to_le_bytes());

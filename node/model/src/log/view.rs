@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_note_are_those_that_were_written() {
+    fn changes_and_metadata_round_trip() {
         let operations = [
             Operation::Put { key: Rc::from(*b"key"), image: Rc::from(*b"image") },
             Operation::Delete { key: Rc::from(*b"gone") },

@@ -3,18 +3,18 @@
 use super::{DIGITS_MAX, EXPONENT_MAX, EXPONENT_MIN, Number, NumberError};
 
 /// Decimal places of the least digit that a number may have.
-const LEAST_EXPONENT: i32 = EXPONENT_MIN - DIGITS_MAX as i32 + 1;
+const LOWEST_PLACE: i32 = EXPONENT_MIN - DIGITS_MAX as i32 + 1;
 /// Enough for every digit of any number, plus a carry.
-const DIGITS: usize = (EXPONENT_MAX - LEAST_EXPONENT) as usize + 2;
+const DIGITS: usize = (EXPONENT_MAX - LOWEST_PLACE) as usize + 2;
 
-/// The digits of a magnitude, the least first, from [`LEAST_EXPONENT`] up.
+/// The digits of a magnitude, the least first, from [`LOWEST_PLACE`] up.
 struct Digits([u8; DIGITS]);
 
 impl Digits {
     fn of(number: &Number) -> Digits {
         let mut digits = [0; DIGITS];
         let mut rest = number.coefficient;
-        let mut at = (i32::from(number.exponent) - LEAST_EXPONENT) as usize;
+        let mut at = (i32::from(number.exponent) - LOWEST_PLACE) as usize;
         while rest != 0 {
             digits[at] = (rest % 10) as u8;
             rest /= 10;
@@ -50,7 +50,7 @@ impl Digits {
         }
         let coefficient =
             self.0[least..=most].iter().rev().fold(0, |sum, digit| sum * 10 + u128::from(*digit));
-        Number::checked(negative, coefficient, least as i64 + i64::from(LEAST_EXPONENT), most - least)
+        Number::checked(negative, coefficient, least as i64 + i64::from(LOWEST_PLACE), most - least)
     }
 }
 

@@ -59,20 +59,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_told_as_dates() {
-        for (unix_ms, told) in [
+    fn timestamps_are_formatted_as_dates() {
+        for (unix_ms, text) in [
             (0, "1970-01-01 00:00 UTC"),
             (951_782_340_000, "2000-02-28 23:59 UTC"),
             (951_782_400_000, "2000-02-29 00:00 UTC"),
             (4_107_542_399_000, "2100-02-28 23:59 UTC"),
             (4_107_542_400_000, "2100-03-01 00:00 UTC"),
         ] {
-            assert_eq!(date(unix_ms), told);
+            assert_eq!(date(unix_ms), text);
         }
     }
 
     #[test]
-    fn moments_are_read_as_they_are_written_and_others_are_refused() {
+    fn timestamps_round_trip_and_invalid_ones_are_rejected() {
         for (text, seconds) in [("1970-01-01T00:00:00Z", 0), ("2024-02-29T23:59:59Z", 1_709_251_199)] {
             let time = Timestamp(seconds * NS_PER_SECOND);
             assert_eq!((parse(text), shown(time)), (Ok(time), text.to_owned()));

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_have_units_and_are_longer_than_nothing() {
+    fn durations_need_a_unit_and_are_positive() {
         let cases = [
             ("10s", 10_000),
             ("500ms", 500),

@@ -10,20 +10,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long a result is cached.
-const FRESH: Duration = Duration::from_secs(2);
+const CACHE_TTL: Duration = Duration::from_secs(2);
 /// How long to wait for a new result when a stale one exists.
 const TIMEOUT: Duration = Duration::from_millis(200);
 /// Polling interval for the result.
-const LOOK_PAUSE: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The system resolver.
 type Resolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
 /// A process's name cache.
 pub struct DnsCache {
-    known: Mutex<HashMap<String, DnsEntry>>,
+    entries: Mutex<HashMap<String, DnsEntry>>,
     look_up: Box<Resolver>,
-    fresh: Duration,
+    ttl: Duration,
 }
 
 /// A cache entry.
@@ -32,26 +32,28 @@ struct DnsEntry {
     /// The last successful result.
     addresses: Vec<IpAddr>,
     /// The last error.
-    fault: String,
+    last_error: String,
     /// When the last resolution finished.
-    answered: Option<Instant>,
-    is_asked: bool,
+    resolved_at: Option<Instant>,
+    is_pending: bool,
     /// Where the cluster last saw the host. A name server may cache an older address.
     observed: Option<IpAddr>,
 }
 
 impl Default for DnsCache {
     fn default() -> DnsCache {
-        DnsCache::new(FRESH, |name| Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
+        DnsCache::new(CACHE_TTL, |name| {
+            Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
+        })
     }
 }
 
 impl DnsCache {
     fn new(
-        fresh: Duration,
+        ttl: Duration,
         look_up: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
     ) -> DnsCache {
-        DnsCache { known: Mutex::default(), look_up: Box::new(look_up), fresh }
+        DnsCache { entries: Mutex::default(), look_up: Box::new(look_up), ttl }
     }
 
     /// The addresses of a host, which may be an address itself. Has no timeout of its own.
@@ -68,10 +70,10 @@ impl DnsCache {
         }
         let began = Instant::now();
         loop {
-            if let Some(result) = self.look(host, began.elapsed()) {
+            if let Some(result) = self.cached(host, began.elapsed()) {
                 return result;
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -88,44 +90,44 @@ impl DnsCache {
     }
 
     /// The cached result, or `None` if the caller should keep waiting.
-    fn look(self: &Arc<Self>, name: &str, waited: Duration) -> Option<Result<Vec<IpAddr>, String>> {
+    fn cached(self: &Arc<Self>, name: &str, waited: Duration) -> Option<Result<Vec<IpAddr>, String>> {
         let mut all = self.lock();
-        let known = all.entry(name.to_owned()).or_default();
-        let is_fresh = known.answered.is_some_and(|answered| answered.elapsed() < self.fresh);
-        if !is_fresh && !known.is_asked {
-            known.is_asked = true;
+        let entries = all.entry(name.to_owned()).or_default();
+        let is_fresh = entries.resolved_at.is_some_and(|resolved_at| resolved_at.elapsed() < self.ttl);
+        if !is_fresh && !entries.is_pending {
+            entries.is_pending = true;
             let (names, asked) = (Arc::clone(self), name.to_owned());
             let thread = std::thread::Builder::new().name("names".to_owned());
-            if let Err(error) = thread.spawn(move || names.ask(&asked)) {
-                known.take(Err(error));
+            if let Err(error) = thread.spawn(move || names.refresh(&asked)) {
+                entries.take(Err(error));
             }
         }
-        match known.addresses.is_empty() {
-            false if is_fresh || waited >= TIMEOUT => Some(Ok(known.addresses.clone())),
-            true if is_fresh => Some(Err(format!("cannot resolve host {name}: {}", known.fault))),
+        match entries.addresses.is_empty() {
+            false if is_fresh || waited >= TIMEOUT => Some(Ok(entries.addresses.clone())),
+            true if is_fresh => Some(Err(format!("cannot resolve host {name}: {}", entries.last_error))),
             _ => None,
         }
     }
 
-    fn ask(&self, name: &str) {
+    fn refresh(&self, name: &str) {
         let answer = (self.look_up)(name);
         self.lock().entry(name.to_owned()).or_default().take(answer);
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, DnsEntry>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl DnsEntry {
     fn take(&mut self, answer: io::Result<Vec<IpAddr>>) {
         match answer {
-            Ok(addresses) if addresses.is_empty() => "it has no address".clone_into(&mut self.fault),
+            Ok(addresses) if addresses.is_empty() => "it has no address".clone_into(&mut self.last_error),
             Ok(addresses) => self.addresses = addresses,
-            Err(error) => self.fault = error.to_string(),
+            Err(error) => self.last_error = error.to_string(),
         }
-        self.answered = Some(Instant::now());
-        self.is_asked = false;
+        self.resolved_at = Some(Instant::now());
+        self.is_pending = false;
     }
 }
 
@@ -140,9 +142,9 @@ mod tests {
     /// Longer than a test takes.
     const LONG: Duration = Duration::from_secs(3600);
 
-    fn wait<T>(mut look: impl FnMut() -> Option<T>) -> T {
+    fn wait<T>(mut cached: impl FnMut() -> Option<T>) -> T {
         loop {
-            match look() {
+            match cached() {
                 Some(found) => return found,
                 None => std::thread::yield_now(),
             }
@@ -150,31 +152,31 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_last_counts_until_there_is_a_better_answer() {
+    fn a_stale_result_is_served_until_a_lookup_succeeds() {
         let (answers, next) = mpsc::channel();
         let next = Mutex::new(next);
         let names = Arc::new(DnsCache::new(LONG, move |_| next.lock().unwrap().recv().unwrap()));
-        let age = || names.lock().get_mut("db1").unwrap().answered = None;
-        assert_eq!(names.look("db1", TIMEOUT), None, "there is nothing yet, however long one has waited");
+        let age = || names.lock().get_mut("db1").unwrap().resolved_at = None;
+        assert_eq!(names.cached("db1", TIMEOUT), None, "there is nothing yet, however long one has waited");
         answers.send(Ok(vec![ONE])).unwrap();
-        assert_eq!(wait(|| names.look("db1", Duration::ZERO)), Ok(vec![ONE]));
+        assert_eq!(wait(|| names.cached("db1", Duration::ZERO)), Ok(vec![ONE]));
         age();
-        assert_eq!(names.look("db1", Duration::ZERO), None, "a new answer is waited for");
-        assert_eq!(names.look("db1", TIMEOUT), Some(Ok(vec![ONE])), "but not for long");
+        assert_eq!(names.cached("db1", Duration::ZERO), None, "a new answer is waited for");
+        assert_eq!(names.cached("db1", TIMEOUT), Some(Ok(vec![ONE])), "but not for long");
         answers.send(Err(io::Error::other("the name server is away"))).unwrap();
-        assert_eq!(wait(|| names.look("db1", Duration::ZERO)), Ok(vec![ONE]));
+        assert_eq!(wait(|| names.cached("db1", Duration::ZERO)), Ok(vec![ONE]));
         age();
-        assert_eq!(names.look("db1", Duration::ZERO), None);
+        assert_eq!(names.cached("db1", Duration::ZERO), None);
         answers.send(Ok(vec![TWO])).unwrap();
-        assert_eq!(wait(|| names.look("db1", Duration::ZERO)), Ok(vec![TWO]), "the machine has moved");
+        assert_eq!(wait(|| names.cached("db1", Duration::ZERO)), Ok(vec![TWO]), "the machine has moved");
     }
 
     #[test]
     fn a_name_without_an_address_is_an_error_that_says_why() {
         let names = Arc::new(DnsCache::new(LONG, |_| Err(io::Error::other("no such name"))));
-        let error = wait(|| names.look("db9", Duration::ZERO)).unwrap_err();
+        let error = wait(|| names.cached("db9", Duration::ZERO)).unwrap_err();
         assert_eq!(error, "cannot resolve host db9: no such name");
         let names = Arc::new(DnsCache::new(LONG, |_| Ok(Vec::new())));
-        assert!(wait(|| names.look("db9", Duration::ZERO)).is_err());
+        assert!(wait(|| names.cached("db9", Duration::ZERO)).is_err());
     }
 }

@@ -334,7 +334,7 @@ impl Lane {
     /// Continues to read the lane.
     pub fn resume(&self) {
         if self.state.held.replace(false) {
-            self.read_again();
+            self.resume_read();
         }
     }
 
@@ -386,11 +386,11 @@ impl Lane {
     pub(crate) fn written(&self, bytes_before: usize) {
         let limit = self.state.connection.lane_outgoing_bytes_max;
         if bytes_before > limit && self.outgoing_bytes() <= limit {
-            self.read_again();
+            self.resume_read();
         }
     }
 
-    fn read_again(&self) {
+    fn resume_read(&self) {
         if self.state.unread.replace(false) {
             self.queue_read();
             self.state.connection.work.add(&self.state.connection);

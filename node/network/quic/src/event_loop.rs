@@ -15,7 +15,7 @@ use crate::{
         CHUNK_BYTES_MAX, EXPIRED_LOG_INTERVAL, LANE_FRAMES_PER_TURN, ROUNDS_PER_TURN, TRANSMIT_BYTES_MAX,
         TRANSMITS_PER_TURN,
     },
-    send_queue::{SendQueue, on_the_wire},
+    send_queue::{SendQueue, udp_transmit},
     shared::count,
     tls::identity_of_peer,
     transport::{self, CloseCode, Expired},
@@ -85,14 +85,14 @@ impl<H: Handler> EventLoop<H> {
             if self.state.phase.get() == EndpointPhase::Closing {
                 self.close_all();
             }
-            let lets_run = self.take_in() && !has_to_send;
+            let lets_run = self.read_ready() && !has_to_send;
             if lets_run {
                 // Run the tasks woken by frames, then the tasks they woke.
                 self.state.core.yield_now().await;
                 self.state.core.yield_now().await;
                 now = self.state.core.now();
             }
-            self.send_out(now);
+            self.send_ready(now);
             if self.outgoing.is_blocked() {
                 self.state.socket.writable().await;
                 self.outgoing.flush(&self.state.socket);
@@ -193,7 +193,7 @@ impl<H: Handler> EventLoop<H> {
 
     /// Sends a connectionless datagram. Dropped if the socket buffer is full.
     fn respond(&self, transmit: &quinn_proto::Transmit) {
-        self.state.socket.try_send(&on_the_wire(transmit, &self.buffer));
+        self.state.socket.try_send(&udp_transmit(transmit, &self.buffer));
     }
 
     /// Fires the timers of connections whose deadline has passed.
@@ -220,7 +220,7 @@ impl<H: Handler> EventLoop<H> {
     }
 
     /// Reads the ready connections and passes their frames to the handler; returns whether there were any.
-    fn take_in(&mut self) -> bool {
+    fn read_ready(&mut self) -> bool {
         let mut round = mem::take(&mut self.round);
         self.state.work.take(&mut round);
         for connection in &round {
@@ -232,7 +232,7 @@ impl<H: Handler> EventLoop<H> {
     }
 
     /// Sends these connections' output, and serves any that became ready meanwhile.
-    fn send_out(&mut self, now: Instant) {
+    fn send_ready(&mut self, now: Instant) {
         for rounds in 1.. {
             let mut round = mem::take(&mut self.round);
             for connection in round.drain(..) {
@@ -254,7 +254,7 @@ impl<H: Handler> EventLoop<H> {
             if rounds == ROUNDS_PER_TURN || self.state.work.is_empty() || self.outgoing.is_blocked() {
                 return;
             }
-            self.take_in();
+            self.read_ready();
         }
     }
 
@@ -335,7 +335,7 @@ impl<H: Handler> EventLoop<H> {
             return;
         }
         let now = self.state.core.now();
-        if self.expired_logged.get().is_none_or(|told| now - told > EXPIRED_LOG_INTERVAL) {
+        if self.expired_logged.get().is_none_or(|logged| now - logged > EXPIRED_LOG_INTERVAL) {
             self.expired_logged.set(Some(now));
             let reason = transport::reason(error);
             tracing::warn!(remote = %connection.remote, reason, "a connection was refused");
@@ -347,7 +347,7 @@ impl<H: Handler> EventLoop<H> {
         loop {
             let datagram = connection.quic.borrow_mut().datagrams().recv();
             let Some(bytes) = datagram else { return };
-            match frame::open_whole(bytes) {
+            match frame::open_exact(bytes) {
                 Ok(frame) => {
                     count(&self.state.work.counters.frames_received, 1);
                     self.handler.datagram(&Connection { state: Rc::clone(connection) }, frame);
@@ -407,7 +407,7 @@ impl<H: Handler> EventLoop<H> {
                 }
             }
         }
-        keep_memory(lanes, &mut connection.readable.borrow_mut());
+        recycle(lanes, &mut connection.readable.borrow_mut());
     }
 
     fn read_lane(&mut self, connection: &ConnectionState, lane: &Lane) -> Result<Read, FrameError> {
@@ -472,7 +472,7 @@ impl<H: Handler> EventLoop<H> {
                 self.end_lane(connection, lane);
             }
         }
-        keep_memory(lanes, &mut connection.writable.borrow_mut());
+        recycle(lanes, &mut connection.writable.borrow_mut());
         let mut datagrams = connection.datagrams.borrow_mut();
         for datagram in datagrams.drain(..) {
             // A full queue drops the oldest datagrams. One larger than the path MTU is dropped too.
@@ -574,7 +574,7 @@ fn with_lane(connection: &ConnectionState, stream: StreamId, act: impl FnOnce(&L
 }
 
 /// Puts an emptied list back in place to reuse its memory, and keeps the entries added meanwhile.
-fn keep_memory(mut done: Vec<Lane>, list: &mut Vec<Lane>) {
+fn recycle(mut done: Vec<Lane>, list: &mut Vec<Lane>) {
     done.clear();
     done.append(list);
     *list = done;

@@ -40,13 +40,13 @@ impl SendQueue {
     /// Sends as much as the socket takes.
     pub fn flush(&mut self, socket: &UdpSocket) {
         let sent =
-            socket.try_send_all(self.queued.iter().map(|(transmit, buffer)| on_the_wire(transmit, buffer)));
+            socket.try_send_all(self.queued.iter().map(|(transmit, buffer)| udp_transmit(transmit, buffer)));
         self.free.extend(self.queued.drain(..sent).map(|(_, buffer)| buffer));
         self.is_blocked = !self.queued.is_empty();
     }
 }
 
-pub fn on_the_wire<'a>(transmit: &quinn_proto::Transmit, buffer: &'a [u8]) -> Transmit<'a> {
+pub fn udp_transmit<'a>(transmit: &quinn_proto::Transmit, buffer: &'a [u8]) -> Transmit<'a> {
     Transmit {
         destination: transmit.destination,
         ecn: transmit.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8)),

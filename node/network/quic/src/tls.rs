@@ -258,8 +258,8 @@ mod tests {
 
     fn certificate(names: &[&str]) -> (Vec<u8>, Vec<u8>) {
         let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-        let made = rcgen::generate_simple_self_signed(names).unwrap();
-        (made.cert.der().to_vec(), made.signing_key.serialize_der())
+        let created = rcgen::generate_simple_self_signed(names).unwrap();
+        (created.cert.der().to_vec(), created.signing_key.serialize_der())
     }
 
     #[test]

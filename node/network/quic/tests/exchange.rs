@@ -150,7 +150,7 @@ fn each_side_sees_the_roles_of_the_other() {
 }
 
 #[test]
-fn a_node_proves_which_one_it_is_and_no_other_passes_for_it() {
+fn a_node_cannot_impersonate_another() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let serving = Recorder::silent();
@@ -168,7 +168,7 @@ fn a_node_proves_which_one_it_is_and_no_other_passes_for_it() {
 }
 
 #[test]
-fn datagrams_arrive_by_themselves_and_too_large_ones_never() {
+fn datagrams_are_delivered_unless_oversized() {
     on_a_core(|core| async move {
         let (asking, serving) = (Recorder::silent(), Recorder::silent());
         let (client, server) = endpoints(&core, "node.evenkeel", &asking, &serving);
@@ -259,7 +259,7 @@ fn an_expired_certificate_is_named_as_the_reason_on_both_sides() {
 }
 
 #[test]
-fn a_renewed_identity_is_shown_on_new_connections_and_open_ones_go_on() {
+fn a_renewed_certificate_affects_only_new_connections() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (asking, serving) = (Recorder::silent(), Recorder::echoing());
@@ -352,7 +352,7 @@ fn a_held_lane_delivers_nothing_until_it_is_resumed() {
 }
 
 #[test]
-fn answers_of_other_tasks_leave_together() {
+fn responses_of_other_tasks_are_batched() {
     on_a_core(|core| async move {
         let (asking, serving) = (Recorder::silent(), Recorder::silent());
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);
@@ -428,7 +428,7 @@ fn small_frames_of_one_turn_fill_datagrams_and_come_in_order() {
 }
 
 #[test]
-fn a_shutdown_tells_the_peers_and_takes_nothing_more() {
+fn shutdown_notifies_peers_and_rejects_new_connections() {
     on_a_core(|core| async move {
         let (asking, serving) = (Recorder::silent(), Recorder::echoing());
         let (client, server) = endpoints(&core, "client.evenkeel", &asking, &serving);

@@ -16,7 +16,7 @@
 //! All integers are little-endian. The timeout is a duration, not a deadline, because clocks differ between machines.
 //! No part of a body is read before its checksum is verified.
 //!
-//! The handshake uses frames of [`GREETING_VERSION`], whose format never changes, and negotiates the highest common
+//! The handshake uses frames of [`HANDSHAKE_VERSION`], whose format never changes, and negotiates the highest common
 //! version. So any two releases can report a mismatch to each other. Links between cores have [a version of their
 //! own](LINKS), which clients never see.
 //!
@@ -47,20 +47,20 @@ pub const SIZES_SINCE_VERSION: u16 = 3;
 /// known, instead of a [redirect](crate::message::Redirect).
 pub const OWNERS_SINCE_VERSION: u16 = 4;
 /// The version of handshake frames. It never changes.
-pub const GREETING_VERSION: u16 = 1;
+pub const HANDSHAKE_VERSION: u16 = 1;
 /// Routers that speak this request version enforce IAM policies. It changes no message.
 pub const POLICIES_SINCE_VERSION: u16 = 5;
 /// The versions of frames between the cores of nodes.
 pub const LINKS: VersionSupport = VersionSupport { lowest: 3, highest: 3, written: 3 };
 
 /// The previous release's [`REQUESTS`] and [`LINKS`]. Both releases must interoperate during an upgrade.
-const FORMER: [VersionSupport; 2] = [
+const PREVIOUS: [VersionSupport; 2] = [
     VersionSupport { lowest: 2, highest: 5, written: 2 },
     VersionSupport { lowest: 3, highest: 3, written: 3 },
 ];
 
 /// The handshake frame kinds: hello, welcome and refusal.
-const GREETINGS: [u16; 3] = [0x0001, 0x8001, 0xFFFF];
+const HANDSHAKE_KINDS: [u16; 3] = [0x0001, 0x8001, 0xFFFF];
 /// The kinds of frames between cores, without the response bit.
 const LINK_KINDS: RangeInclusive<u16> = 0x0040..=0x004F;
 
@@ -68,7 +68,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"EVKQ");
 const CHECKSUM_AT: usize = 32;
 
 const _: () = assert!(REQUESTS.works_with(REQUESTS) && LINKS.works_with(LINKS));
-const _: () = assert!(REQUESTS.works_with(FORMER[0]) && LINKS.works_with(FORMER[1]));
+const _: () = assert!(REQUESTS.works_with(PREVIOUS[0]) && LINKS.works_with(PREVIOUS[1]));
 const _: () = assert!(REQUESTS.reads(SIZES_SINCE_VERSION) && REQUESTS.reads(OWNERS_SINCE_VERSION));
 const _: () = assert!(BODY_BYTES_MAX > 2 * evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX + 64 * 1024);
 
@@ -174,9 +174,9 @@ pub fn versions() -> RangeInclusive<u16> {
 }
 
 /// The versions of a frame of this kind.
-fn spoken(kind: u16) -> VersionSupport {
-    if GREETINGS.contains(&kind) {
-        VersionSupport { lowest: GREETING_VERSION, highest: GREETING_VERSION, written: GREETING_VERSION }
+fn supported(kind: u16) -> VersionSupport {
+    if HANDSHAKE_KINDS.contains(&kind) {
+        VersionSupport { lowest: HANDSHAKE_VERSION, highest: HANDSHAKE_VERSION, written: HANDSHAKE_VERSION }
     } else if LINK_KINDS.contains(&(kind & 0x7FFF)) {
         LINKS
     } else {
@@ -206,7 +206,7 @@ fn unsealed_header(kind: u16, request_id: u64, timeout_us: u64, body_bytes: usiz
     assert!(body_bytes <= BODY_BYTES_MAX, "a body of {body_bytes} bytes exceeds the limit");
     let mut header = [0u8; HEADER_BYTES];
     header[0..4].copy_from_slice(&MAGIC.to_le_bytes());
-    header[4..6].copy_from_slice(&spoken(kind).written.to_le_bytes());
+    header[4..6].copy_from_slice(&supported(kind).written.to_le_bytes());
     header[6..8].copy_from_slice(&kind.to_le_bytes());
     header[8..16].copy_from_slice(&request_id.to_le_bytes());
     header[16..24].copy_from_slice(&timeout_us.to_le_bytes());
@@ -226,9 +226,9 @@ pub fn parse_header(bytes: &[u8; HEADER_BYTES]) -> Result<FrameHeader, FrameErro
     if u32_at(0) != MAGIC {
         return Err(FrameError::Magic { found: u32_at(0) });
     }
-    let (found, spoken) = (u16_at(4), spoken(u16_at(6)));
-    if !spoken.reads(found) {
-        return Err(FrameError::Version { found, lowest: spoken.lowest, highest: spoken.highest });
+    let (found, supported) = (u16_at(4), supported(u16_at(6)));
+    if !supported.reads(found) {
+        return Err(FrameError::Version { found, lowest: supported.lowest, highest: supported.highest });
     }
     if u32_at(24) as usize > BODY_BYTES_MAX {
         return Err(FrameError::TooLarge { found: u32_at(24) });
@@ -263,7 +263,7 @@ pub fn open(mut bytes: Bytes) -> Result<Frame, FrameError> {
 }
 
 /// Verifies a frame that arrived as a datagram. Also checks its length, which stream framing otherwise guarantees.
-pub fn open_whole(bytes: Bytes) -> Result<Frame, FrameError> {
+pub fn open_exact(bytes: Bytes) -> Result<Frame, FrameError> {
     let length = FrameError::Length { found: bytes.len() };
     let head = bytes.first_chunk::<HEADER_BYTES>().ok_or(length)?;
     if parse_header(head)?.body_bytes as usize != bytes.len() - HEADER_BYTES {
@@ -298,11 +298,11 @@ mod tests {
     }
 
     #[test]
-    fn greetings_keep_their_version_and_nothing_else_comes_in_it() {
-        for kind in GREETINGS {
+    fn only_handshake_frames_use_the_handshake_version() {
+        for kind in HANDSHAKE_KINDS {
             let mut frame = vec![0; HEADER_BYTES];
             seal(&mut frame, kind, 1, 0);
-            assert_eq!(frame[4..6], GREETING_VERSION.to_le_bytes(), "{kind:#x}");
+            assert_eq!(frame[4..6], HANDSHAKE_VERSION.to_le_bytes(), "{kind:#x}");
             assert!(open(frame.into()).is_ok(), "{kind:#x}");
         }
         let mut frame = sealed();
@@ -352,12 +352,12 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_by_itself_is_one_whole_frame() {
+    fn a_datagram_is_exactly_one_frame() {
         let frame = sealed();
-        assert_eq!(&open_whole(frame.clone().into()).unwrap().body[..], b"body");
+        assert_eq!(&open_exact(frame.clone().into()).unwrap().body[..], b"body");
         let longer = [&frame[..], b"x"].concat();
         for bytes in [&frame[..0], &frame[..HEADER_BYTES - 1], &frame[..frame.len() - 1], &longer[..]] {
-            let refused = open_whole(Bytes::copy_from_slice(bytes)).err();
+            let refused = open_exact(Bytes::copy_from_slice(bytes)).err();
             assert_eq!(refused, Some(FrameError::Length { found: bytes.len() }));
         }
     }

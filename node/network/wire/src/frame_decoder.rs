@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_costs_no_memory_before_it_arrives() {
+    fn a_declared_length_is_not_allocated_up_front() {
         let mut frame = vec![0; HEADER_BYTES + BODY_BYTES_MAX];
         seal(&mut frame, 1, 1, 0);
         let mut decoder = FrameDecoder::default();

@@ -13,10 +13,10 @@ use evenkeel_model::{Slot, TableId};
 use evenkeel_partition::{Job, Partition, WriteError};
 
 /// Maximum rows per read.
-const ROWS_AT_ONCE: usize = 256;
+const PAGE_ROWS: usize = 256;
 
 /// Runs a partition's backfills to completion, one at a time.
-pub(crate) async fn fill<D: Disk, R: Runtime, W: Transport>(
+pub(crate) async fn run_backfills<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
     term: u64,
     walks: Vec<Backfill>,
@@ -26,7 +26,7 @@ pub(crate) async fn fill<D: Disk, R: Runtime, W: Transport>(
     for mut walk in walks {
         let mut pause = Backoff::new(partition, Job::Backfill);
         loop {
-            let walked = match partition.changelog().walk(term, &walk, ROWS_AT_ONCE).await {
+            let walked = match partition.changelog().walk(term, &walk, PAGE_ROWS).await {
                 Ok(walked) => walked,
                 Err(error) => {
                     pause.wait(&shared.runtime, error).await;
@@ -37,12 +37,15 @@ pub(crate) async fn fill<D: Disk, R: Runtime, W: Transport>(
             if is_for_index {
                 shared.counts.refilled.set(shared.counts.refilled.get() + walked.rows as u64);
             }
-            while let Err(error) = note(partition, term, walk.index, walked.next.as_deref()).await {
+            while let Err(error) = save_progress(partition, term, walk.index, walked.next.as_deref()).await {
                 pause.wait(&shared.runtime, error).await;
             }
             pause.end();
             let Some(next) = walked.next else { break };
-            shared.fills.pay(&shared.runtime, walked.bytes, (shared.pace.refill_bytes_per_second)()).await;
+            shared
+                .backfills
+                .charge(&shared.runtime, walked.bytes, (shared.limits.refill_bytes_per_second)())
+                .await;
             if is_for_index {
                 until(|| progress.of(walk.index).is_some_and(|upto| upto >= walked.slot)).await;
             }
@@ -53,7 +56,7 @@ pub(crate) async fn fill<D: Disk, R: Runtime, W: Transport>(
 }
 
 /// Records a backfill's resume point or completion in the feed head.
-async fn note<D: Disk, R: Runtime>(
+async fn save_progress<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     term: u64,
     index: TableId,
@@ -61,7 +64,7 @@ async fn note<D: Disk, R: Runtime>(
 ) -> Result<(), WriteError> {
     // All changes that the backfill has produced are at or before this slot.
     let found = partition.applied().max(Slot(1));
-    let change = partition.changelog().change_head(term, |head| match next {
+    let change = partition.changelog().update_head(term, |head| match next {
         Some(next) => {
             let walks = head.walks.iter_mut().filter(|walk| walk.index == index);
             walks.for_each(|walk| walk.from = next.to_vec());

@@ -16,15 +16,15 @@ use std::error::Error;
 use std::time::Duration;
 
 /// Maximum changes deleted per batch.
-const TRIMMED_AT_ONCE: usize = 256;
+const TRIM_BATCH_MAX: usize = 256;
 /// Maximum bytes of changes read per batch.
 const PAGE_BYTES: usize = 256 * 1024;
 /// After this long without a new change, a partial batch is trimmed.
-const QUIET_AFTER: Duration = Duration::from_secs(1);
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// Interval at which index cursors are saved in the head of an active feed, in nanoseconds.
-const NOTED_EVERY_NS: u64 = 10_000_000_000;
+const SAVE_INTERVAL_NS: u64 = 10_000_000_000;
 /// Stream records are trimmed in steps of ten minutes.
-const AGED_STEP_MS: u64 = 600_000;
+const TRIM_STEP_MS: u64 = 600_000;
 
 /// Trims the feed of one partition.
 pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
@@ -33,18 +33,18 @@ pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
     shared: &'a Shared<R, W>,
     progress: &'a Progress,
     /// When stream retention of the oldest remaining change ends, in milliseconds since the Unix epoch.
-    kept_until_ms: Option<u64>,
+    expires_ms: Option<u64>,
 }
 
 /// When retention of a change ends, in milliseconds since the Unix epoch, if it is a stream record.
-fn kept_until_ms(image: &[u8]) -> Option<u64> {
+fn expires_ms(image: &[u8]) -> Option<u64> {
     let (header, change) = Change::parse(image)?;
     (change.stream != 0).then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
 }
 
 /// The next feed position.
-fn behind(turn: FeedPosition) -> FeedPosition {
-    FeedPosition { ordinal: turn.ordinal.saturating_add(1), ..turn }
+fn successor(position: FeedPosition) -> FeedPosition {
+    FeedPosition { ordinal: position.ordinal.saturating_add(1), ..position }
 }
 
 impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
@@ -55,7 +55,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         shared: &'a Shared<R, W>,
         progress: &'a Progress,
     ) -> Self {
-        Trimmer { partition, term, shared, progress, kept_until_ms: None }
+        Trimmer { partition, term, shared, progress, expires_ms: None }
     }
 
     /// Trims the feed for as long as this is polled.
@@ -63,12 +63,14 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         let (mut seen, mut noted_ns, mut pause) = (Slot(0), 0, Backoff::new(self.partition, Job::Trim));
         let mut has_news = false;
         loop {
-            let is_quiet = match self.rest() {
-                Some(rest) => self.shared.runtime.within(rest, self.until_sent(seen)).await.unwrap_or(true),
+            let is_quiet = match self.remaining() {
+                Some(remaining) => {
+                    self.shared.runtime.within(remaining, self.until_sent(seen)).await.unwrap_or(true)
+                }
                 None => self.until_sent(seen).await,
             };
             let upto = self.sent();
-            if self.rest().is_none_or(|rest| rest.is_zero()) {
+            if self.remaining().is_none_or(|remaining| remaining.is_zero()) {
                 match self.trim(upto).await {
                     Ok(is_any) => has_news |= is_any,
                     Err(error) => {
@@ -81,9 +83,9 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             seen = upto;
             has_news |= self.progress.take_sent();
             let now_ns = self.shared.runtime.now_ns();
-            if has_news && (is_quiet || now_ns - noted_ns >= NOTED_EVERY_NS) {
+            if has_news && (is_quiet || now_ns - noted_ns >= SAVE_INTERVAL_NS) {
                 // On failure the next leader rediscovers the cursors.
-                let _ = self.note().await;
+                let _ = self.save_cursors().await;
                 (has_news, noted_ns) = (false, now_ns);
             }
         }
@@ -95,12 +97,12 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::TRIMMED_EARLY);
         let replicated =
             self.partition.global().trim_limit().filter(|_| !self.partition.is_deleted()).unwrap_or(applied);
-        if mutant_enabled { applied } else { self.progress.least().min(replicated).min(applied) }
+        if mutant_enabled { applied } else { self.progress.lowest().min(replicated).min(applied) }
     }
 
     /// The remaining retention of the oldest change, regardless of the indexes.
-    fn rest(&self) -> Option<Duration> {
-        let until_ms = self.kept_until_ms?.next_multiple_of(AGED_STEP_MS);
+    fn remaining(&self) -> Option<Duration> {
+        let until_ms = self.expires_ms?.next_multiple_of(TRIM_STEP_MS);
         let now_ms = self.partition.wall_ns() / 1_000_000;
         Some(Duration::from_millis(until_ms.saturating_sub(now_ms)))
     }
@@ -112,10 +114,10 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
         until(|| has_more(seen)).await;
         loop {
             let before = self.sent();
-            if before.0 - seen.0 >= TRIMMED_AT_ONCE as u64 {
+            if before.0 - seen.0 >= TRIM_BATCH_MAX as u64 {
                 return false;
             }
-            let more = self.shared.runtime.within(QUIET_AFTER, until(|| has_more(before)));
+            let more = self.shared.runtime.within(IDLE_AFTER, until(|| has_more(before)));
             if more.await.is_none() {
                 return true;
             }
@@ -129,22 +131,24 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
             let page = self
                 .partition
                 .changelog()
-                .changes(self.partition.changelog().changes_begin(), TRIMMED_AT_ONCE, PAGE_BYTES)
+                .changes(self.partition.changelog().changes_start(), TRIM_BATCH_MAX, PAGE_BYTES)
                 .await?;
             let now_ms = self.partition.wall_ns() / 1_000_000;
-            let kept = |image: &[u8]| kept_until_ms(image).filter(|until| *until > now_ms);
-            let gone =
-                page.rows.iter().take_while(|(turn, image)| turn.slot <= upto && kept(image).is_none());
-            let gone: Vec<FeedPosition> = gone.map(|(turn, _)| *turn).collect();
+            let kept = |image: &[u8]| expires_ms(image).filter(|until| *until > now_ms);
+            let gone = page
+                .rows
+                .iter()
+                .take_while(|(position, image)| position.slot <= upto && kept(image).is_none());
+            let gone: Vec<FeedPosition> = gone.map(|(position, _)| *position).collect();
             let first = page.rows.get(gone.len());
-            self.kept_until_ms = first.and_then(|(_, image)| kept(image));
+            self.expires_ms = first.and_then(|(_, image)| kept(image));
             let Some(&last) = gone.last() else { return Ok(is_any) };
             assert!(last.slot <= self.partition.applied(), "only applied changes are trimmed");
             let is_full = gone.len() == page.rows.len();
             // Stream readers do not miss changes that were only for an index.
-            let is_record = |image: &[u8]| kept_until_ms(image).is_some();
+            let is_record = |image: &[u8]| expires_ms(image).is_some();
             let record = page.rows[..gone.len()].iter().rfind(|(_, image)| is_record(image));
-            let records = record.map_or(FeedPosition::default(), |(turn, _)| behind(*turn));
+            let records = record.map_or(FeedPosition::default(), |(position, _)| successor(*position));
             if record.is_some() {
                 match self.partition.changelog().save_trim_point(self.term, records).await {
                     // A full disk admits only deletes, which must go on.
@@ -153,7 +157,7 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
                 }
             }
             self.partition.changelog().trim(self.term, gone).await?;
-            self.partition.changelog().note_trimmed(behind(last), records);
+            self.partition.changelog().record_trim(successor(last), records);
             is_any = true;
             if !is_full {
                 return Ok(true);
@@ -162,9 +166,9 @@ impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
     }
 
     /// Saves the index cursors in the feed head.
-    async fn note(&self) -> Result<(), WriteError> {
+    async fn save_cursors(&self) -> Result<(), WriteError> {
         let progress = self.progress;
-        let change = self.partition.changelog().change_head(self.term, |head| {
+        let change = self.partition.changelog().update_head(self.term, |head| {
             for sent in &mut head.sent {
                 sent.upto = sent.upto.max(progress.of(sent.index).unwrap_or_default());
             }
@@ -190,7 +194,7 @@ mod tests {
             stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: Slot(1) });
             image
         };
-        assert_eq!(kept_until_ms(&record(5)), Some(7 + STREAM_KEPT_MS));
-        assert_eq!(kept_until_ms(&record(0)), None);
+        assert_eq!(expires_ms(&record(5)), Some(7 + STREAM_KEPT_MS));
+        assert_eq!(expires_ms(&record(0)), None);
     }
 }

@@ -33,51 +33,52 @@ impl Records {
 }
 
 /// The first key of a batch, by which its partition is found.
-pub fn first_key<'a>(asked: &'a ArchivedTakeChanges<'_>) -> &'a [u8] {
-    asked.rows.first().map(|row| &*row.key).unwrap_or_default()
+pub fn first_key<'a>(request: &'a ArchivedTakeChanges<'_>) -> &'a [u8] {
+    request.rows.first().map(|row| &*row.key).unwrap_or_default()
 }
 
 /// Applies rows to an index partition, or to the child that owns them. Applies none if they span both children.
-pub async fn take_changes<D: Disk, R: Runtime>(
+pub async fn apply_changes<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    asked: &ArchivedTakeChanges<'_>,
+    request: &ArchivedTakeChanges<'_>,
 ) -> Result<ChangesAck, WriteError> {
-    let id = PartitionId::from(&asked.partition);
-    let owner = shard.owner(id, (&asked.generation).into(), first_key(asked));
-    take_changes_in(&*owner.ok_or(WriteError::NotOwned(id))?, asked).await
+    let id = PartitionId::from(&request.partition);
+    let owner = shard.owner(id, (&request.generation).into(), first_key(request));
+    apply_changes_in(&*owner.ok_or(WriteError::NotOwned(id))?, request).await
 }
 
 /// Applies the rows to this partition.
-pub async fn take_changes_in<D: Disk, R: Runtime>(
+pub async fn apply_changes_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    asked: &ArchivedTakeChanges<'_>,
+    request: &ArchivedTakeChanges<'_>,
 ) -> Result<ChangesAck, WriteError> {
-    let rows = asked.rows.iter().map(|row| (&*row.key, row.item.as_deref())).collect();
-    let (feed, after, upto) = (asked.feed.into(), (&asked.after).into(), (&asked.upto).into());
-    Ok(ChangesAck { upto: partition.index_writer().take_changes(&Batch { feed, after, upto, rows }).await? })
+    let rows = request.rows.iter().map(|row| (&*row.key, row.item.as_deref())).collect();
+    let (feed, after, upto) = (request.feed.into(), (&request.after).into(), (&request.upto).into());
+    Ok(ChangesAck { upto: partition.index_writer().apply_changes(&Batch { feed, after, upto, rows }).await? })
 }
 
 /// Reads stream records from the partition that owns the feed, or from its left child.
 pub async fn read_changes<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    asked: &ReadChanges,
+    request: &ReadChanges,
 ) -> Result<Records, ReadError> {
     let left_half = || {
         // A lone child may be the right child, which has a different feed.
-        let halves = shard.children(asked.partition);
+        let halves = shard.children(request.partition);
         halves.first().filter(|_| halves.len() == 2).cloned()
     };
-    let partition = shard.serving(asked.partition, asked.generation).or_else(left_half);
-    let partition = partition.ok_or(ReadError::NotOwned(asked.partition))?;
+    let partition = shard.serving(request.partition, request.generation).or_else(left_half);
+    let partition = partition.ok_or(ReadError::NotOwned(request.partition))?;
     if partition.term().is_none() {
         return Err(partition.redirect().into());
     }
-    let records_max = (asked.records_max as usize).min(RECORDS_MAX);
-    let bytes_max = (asked.bytes_max as usize).min(RECORDS_BYTES_MAX);
-    let page = partition.changelog().changes(asked.from, records_max, bytes_max).await?;
-    let (next, records) = records_of(asked, &page, records_max);
-    let row =
-        |(turn, image): &Record| (partition.margin().key(SystemRow::Change, &turn.to_bytes()), image.clone());
+    let records_max = (request.records_max as usize).min(RECORDS_MAX);
+    let bytes_max = (request.bytes_max as usize).min(RECORDS_BYTES_MAX);
+    let page = partition.changelog().changes(request.from, records_max, bytes_max).await?;
+    let (next, records) = records_of(request, &page, records_max);
+    let row = |(position, image): &Record| {
+        (partition.system().key(SystemRow::Change, &position.to_bytes()), image.clone())
+    };
     Ok(Records {
         next,
         oldest: partition.changelog().trim_point().await?,
@@ -90,25 +91,25 @@ type Record = (FeedPosition, Rc<[u8]>);
 
 /// The requested records of a page, and the resume position.
 fn records_of<'a>(
-    asked: &ReadChanges,
+    request: &ReadChanges,
     page: &'a ChangePage,
     records_max: usize,
 ) -> (Option<FeedPosition>, Vec<&'a Record>) {
-    let is_behind = |slot: Slot| asked.before.is_some_and(|end| slot >= end);
+    let is_behind = |slot: Slot| request.before.is_some_and(|end| slot >= end);
     let mut records = Vec::new();
     for row in &page.rows {
-        let (turn, image) = row;
-        if is_behind(turn.slot) {
+        let (position, image) = row;
+        if is_behind(position.slot) {
             return (None, records);
         }
         if records.len() >= records_max {
-            return (Some(*turn), records);
+            return (Some(*position), records);
         }
-        if Change::parse(image).is_some_and(|(_, change)| change.stream == asked.stream) {
+        if Change::parse(image).is_some_and(|(_, change)| change.stream == request.stream) {
             records.push(row);
         }
     }
-    let next = FeedPosition::first_of(page.applied.next()).max(asked.from);
+    let next = FeedPosition::first_of(page.applied.next()).max(request.from);
     ((!is_behind(next.slot)).then_some(next), records)
 }
 
@@ -120,7 +121,7 @@ mod tests {
 
     const STREAM: u64 = 5;
 
-    fn turn(slot: u64, ordinal: u16) -> FeedPosition {
+    fn position(slot: u64, ordinal: u16) -> FeedPosition {
         FeedPosition { slot: Slot(slot), ordinal }
     }
 
@@ -131,7 +132,7 @@ mod tests {
             let (old, old_is_whole, new, new_is_whole) = (None, false, None, false);
             Change { cause, stream, index, key, old, old_is_whole, new, new_is_whole }.encode()
         };
-        let rows = changes.iter().map(|(turn, stream)| (*turn, Rc::from(image(*stream))));
+        let rows = changes.iter().map(|(position, stream)| (*position, Rc::from(image(*stream))));
         ChangePage { rows: rows.collect(), applied: Slot(20) }
     }
 
@@ -141,33 +142,46 @@ mod tests {
         before: Option<u64>,
         records_max: usize,
     ) -> (Option<FeedPosition>, Vec<FeedPosition>) {
-        let asked = ReadChanges {
+        let request = ReadChanges {
             partition: PartitionId(7),
             generation: Generation(1),
             stream: STREAM,
-            from: turn(3, 0),
+            from: position(3, 0),
             before: before.map(Slot),
             records_max: 0,
             bytes_max: 0,
         };
-        let (next, records) = records_of(&asked, page, records_max);
-        (next, records.into_iter().map(|(turn, _)| *turn).collect())
+        let (next, records) = records_of(&request, page, records_max);
+        (next, records.into_iter().map(|(position, _)| *position).collect())
     }
 
     #[test]
-    fn a_reader_gets_the_records_of_its_stream_and_goes_on_behind_them() {
-        let page = page(&[(turn(4, 0), STREAM), (turn(5, 0), 0), (turn(5, 1), STREAM), (turn(6, 0), 4)]);
-        assert_eq!(read(&page, None, 9), (Some(turn(21, 0)), vec![turn(4, 0), turn(5, 1)]));
-        assert_eq!(read(&page, None, 1), (Some(turn(5, 0)), vec![turn(4, 0)]));
+    fn a_reader_gets_its_stream_records_and_resumes_after_them() {
+        let page = page(&[
+            (position(4, 0), STREAM),
+            (position(5, 0), 0),
+            (position(5, 1), STREAM),
+            (position(6, 0), 4),
+        ]);
+        assert_eq!(read(&page, None, 9), (Some(position(21, 0)), vec![position(4, 0), position(5, 1)]));
+        assert_eq!(read(&page, None, 1), (Some(position(5, 0)), vec![position(4, 0)]));
     }
 
     #[test]
     fn a_reader_at_the_end_waits_there_unless_the_shard_has_ended() {
-        let (empty, last) = (page(&[]), page(&[(turn(4, 0), STREAM), (turn(9, 0), STREAM)]));
-        assert_eq!(read(&empty, None, 9), (Some(turn(21, 0)), Vec::new()));
-        assert_eq!(read(&empty, Some(30), 9), (Some(turn(21, 0)), Vec::new()));
+        let (empty, last) = (page(&[]), page(&[(position(4, 0), STREAM), (position(9, 0), STREAM)]));
+        assert_eq!(read(&empty, None, 9), (Some(position(21, 0)), Vec::new()));
+        assert_eq!(read(&empty, Some(30), 9), (Some(position(21, 0)), Vec::new()));
         assert_eq!(read(&empty, Some(9), 9), (None, Vec::new()));
-        assert_eq!(read(&last, Some(9), 9), (None, vec![turn(4, 0)]), "what follows is in the next shard");
-        assert_eq!(read(&last, Some(12), 9), (None, vec![turn(4, 0), turn(9, 0)]), "there is no more");
+        assert_eq!(
+            read(&last, Some(9), 9),
+            (None, vec![position(4, 0)]),
+            "what follows is in the next shard"
+        );
+        assert_eq!(
+            read(&last, Some(12), 9),
+            (None, vec![position(4, 0), position(9, 0)]),
+            "there is no more"
+        );
     }
 }

@@ -13,14 +13,14 @@ pub(crate) struct SlowestIndex(Cell<Option<(PartitionId, TableId)>>);
 pub(crate) struct IndexLag<'a> {
     counts: &'a Counts,
     last: &'a SlowestIndex,
-    who: (PartitionId, TableId),
+    source: (PartitionId, TableId),
     unsent_bytes: Cell<u64>,
 }
 
 impl<'a> IndexLag<'a> {
     /// Starts with no lag.
-    pub fn new(counts: &'a Counts, last: &'a SlowestIndex, who: (PartitionId, TableId)) -> IndexLag<'a> {
-        IndexLag { counts, last, who, unsent_bytes: Cell::new(0) }
+    pub fn new(counts: &'a Counts, last: &'a SlowestIndex, source: (PartitionId, TableId)) -> IndexLag<'a> {
+        IndexLag { counts, last, source, unsent_bytes: Cell::new(0) }
     }
 
     /// Reports the size of the unsent changes and the age of the oldest.
@@ -28,9 +28,9 @@ impl<'a> IndexLag<'a> {
         let all = &self.counts.unsent_bytes;
         assert!(all.get() >= self.unsent_bytes.get(), "the core's total includes every index");
         all.set(all.get() - self.unsent_bytes.replace(unsent_bytes) + unsent_bytes);
-        if lag_ms > self.counts.lag_ms.get() || self.last.0.get() == Some(self.who) {
+        if lag_ms > self.counts.lag_ms.get() || self.last.0.get() == Some(self.source) {
             self.counts.lag_ms.set(lag_ms);
-            self.last.0.set((lag_ms > 0).then_some(self.who));
+            self.last.0.set((lag_ms > 0).then_some(self.source));
         }
     }
 }
@@ -46,20 +46,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_index_that_is_behind_the_most_counts_until_another_one_is() {
+    fn the_slowest_index_determines_the_reported_lag() {
         let (counts, last) = (Counts::default(), SlowestIndex::default());
         let [one, other] = [1, 2].map(|id| IndexLag::new(&counts, &last, (PartitionId(id), TableId(9))));
-        let told = || (counts.unsent_bytes.get(), counts.lag_ms.get());
+        let reported = || (counts.unsent_bytes.get(), counts.lag_ms.get());
         one.report(10, 500);
         other.report(5, 200);
-        assert_eq!(told(), (15, 500));
+        assert_eq!(reported(), (15, 500));
         one.report(1, 100);
-        assert_eq!(told(), (6, 100));
+        assert_eq!(reported(), (6, 100));
         other.report(5, 300);
-        assert_eq!(told(), (6, 300));
+        assert_eq!(reported(), (6, 300));
         drop(other);
-        assert_eq!(told(), (1, 0));
+        assert_eq!(reported(), (1, 0));
         drop(one);
-        assert_eq!(told(), (0, 0));
+        assert_eq!(reported(), (0, 0));
     }
 }

@@ -27,14 +27,14 @@ use evenkeel_model::{PartitionId, Slot, StoredHeader};
 use evenkeel_partition::{ChangePage, Job, Partition};
 use evenkeel_wire::RefusalCode;
 use evenkeel_wire::message::{AskFeed, IndexRow, PartitionLocation, TakeChanges};
-use rows::{Rows, Shape};
+use rows::{IndexMapper, Rows};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 /// Maximum changes per read.
-const CHANGES_AT_ONCE: usize = 500;
+const PAGE_CHANGES: usize = 500;
 /// Without a backlog, batches start this far apart, because each costs a log entry in every index partition.
 const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum immediate attempts to send rows to their current owner before backing off.
@@ -42,7 +42,7 @@ const ROUNDS_MAX: usize = 4;
 /// Delay while the index is being deleted. The next version of the table row removes it.
 const NO_TABLE_PAUSE: Duration = Duration::from_secs(30);
 /// Maximum index partitions whose cursors are cached. Beyond that, they report them again.
-const TAKEN_MAX: usize = 16 * 1024;
+const CURSORS_MAX: usize = 16 * 1024;
 
 /// Propagates a partition's feed to one global index.
 pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
@@ -56,8 +56,8 @@ pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
     name: String,
     progress: &'a Progress,
     /// The cursors that the index partitions have reported.
-    taken: RefCell<HashMap<PartitionId, Slot>>,
-    behind: IndexLag<'a>,
+    cursors: RefCell<HashMap<PartitionId, Slot>>,
+    lag: IndexLag<'a>,
 }
 
 /// The batch for one index partition.
@@ -72,7 +72,7 @@ struct Group<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum DeliveryError {
     /// The attempt failed for this reason.
-    Later(String),
+    Transient(String),
     /// There is no such index any more.
     NoTable,
 }
@@ -87,7 +87,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         feed: u64,
         progress: &'a Progress,
     ) -> Self {
-        let who = (partition.row().id, index.table);
+        let source = (partition.row().id, index.table);
         IndexPropagator {
             partition,
             term,
@@ -97,8 +97,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             feed,
             name: index_table(&table.name, &index.name),
             progress,
-            taken: RefCell::default(),
-            behind: IndexLag::new(&shared.counts, &shared.last, who),
+            cursors: RefCell::default(),
+            lag: IndexLag::new(&shared.counts, &shared.last, source),
         }
     }
 
@@ -108,19 +108,19 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         if let Some(parent) = head.parent.as_ref().filter(|_| sent.upto < head.begins) {
             // An index created later does not need the parent feed.
             if sent.since <= head.begins {
-                self.until_through(parent, head.begins).await;
+                self.await_parent(parent, head.begins).await;
             }
             upto = upto.max(head.begins);
         }
-        let shape = Shape::new(self.index, &self.table.schema);
+        let shape = IndexMapper::new(self.index, &self.table.schema);
         let mut pause = Backoff::new(self.partition, Job::IndexPropagation);
-        self.reach(upto);
+        self.advance(upto);
         loop {
             self.partition.until_changed(upto).await;
             if self.partition.changelog().feed_end() <= upto {
                 // No entry applied since then contains a change.
                 upto = self.partition.applied();
-                self.reach(upto);
+                self.advance(upto);
                 continue;
             }
             let (applied, began_ns) = (self.partition.applied(), self.shared.runtime.now_ns());
@@ -128,13 +128,13 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
                 Ok(next) => {
                     upto = next;
                     pause.end();
-                    self.reach(upto);
+                    self.advance(upto);
                     if upto >= applied {
                         let elapsed = Duration::from_nanos(self.shared.runtime.now_ns() - began_ns);
                         self.shared.runtime.sleep(BATCH_INTERVAL.saturating_sub(elapsed)).await;
                     }
                 }
-                Err(DeliveryError::Later(error)) => {
+                Err(DeliveryError::Transient(error)) => {
                     pause.wait(&self.shared.runtime, format!("index {}: {error}", self.index.name)).await;
                 }
                 Err(DeliveryError::NoTable) => self.shared.runtime.sleep(NO_TABLE_PAUSE).await,
@@ -143,7 +143,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     }
 
     /// Waits until the index has the entire parent feed, which holds older changes to the same items.
-    async fn until_through(&self, parent: &Origin, begins: Slot) {
+    async fn await_parent(&self, parent: &Origin, begins: Slot) {
         let (own, mut pause) = (
             TableRef { name: &self.table.name, id: Some(self.table.id) },
             Backoff::new(self.partition, Job::IndexPropagation),
@@ -165,20 +165,20 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     }
 
     /// Records that the index has all changes up to a slot.
-    fn reach(&self, upto: Slot) {
-        self.progress.reach(self.index.table, upto);
+    fn advance(&self, upto: Slot) {
+        self.progress.advance(self.index.table, upto);
         let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::FILLED_TOO_SOON);
         let told = if mutant_enabled { upto.max(self.partition.applied()) } else { upto };
-        self.partition.changelog().note_sent(self.index.table, told, 0);
-        self.behind.report(0, 0);
+        self.partition.changelog().record_sent(self.index.table, told, 0);
+        self.lag.report(0, 0);
     }
 
     /// Sends the next changes after a slot. Returns the index's new cursor.
-    async fn send_next(&self, shape: &Shape<'_>, upto: Slot) -> Result<Slot, DeliveryError> {
+    async fn send_next(&self, shape: &IndexMapper<'_>, upto: Slot) -> Result<Slot, DeliveryError> {
         let share = self.shared.pages.begin();
         let from = FeedPosition::first_of(upto.next());
-        let page = self.partition.changelog().changes(from, CHANGES_AT_ONCE, share.bytes_max).await;
-        let page = page.map_err(|error| DeliveryError::Later(error.to_string()))?;
+        let page = self.partition.changelog().changes(from, PAGE_CHANGES, share.bytes_max).await;
+        let page = page.map_err(|error| DeliveryError::Transient(error.to_string()))?;
         if page.rows.is_empty() {
             return Ok(page.applied);
         }
@@ -188,7 +188,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let mut changes = Vec::with_capacity(page.rows.len());
         for (turn, image) in &page.rows {
             slicer.yield_if_due().await;
-            let malformed = || DeliveryError::Later("a stored change is malformed".to_owned());
+            let malformed = || DeliveryError::Transient("a stored change is malformed".to_owned());
             changes.push((*turn, Change::parse(image).ok_or_else(malformed)?.1));
         }
         if self.shared.runtime.mutant_enabled(mutants::REFILL_BESIDE_FEED) {
@@ -199,16 +199,16 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             slicer.yield_if_due().await;
             shape.add(turn.slot, change, &mut rows);
         }
-        self.give(&rows).await?;
-        self.progress.note_sent();
-        self.let_go(&changes, shape).await;
+        self.deliver(&rows).await?;
+        self.progress.record_sent();
+        self.trim_backfill(&changes, shape).await;
         Ok(page.applied)
     }
 
     /// Deletes this index's backfill changes if a stream retains the changes around them. Otherwise all are trimmed
     /// together.
-    async fn let_go(&self, changes: &[(FeedPosition, Change<'_>)], shape: &Shape<'_>) {
-        let refills = changes.iter().filter(|(_, change)| shape.is_refill(change)).map(|(turn, _)| *turn);
+    async fn trim_backfill(&self, changes: &[(FeedPosition, Change<'_>)], shape: &IndexMapper<'_>) {
+        let refills = changes.iter().filter(|(_, change)| shape.is_backfill(change)).map(|(turn, _)| *turn);
         let refills: Vec<FeedPosition> = refills.collect();
         if self.table.duties.stream.is_some() && !refills.is_empty() {
             // On failure they are trimmed with the stream records.
@@ -219,32 +219,32 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     /// Reports the index lag after reading a page of unsent changes.
     fn report_lag(&self, upto: Slot, page: &ChangePage) {
         let page_bytes: u64 = page.rows.iter().map(|(_, image)| image.len() as u64).sum();
-        self.partition.changelog().note_sent(self.index.table, upto, page_bytes);
+        self.partition.changelog().record_sent(self.index.table, upto, page_bytes);
         // Extrapolate the unread remainder from this page.
         let behind_page = self.partition.changelog().feed_end().0.saturating_sub(page.applied.0);
         let unsent_bytes = page_bytes + page_bytes / (page.applied.0 - upto.0) * behind_page;
         let oldest = page.rows.first().and_then(|(_, image)| StoredHeader::read(image).ok());
         let made_ns = oldest.map_or(u64::MAX, |header| header.timestamp.0);
         let lag_ns = self.shared.runtime.wall_ns().saturating_sub(made_ns);
-        self.behind.report(unsent_bytes, lag_ns / 1_000_000);
+        self.lag.report(unsent_bytes, lag_ns / 1_000_000);
     }
 
-    fn named(&self) -> TableRef<'_> {
+    fn table_ref(&self) -> TableRef<'_> {
         let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::INDEX_BY_NAME);
         TableRef { name: &self.name, id: (!mutant_enabled).then_some(self.index.table) }
     }
 
     /// Delivers rows to the index partitions.
-    async fn give(&self, rows: &Rows) -> Result<(), DeliveryError> {
+    async fn deliver(&self, rows: &Rows) -> Result<(), DeliveryError> {
         for _ in 0..ROUNDS_MAX {
             let groups = self.group(rows).await?;
             if groups.is_empty() {
                 return Ok(());
             }
-            let told = all(groups.into_iter().map(|group| self.ask(group))).await;
-            told.into_iter().collect::<Result<(), DeliveryError>>()?;
+            let results = all(groups.into_iter().map(|group| self.ask(group))).await;
+            results.into_iter().collect::<Result<(), DeliveryError>>()?;
         }
-        Err(DeliveryError::Later("its partitions keep redirecting the changes".to_owned()))
+        Err(DeliveryError::Transient("its partitions keep redirecting the changes".to_owned()))
     }
 
     /// Groups the rows by index partition, omitting those already delivered.
@@ -252,14 +252,14 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         let mut groups: Vec<Group<'r>> = Vec::new();
         for (key, row) in rows {
             if groups.last().is_none_or(|group| !owns(&group.at, key)) {
-                let at = match self.shared.routes.owner(self.named(), key).await {
+                let at = match self.shared.routes.owner(self.table_ref(), key).await {
                     Owner::At(at) => at,
                     Owner::NoTable => return Err(DeliveryError::NoTable),
                     Owner::Unknown => {
-                        return Err(DeliveryError::Later("its partitions cannot be located".to_owned()));
+                        return Err(DeliveryError::Transient("its partitions cannot be located".to_owned()));
                     }
                 };
-                let after = self.taken.borrow().get(&at.word.partition).copied().unwrap_or_default();
+                let after = self.cursors.borrow().get(&at.word.partition).copied().unwrap_or_default();
                 groups.push(Group { at, after, upto: after, rows: Vec::new() });
             }
             let group = groups.last_mut().expect("this key has a group");
@@ -280,21 +280,21 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
         assert!(after < upto, "a batch advances the cursor");
         assert!(rows.is_sorted_by(|one, next| one.key < next.key), "a batch has each key once");
         let batch = TakeChanges { partition, generation, feed: self.feed, after, upto, rows };
-        match self.shared.routes.ask_at(self.named(), &at, WorkerRequest::Take(batch)).await {
+        match self.shared.routes.ask_at(self.table_ref(), &at, WorkerRequest::Take(batch)).await {
             WorkerReply::Taken(has) => {
                 if has == upto {
                     self.shared.counts.sent.set(self.shared.counts.sent.get() + count);
                 }
-                let mut taken = self.taken.borrow_mut();
-                if taken.len() >= TAKEN_MAX {
-                    taken.clear();
+                let mut cursors = self.cursors.borrow_mut();
+                if cursors.len() >= CURSORS_MAX {
+                    cursors.clear();
                 }
-                taken.insert(partition, has);
+                cursors.insert(partition, has);
                 Ok(())
             }
             WorkerReply::Elsewhere(Some(_)) | WorkerReply::Refused(RefusalCode::WrongPartition) => Ok(()),
             WorkerReply::NoTable => Err(DeliveryError::NoTable),
-            told => Err(DeliveryError::Later(format!("partition {partition} {}", told.failure()))),
+            told => Err(DeliveryError::Transient(format!("partition {partition} {}", told.failure()))),
         }
     }
 }

@@ -26,7 +26,7 @@ use std::time::Duration;
 /// A prepared participant consults the ledger after this timeout, which is longer than a coordinator needs.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 /// Maximum transactions resolved concurrently per partition, and groups notified concurrently per transaction.
-const AT_ONCE_MAX: usize = 16;
+const CONCURRENCY: usize = 16;
 /// Minimum delay between rounds in a partition, in milliseconds. Up to as much jitter is added, because all
 /// participants time out together and one is enough.
 const PAUSE_MS: u64 = 250;
@@ -61,16 +61,16 @@ pub async fn recover<D: Disk, R: Runtime, W: Transport>(
         partition.health().record(Job::Transaction, partition.row().id, &read);
         runtime.sleep(Duration::from_millis(PAUSE_MS + runtime.random() % PAUSE_MS)).await;
         let settling = abandoned().map(|(transaction, _)| async move {
-            let settled = settle_here(partition, transaction, routes, runtime).await;
-            settled.inspect(|()| counts.recovered.set(counts.recovered.get() + 1))
+            let resolved = resolve_local(partition, transaction, routes, runtime).await;
+            resolved.inspect(|()| counts.recovered.set(counts.recovered.get() + 1))
         });
-        let settled: Result<(), String> = at_most(AT_ONCE_MAX, settling).await.into_iter().collect();
+        let resolved: Result<(), String> = at_most(CONCURRENCY, settling).await.into_iter().collect();
         // Another participant that has not finished retries, and reports, by itself.
-        retry.record(&if abandoned().next().is_some() { settled } else { Ok(()) });
+        retry.record(&if abandoned().next().is_some() { resolved } else { Ok(()) });
     }
 }
 
-async fn settle_here<D: Disk, R: Runtime, W: Transport>(
+async fn resolve_local<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
     transaction: u128,
     routes: &Routes<W>,
@@ -105,13 +105,13 @@ pub async fn settle<W: Transport>(
     let commits = row.state == State::Committed;
     let finishing =
         row.groups.iter().map(|(table, key)| finish(routes, table, transaction, commits, decided, key));
-    let told = at_most(AT_ONCE_MAX, finishing).await;
-    if commits && let Some(reason) = told.into_iter().find_map(Result::err) {
+    let results = at_most(CONCURRENCY, finishing).await;
+    if commits && let Some(reason) = results.into_iter().find_map(Result::err) {
         return Err(unsettled(reason));
     }
     // Keep the row of a cancelled transaction: its coordinator would read a missing row as a commit.
     if commits || runtime.mutant_enabled(mutants::CANCELLED_ROW_DELETED) {
-        forget(routes, transaction).await;
+        delete_row(routes, transaction).await;
     }
     Ok(commits)
 }
@@ -146,7 +146,7 @@ async fn decide<W: Transport>(
         WorkerReply::Written { old } => (old, true),
         WorkerReply::ConditionFailed { old } => (old, false),
         WorkerReply::NoTable => (None, false),
-        told => return Err(format!("the ledger {}", told.failure())),
+        reply => return Err(format!("the ledger {}", reply.failure())),
     };
     let Some(old) = old else { return Ok(None) };
     let attributes = ItemView::check(&old).map_err(|error| error.to_string())?.to_attributes();
@@ -173,12 +173,12 @@ async fn finish<W: Transport>(
     // Deleting a table also deletes its prepared writes.
     match routes.ask(TableRef { name: table, id: None }, key, ask).await {
         WorkerReply::Done | WorkerReply::NoTable => Ok(()),
-        told => Err(format!("a partition of table {table} {}", told.failure())),
+        reply => Err(format!("a partition of table {table} {}", reply.failure())),
     }
 }
 
 /// Deletes the row of a transaction. If that fails, it expires.
-async fn forget<W: Transport>(routes: &Routes<W>, transaction: u128) {
+async fn delete_row<W: Transport>(routes: &Routes<W>, transaction: u128) {
     let key = ledger::key(transaction);
     let delete = |at: &PartitionLocation| {
         let (partition, generation) = (at.word.partition, at.word.generation);
@@ -211,7 +211,7 @@ mod tests {
     struct Cluster {
         row: RefCell<Option<Vec<u8>>>,
         /// The key of an unreachable group.
-        silent: Cell<Option<u8>>,
+        unreachable: Cell<Option<u8>>,
         /// The decision sent to each group.
         finished: RefCell<Vec<(u8, bool, u64)>>,
     }
@@ -231,20 +231,20 @@ mod tests {
             Box::pin(async move { if is_gone { Owner::NoTable } else { Owner::At(Rc::new(at)) } })
         }
 
-        fn ask<'a>(&'a self, _at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
-            let told = match asked {
-                WorkerRequest::Finish(Finish { key, .. }) if self.silent.get() == Some(key[0]) => {
+        fn ask<'a>(&'a self, _at: ShardAddr, request: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
+            let reply = match request {
+                WorkerRequest::Finish(Finish { key, .. }) if self.unreachable.get() == Some(key[0]) => {
                     WorkerReply::Silent
                 }
-                WorkerRequest::Finish(asked) => {
-                    self.finished.borrow_mut().push((asked.key[0], asked.commits, asked.decided));
+                WorkerRequest::Finish(request) => {
+                    self.finished.borrow_mut().push((request.key[0], request.commits, request.decided));
                     WorkerReply::Done
                 }
-                WorkerRequest::Update(asked) => self.update(&asked),
+                WorkerRequest::Update(request) => self.update(&request),
                 WorkerRequest::Delete(_) => WorkerReply::Written { old: self.row.take() },
-                asked => panic!("unexpected request: {asked:?}"),
+                request => panic!("unexpected request: {request:?}"),
             };
-            Box::pin(async move { told })
+            Box::pin(async move { reply })
         }
     }
 
@@ -263,14 +263,14 @@ mod tests {
         }
 
         /// Evaluates an update as a partition would.
-        fn update(&self, asked: &Update<'_>) -> WorkerReply {
+        fn update(&self, request: &Update<'_>) -> WorkerReply {
             let old = self.row.borrow().clone();
             let item = old.as_deref().map(|old| ItemView::check(old).unwrap());
-            if !ConditionView::check(asked.terms.condition.unwrap()).unwrap().holds(item.as_ref()) {
+            if !ConditionView::check(request.terms.condition.unwrap()).unwrap().holds(item.as_ref()) {
                 return WorkerReply::ConditionFailed { old };
             }
-            let key = ItemView::check(asked.key_item).unwrap();
-            let new = UpdateView::check(asked.program).unwrap().apply(item.as_ref(), &key).unwrap();
+            let key = ItemView::check(request.key_item).unwrap();
+            let new = UpdateView::check(request.program).unwrap().apply(item.as_ref(), &key).unwrap();
             self.row.replace(new.map(|new| encode_item(&new)));
             WorkerReply::Written { old }
         }
@@ -286,40 +286,40 @@ mod tests {
     type Finished = Vec<(u8, bool, u64)>;
 
     /// Resolves the transaction. Returns the result and the decisions sent.
-    fn settled(cluster: &Rc<Cluster>) -> (Result<bool, ResolveError>, Finished) {
+    fn resolved(cluster: &Rc<Cluster>) -> (Result<bool, ResolveError>, Finished) {
         let (routes, runtime) = (Routes::new(Rc::clone(cluster)), TestRuntime::new(1));
         let settling = pin!(settle(&routes, NUMBER, &runtime));
-        let Poll::Ready(settled) = settling.poll(&mut Context::from_waker(Waker::noop())) else {
+        let Poll::Ready(resolved) = settling.poll(&mut Context::from_waker(Waker::noop())) else {
             panic!("all responses are immediate");
         };
-        (settled, cluster.finished.take())
+        (resolved, cluster.finished.take())
     }
 
     #[test]
     fn an_undecided_transaction_is_cancelled_and_leaves_its_row() {
         let cluster = Rc::new(Cluster::with(State::Pending));
         for _ in 0..2 {
-            assert_eq!(settled(&cluster), (Ok(false), vec![(1, false, 0), (3, false, 0)]));
+            assert_eq!(resolved(&cluster), (Ok(false), vec![(1, false, 0), (3, false, 0)]));
             assert_eq!(cluster.state(), Some(State::Cancelled));
         }
-        cluster.silent.set(Some(1));
-        assert_eq!(settled(&cluster), (Ok(false), vec![(3, false, 0)]), "the other one will ask itself");
+        cluster.unreachable.set(Some(1));
+        assert_eq!(resolved(&cluster), (Ok(false), vec![(3, false, 0)]), "the other one will ask itself");
     }
 
     #[test]
-    fn what_is_committed_is_finished_by_all_before_its_row_goes() {
+    fn a_commit_reaches_all_participants_before_its_row_is_deleted() {
         let cluster = Rc::new(Cluster::with(State::Committed));
-        cluster.silent.set(Some(3));
-        let (unsettled, told) = settled(&cluster);
+        cluster.unreachable.set(Some(3));
+        let (unsettled, reply) = resolved(&cluster);
         assert!(unsettled.unwrap_err().to_string().contains("table stock"));
-        assert_eq!((told, cluster.state()), (vec![(1, true, DECIDED)], Some(State::Committed)));
-        cluster.silent.set(None);
-        assert_eq!(settled(&cluster), (Ok(true), vec![(1, true, DECIDED), (3, true, DECIDED)]));
+        assert_eq!((reply, cluster.state()), (vec![(1, true, DECIDED)], Some(State::Committed)));
+        cluster.unreachable.set(None);
+        assert_eq!(resolved(&cluster), (Ok(true), vec![(1, true, DECIDED), (3, true, DECIDED)]));
         assert_eq!(cluster.state(), None);
     }
 
     #[test]
     fn a_transaction_without_a_row_was_cancelled() {
-        assert_eq!(settled(&Rc::default()), (Ok(false), Vec::new()));
+        assert_eq!(resolved(&Rc::default()), (Ok(false), Vec::new()));
     }
 }

@@ -37,7 +37,7 @@ pub use shared::{Counts, RateLimits};
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::rc::Rc;
-use supervisor::see_to;
+use supervisor::supervise;
 pub use transport::{Owner, Reply, TableRef, Transport, WorkerReply, WorkerRequest};
 
 /// Runs the workers of all locally led partitions that need them, for as long as it is polled. `on_global` is
@@ -46,11 +46,11 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
     shard: Rc<Shard<D, R>>,
     client: Rc<W>,
     runtime: R,
-    pace: Rc<RateLimits>,
+    limits: Rc<RateLimits>,
     counts: Rc<Counts>,
     on_global: impl Fn(&Rc<Partition<D, R>>) + Clone + 'static,
 ) {
-    let shared = Shared::new(Routes::new(client), runtime.clone(), pace, counts);
+    let shared = Shared::new(Routes::new(client), runtime.clone(), limits, counts);
     let (shared, in_flight) = (Rc::new(shared), Rc::new(RefCell::new(HashSet::new())));
     let mut clock = std::pin::pin!(async {
         shard.monitor_clock(async |peer| shared.routes.clock(peer).await).await;
@@ -73,7 +73,7 @@ pub async fn run_workers<D: Disk, R: Runtime, W: Transport>(
                 on_global(&partition);
                 std::future::pending().await
             };
-            unless(announce, see_to(&partition, term, version, &shared)).await;
+            unless(announce, supervise(&partition, term, version, &shared)).await;
             let was_running = in_flight.borrow_mut().remove(&errand);
             assert!(was_running, "one worker runs per leader term and table version");
         }));

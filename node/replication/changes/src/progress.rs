@@ -8,7 +8,7 @@ use std::task::Poll;
 /// The cursor of each index.
 pub(crate) struct Progress {
     /// `None` while a cursor is unknown.
-    reached: Vec<(TableId, Cell<Option<Slot>>)>,
+    cursors: Vec<(TableId, Cell<Option<Slot>>)>,
     has_sent: Cell<bool>,
 }
 
@@ -16,19 +16,19 @@ impl Progress {
     /// Starts with all cursors unknown.
     pub fn new(indexes: impl Iterator<Item = TableId>) -> Progress {
         Progress {
-            reached: indexes.map(|index| (index, Cell::default())).collect(),
+            cursors: indexes.map(|index| (index, Cell::default())).collect(),
             has_sent: Cell::default(),
         }
     }
 
     /// Records that an index has all changes up to a slot.
-    pub fn reach(&self, index: TableId, upto: Slot) {
-        let reached = self.reached.iter().filter(|(one, _)| *one == index);
-        reached.for_each(|(_, slot)| slot.set(Some(upto)));
+    pub fn advance(&self, index: TableId, upto: Slot) {
+        let cursors = self.cursors.iter().filter(|(one, _)| *one == index);
+        cursors.for_each(|(_, slot)| slot.set(Some(upto)));
     }
 
     /// Records that an index has acknowledged changes.
-    pub fn note_sent(&self) {
+    pub fn record_sent(&self) {
         self.has_sent.set(true);
     }
 
@@ -39,13 +39,13 @@ impl Progress {
 
     /// The cursor of an index.
     pub fn of(&self, index: TableId) -> Option<Slot> {
-        self.reached.iter().find(|(one, _)| *one == index)?.1.get()
+        self.cursors.iter().find(|(one, _)| *one == index)?.1.get()
     }
 
     /// The lowest cursor: zero if any is unknown, unbounded if there are no indexes.
-    pub fn least(&self) -> Slot {
-        let reached = self.reached.iter().map(|(_, slot)| slot.get().unwrap_or_default());
-        reached.min().unwrap_or(Slot(u64::MAX))
+    pub fn lowest(&self) -> Slot {
+        let cursors = self.cursors.iter().map(|(_, slot)| slot.get().unwrap_or_default());
+        cursors.min().unwrap_or(Slot(u64::MAX))
     }
 }
 
@@ -60,15 +60,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_of_which_nothing_is_known_holds_everything_back() {
+    fn an_unknown_cursor_blocks_trimming() {
         let progress = Progress::new([TableId(8), TableId(9)].into_iter());
-        progress.reach(TableId(8), Slot(5));
-        assert_eq!((progress.least(), progress.of(TableId(9))), (Slot(0), None));
-        progress.reach(TableId(9), Slot(4));
-        progress.reach(TableId(7), Slot(1));
-        assert_eq!((progress.least(), progress.of(TableId(8))), (Slot(4), Some(Slot(5))));
-        assert_eq!(Progress::new(std::iter::empty()).least(), Slot(u64::MAX));
-        progress.note_sent();
+        progress.advance(TableId(8), Slot(5));
+        assert_eq!((progress.lowest(), progress.of(TableId(9))), (Slot(0), None));
+        progress.advance(TableId(9), Slot(4));
+        progress.advance(TableId(7), Slot(1));
+        assert_eq!((progress.lowest(), progress.of(TableId(8))), (Slot(4), Some(Slot(5))));
+        assert_eq!(Progress::new(std::iter::empty()).lowest(), Slot(u64::MAX));
+        progress.record_sent();
         assert!(progress.take_sent() && !progress.take_sent());
     }
 }

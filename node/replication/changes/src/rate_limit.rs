@@ -53,7 +53,7 @@ pub(crate) struct RateLimiter {
 
 impl RateLimiter {
     /// Charges completed work and waits until the rate allows more.
-    pub async fn pay(&self, runtime: &impl Runtime, done: u64, per_second: u64) {
+    pub async fn charge(&self, runtime: &impl Runtime, done: u64, per_second: u64) {
         let now_ns = runtime.now_ns();
         let takes_ns = u128::from(done) * 1_000_000_000 / u128::from(per_second.max(1));
         let takes_ns = u64::try_from(takes_ns).unwrap_or(u64::MAX);
@@ -101,14 +101,14 @@ mod tests {
     #[test]
     fn callers_wait_for_recent_predecessors_only() {
         let (runtime, disk, rate) = (TestRuntime::new(1), MemoryDisk::automatic(), RateLimiter::default());
-        let pay = |done: u64| {
+        let charge = |done: u64| {
             let before_ns = runtime.now_ns();
-            runtime.block_on(&disk, rate.pay(&runtime, done, 1000));
+            runtime.block_on(&disk, rate.charge(&runtime, done, 1000));
             (runtime.now_ns() - before_ns) / 1_000_000
         };
-        assert_eq!((pay(500), pay(1000), pay(0)), (500, 1000, 0));
+        assert_eq!((charge(500), charge(1000), charge(0)), (500, 1000, 0));
         runtime.pass(&disk, Duration::from_secs(10));
-        assert_eq!(pay(250), 250);
+        assert_eq!(charge(250), 250);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// Maximum cached routes. On overflow the cache is cleared.
 const ROUTES_MAX: usize = 16 * 1024;
 /// Maximum redirects per request.
-const TURNS_MAX: usize = 4;
+const REDIRECTS_MAX: usize = 4;
 
 /// The name of a table, and the lower bound of a partition.
 type Start = (String, Vec<u8>);
@@ -19,7 +19,7 @@ type Start = (String, Vec<u8>);
 /// A routing client for the partitions of all tables.
 pub struct Routes<W> {
     client: Rc<W>,
-    known: RefCell<BTreeMap<Start, Rc<PartitionLocation>>>,
+    cache: RefCell<BTreeMap<Start, Rc<PartitionLocation>>>,
 }
 
 /// Whether a partition owns an encoded key.
@@ -30,7 +30,7 @@ pub(crate) fn owns(at: &PartitionLocation, key: &[u8]) -> bool {
 impl<W: Transport> Routes<W> {
     /// Creates a client on this transport.
     pub fn new(client: Rc<W>) -> Routes<W> {
-        Routes { client, known: RefCell::default() }
+        Routes { client, cache: RefCell::default() }
     }
 
     /// Sends a request to the leader of the partition that owns a key. `asked` builds the request for that partition.
@@ -40,20 +40,20 @@ impl<W: Transport> Routes<W> {
         key: &[u8],
         asked: impl Fn(&PartitionLocation) -> WorkerRequest<'a>,
     ) -> WorkerReply {
-        let mut told = WorkerReply::Silent;
-        for _ in 0..TURNS_MAX {
+        let mut reply = WorkerReply::Silent;
+        for _ in 0..REDIRECTS_MAX {
             let at = match self.owner(table, key).await {
                 Owner::At(at) => at,
                 Owner::NoTable => return WorkerReply::NoTable,
                 Owner::Unknown => return WorkerReply::Silent,
             };
-            told = self.ask_at(table, &at, asked(&at)).await;
-            if !matches!(told, WorkerReply::Elsewhere(_) | WorkerReply::Refused(RefusalCode::WrongPartition))
+            reply = self.ask_at(table, &at, asked(&at)).await;
+            if !matches!(reply, WorkerReply::Elsewhere(_) | WorkerReply::Refused(RefusalCode::WrongPartition))
             {
                 break;
             }
         }
-        told
+        reply
     }
 
     /// Sends a request to a partition's leader, once. A redirect is cached for the next request.
@@ -61,30 +61,30 @@ impl<W: Transport> Routes<W> {
         &self,
         table: TableRef<'_>,
         at: &PartitionLocation,
-        asked: WorkerRequest<'_>,
+        request: WorkerRequest<'_>,
     ) -> WorkerReply {
-        let told = match at.copies.first() {
-            Some(&leader) => self.client.ask(leader, asked).await,
+        let reply = match at.copies.first() {
+            Some(&leader) => self.client.ask(leader, request).await,
             None => WorkerReply::Silent,
         };
-        self.observe(table, at, &told);
-        told
+        self.observe(table, at, &reply);
+        reply
     }
 
     /// Corrects a cached route by the response of its leader.
     pub fn observe(&self, table: TableRef<'_>, at: &PartitionLocation, reply: &WorkerReply) {
         match reply {
-            WorkerReply::Elsewhere(Some(next)) => self.learn(table, Rc::new((**next).clone())),
+            WorkerReply::Elsewhere(Some(next)) => self.cache_route(table, Rc::new((**next).clone())),
             WorkerReply::Elsewhere(None) => {
                 // Another replica may know the leader.
                 let mut next = at.clone();
                 next.copies.rotate_left(1);
-                self.learn(table, Rc::new(next));
+                self.cache_route(table, Rc::new(next));
             }
             WorkerReply::Silent
             | WorkerReply::NoTable
             | WorkerReply::Refused(RefusalCode::WrongPartition) => {
-                self.known.borrow_mut().remove(&(table.name.to_owned(), at.lower.clone()));
+                self.cache.borrow_mut().remove(&(table.name.to_owned(), at.lower.clone()));
             }
             _ => {}
         }
@@ -94,17 +94,17 @@ impl<W: Transport> Routes<W> {
     /// parent would redirect to it again.
     pub fn forget_table(&self, name: &str) {
         let routes = (name.to_owned(), Vec::new())..(format!("{name}\0"), Vec::new());
-        self.known.borrow_mut().extract_if(routes, |_, _| true).for_each(drop);
+        self.cache.borrow_mut().extract_if(routes, |_, _| true).for_each(drop);
     }
 
     /// Looks up the partition that owns a key.
     pub async fn owner(&self, table: TableRef<'_>, key: &[u8]) -> Owner {
-        if let Some(at) = self.remembered(table, key) {
+        if let Some(at) = self.cached(table, key) {
             return Owner::At(at);
         }
         let owner = self.client.find(table, key).await;
         if let Owner::At(at) = &owner {
-            self.learn(table, at.clone());
+            self.cache_route(table, at.clone());
         }
         owner
     }
@@ -117,19 +117,19 @@ impl<W: Transport> Routes<W> {
         }
     }
 
-    fn remembered(&self, table: TableRef<'_>, key: &[u8]) -> Option<Rc<PartitionLocation>> {
-        let known = self.known.borrow();
-        let ((name, _), at) = known.range(..=(table.name.to_owned(), key.to_vec())).next_back()?;
+    fn cached(&self, table: TableRef<'_>, key: &[u8]) -> Option<Rc<PartitionLocation>> {
+        let cache = self.cache.borrow();
+        let ((name, _), at) = cache.range(..=(table.name.to_owned(), key.to_vec())).next_back()?;
         let is_meant = name == table.name && table.id.is_none_or(|id| id == at.table);
         (is_meant && owns(at, key)).then(|| at.clone())
     }
 
-    fn learn(&self, table: TableRef<'_>, at: Rc<PartitionLocation>) {
-        let mut known = self.known.borrow_mut();
-        if known.len() >= ROUTES_MAX {
-            known.clear();
+    fn cache_route(&self, table: TableRef<'_>, at: Rc<PartitionLocation>) {
+        let mut cache = self.cache.borrow_mut();
+        if cache.len() >= ROUTES_MAX {
+            cache.clear();
         }
-        known.insert((table.name.to_owned(), at.lower.clone()), at);
+        cache.insert((table.name.to_owned(), at.lower.clone()), at);
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
     /// Scripted responses, and the requests received.
     #[derive(Default)]
     struct Script {
-        answers: RefCell<Vec<WorkerReply>>,
+        replies: RefCell<Vec<WorkerReply>>,
         asked: RefCell<Vec<u32>>,
         found: RefCell<Vec<Vec<u8>>>,
     }
@@ -173,44 +173,44 @@ mod tests {
 
         fn ask<'a>(&'a self, at: ShardAddr, _asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
             self.asked.borrow_mut().push(at.node.0);
-            let told = self.answers.borrow_mut().remove(0);
-            Box::pin(async move { told })
+            let reply = self.replies.borrow_mut().remove(0);
+            Box::pin(async move { reply })
         }
     }
 
     /// Requests these keys against scripted responses. Returns the last response, the nodes contacted and the keys
     /// looked up.
-    fn ask(keys: &[u8], answers: Vec<WorkerReply>) -> (WorkerReply, Vec<u32>, Vec<Vec<u8>>) {
-        let client = Rc::new(Script { answers: RefCell::new(answers), ..Script::default() });
+    fn ask(keys: &[u8], replies: Vec<WorkerReply>) -> (WorkerReply, Vec<u32>, Vec<Vec<u8>>) {
+        let client = Rc::new(Script { replies: RefCell::new(replies), ..Script::default() });
         let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));
         let table = TableRef { name: "t", id: Some(TableId(3)) };
-        let mut told = WorkerReply::Silent;
+        let mut reply = WorkerReply::Silent;
         for key in keys {
             let asking = routes.ask(table, std::slice::from_ref(key), |_| WorkerRequest::Clock);
-            told = runtime.block_on(&MemoryDisk::automatic(), asking);
+            reply = runtime.block_on(&MemoryDisk::automatic(), asking);
         }
-        (told, client.asked.take(), client.found.take())
+        (reply, client.asked.take(), client.found.take())
     }
 
     #[test]
     fn a_route_is_looked_up_once_and_follows_the_leader() {
         let elsewhere = WorkerReply::Elsewhere(Some(Box::new(partition(10, 7))));
-        let (told, asked, found) =
+        let (reply, asked, found) =
             ask(&[11, 12, 25], vec![elsewhere, WorkerReply::Done, WorkerReply::Done, WorkerReply::Done]);
-        assert!(matches!(told, WorkerReply::Done));
+        assert!(matches!(reply, WorkerReply::Done));
         assert_eq!((asked, found), (vec![1, 7, 7, 1], vec![vec![11], vec![25]]));
     }
 
     #[test]
     fn all_replicas_are_tried_in_turn_while_the_leader_is_unknown() {
         let nobody = || WorkerReply::Elsewhere(None);
-        let (told, asked, _) = ask(&[11], vec![nobody(), nobody(), nobody(), nobody()]);
-        assert!(matches!(told, WorkerReply::Elsewhere(None)));
+        let (reply, asked, _) = ask(&[11], vec![nobody(), nobody(), nobody(), nobody()]);
+        assert!(matches!(reply, WorkerReply::Elsewhere(None)));
         assert_eq!(asked, [1, 2, 1, 2], "then the caller decides");
     }
 
     #[test]
-    fn a_partition_that_does_not_answer_or_is_not_there_is_looked_for_again() {
+    fn a_timeout_or_missing_partition_refreshes_the_route() {
         let moved = WorkerReply::Refused(RefusalCode::WrongPartition);
         let (_, asked, found) = ask(&[11, 11], vec![moved, WorkerReply::Silent, WorkerReply::Done]);
         assert_eq!((asked.len(), found.len()), (3, 3));
@@ -233,12 +233,12 @@ mod tests {
 
         routes.observe(table, &parent, &redirect);
         routes.forget_table("t");
-        assert!(routes.remembered(table, &[17]).is_none());
-        assert!(routes.remembered(other, &[17]).is_some());
+        assert!(routes.cached(table, &[17]).is_none());
+        assert!(routes.cached(other, &[17]).is_some());
     }
 
     #[test]
-    fn a_later_table_of_the_same_name_is_another_one() {
+    fn a_recreated_table_is_a_different_table() {
         let client = Rc::new(Script::default());
         let (routes, runtime) = (Routes::new(client.clone()), TestRuntime::new(1));
         for id in [Some(TableId(3)), None, Some(TableId(4))] {

@@ -11,23 +11,23 @@ use std::time::Duration;
 pub(crate) struct Shared<R, W> {
     pub routes: Routes<W>,
     pub runtime: R,
-    pub pace: Rc<RateLimits>,
+    pub limits: Rc<RateLimits>,
     pub counts: Rc<Counts>,
     /// The index with the greatest lag.
     pub last: SlowestIndex,
     /// In-flight pages of changes.
     pub pages: PagePermits,
     /// Rate limiter for index backfills.
-    pub fills: RateLimiter,
+    pub backfills: RateLimiter,
     /// Rate limiter for TTL deletes.
     pub expiries: RateLimiter,
 }
 
 impl<R, W> Shared<R, W> {
     /// Creates the idle state.
-    pub fn new(routes: Routes<W>, runtime: R, pace: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
-        let (last, pages, fills, expiries) = Default::default();
-        Shared { routes, runtime, pace, counts, last, pages, fills, expiries }
+    pub fn new(routes: Routes<W>, runtime: R, limits: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
+        let (last, pages, backfills, expiries) = Default::default();
+        Shared { routes, runtime, limits, counts, last, pages, backfills, expiries }
     }
 }
 

@@ -66,12 +66,12 @@ async fn pass<D: Disk, R: Runtime>(
     if due.iter().any(|shard| shard.ends.is_none()) && log.has_version_5() {
         log.rotate_shard(term).await?;
     }
-    log.forget_replaced_streams(term, now_ms.saturating_sub(STREAM_KEPT_MS + HOUR_MS)).await?;
+    log.delete_replaced_streams(term, now_ms.saturating_sub(STREAM_KEPT_MS + HOUR_MS)).await?;
     let oldest =
-        log.stored_changes(log.changes_begin(), 1, 0).await?.rows.first().map(|(position, _)| position.slot);
+        log.stored_changes(log.changes_start(), 1, 0).await?.rows.first().map(|(position, _)| position.slot);
     due.retain(|shard| shard.ends.is_some_and(|end| oldest.is_none_or(|oldest| oldest > end)));
     if !due.is_empty() {
-        log.change_head(term, |head| head.shards.retain(|shard| !due.contains(&shard))).await?;
+        log.update_head(term, |head| head.shards.retain(|shard| !due.contains(&shard))).await?;
     }
     Ok(log.head(term).await?.unwrap_or_default().shards)
 }

@@ -1,6 +1,6 @@
 //! Supervises a partition's workers for one leader term, including index propagation, backfill and TTL.
 
-use crate::backfill::fill;
+use crate::backfill::run_backfills;
 use crate::feed_trim::Trimmer;
 use crate::index_propagation::IndexPropagator;
 use crate::ledger::recover;
@@ -26,7 +26,7 @@ type Worker<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 /// Runs a partition's workers until the term ends or the table row is newer than `version`, which queues a new work
 /// item. May return earlier if no work is left, but must not miss work that starts in the same event loop turn.
-pub(crate) async fn see_to<D: Disk, R: Runtime, W: Transport>(
+pub(crate) async fn supervise<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
     term: u64,
     version: u64,
@@ -34,11 +34,11 @@ pub(crate) async fn see_to<D: Disk, R: Runtime, W: Transport>(
 ) {
     let seeing = async {
         let head = head_of(partition, term, &shared.runtime).await;
-        see_to_all(partition, term, &head, shared).await;
+        supervise_all(partition, term, &head, shared).await;
         pending::<()>().await;
     };
     // Cancels all workers together, whatever they are waiting for.
-    let _ = unless(partition.changelog().until_seen_to(term, version), seeing).await;
+    let _ = unless(partition.changelog().until_outdated(term, version), seeing).await;
 }
 
 /// Returns the feed head once it is readable. It is empty if there is no feed.
@@ -52,7 +52,7 @@ async fn head_of<D: Disk, R: Runtime>(partition: &Partition<D, R>, term: u64, ru
     }
 }
 
-async fn see_to_all<D: Disk, R: Runtime, W: Transport>(
+async fn supervise_all<D: Disk, R: Runtime, W: Transport>(
     partition: &Partition<D, R>,
     term: u64,
     head: &Head,
@@ -81,7 +81,7 @@ async fn see_to_all<D: Disk, R: Runtime, W: Transport>(
         }
     }
     // Workers that wait for index progress are polled after the propagators.
-    parts.push(Box::pin(fill(partition, term, head.walks.clone(), &progress, shared)));
+    parts.push(Box::pin(run_backfills(partition, term, head.walks.clone(), &progress, shared)));
     if !head.shards.is_empty() {
         parts.push(Box::pin(maintain_shards(partition, term, head.shards.clone(), &shared.runtime)));
     }

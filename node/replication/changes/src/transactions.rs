@@ -41,19 +41,19 @@ impl Outcome {
             PrepareOutcome::OtherTime(above) => above.max(self.latest),
             _ => self.latest,
         };
-        Prepared { state, latest: latest.0, reasons: self.findings().iter().map(reason).collect() }
+        Prepared { state, latest: latest.0, reasons: self.results().iter().map(reason).collect() }
     }
 
     /// The billable size of each action, in order. Empty for a replay.
     pub fn sizes(&self) -> Vec<u64> {
-        self.findings().iter().map(|finding| finding.bytes).collect()
+        self.results().iter().map(|finding| finding.bytes).collect()
     }
 
-    fn findings(&self) -> &[ActionResult] {
+    fn results(&self) -> &[ActionResult] {
         match &self.prepared {
-            PrepareOutcome::Ready(findings)
-            | PrepareOutcome::Done(findings)
-            | PrepareOutcome::Refused(findings) => findings,
+            PrepareOutcome::Ready(results)
+            | PrepareOutcome::Done(results)
+            | PrepareOutcome::Refused(results) => results,
             _ => &[],
         }
     }
@@ -82,27 +82,27 @@ pub fn found(together: &TransactionalRead) -> TransactGetResponse<'_> {
 /// Prepares actions in a partition, or in the child that owns all their keys.
 pub async fn prepare<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    asked: &ArchivedPrepare<'_>,
+    message: &ArchivedPrepare<'_>,
 ) -> Result<Outcome, WriteError> {
-    let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
-    let owner = shard.owner(id, generation, first_key(asked)?);
+    let (id, generation) = ((&message.partition).into(), (&message.generation).into());
+    let owner = shard.owner(id, generation, first_key(message)?);
     let owner = owner.ok_or(WriteError::NotOwned(id))?;
-    prepare_in(&owner, asked, (&asked.request).into()).await
+    prepare_in(&owner, message, (&message.request).into()).await
 }
 
 /// Prepares actions in this partition, under this request name.
 pub async fn prepare_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    asked: &ArchivedPrepare<'_>,
+    message: &ArchivedPrepare<'_>,
     RequestName { token, hash }: RequestName,
 ) -> Result<Outcome, WriteError> {
     let preparation = Preparation {
-        transaction: asked.transaction.into(),
-        time: Timestamp(asked.time.into()),
-        is_alone: asked.is_alone,
+        transaction: message.transaction.into(),
+        time: Timestamp(message.time.into()),
+        is_alone: message.is_alone,
         request: (token, hash),
-        has_first: asked.has_first,
-        actions: asked.actions.iter().map(action).collect::<Result<_, _>>()?,
+        has_first: message.has_first,
+        actions: message.actions.iter().map(action).collect::<Result<_, _>>()?,
     };
     let prepared = partition.transactions().prepare(&preparation).await?;
     Ok(Outcome { prepared, latest: partition.report().timestamp })
@@ -112,9 +112,9 @@ pub async fn prepare_in<D: Disk, R: Runtime>(
 ///
 /// # Errors
 /// There are no actions.
-pub fn first_key<'a>(asked: &'a ArchivedPrepare<'_>) -> Result<&'a [u8], WriteError> {
+pub fn first_key<'a>(message: &'a ArchivedPrepare<'_>) -> Result<&'a [u8], WriteError> {
     let first =
-        asked.actions.first().ok_or_else(|| malformed("a transaction must have at least one action"))?;
+        message.actions.first().ok_or_else(|| malformed("a transaction must have at least one action"))?;
     Ok(&first.key)
 }
 
@@ -122,61 +122,64 @@ fn malformed(reason: impl ToString) -> WriteError {
     ItemError::Malformed(reason.to_string()).into()
 }
 
-fn action<'a>(asked: &'a ArchivedTransactAction<'_>) -> Result<Action<'a>, WriteError> {
+fn action<'a>(message: &'a ArchivedTransactAction<'_>) -> Result<Action<'a>, WriteError> {
     let lacks = |what: &str| malformed(format!("an action of a transaction lacks {what}"));
-    let item = asked.item.as_deref();
-    let change = match ActionKind::from(&asked.kind) {
+    let item = message.item.as_deref();
+    let change = match ActionKind::from(&message.kind) {
         ActionKind::Check => None,
         ActionKind::Put => Some(Change::Put(item.ok_or_else(|| lacks("its item"))?)),
         ActionKind::Delete => Some(Change::Delete),
         ActionKind::Update => {
-            let program = asked.program.as_deref().ok_or_else(|| lacks("its expression"))?;
+            let program = message.program.as_deref().ok_or_else(|| lacks("its expression"))?;
             let program = UpdateView::check(program).map_err(malformed)?;
             Some(Change::Update { program, key_item: item.ok_or_else(|| lacks("its key attributes"))? })
         }
     };
-    let condition = asked.condition.as_deref().map(ConditionView::check);
+    let condition = message.condition.as_deref().map(ConditionView::check);
     Ok(Action {
-        key: &asked.key,
+        key: &message.key,
         change,
         condition: condition.transpose().map_err(malformed)?,
-        return_old_on_failure: asked.return_old_on_failure,
+        return_old_on_failure: message.return_old_on_failure,
     })
 }
 
 /// Applies a decision in a partition, or in the child that owns the key.
-pub async fn finish<D: Disk, R: Runtime>(shard: &Shard<D, R>, asked: &Finish<'_>) -> Result<(), WriteError> {
-    let owner = shard.owner(asked.partition, asked.generation, asked.key);
-    let owner = owner.ok_or(WriteError::NotOwned(asked.partition))?;
-    finish_in(&owner, asked).await
+pub async fn finish<D: Disk, R: Runtime>(
+    shard: &Shard<D, R>,
+    message: &Finish<'_>,
+) -> Result<(), WriteError> {
+    let owner = shard.owner(message.partition, message.generation, message.key);
+    let owner = owner.ok_or(WriteError::NotOwned(message.partition))?;
+    finish_in(&owner, message).await
 }
 
 /// Applies a decision in this partition.
 pub async fn finish_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    asked: &Finish<'_>,
+    message: &Finish<'_>,
 ) -> Result<(), WriteError> {
-    partition.transactions().finish(asked.transaction, asked.commits, Timestamp(asked.decided)).await
+    partition.transactions().finish(message.transaction, message.commits, Timestamp(message.decided)).await
 }
 
 /// Reads several items from a partition, or from the child that owns all their keys.
 pub async fn get_together<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
-    asked: &ArchivedGetTogether,
+    message: &ArchivedGetTogether,
 ) -> Result<TransactionalRead, ReadError> {
-    let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
-    let first = asked.keys.first().map(|key| &key[..]).unwrap_or_default();
+    let (id, generation) = ((&message.partition).into(), (&message.generation).into());
+    let first = message.keys.first().map(|key| &key[..]).unwrap_or_default();
     let owner = shard.owner(id, generation, first);
     let owner = owner.ok_or(ReadError::NotOwned(id))?;
-    get_together_in(&owner, asked).await
+    transact_get_in(&owner, message).await
 }
 
 /// Reads several items of this partition.
-pub async fn get_together_in<D: Disk, R: Runtime>(
+pub async fn transact_get_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
-    asked: &ArchivedGetTogether,
+    message: &ArchivedGetTogether,
 ) -> Result<TransactionalRead, ReadError> {
-    let keys: Vec<&[u8]> = asked.keys.iter().map(|key| &key[..]).collect();
+    let keys: Vec<&[u8]> = message.keys.iter().map(|key| &key[..]).collect();
     partition.transactions().get_together(&keys).await
 }
 
@@ -186,29 +189,29 @@ mod tests {
     use std::rc::Rc;
 
     #[test]
-    fn a_refusal_says_of_each_action_what_is_wrong() {
+    fn a_rejection_has_a_reason_per_action() {
         let finding = |kind, bytes| ActionResult { kind, old: None, bytes };
-        let findings =
+        let results =
             vec![finding(FaultKind::None, 7), finding(FaultKind::Invalid("no number".to_owned()), u64::MAX)];
-        let refused = Outcome { prepared: PrepareOutcome::Refused(findings), latest: Timestamp(5) };
+        let refused = Outcome { prepared: PrepareOutcome::Refused(results), latest: Timestamp(5) };
         let answer = refused.answer();
         assert_eq!((answer.state, answer.latest), (PreparedState::Refused, 5));
-        let said: Vec<_> =
+        let reasons: Vec<_> =
             answer.reasons.iter().map(|one| (one.code, one.message.as_str(), one.bytes)).collect();
-        assert_eq!(said, [(ReasonCode::None, "", 7), (ReasonCode::Invalid, "no number", u32::MAX)]);
+        assert_eq!(reasons, [(ReasonCode::None, "", 7), (ReasonCode::Invalid, "no number", u32::MAX)]);
         let late = Outcome { prepared: PrepareOutcome::OtherTime(Timestamp(9)), latest: Timestamp(5) };
         assert_eq!(late.answer().latest, 9, "the next try must be above that");
     }
 
     #[test]
-    fn what_was_done_is_answered_with_the_sizes_and_items_by_which_it_is_charged() {
+    fn a_success_returns_billable_sizes_and_items() {
         let finding = |bytes, old| ActionResult { kind: FaultKind::None, old, bytes };
-        let findings = vec![finding(7, Some(Rc::from(&b"item"[..]))), finding(0, None)];
-        let done = Outcome { prepared: PrepareOutcome::Done(findings), latest: Timestamp(5) };
+        let results = vec![finding(7, Some(Rc::from(&b"item"[..]))), finding(0, None)];
+        let done = Outcome { prepared: PrepareOutcome::Done(results), latest: Timestamp(5) };
         let answer = done.answer();
         assert_eq!(answer.state, PreparedState::Done);
-        let said: Vec<_> = answer.reasons.iter().map(|one| (one.code, one.bytes, one.old)).collect();
-        assert_eq!(said, [(ReasonCode::None, 7, Some(&b"item"[..])), (ReasonCode::None, 0, None)]);
+        let reasons: Vec<_> = answer.reasons.iter().map(|one| (one.code, one.bytes, one.old)).collect();
+        assert_eq!(reasons, [(ReasonCode::None, 7, Some(&b"item"[..])), (ReasonCode::None, 0, None)]);
         let before = Outcome { prepared: PrepareOutcome::Before, ..done };
         assert!(before.sizes().is_empty() && before.answer().reasons.is_empty());
     }

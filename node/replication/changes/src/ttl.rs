@@ -17,11 +17,11 @@ use evenkeel_partition::{ExpiredRow, Job, Partition, Retry, SweepResult, WriteEr
 use std::time::Duration;
 
 /// Maximum rows deleted per entry.
-const SWEPT_AT_ONCE: usize = 25;
+const SWEEP_ROWS_MAX: usize = 25;
 /// How long a peer's clock reading stays valid.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum sleep before rechecking the earliest expiry, in milliseconds: the clock may be stepped meanwhile.
-const REST_MS_MAX: u64 = 24 * 3_600_000;
+const SLEEP_MS_MAX: u64 = 24 * 3_600_000;
 
 /// Deletes the expired rows of one partition.
 pub(crate) struct TtlSweeper<'a, D: Disk, R: Runtime, W> {
@@ -29,15 +29,15 @@ pub(crate) struct TtlSweeper<'a, D: Disk, R: Runtime, W> {
     term: u64,
     shared: &'a Shared<R, W>,
     /// The monotonic time of the last peer clock reading, and the wall time both clocks had reached, in nanoseconds.
-    asked: Option<(u64, u64)>,
+    peer_clock: Option<(u64, u64)>,
     /// Failures to read another clock, without which nothing expires.
     clock: Retry,
 }
 
 /// Milliseconds until a row that expires at `at_ms` is deleted, `delay` later. Items may hold arbitrary times.
-fn rest_ms(at_ms: u64, delay: Duration, wall_ns: u64) -> u64 {
+fn remaining_ms(at_ms: u64, delay: Duration, wall_ns: u64) -> u64 {
     let gone_ms = at_ms.saturating_add(delay.as_millis() as u64);
-    gone_ms.saturating_sub(wall_ns / 1_000_000).min(REST_MS_MAX)
+    gone_ms.saturating_sub(wall_ns / 1_000_000).min(SLEEP_MS_MAX)
 }
 
 /// The transaction id of a ledger row.
@@ -52,7 +52,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     /// Creates the sweeper of a partition.
     pub fn new(partition: &'a Partition<D, R>, term: u64, shared: &'a Shared<R, W>) -> Self {
         let clock = partition.health().retry(Job::Ttl, partition.row().id);
-        TtlSweeper { partition, term, shared, asked: None, clock }
+        TtlSweeper { partition, term, shared, peer_clock: None, clock }
     }
 
     /// Sweeps the partition for as long as this is polled.
@@ -63,7 +63,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             // Nothing expires before the epoch, so this only reads.
             let first = self.partition.ttl().sweep(self.term, &ExpiredRow::default(), 0, 1).await;
             let swept = match first {
-                Ok(SweepResult { next: Some(next), .. }) if self.rest_ms(next.at_ms) == 0 => {
+                Ok(SweepResult { next: Some(next), .. }) if self.remaining_ms(next.at_ms) == 0 => {
                     self.sweep().await
                 }
                 first => first.inspect(|_| self.clock.succeeded()),
@@ -76,22 +76,22 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
                 }
             };
             pause.end();
-            let rest_ms = next.map(|next| self.rest_ms(next.at_ms));
-            let look = (self.shared.pace.expiry_delay)().clamp(PAUSE_MAX, CLOCK_POLL_INTERVAL);
-            let another_look = async {
+            let remaining_ms = next.map(|next| self.remaining_ms(next.at_ms));
+            let interval = (self.shared.limits.expiry_delay)().clamp(PAUSE_MAX, CLOCK_POLL_INTERVAL);
+            let recheck = async {
                 // By the peer's clock a row may expire slightly later.
-                if !is_left && rest_ms != Some(0) {
-                    until(|| self.partition.applied() > applied && self.partition.ttl().may_have_due()).await;
+                if !is_left && remaining_ms != Some(0) {
+                    until(|| self.partition.applied() > applied && self.partition.ttl().may_expire()).await;
                 }
-                unless(self.until_floor_catches_up(is_left), self.shared.runtime.sleep(look)).await;
+                unless(self.until_floor_catches_up(is_left), self.shared.runtime.sleep(interval)).await;
             };
-            match rest_ms.filter(|rest_ms| *rest_ms > 0) {
-                Some(rest_ms) => {
-                    let rest = self.shared.runtime.sleep(Duration::from_millis(rest_ms));
+            match remaining_ms.filter(|remaining_ms| *remaining_ms > 0) {
+                Some(remaining_ms) => {
+                    let rest = self.shared.runtime.sleep(Duration::from_millis(remaining_ms));
                     // Whichever comes first.
-                    let _ = unless(another_look, rest).await;
+                    let _ = unless(recheck, rest).await;
                 }
-                None => another_look.await,
+                None => recheck.await,
             }
         }
     }
@@ -100,7 +100,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     /// after a sweep has asked for it.
     async fn until_floor_catches_up(&self, is_left: bool) {
         let due_ns =
-            self.partition.wall_ns().saturating_sub((self.shared.pace.expiry_delay)().as_nanos() as u64);
+            self.partition.wall_ns().saturating_sub((self.shared.limits.expiry_delay)().as_nanos() as u64);
         let is_behind = || self.partition.global().state().is_some_and(|state| state.floor().0 < due_ns);
         if is_left && is_behind() {
             self.partition.global().until(|| !is_behind()).await
@@ -110,13 +110,13 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
     }
 
     /// Milliseconds until a row that expires at `at_ms` is deleted, by the local clock.
-    fn rest_ms(&self, at_ms: u64) -> u64 {
-        rest_ms(at_ms, (self.shared.pace.expiry_delay)(), self.shared.runtime.wall_ns())
+    fn remaining_ms(&self, at_ms: u64) -> u64 {
+        remaining_ms(at_ms, (self.shared.limits.expiry_delay)(), self.shared.runtime.wall_ns())
     }
 
     /// Deletes all expired rows. The result has the next expiry.
     async fn sweep(&mut self) -> Result<SweepResult, WriteError> {
-        let delay_ms = (self.shared.pace.expiry_delay)().as_millis() as u64;
+        let delay_ms = (self.shared.limits.expiry_delay)().as_millis() as u64;
         let (mut from, mut is_left) = (ExpiredRow::default(), false);
         loop {
             let Some(now_ms) = self.now_ms().await else {
@@ -126,14 +126,14 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             self.clock.succeeded();
             // Both clocks may be ahead of the cluster time, which stamps the deletion.
             let now_ms = now_ms.min(self.partition.wall_ns() / 1_000_000).saturating_sub(delay_ms);
-            let swept = self.partition.ttl().sweep(self.term, &from, now_ms, SWEPT_AT_ONCE).await?;
+            let swept = self.partition.ttl().sweep(self.term, &from, now_ms, SWEEP_ROWS_MAX).await?;
             self.shared.counts.expired.set(self.shared.counts.expired.get() + swept.expired as u64);
             is_left |= swept.is_left;
             for row in &swept.ledger {
                 is_left |= !self.settle(row).await;
             }
-            let (done, per_second) = (swept.expired as u64, (self.shared.pace.expired_per_second)());
-            self.shared.expiries.pay(&self.shared.runtime, done, per_second.into()).await;
+            let (done, per_second) = (swept.expired as u64, (self.shared.limits.expired_per_second)());
+            self.shared.expiries.charge(&self.shared.runtime, done, per_second.into()).await;
             match swept.next.clone().filter(|next| next.at_ms <= now_ms) {
                 Some(next) => from = next,
                 None => return Ok(SweepResult { is_left, ..swept }),
@@ -172,16 +172,16 @@ impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
             return Some(runtime.wall_ns() / 1_000_000);
         }
         let is_old = |asked_ns: u64| runtime.now_ns() - asked_ns >= CLOCK_POLL_INTERVAL.as_nanos() as u64;
-        if self.asked.is_none_or(|(asked_ns, _)| is_old(asked_ns)) {
-            self.asked = None;
+        if self.peer_clock.is_none_or(|(asked_ns, _)| is_old(asked_ns)) {
+            self.peer_clock = None;
             for place in others {
                 if let Some(wall_ns) = self.shared.routes.clock(place).await {
-                    self.asked = Some((runtime.now_ns(), wall_ns.min(runtime.wall_ns())));
+                    self.peer_clock = Some((runtime.now_ns(), wall_ns.min(runtime.wall_ns())));
                     break;
                 }
             }
         }
-        let (asked_ns, time_ns) = self.asked?;
+        let (asked_ns, time_ns) = self.peer_clock?;
         Some((time_ns + (runtime.now_ns() - asked_ns)) / 1_000_000)
     }
 }
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn an_item_may_be_due_at_any_time() {
-        let rest = |at_ms: u64| rest_ms(at_ms, Duration::from_secs(60), 70_000_000_000);
-        assert_eq!([0, 10_000, 10_001, u64::MAX].map(rest), [0, 0, 1, REST_MS_MAX]);
+        let rest = |at_ms: u64| remaining_ms(at_ms, Duration::from_secs(60), 70_000_000_000);
+        assert_eq!([0, 10_000, 10_001, u64::MAX].map(rest), [0, 0, 1, SLEEP_MS_MAX]);
     }
 }

@@ -153,19 +153,19 @@ pub fn encode_support(
 }
 
 /// Encodes a WAL position message.
-pub fn encode_wal_report(word: WalReport) -> Bytes {
+pub fn encode_wal_report(report: WalReport) -> Bytes {
     let end = |LogEnd { run, frame }| wire::LogEnd { run, frame };
-    let word = match word {
+    let report = match report {
         WalReport::Question { run } => wire::WalReport::Question(run),
         WalReport::Answer { run, known } => wire::WalReport::Answer(run, known.map(end)),
         WalReport::Report(known) => wire::WalReport::Report(end(known)),
     };
-    encode(&word, 0, 0)
+    encode(&report, 0, 0)
 }
 
-fn read_wal_report(word: &wire::ArchivedWalReport) -> WalReport {
+fn read_wal_report(report: &wire::ArchivedWalReport) -> WalReport {
     let end = |end: &wire::ArchivedLogEnd| LogEnd { run: end.run.into(), frame: end.frame.into() };
-    match word {
+    match report {
         wire::ArchivedWalReport::Question(run) => WalReport::Question { run: (*run).into() },
         wire::ArchivedWalReport::Answer(run, known) => {
             WalReport::Answer { run: (*run).into(), known: known.as_ref().map(end) }
@@ -220,13 +220,13 @@ fn entry(entry: &Entry) -> wire::Entry<'_> {
         timestamp: entry.timestamp,
         chosen: entry.chosen,
         operations: u32::try_from(entry.operations.len()).expect("an entry has less than 2^32 operations"),
-        note_flags: metadata_flags(entry),
+        meta_flags: metadata_flags(entry),
         note: &entry.note,
     }
 }
 
 pub fn metadata_flags(entry: &Entry) -> u8 {
-    (u8::from(entry.lasting) * wire::LASTING) | (u8::from(entry.has_kind) * wire::HAS_KIND)
+    (u8::from(entry.lasting) * wire::IS_STATE) | (u8::from(entry.has_kind) * wire::HAS_KIND)
 }
 
 fn operation(operation: &Operation) -> wire::Operation<'_> {
@@ -266,7 +266,7 @@ fn read_head(head: &wire::ArchivedGroupHead, body: Body) -> GroupMessage {
 
 fn read_group(group: &wire::ArchivedGroup<'_>) -> Result<GroupMessage, CodecError> {
     let body = match &group.body {
-        wire::ArchivedGroupBody::Consensus(agreement) => read_agreement(agreement)?,
+        wire::ArchivedGroupBody::Consensus(agreement) => read_consensus(agreement)?,
         wire::ArchivedGroupBody::PieceRequest(wanted) => Body::PieceRequest {
             base: wanted.base.as_ref().map(Slot::from),
             number: wanted.number.into(),
@@ -299,7 +299,7 @@ fn read_piece(
     }))
 }
 
-fn read_agreement(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Body, CodecError> {
+fn read_consensus(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Body, CodecError> {
     let members = agreement
         .members
         .as_ref()
@@ -329,8 +329,8 @@ fn read_entries(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Vec<En
     let mut operations = agreement.operations.iter();
     let mut entries = Vec::with_capacity(agreement.entries.len());
     for entry in agreement.entries.iter() {
-        if entry.note_flags & !(wire::LASTING | wire::HAS_KIND) != 0 {
-            return Err(CodecError::Note(entry.note_flags));
+        if entry.meta_flags & !(wire::IS_STATE | wire::HAS_KIND) != 0 {
+            return Err(CodecError::Note(entry.meta_flags));
         }
         let own = operations.by_ref().take(u32::from(entry.operations) as usize);
         entries.push(Entry {
@@ -339,8 +339,8 @@ fn read_entries(agreement: &wire::ArchivedConsensusMessage<'_>) -> Result<Vec<En
             timestamp: (&entry.timestamp).into(),
             operations: own.map(read_operation).collect::<Result<_, _>>()?,
             note: MetadataBytes::from_slice(&entry.note),
-            lasting: entry.note_flags & wire::LASTING != 0,
-            has_kind: entry.note_flags & wire::HAS_KIND != 0,
+            lasting: entry.meta_flags & wire::IS_STATE != 0,
+            has_kind: entry.meta_flags & wire::HAS_KIND != 0,
             chosen: (&entry.chosen).into(),
         });
     }

@@ -144,7 +144,7 @@ fn bodies() -> Vec<Body> {
 
 fn support() -> Support {
     let answer = Answer { incarnation: 4, asked: Time(99), epoch: 7 << 32 };
-    Support { incarnation: 3, wish: Some(Time(1 << 50)), answer: Some(answer) }
+    Support { incarnation: 3, request: Some(Time(1 << 50)), answer: Some(answer) }
 }
 
 pub fn commit(partition: u64) -> GroupMessage {
@@ -153,7 +153,7 @@ pub fn commit(partition: u64) -> GroupMessage {
 }
 
 #[test]
-fn every_message_of_a_group_comes_back_as_it_was() {
+fn every_group_message_round_trips() {
     let since = Slot(4);
     let delta =
         Some(evenkeel_partition::PieceDelta { since, unchanged: vec![1, u32::MAX], content_hash: 1 << 100 });
@@ -167,22 +167,22 @@ fn every_message_of_a_group_comes_back_as_it_was() {
 }
 
 #[test]
-fn what_is_said_of_logs_comes_back_as_it_was() {
+fn wal_reports_round_trip() {
     let end = LogEnd { run: 1 << 60, frame: 9 };
-    for word in [
+    for report in [
         WalReport::Question { run: 7 },
         WalReport::Answer { run: 7, known: None },
         WalReport::Answer { run: 7, known: Some(end) },
         WalReport::Report(end),
     ] {
-        let frame = frame::open(encode_wal_report(word)).unwrap();
-        let CoreMessage::Log(found) = decode_message(&frame).unwrap() else { panic!("{word:?}") };
-        assert_eq!(found, word);
+        let frame = frame::open(encode_wal_report(report)).unwrap();
+        let CoreMessage::Log(found) = decode_message(&frame).unwrap() else { panic!("{report:?}") };
+        assert_eq!(found, report);
     }
 }
 
 #[test]
-fn support_comes_back_with_as_much_as_its_datagram_has_room_for() {
+fn support_round_trips_with_the_announcements_that_fit() {
     for (count, bytes_max, fitting) in [(0, 1200, 0), (3, 1200, 3), (100, 1200, 20), (3, 0, 0)] {
         let chosen: Vec<GroupMessage> = (1..=count).map(commit).collect();
         let (bytes, rest) = encode_support(&support(), chosen, bytes_max);
@@ -240,7 +240,7 @@ const GOLDEN_SUPPORT: &str = "01000000000000000400000001000000020000000100000000
     010000000000000400010400000063000000000000000000000007000000b2ffffff01000000";
 
 #[test]
-fn cut_and_flipped_messages_never_stop_the_reader() {
+fn truncated_and_corrupt_messages_never_panic() {
     let mut frames: Vec<Frame> =
         bodies().into_iter().map(|body| frame::open(encode_group(&group(body))).unwrap()).collect();
     frames.push(frame::open(encode_support(&support(), vec![commit(1)], 1200).0).unwrap());
@@ -257,7 +257,7 @@ fn cut_and_flipped_messages_never_stop_the_reader() {
 }
 
 #[test]
-fn what_no_group_can_say_is_refused() {
+fn invalid_group_messages_are_rejected() {
     let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
     let descriptor =
         |member| ReplicaDescriptor { member: MemberId(member), kind: MemberKind::Storage, place };
@@ -289,7 +289,7 @@ fn what_no_group_can_say_is_refused() {
         timestamp: Timestamp(1),
         chosen: Slot(0),
         operations,
-        note_flags: 0,
+        meta_flags: 0,
         note: b"",
     };
     let entries = |count, operations: Vec<_>| wire::ConsensusMessage {
@@ -298,7 +298,7 @@ fn what_no_group_can_say_is_refused() {
         ..plain.clone()
     };
     let unknown =
-        wire::ConsensusMessage { entries: &[wire::Entry { note_flags: 4, ..entry(0) }], ..plain.clone() };
+        wire::ConsensusMessage { entries: &[wire::Entry { meta_flags: 4, ..entry(0) }], ..plain.clone() };
     let cases = [
         ("a promise without members", wire::ConsensusMessage { message: promise, ..plain.clone() }),
         (

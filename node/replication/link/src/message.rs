@@ -160,7 +160,7 @@ pub struct LogEnd {
 }
 
 /// Flag: the entry metadata is the state from this entry on.
-pub const LASTING: u8 = 1;
+pub const IS_STATE: u8 = 1;
 /// Flag: the entry metadata starts with its kind and version.
 pub const HAS_KIND: u8 = 2;
 
@@ -177,8 +177,8 @@ pub struct Entry<'a> {
     pub chosen: Slot,
     /// How many operations it has.
     pub operations: u32,
-    /// Entry metadata flags: [`LASTING`] and [`HAS_KIND`].
-    pub note_flags: u8,
+    /// Entry metadata flags: [`IS_STATE`] and [`HAS_KIND`].
+    pub meta_flags: u8,
     /// The entry metadata.
     #[rkyv(with = InlineAsBox)]
     pub note: &'a [u8],

@@ -13,7 +13,7 @@
 //! Entries have consecutive slots. The follower gives them the ballot and the chosen slot of their accept.
 
 use crate::codec::{CodecError, check_operation, metadata_flags};
-use crate::message::{CHUNK_BYTES, HAS_KIND, LASTING};
+use crate::message::{CHUNK_BYTES, HAS_KIND, IS_STATE};
 use bytes::{Buf, BufMut, BytesMut};
 use evenkeel_model::{Ballot, Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{Body, GroupMessage};
@@ -145,7 +145,7 @@ fn read_anchor(rest: &mut &[u8]) -> Result<Anchor, CodecError> {
 #[inline]
 fn read_entry(rest: &mut &[u8], slot: Slot, ballot: Ballot, chosen: Slot) -> Result<Entry, CodecError> {
     let (timestamp, flags) = (Timestamp(rest.try_get_u64_le()?), rest.try_get_u8()?);
-    if flags & !(LASTING | HAS_KIND) != 0 {
+    if flags & !(IS_STATE | HAS_KIND) != 0 {
         return Err(CodecError::Note(flags));
     }
     let bytes = rest.try_get_u32_le()? as usize;
@@ -154,6 +154,6 @@ fn read_entry(rest: &mut &[u8], slot: Slot, ballot: Ballot, chosen: Slot) -> Res
     let note = read_operations(payload, &mut operations).map_err(|fault| CodecError::Record(fault.what))?;
     operations.iter().try_for_each(check_operation)?;
     let (note, lasting, has_kind) =
-        (MetadataBytes::from_slice(note), flags & LASTING != 0, flags & HAS_KIND != 0);
+        (MetadataBytes::from_slice(note), flags & IS_STATE != 0, flags & HAS_KIND != 0);
     Ok(Entry { slot, ballot, timestamp, operations, note, lasting, has_kind, chosen: chosen.min(slot) })
 }

@@ -14,13 +14,13 @@ pub(crate) mod workers;
 
 use crate::error::{ReadError, WriteError};
 use crate::format::entry_metadata::EntryMetadata;
-use crate::format::features::{FeatureState, KnownTable};
+use crate::format::features::{FeatureState, StoredTable};
 use crate::mutants;
 use crate::partition::latch::Latch;
 use crate::partition::multi_write::ExtraRows;
 use crate::partition::write::Proposal;
 use crate::partition::{Image, component};
-use derived_rows::put_aside;
+use derived_rows::system_put;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
@@ -30,8 +30,8 @@ use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_storage::{Entry, FEATURES_FROM, Operation, RangeQuery, Refused};
 pub use features::FeedReport;
-use features::{ActiveFeatures, Task};
-use head::{EntryStamp, parted, renewed};
+use features::{ActiveFeatures, FeaturePlan};
+use head::{EntryStamp, child_heads, updated};
 use std::rc::Rc;
 
 /// Changes in order.
@@ -50,7 +50,7 @@ pub(crate) struct SplitFeedHead<'a> {
     _latch: Option<Latch<'a>>,
     head: Option<Head>,
     /// Whether there may be rows with an expiry time.
-    has_due: bool,
+    has_ttl_rows: bool,
 }
 
 component! {
@@ -65,8 +65,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     /// # Errors
     /// See [`WriteError`]; all are retryable. [`WriteError::Refused`] means that not all members support table features
     /// yet, or a prepared transaction must end first.
-    pub async fn renew_table(self, row: &[u8]) -> Result<(), WriteError> {
-        let known = KnownTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
+    pub async fn update_features(self, row: &[u8]) -> Result<(), WriteError> {
+        let known = StoredTable::parse(row).map_err(|fault| ItemError::Malformed(fault.0))?;
         self.partition.lead().await?;
         let term = self.partition.leader_term()?;
         if known.is_deleted && self.partition.locks.are_any() {
@@ -84,10 +84,15 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             None => self.propose_table(Rc::new(known), head, term)?,
         };
         drop(latch);
-        self.partition.life.chosen(Proposal { slot, term }).await
+        self.partition.lifecycle.chosen(Proposal { slot, term }).await
     }
 
-    fn propose_table(self, known: Rc<KnownTable>, head: Option<Head>, term: u64) -> Result<Slot, WriteError> {
+    fn propose_table(
+        self,
+        known: Rc<StoredTable>,
+        head: Option<Head>,
+        term: u64,
+    ) -> Result<Slot, WriteError> {
         self.partition.check_open()?;
         self.partition.check_term(term)?;
         // Other regions are fed from the stream's changes.
@@ -106,20 +111,20 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
                 let features = [before, &known.row.duties];
                 let replaced = self.replaced_row(head.as_ref(), features, EntryStamp { slot, timestamp });
-                next = renewed(
+                next = updated(
                     head,
                     &self.partition.row,
                     before,
                     &known.row.duties,
                     EntryStamp { slot, timestamp },
                 );
-                let row = next.as_ref().map(|head| put_aside(key.to_vec(), &head.encode(), slot, timestamp));
+                let row = next.as_ref().map(|head| system_put(key.to_vec(), &head.encode(), slot, timestamp));
                 let operations = row.into_iter().chain(replaced).collect();
                 Entry { slot, timestamp, operations, ..EntryMetadata::Table(known.clone()).entry() }
             });
-        let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
-        let task = Task::new(known.row.clone(), slot);
-        if !task.is_of_index() {
+        let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
+        let task = FeaturePlan::new(known.row.clone(), slot);
+        if !task.is_index() {
             self.work.set_head(next);
             self.hub().work_queue.add(self.id());
         }
@@ -157,7 +162,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
 
     /// The key of the feed's head, which is also that of its latch.
     fn head_key(self) -> Rc<[u8]> {
-        Rc::from(self.partition.margin.key(SystemRow::Head, &[]))
+        Rc::from(self.partition.system.key(SystemRow::Head, &[]))
     }
 
     /// The head as last proposed, or `None` without a feed. The first call in a term waits until all adopted entries
@@ -168,7 +173,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             return Ok(head);
         }
         let slot = self.engine().end(self.id()).slot;
-        if self.partition.life.chosen(Proposal { slot, term }).await.is_err() {
+        if self.partition.lifecycle.chosen(Proposal { slot, term }).await.is_err() {
             return Err(self.partition.redirect().into());
         }
         let image = self.partition.newest(&self.head_key()).await?.image;
@@ -184,16 +189,16 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// Changes the head in an entry of its own. Chosen when it returns.
-    pub async fn change_head(self, term: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
+    pub async fn update_head(self, term: u64, change: impl FnOnce(&mut Head)) -> Result<(), WriteError> {
         let key = self.head_key();
         let latch = self.partition.latches.hold(&key).await;
         let head = self.head(term).await.map_err(WriteError::from_read)?;
         let mut head = head.unwrap_or_else(|| Head { feed: self.id().0, ..Head::default() });
         change(&mut head);
-        let beside = ExtraRows { put: vec![(key.to_vec(), head.encode())], ..ExtraRows::default() };
-        let proposal = self.partition.propose_many(&[], beside, term)?;
+        let extra = ExtraRows { put: vec![(key.to_vec(), head.encode())], ..ExtraRows::default() };
+        let proposal = self.partition.propose_many(&[], extra, term)?;
         drop(latch);
-        self.partition.life.chosen(proposal).await
+        self.partition.lifecycle.chosen(proposal).await
     }
 
     /// Deletes changes, in an entry that the engine admits even when full. Chosen on return.
@@ -201,11 +206,12 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         if gone.is_empty() {
             return Ok(());
         }
-        let delete =
-            gone.into_iter().map(|turn| self.partition.margin.key(SystemRow::Change, &turn.to_bytes()));
-        let beside = ExtraRows { delete: delete.collect(), ..ExtraRows::default() };
-        let proposal = self.partition.propose_many(&[], beside, term)?;
-        self.partition.life.chosen(proposal).await
+        let delete = gone
+            .into_iter()
+            .map(|position| self.partition.system.key(SystemRow::Change, &position.to_bytes()));
+        let extra = ExtraRows { delete: delete.collect(), ..ExtraRows::default() };
+        let proposal = self.partition.propose_many(&[], extra, term)?;
+        self.partition.lifecycle.chosen(proposal).await
     }
 
     /// Reads applied changes from a feed position, never splitting a slot. The page ends with the slot that reaches
@@ -230,20 +236,20 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     ) -> Result<ChangePage, ReadError> {
         self.partition.has_content()?;
         let mut page = ChangePage { rows: Vec::new(), applied: self.partition.applied() };
-        let upper = self.partition.margin.rows(SystemRow::Change).1;
-        let (mut lower, mut bytes) = (self.partition.margin.key(SystemRow::Change, &from.to_bytes()), 0);
+        let upper = self.partition.system.rows(SystemRow::Change).1;
+        let (mut lower, mut bytes) = (self.partition.system.key(SystemRow::Change, &from.to_bytes()), 0);
         loop {
             // One extra row shows whether the last slot is complete.
             let items_max = rows_max.saturating_add(1);
             let upper = Some(upper.clone());
             let query = RangeQuery { lower, upper, reverse: false, items_max, bytes_max: usize::MAX };
             let read = self.engine().reader().stored_range(self.id(), query).await;
-            let read = read.map_err(|error| self.partition.repair().cannot_read(error))?;
+            let read = read.map_err(|error| self.partition.repair().read_error(error))?;
             let end = read.items.last().map(|(key, _)| key.clone());
             for (key, image) in read.items {
-                let turn = self.turn_of(&key)?;
-                let before = page.rows.last().map(|(last, _)| last.slot).filter(|&last| last < turn.slot);
-                if turn.slot > page.applied {
+                let position = self.position_of(&key)?;
+                let before = page.rows.last().map(|(last, _)| last.slot).filter(|&last| last < position.slot);
+                if position.slot > page.applied {
                     // It was applied meanwhile.
                     return Ok(page);
                 }
@@ -252,7 +258,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
                     return Ok(page);
                 }
                 bytes += unpacked_bytes(&image);
-                page.rows.push((turn, image));
+                page.rows.push((position, image));
             }
             let Some(end) = end.filter(|_| read.more) else { break };
             lower = [&end[..], &[0]].concat();
@@ -263,9 +269,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         Ok(page)
     }
 
-    fn turn_of(self, key: &[u8]) -> Result<FeedPosition, ReadError> {
-        let turn = self.partition.margin.parse(key).and_then(|(_, rest)| FeedPosition::from_bytes(rest));
-        Ok(turn.ok_or_else(|| ItemError::Malformed("invalid change record key".to_owned()))?)
+    fn position_of(self, key: &[u8]) -> Result<FeedPosition, ReadError> {
+        let position = self.partition.system.parse(key).and_then(|(_, rest)| FeedPosition::from_bytes(rest));
+        Ok(position.ok_or_else(|| ItemError::Malformed("invalid change record key".to_owned()))?)
     }
 
     /// Adds the changes of entries that are not applied, for a test.
@@ -276,9 +282,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             };
             for operation in entry.operations {
                 if let Operation::Put { key, image } = operation
-                    && let Some((SystemRow::Change, _)) = self.partition.margin.parse(&key)
+                    && let Some((SystemRow::Change, _)) = self.partition.system.parse(&key)
                 {
-                    page.rows.push((self.turn_of(&key)?, image));
+                    page.rows.push((self.position_of(&key)?, image));
                 }
             }
             page.applied = Slot(slot);
@@ -287,8 +293,8 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// Records a global index's cursor and its unsent bytes.
-    pub fn note_sent(self, index: TableId, upto: Slot, unsent_bytes: u64) {
-        self.work.note_sent(index, upto, unsent_bytes);
+    pub fn record_sent(self, index: TableId, upto: Slot, unsent_bytes: u64) {
+        self.work.record_sent(index, upto, unsent_bytes);
     }
 
     /// This leader's in-memory feed report, or `None` without a feed.
@@ -300,7 +306,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             return Err(self.partition.redirect().into());
         }
         match self.work.newest() {
-            Some(task) if !task.is_of_index() => {
+            Some(task) if !task.is_index() => {
                 let mut report = self.work.report().ok_or(ReadError::NotCaughtUp)?;
                 if let Some(report) = &mut report {
                     head::hide_unchosen_rotation(&mut report.shards, self.partition.applied());
@@ -312,7 +318,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// The feature state as of the last log entry.
-    fn kept_in_log(self) -> FeatureState {
+    fn logged_features(self) -> FeatureState {
         let (id, mut kept) = (self.id(), self.partition.group.borrow().meta.kept.clone());
         for slot in self.partition.applied().next().0..=self.engine().end(id).slot.0 {
             let entry = self.engine().entry(id, Slot(slot));
@@ -324,25 +330,25 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     }
 
     /// Reads the feed state that a split entry needs, and blocks changes to it.
-    pub(crate) async fn ready_to_part(self) -> Result<SplitFeedHead<'a>, WriteError> {
-        if !self.work.is_any() && self.kept_in_log().is_none() {
+    pub(crate) async fn prepare_split(self) -> Result<SplitFeedHead<'a>, WriteError> {
+        if !self.work.is_any() && self.logged_features().is_none() {
             return Ok(SplitFeedHead::default());
         }
         let latch = self.partition.latches.hold(&self.head_key()).await;
         let term = self.partition.leader_term()?;
         let head = self.head(term).await.map_err(WriteError::from_read)?;
         let task = self.work.newest();
-        if task.as_ref().is_some_and(|task| task.is_of_index()) {
-            self.partition.index_writer().know_cursors().await?;
+        if task.as_ref().is_some_and(|task| task.is_index()) {
+            self.partition.index_writer().load_cursors().await?;
         }
         let expires = task.is_some_and(|task| task.table.duties.expiry.is_some());
-        let has_due = expires || self.kept_in_log().standing.has_tokens;
-        Ok(SplitFeedHead { _latch: Some(latch), head, has_due })
+        let has_ttl_rows = expires || self.logged_features().standing.has_tokens;
+        Ok(SplitFeedHead { _latch: Some(latch), head, has_ttl_rows })
     }
 
     /// The rows of the split entry, which go into each child's system range. The group is mutably borrowed meanwhile,
     /// so this must not access it.
-    pub(crate) fn last_rows(
+    pub(crate) fn split_rows(
         self,
         parting: &SplitFeedHead<'_>,
         split: &PlannedSplit,
@@ -350,13 +356,13 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         timestamp: Timestamp,
     ) -> Vec<Operation> {
         let right = SystemRange::of(&split.key);
-        let made = EntryStamp { slot, timestamp };
+        let stamp = EntryStamp { slot, timestamp };
         // The TTL backfill also schedules the purge of tombstones.
-        let has_due = parting.has_due || self.partition.global().proposed().is_some();
-        let heads = parted(parting.head.clone(), &self.partition.row, split, has_due, made);
-        let heads = heads.into_iter().zip([&self.partition.margin, &right]);
-        let row = |(head, margin): (Option<Head>, &SystemRange)| {
-            Some(put_aside(margin.key(SystemRow::Head, &[]), &head?.encode(), slot, timestamp))
+        let has_ttl_rows = parting.has_ttl_rows || self.partition.global().proposed().is_some();
+        let heads = child_heads(parting.head.clone(), &self.partition.row, split, has_ttl_rows, stamp);
+        let heads = heads.into_iter().zip([&self.partition.system, &right]);
+        let row = |(head, system): (Option<Head>, &SystemRange)| {
+            Some(system_put(system.key(SystemRow::Head, &[]), &head?.encode(), slot, timestamp))
         };
         let mut rows: Vec<Operation> = heads.filter_map(row).collect();
         rows.extend(self.partition.index_writer().cursor_rows(&right, slot, timestamp));

@@ -103,7 +103,7 @@ pub enum WriteError {
         "only one replica of the partition is up to date, and its backlog is {used} of {max} bytes; writes \
          resume when a second replica catches up, see `evenkeel status`"
     )]
-    LacksCopy {
+    LacksReplica {
         /// The backlog size in bytes.
         used: u64,
         /// The backlog limit in bytes.
@@ -161,7 +161,7 @@ impl WriteError {
             ReadError::Conflict => WriteError::Conflict,
             ReadError::NotCaughtUp => WriteError::Refused(storage::Refused::Busy),
             ReadError::NotServing => WriteError::NotServing,
-            ReadError::TooMuch(bytes) => WriteError::Item(ItemError::TooLarge(bytes)),
+            ReadError::TooLarge(bytes) => WriteError::Item(ItemError::TooLarge(bytes)),
         }
     }
 }
@@ -210,7 +210,7 @@ pub enum ReadError {
     NotServing,
     /// The total size of a transactional read exceeds the limit.
     #[error("a transactional read of {0} bytes exceeds the limit of {TRANSACTION_BYTES_MAX} bytes")]
-    TooMuch(usize),
+    TooLarge(usize),
 }
 
 /// Why a partition was not created.

@@ -85,7 +85,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
 
     /// Waits for a condition that changes only with the applied slot or the leader.
     pub async fn until(self, holds: impl Fn() -> bool) {
-        self.partition.life.until(holds).await;
+        self.partition.lifecycle.until(holds).await;
     }
 
     /// The state as last proposed.
@@ -171,7 +171,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             return Err(Refused::Busy.into());
         }
         let last_write = self.partition.last_timestamp();
-        self.partition.transactions().all_settled(term).await?;
+        self.partition.transactions().all_chosen(term).await?;
         Ok(last_write)
     }
 
@@ -200,14 +200,14 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let mut state = Rc::unwrap_or_clone(self.proposed().ok_or(Refused::Busy)?);
         let at = state.links().position(|known| known == link).ok_or(Refused::Busy)?;
         change(&mut state.progress[at]);
-        self.partition.life.chosen(self.propose(term, |_| state)?).await
+        self.partition.lifecycle.chosen(self.propose(term, |_| state)?).await
     }
 
     /// Writes an entry, so that the watermark of an idle partition reaches the present. Chosen on return.
     pub async fn close_time(self, term: u64) -> Result<(), WriteError> {
         self.partition.lead().await?;
         let state = Rc::unwrap_or_clone(self.proposed().ok_or(Refused::Busy)?);
-        self.partition.life.chosen(self.propose(term, |_| state)?).await
+        self.partition.lifecycle.chosen(self.propose(term, |_| state)?).await
     }
 
     fn propose(self, term: u64, make: impl FnOnce(Slot) -> GlobalState) -> Result<Proposal, WriteError> {
@@ -219,7 +219,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 let state = next.insert(Rc::new(GlobalState { logged: timestamp, ..make(slot) }));
                 Entry { slot, timestamp, ..EntryMetadata::Global(state.clone()).entry() }
             });
-        let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
+        let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
         let state = next.expect("the entry was built");
         if self.active.with(|leader| leader.state = state.clone()).is_none() {
             self.active.begin_term(Some(state), slot);

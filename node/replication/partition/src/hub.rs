@@ -55,7 +55,7 @@ pub(crate) struct Hub<R> {
     pub transfers: Transfers,
     /// Groups with a chosen slot that followers may not know yet. Idle groups cost nothing.
     pub announcing: RefCell<BTreeSet<PartitionId>>,
-    pub families: RefCell<Lineage>,
+    pub lineage: RefCell<Lineage>,
     /// Locally led groups with background work.
     pub work_queue: WorkQueue,
     pub absent_keys: RefCell<AbsentKeys>,
@@ -66,7 +66,7 @@ pub(crate) struct Hub<R> {
     /// Latencies of writes, from proposal until chosen.
     pub commit_latency: Histogram,
     /// The rate limit of snapshot transfers.
-    pub pace: TransferPacer,
+    pub pacer: TransferPacer,
     /// The queue of WAL reads for lagging members.
     pub log_reads: LogReads,
     /// Problems that operators must see.
@@ -75,17 +75,17 @@ pub(crate) struct Hub<R> {
 }
 
 impl<R: Runtime> Hub<R> {
-    /// `life` counts the core's starts from 1; `unclean` if it may have granted a lease before.
-    pub fn new(runtime: R, config: CoreConfig, life: u32, unclean: bool, witness: Witness) -> Hub<R> {
+    /// `incarnation` counts the core's starts from 1; `unclean` if it may have granted a lease before.
+    pub fn new(runtime: R, config: CoreConfig, incarnation: u32, unclean: bool, witness: Witness) -> Hub<R> {
         let (timers, registry) = (Rc::new(Timers::new()), Rc::default());
         let shared = (timers.clone(), Rc::clone(&registry));
         Hub {
-            peers: Peers::new(runtime.clone(), config.clone(), shared, (life, unclean), witness),
+            peers: Peers::new(runtime.clone(), config.clone(), shared, (incarnation, unclean), witness),
             timers,
             parked: ParkedBytes::default(),
             transfers: Transfers::default(),
             scrub: ScrubResults::default(),
-            pace: TransferPacer::default(),
+            pacer: TransferPacer::default(),
             log_reads: LogReads::default(),
             health: Health::new(runtime.clone()),
             clock: Default::default(),
@@ -93,7 +93,7 @@ impl<R: Runtime> Hub<R> {
             config,
             registry,
             announcing: RefCell::default(),
-            families: RefCell::default(),
+            lineage: RefCell::default(),
             work_queue: WorkQueue::default(),
             absent_keys: RefCell::default(),
             requests: Cell::new(0),

@@ -42,7 +42,7 @@ mod ttl;
 
 pub use changelog::backfill::BackfillProgress;
 pub use changelog::cursors::{Batch, IndexWriter};
-pub use changelog::features::{FeedReport, Task};
+pub use changelog::features::{FeaturePlan, FeedReport};
 pub use changelog::{ChangeLog, ChangePage};
 pub use cluster_clock::{ClusterClock, FUTURE_AFTER_NS};
 pub use error::{CreateError, OpenError, ReadError, RecoverError, Redirect, Stopped, WriteError};
@@ -72,7 +72,7 @@ pub use replication::membership::Reconfiguration;
 pub use replication::progress::Progress;
 pub use scrub::verifier::{Agreement, Answer, Verifier};
 pub use scrub::{Comparison, Difference, Scrub};
-pub use sessions::{OUTCOMES_BYTES_MAX, OUTCOMES_KEPT_NS, RequestToken};
+pub use sessions::{OUTCOME_TTL_NS, OUTCOMES_BYTES_MAX, RequestToken};
 pub use shard::Shard;
 pub use shard::broken::BrokenReplica;
 pub use shard::failures::FailingMember;

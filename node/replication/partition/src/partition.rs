@@ -25,7 +25,7 @@ pub(crate) use write::Proposal;
 pub use write::{Outcome, Sizes, WriteOptions, Written};
 
 use crate::changelog::cursors::Cursors;
-use crate::changelog::features::{ActiveFeatures, Task};
+use crate::changelog::features::{ActiveFeatures, FeaturePlan};
 use crate::error::{Redirect, Stopped, WriteError};
 use crate::format::entry_metadata::EntryMetadata;
 use crate::global::ActiveReplication;
@@ -85,16 +85,16 @@ pub struct Partition<D: Disk, R: Runtime> {
     pub(crate) hub: Rc<Hub<R>>,
     pub(crate) journal: Rc<Journal<Partition<D, R>>>,
     /// The newest durable write not yet reported to consensus.
-    pub(crate) untold: Cell<Option<Token>>,
+    pub(crate) unreported: Cell<Option<Token>>,
     this: Weak<Partition<D, R>>,
     pub(crate) group: RefCell<Group>,
     /// The group's status in the core's registry; `None` if it is not registered.
-    pub(crate) stand: Cell<Option<GroupStatus>>,
+    pub(crate) status: Cell<Option<GroupStatus>>,
     clock: Cell<HybridClock>,
-    pub(crate) life: Lifecycle,
+    pub(crate) lifecycle: Lifecycle,
     pub(crate) latches: Latches,
     /// The key range of its system rows.
-    pub(crate) margin: SystemRange,
+    pub(crate) system: SystemRange,
     /// The active table features, while it leads.
     pub(crate) work: ActiveFeatures,
     /// Replication to other regions, while it leads.
@@ -107,7 +107,7 @@ pub struct Partition<D: Disk, R: Runtime> {
     comparing: RefCell<ScrubState>,
     pins: Pins<D, R>,
     backlogs: Backlogs<D, R>,
-    pub(crate) noted: KeyWatch,
+    pub(crate) watches: KeyWatch,
     /// Requests for items, since it was opened.
     requests: Cell<u64>,
 }
@@ -125,25 +125,25 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let applied = group.replica.chosen().slot;
         let sole = group.replica.is_sole();
         if let Some(parent) = row.parent {
-            hub.families.borrow_mut().add(parent, row.id);
+            hub.lineage.borrow_mut().add(parent, row.id);
         }
         if !sole && !group.is_log_replica() {
             engine.keep(row.id, hub.config.tail_bytes_max);
         }
-        let margin = SystemRange::of(&row.lower);
+        let system = SystemRange::of(&row.lower);
         let partition = Rc::new_cyclic(|this| Partition {
             row,
             engine,
             hub,
             journal,
-            untold: Cell::default(),
+            unreported: Cell::default(),
             this: this.clone(),
             group: RefCell::new(group),
-            stand: Cell::default(),
+            status: Cell::default(),
             clock: Cell::new(HybridClock::after(last_timestamp)),
-            life: Lifecycle::new(applied),
+            lifecycle: Lifecycle::new(applied),
             latches: Latches::default(),
-            margin,
+            system,
             work: ActiveFeatures::default(),
             regions: ActiveReplication::default(),
             cursors: Cursors::default(),
@@ -152,7 +152,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             comparing: RefCell::default(),
             pins: Pins::default(),
             backlogs: Backlogs::default(),
-            noted: KeyWatch::default(),
+            watches: KeyWatch::default(),
             requests: Cell::default(),
         });
         // A group with one member elects itself at once.
@@ -170,8 +170,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The key range of its system rows.
-    pub fn margin(&self) -> &SystemRange {
-        &self.margin
+    pub fn system(&self) -> &SystemRange {
+        &self.system
     }
 
     /// Stops all writes, because the WAL is completely full or the partition was dropped.
@@ -179,16 +179,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.mutant_enabled(mutants::HALT_NOT_REPORTED) {
             self.hub.registry.borrow_mut().halted.insert(self.row.id);
         }
-        self.life.halt_with(WriteError::Refused(refused.clone()));
+        self.lifecycle.halt_with(WriteError::Refused(refused.clone()));
     }
 
     pub(crate) fn halt_because(&self, reason: &storage::WalFailed) {
-        self.life.halt_with(WriteError::Log(reason.clone()));
+        self.lifecycle.halt_with(WriteError::Log(reason.clone()));
     }
 
     /// The error, if it halted because the engine rejected a consensus write.
     pub(crate) fn refused(&self) -> Option<Stopped> {
-        match self.life.halted_by() {
+        match self.lifecycle.halted_by() {
             Some(WriteError::Refused(refused)) => Some(Stopped::Refused { partition: self.row.id, refused }),
             _ => None,
         }
@@ -196,8 +196,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Records whether this member leads now.
     pub(crate) fn leadership_changed(&self, leads: bool) {
-        self.life.set_leading(leads);
-        if self.stand.get().is_some() {
+        self.lifecycle.set_leading(leads);
+        if self.status.get().is_some() {
             // The ballot has changed, even if this member was already the leader.
             self.hub.registry.borrow_mut().notify(self.row.id);
         }
@@ -254,7 +254,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// If this member leads, notifies its followers that it is stepping down. They would otherwise wait for it as long
     /// as its core is alive.
-    pub(crate) fn release_others(&self) {
+    pub(crate) fn release_peers(&self) {
         // A sole member would immediately re-elect itself.
         if !self.group.borrow().replica.is_sole() {
             self.transfer(None);
@@ -281,12 +281,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether others have long reported that they reach a leader which this member cannot reach.
     pub fn is_blocked(&self) -> bool {
-        self.life.is_blocked()
+        self.lifecycle.is_blocked()
     }
 
     /// Whether a chosen swap has removed this member: it may be dropped.
     pub fn is_removed(&self) -> bool {
-        self.life.is_removed()
+        self.lifecycle.is_removed()
     }
 
     /// The known leader and the membership.
@@ -295,7 +295,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let facts = self.environment(&group.places);
         let leader = match group.replica.standing() {
             // Its children serve its keys now.
-            _ if self.life.is_split() => None,
+            _ if self.lifecycle.is_split() => None,
             // A leader without a heartbeat for a lease duration is probably gone.
             ReplicaRole::Follower(leader) => leader.filter(|&id| facts.given(id).live(self.hub.now())),
             ReplicaRole::Candidate => None,
@@ -306,17 +306,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether this member knows of an available leader.
     pub fn is_led(&self) -> bool {
-        if self.life.leads() { self.may_read().is_some() } else { self.redirect().leader.is_some() }
+        if self.lifecycle.leads() { self.may_read().is_some() } else { self.redirect().leader.is_some() }
     }
 
     /// The current leader term, if this member leads.
     pub fn term(&self) -> Option<u64> {
-        self.life.leads().then(|| self.life.term())
+        self.lifecycle.leads().then(|| self.lifecycle.term())
     }
 
     /// Waits until this member's leadership equals `leads`. Returns false if the partition closes first.
     pub async fn until_leading(&self, leads: bool) -> bool {
-        self.life.until(|| self.is_closed() || self.life.leads() == leads).await;
+        self.lifecycle.until(|| self.is_closed() || self.lifecycle.leads() == leads).await;
         !self.is_closed()
     }
 
@@ -326,8 +326,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let redirect = self.redirect();
             // A replaced member never learns the leader.
             let has_ended = match self.is_split() {
-                true => self.life.is_parted() || self.is_closed(),
-                false => self.life.is_over() || self.life.is_removed(),
+                true => self.lifecycle.has_children() || self.is_closed(),
+                false => self.lifecycle.is_over() || self.lifecycle.is_removed(),
             };
             if redirect.leader.is_some()
                 || has_ended
@@ -335,7 +335,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             {
                 return Poll::Ready(redirect);
             }
-            self.life.await_leader(context.waker());
+            self.lifecycle.await_leader(context.waker());
             Poll::Pending
         });
         self.hub.runtime.within(max_wait, led).await.unwrap_or_else(|| self.redirect())
@@ -359,10 +359,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Stops all writes after the engine has dropped its records. In-flight writes have an unknown outcome.
     pub(crate) fn retire(&self) {
-        self.life.halt();
+        self.lifecycle.halt();
         let sole = self.redirect().members.places.len() == 1;
         if !sole {
-            self.life.halt_with(WriteError::Unknown);
+            self.lifecycle.halt_with(WriteError::Unknown);
         }
     }
 
@@ -373,7 +373,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether the partition is about to be dropped.
     pub(crate) fn is_closed(&self) -> bool {
-        self.life.is_closed()
+        self.lifecycle.is_closed()
     }
 
     /// Item requests received since this replica was opened.
@@ -389,7 +389,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// The slot applied last.
     pub fn applied(&self) -> Slot {
-        self.life.applied()
+        self.lifecycle.applied()
     }
 
     pub(crate) fn weak(&self) -> Weak<Partition<D, R>> {
@@ -434,7 +434,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether it has stopped because of a split. Its children take over shortly.
     pub fn is_split(&self) -> bool {
-        self.life.is_split()
+        self.lifecycle.is_split()
     }
 
     /// Whether the local data is damaged.
@@ -445,11 +445,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether the disk lacked space for the snapshot that this replica needs.
     pub fn is_out_of_space(&self) -> bool {
-        self.life.is_out_of_space()
+        self.lifecycle.is_out_of_space()
     }
 
     /// The active table features, while this member leads.
-    pub fn table(&self) -> Option<Rc<Task>> {
+    pub fn table(&self) -> Option<Rc<FeaturePlan>> {
         self.term()?;
         self.work.newest()
     }
@@ -471,7 +471,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether only one storage replica is up and the log replica is running out of space. Such a group is repaired
     /// first.
-    pub fn needs_copy_soon(&self) -> bool {
-        self.retention().is_crowded()
+    pub fn needs_replica(&self) -> bool {
+        self.retention().is_backlogged()
     }
 }

@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime, T> PendingWrites<D, R, T> {
     /// Adds the write that `partition` has just proposed.
     #[inline]
     pub fn push(&self, partition: &Rc<Partition<D, R>>, write: ProposedWrite, request: T) {
-        let mut handle = partition.life.write_queue().borrow_mut();
+        let mut handle = partition.lifecycle.write_queue().borrow_mut();
         let handle = handle.get_or_insert_with(|| self.assign_queue(partition));
         assert!(Rc::ptr_eq(&handle.progress, &self.progress), "a shard has one set of pending writes");
         // The proposal itself may have halted the partition.
@@ -130,7 +130,7 @@ impl<D: Disk, R: Runtime, T> PendingWrites<D, R, T> {
         }
         queue.writes.drain(..completed);
         if queue.writes.is_empty() {
-            partition.life.write_queue().take();
+            partition.lifecycle.write_queue().take();
             queue.partition = None;
             queue.writes.shrink_to(FREE_CAPACITY_MAX);
             self.free.borrow_mut().push(index);
@@ -142,7 +142,7 @@ impl<D: Disk, R: Runtime, T> PendingWrites<D, R, T> {
         self.progress.is_closed.set(true);
         self.free.take();
         for partition in self.queues.take().into_iter().filter_map(|queue| queue.partition) {
-            partition.life.write_queue().take();
+            partition.lifecycle.write_queue().take();
         }
         self.progress.waker.take().into_iter().for_each(Waker::wake);
     }
@@ -155,5 +155,5 @@ fn outcome<D: Disk, R: Runtime>(
     if partition.mutant_enabled(mutants::ANSWERED_BEFORE_CHOSEN) {
         return Some(Ok(()));
     }
-    partition.life.outcome(write.proposal)
+    partition.lifecycle.outcome(write.proposal)
 }

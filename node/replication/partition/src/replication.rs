@@ -86,7 +86,7 @@ pub(crate) struct Group {
     /// The trailer of the snapshot being reported to consensus.
     installed: Option<SnapshotEnd>,
     /// The last deadline registered with the hub.
-    alarm: Option<Time>,
+    deadline: Option<Time>,
     announcements: u8,
     /// The chosen slot when the last commit notice was scheduled.
     notice: Option<Slot>,
@@ -122,7 +122,7 @@ impl Group {
             paused: false,
             deferred: None,
             installed: None,
-            alarm: None,
+            deadline: None,
             announcements: 0,
             notice: None,
         }
@@ -247,7 +247,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let facts = self.partition.environment(&group.places);
         let (replica, out) = (&mut group.replica, &mut group.out);
         let proposed = match last {
-            Some(split) => replica.end_with(now, split.members.configuration, checksum, &facts, out),
+            Some(split) => replica.seal_with(now, split.members.configuration, checksum, &facts, out),
             None => replica.propose(now, &[checksum], &facts, out),
         };
         let first = proposed.inspect_err(|_| {
@@ -280,10 +280,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         }
         group.out = out;
         group.incoming.clear();
-        self.partition.retention().count_held(group);
-        self.set_alarm(group);
+        self.partition.retention().update_trim_slot(group);
+        self.set_deadline(group);
         self.publish_status(group);
-        self.partition.life.wake_readers();
+        self.partition.lifecycle.wake_readers();
     }
 
     fn act(self, group: &mut Group, action: &Action, out: &Output) {
@@ -299,7 +299,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             }
             Action::Send { to, message, entries, after } => {
                 let votes = out.span(entries);
-                group.places.note_chosen_sent(*to, commit_notices::chosen_in(message, votes.len()));
+                group.places.set_chosen_sent(*to, commit_notices::chosen_in(message, votes.len()));
                 if *after <= group.durable || self.mutant_enabled(mutants::SENT_BEFORE_DURABLE) {
                     self.send(group, *to, message, votes);
                 } else {
@@ -312,19 +312,19 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Action::NeedSnapshot { from, base } => {
                 self.partition.receiver().fetch_snapshot(group, *from, *base)
             }
-            Action::Blocked { .. } => self.partition.life.block(),
-            Action::Removed => self.partition.life.remove(),
+            Action::Blocked { .. } => self.partition.lifecycle.block(),
+            Action::Removed => self.partition.lifecycle.remove(),
         }
     }
 
     fn persist(self, group: &mut Group, token: Token, record: &Record, votes: &[Vote]) {
-        if self.partition.life.is_halted() {
+        if self.partition.lifecycle.is_halted() {
             return;
         }
         if self.engine().log_failure().is_some() {
             // The WAL accepts no more records, so it has diverged from the consensus state. Waiting writes receive its
             // error.
-            self.partition.life.halt();
+            self.partition.lifecycle.halt();
         }
         let id = self.id();
         // Recovery discards entries recorded as chosen, so a log replica records only what it has already trimmed.
@@ -340,7 +340,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                 let chosen = known(chosen);
                 self.write_entries(group, after.slot, chosen, votes)
             }
-            Record::Begin { base, configuration } => self.write_begin(group, base, &configuration),
+            Record::Begin { base, configuration } => self.write_reset(group, base, &configuration),
         };
         match written {
             Ok(durable) => self.partition.journal.push(self.partition.this(), token, durable),
@@ -379,18 +379,18 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn advance(self, group: &mut Group, slot: Slot) {
         // If the WAL has failed or rejected an entry, there is nothing to apply.
         let is_halted =
-            self.partition.life.is_halted() && !self.mutant_enabled(mutants::HALTED_REPLICA_APPLIES);
-        if slot <= self.partition.applied() || is_halted || self.partition.life.rests() {
+            self.partition.lifecycle.is_halted() && !self.mutant_enabled(mutants::HALTED_REPLICA_APPLIES);
+        if slot <= self.partition.applied() || is_halted || self.partition.lifecycle.is_suspended() {
             return;
         }
         if group.is_log_replica() {
-            self.partition.life.set_applied(slot);
-            self.partition.retention().let_go(group);
+            self.partition.lifecycle.set_applied(slot);
+            self.partition.retention().trim_log(group);
         } else {
             self.apply(group, slot);
         }
         self.announce(group);
-        self.notice_soon(group);
+        self.schedule_notice(group);
     }
 
     /// Schedules this member's announcements for the next heartbeats.
@@ -403,10 +403,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn apply(self, group: &mut Group, slot: Slot) {
         assert!(!group.is_log_replica(), "a log replica has no items");
         self.partition.catch_up().extend_backlogs(slot);
-        while let Some(mark) = self.apply_to_mark(group, slot) {
-            self.partition.scrub().reach_mark(group, mark, slot);
+        while let Some(mark) = self.apply_to_point(group, slot) {
+            self.partition.scrub().on_point(group, mark, slot);
         }
-        self.partition.life.set_applied(slot);
+        self.partition.lifecycle.set_applied(slot);
         let most = self.engine().remember(self.id(), group.meta.sessions.bytes() as u64);
         group.meta.sessions.limit(usize::try_from(most).unwrap_or(usize::MAX));
         if self.mutant_enabled(mutants::EVICTED_TOKENS_DROPPED) {
@@ -419,13 +419,13 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Applies up to `slot`, or stops at the next consistency point and returns it.
-    fn apply_to_mark(self, group: &mut Group, slot: Slot) -> Option<Slot> {
+    fn apply_to_point(self, group: &mut Group, slot: Slot) -> Option<Slot> {
         let leads = group.leads();
         let Group { meta: Metadata { sessions, settings, kept }, pending_tokens, marks, split, .. } = group;
         let mut mark = None;
         self.engine().apply(self.id(), slot, |entry| {
             marks.pass(entry);
-            self.partition.noted.pass(entry);
+            self.partition.watches.pass(entry);
             self.hub().absent_keys.borrow_mut().invalidate(self.id(), entry);
             let note = EntryMetadata::of(entry).expect("it was read when it came");
             match &note {
@@ -442,7 +442,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     sessions.pass(entry.timestamp);
                 }
                 Some(
-                    next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_) | EntryMetadata::Global(_)),
+                    next @ (EntryMetadata::Table(_) | EntryMetadata::TxnState(_) | EntryMetadata::Global(_)),
                 ) => {
                     if kept.pass(next) && leads {
                         self.hub().work_queue.add(self.id());
@@ -461,8 +461,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Applies the entries chosen while applying was suspended, if it was.
-    pub(crate) fn end_rest(self, group: &mut Group) {
-        if self.partition.life.end_rest() {
+    pub(crate) fn resume_apply(self, group: &mut Group) {
+        if self.partition.lifecycle.resume_apply() {
             let chosen = group.replica.chosen().slot;
             self.advance(group, chosen);
         }
@@ -471,7 +471,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Leadership was won or lost.
     fn led(self, group: &mut Group, leads: bool) {
         if leads {
-            self.end_rest(group);
+            self.resume_apply(group);
         }
         group.pending_tokens.clear();
         if leads {
@@ -480,22 +480,22 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.partition.leadership_changed(leads);
     }
 
-    pub(crate) fn set_alarm(self, group: &mut Group) {
+    pub(crate) fn set_deadline(self, group: &mut Group) {
         let sole = group.replica.is_sole();
-        let wake = group.replica.wake().filter(|_| !sole && !self.partition.life.is_halted());
+        let wake = group.replica.wake().filter(|_| !sole && !self.partition.lifecycle.is_halted());
         if wake.is_none() || group.leads() {
-            self.hub().timers.settle(self.id(), || self.hub().now());
+            self.hub().timers.end_election(self.id(), || self.hub().now());
         }
         // Its children must take over immediately.
         let wake = if self.partition.is_split() { Some(Time(0)) } else { wake };
-        if wake != group.alarm {
-            self.hub().timers.set_alarm(self.id(), group.alarm, wake);
-            group.alarm = wake;
+        if wake != group.deadline {
+            self.hub().timers.set_deadline(self.id(), group.deadline, wake);
+            group.deadline = wake;
         }
     }
 
     /// This group's priority in the election queue; `None` if this member leads.
-    pub(crate) fn seeker(self) -> Option<Candidate> {
+    pub(crate) fn candidate(self) -> Option<Candidate> {
         let group = self.group.borrow();
         if group.leads() {
             return None;
@@ -504,12 +504,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let (own, configuration) = (group.replica.member().id, group.replica.configuration());
         let is_heard = |id: MemberId| id == own || facts.given(id).live(now);
         let place = configuration.ids().iter().position(|&id| id == own).unwrap_or(usize::MAX);
-        Some(Candidate { is_hopeless: !group.replica.may_elect(is_heard), place, id: self.id() })
+        Some(Candidate { lacks_quorum: !group.replica.may_elect(is_heard), place, id: self.id() })
     }
 
     /// Handles this group's deadline.
-    pub(crate) fn on_alarm(self) {
-        self.group.borrow_mut().alarm = None;
+    pub(crate) fn on_deadline(self) {
+        self.group.borrow_mut().deadline = None;
         self.handle_input(Input::Tick);
     }
 
@@ -518,22 +518,23 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let waits = {
             let group = self.group.borrow();
             // A member in the election queue is woken when it may start.
-            !group.leads() && group.alarm.is_some_and(|at| at <= self.hub().now())
+            !group.leads() && group.deadline.is_some_and(|at| at <= self.hub().now())
         };
         if !waits {
             self.handle_input(Input::Liveness);
-            self.partition.retention().repeat_held();
+            self.partition.retention().repeat_trim_slot();
         }
     }
 
     /// A leader's announcements may all be lost, or overtake the entry. A follower with entries not known to be chosen
     /// therefore polls until it knows.
-    fn ask_what_is_chosen(self, group: &mut Group) -> bool {
-        let Some((leader, question)) = group.replica.question().filter(|_| !self.partition.life.is_halted())
+    fn query_chosen(self, group: &mut Group) -> bool {
+        let Some((leader, chosen_query)) =
+            group.replica.chosen_query().filter(|_| !self.partition.lifecycle.is_halted())
         else {
             return false;
         };
-        self.send_body(group, leader, messages::plain(question));
+        self.send_body(group, leader, messages::plain(chosen_query));
         group.announcements = ANNOUNCEMENTS;
         true
     }
@@ -543,7 +544,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     pub(crate) fn announced(self) -> bool {
         let mut group = self.group.borrow_mut();
         group.announcements = group.announcements.saturating_sub(1);
-        if group.announcements == 0 && !self.ask_what_is_chosen(&mut group) {
+        if group.announcements == 0 && !self.query_chosen(&mut group) {
             group.rest();
             self.engine().rest(self.id());
         }
@@ -571,8 +572,8 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
         self.replication().perform(group);
     }
 
-    fn untold(&self) -> &Cell<Option<Token>> {
-        &self.untold
+    fn unreported(&self) -> &Cell<Option<Token>> {
+        &self.unreported
     }
 
     fn persisted(&self, token: Token) {
@@ -590,7 +591,7 @@ impl<D: Disk, R: Runtime> Writes for Partition<D, R> {
             let next = group.held.front().filter(|next| next.0 <= token && next.1 == to);
             let is_superfluous = next.is_some_and(|next| messages::subsumes(&next.2, &message));
             // Once its records are dropped, a replica no longer acknowledges them.
-            if !is_superfluous && !self.life.is_halted() {
+            if !is_superfluous && !self.lifecycle.is_halted() {
                 self.replication().send(group, to, &message, &votes);
             }
         }

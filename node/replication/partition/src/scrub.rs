@@ -34,19 +34,19 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// Polling interval while members finish their flushes.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Polling interval while a page is on its way.
 const PAGE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Retry interval of a page request.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for a member's flush at a consistency point, after which a new point is written.
-const MARK_TIMEOUT: Duration = Duration::from_secs(60);
+const POINT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum consistency points per comparison. A member still flushing at an earlier point skips the next.
-const MARKS_MAX: u32 = 5;
+const POINTS_MAX: u32 = 5;
 /// Timeout of a page fetch.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long trees are retained without contact from the leader.
-const KEPT_NS: u64 = 90_000_000_000;
+const PIN_TIMEOUT_NS: u64 = 90_000_000_000;
 /// Maximum unreported differences kept.
 const DIFFERENCES_MAX: usize = 100;
 
@@ -171,13 +171,13 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
 
     /// This member and the reachable ones not known to be damaged.
     fn compared_members(self, group: &Group) -> Vec<MemberId> {
-        let mut members = self.partition.repair().whole_members(group);
+        let mut members = self.partition.repair().intact_members(group);
         members.push(group.replica.member().id);
         members
     }
 
     /// This member's digest at its last consistency point, with the tree if retained.
-    fn last_marked(self) -> ConsistencyDigest {
+    fn last_digest(self) -> ConsistencyDigest {
         let id = self.id();
         let mark = self.engine().trees().last_mark(id).unwrap_or_default();
         let kept = self.engine().trees().marked_tree(id).filter(|tree| tree.mark == mark);
@@ -189,14 +189,14 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Sends that digest to the comparing leader.
     pub(crate) fn send_digest(self, to: MemberId, keep: bool) {
         if keep {
-            self.keep_marks();
+            self.pin_marks();
         } else {
             self.unpin_marks();
         }
         self.partition.replication().send_body(
             &self.partition.group.borrow(),
             to,
-            Body::Marked(self.last_marked()),
+            Body::Marked(self.last_digest()),
         );
     }
 
@@ -210,7 +210,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Handles a page of another member's tree.
-    pub(crate) fn take_page(self, bytes: Rc<[u8]>) {
+    pub(crate) fn handle_page(self, bytes: Rc<[u8]>) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_in_flight {
             comparing.page = Some(bytes);
@@ -218,10 +218,10 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     }
 
     /// Retains the trees of consistency points for a limited time.
-    fn keep_marks(self) {
-        self.engine().trees().keep_marks(self.id());
+    fn pin_marks(self) {
+        self.engine().trees().pin_marks(self.id());
         let mut comparing = self.comparing.borrow_mut();
-        comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(KEPT_NS);
+        comparing.kept_until_ns = self.hub().runtime.now_ns().saturating_add(PIN_TIMEOUT_NS);
         if !std::mem::replace(&mut comparing.is_timed, true) {
             let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
             self.hub().runtime.spawn(release_after_timeout(this, runtime));
@@ -236,7 +236,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Sends a page of a tree that is kept.
     pub(crate) fn send_page(self, to: MemberId, page: PageReference, kind: PageKind) {
         let Some(tree) = self.engine().trees().marked_tree(self.id()) else { return };
-        self.keep_marks();
+        self.pin_marks();
         let this = self.partition.this();
         self.partition.spawn(async move {
             // The leader will ask again, and then give up.
@@ -250,7 +250,7 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     pub(crate) fn handle_divergence(self, from: MemberId) {
         let is_member = self.partition.group.borrow().replica.configuration().contains(from);
         if is_member {
-            self.engine().damage().found_different(self.id());
+            self.engine().damage().mark_diverged(self.id());
         }
     }
 }
@@ -298,7 +298,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
 
     async fn compare(&self, mark: Option<Slot>) -> Result<(), ScrubError> {
         if let Some(mark) = mark {
-            let sums = self.sums_at(mark).await?;
+            let sums = self.digests_at(mark).await?;
             if self.agree(&sums.ok_or("not all replicas have flushed at the consistency point")?) {
                 return Ok(());
             }
@@ -308,7 +308,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
 
     /// The partition, as long as this member leads.
     fn led(&self) -> Result<Rc<Partition<D, R>>, ScrubError> {
-        let this = self.partition.upgrade().filter(|this| !this.life.is_over());
+        let this = self.partition.upgrade().filter(|this| !this.lifecycle.is_over());
         let this = this.ok_or("the partition has been closed")?;
         let leads = this.group.borrow().leads() && !this.is_damaged();
         if leads { Ok(this) } else { Err("leadership is being transferred; retry shortly".to_owned()) }
@@ -330,23 +330,23 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     async fn find_differences_in_kept_trees(&self) -> Result<(), ScrubError> {
-        for _ in 0..MARKS_MAX {
-            self.have_marks_kept().await?;
-            let Some(mark) = self.led()?.scrub().mark_now() else {
-                self.runtime.sleep(ASK_EVERY).await;
+        for _ in 0..POINTS_MAX {
+            self.request_pins().await?;
+            let Some(mark) = self.led()?.scrub().propose_point() else {
+                self.runtime.sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            if let Some(sums) = self.sums_at(mark).await? {
+            if let Some(sums) = self.digests_at(mark).await? {
                 return if self.agree(&sums) { Ok(()) } else { self.narrow(mark, &sums).await };
             }
         }
-        Err(format!("the replicas did not all flush at any of {MARKS_MAX} consistency points"))
+        Err(format!("the replicas did not all flush at any of {POINTS_MAX} consistency points"))
     }
 
     /// Requests that all members retain trees, and waits until they must have received the request.
-    async fn have_marks_kept(&self) -> Result<(), ScrubError> {
+    async fn request_pins(&self) -> Result<(), ScrubError> {
         let this = self.led()?;
-        this.scrub().keep_marks();
+        this.scrub().pin_marks();
         {
             let group = this.group.borrow();
             let own = group.replica.member().id;
@@ -355,24 +355,24 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             }
         }
         drop(this);
-        self.runtime.sleep(ASK_EVERY).await;
+        self.runtime.sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 
     /// All members' digests at a consistency point. `None` if one skipped it or timed out.
-    async fn sums_at(&self, mark: Slot) -> Result<Option<Vec<(MemberId, ConsistencyDigest)>>, ScrubError> {
-        let end_ns = self.runtime.now_ns() + MARK_TIMEOUT.as_nanos() as u64;
+    async fn digests_at(&self, mark: Slot) -> Result<Option<Vec<(MemberId, ConsistencyDigest)>>, ScrubError> {
+        let end_ns = self.runtime.now_ns() + POINT_TIMEOUT.as_nanos() as u64;
         let (mut sums, mut ask_at_ns): (Vec<(MemberId, ConsistencyDigest)>, u64) = (Vec::new(), 0);
         while self.runtime.now_ns() < end_ns {
             let this = self.led()?;
             let own = this.member();
             let members = this.scrub().compared_members(&this.group.borrow());
-            let mut said = std::mem::take(&mut this.scrub().comparing.borrow_mut().marked);
-            said.push((own, this.scrub().last_marked()));
-            if said.iter().any(|(_, marked)| marked.mark.slot != mark && marked.passed >= mark) {
+            let mut digests = std::mem::take(&mut this.scrub().comparing.borrow_mut().marked);
+            digests.push((own, this.scrub().last_digest()));
+            if digests.iter().any(|(_, marked)| marked.mark.slot != mark && marked.passed >= mark) {
                 return Ok(None);
             }
-            for (member, marked) in said.into_iter().filter(|(_, marked)| marked.mark.slot == mark) {
+            for (member, marked) in digests.into_iter().filter(|(_, marked)| marked.mark.slot == mark) {
                 sums.retain(|(known, _)| *known != member);
                 sums.push((member, marked));
             }
@@ -388,7 +388,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             // The leader has nothing to compare until its own flush ends.
             let is_merged = sums.iter().any(|(member, _)| *member == own);
             if is_merged && self.runtime.now_ns() >= ask_at_ns {
-                ask_at_ns = self.runtime.now_ns() + ASK_EVERY.as_nanos() as u64;
+                ask_at_ns = self.runtime.now_ns() + RETRY_INTERVAL.as_nanos() as u64;
                 let keep = this.scrub().comparing.borrow().kept_until_ns > 0;
                 let group = this.group.borrow();
                 for id in members.iter().filter(|id| sums.iter().all(|(known, _)| known != *id)) {
@@ -396,7 +396,7 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
                 }
             }
             drop(this);
-            self.runtime.sleep(LOOK_EVERY).await;
+            self.runtime.sleep(POLL_INTERVAL).await;
         }
         Ok(None)
     }
@@ -412,15 +412,15 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             let ranges = self.ranges(&tree, *member, marked).await?;
             let difference = Difference { partition, mark, members: [own, *member], ranges };
             let this = self.led()?;
-            let mut told = this.hub.scrub.differences.borrow_mut();
-            if told.len() < DIFFERENCES_MAX {
-                told.push(difference.clone());
+            let mut reported = this.hub.scrub.differences.borrow_mut();
+            if reported.len() < DIFFERENCES_MAX {
+                reported.push(difference.clone());
             }
             this.scrub().comparing.borrow_mut().last.differences.push(difference);
         }
-        let right = match self.judged(mark, sums).await {
+        let right = match self.verified(mark, sums).await {
             Some(right) => right,
-            None => self.held_by_most(sums)?,
+            None => self.majority_digest(sums)?,
         };
         let this = self.led()?;
         let wrong = sums.iter().filter(|(_, marked)| marked.mark != right).map(|(member, _)| *member);
@@ -434,13 +434,13 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
             this.replication().send_body(&this.group.borrow(), member, Body::Differs);
         }
         if wrong.contains(&own) {
-            this.engine.damage().found_different(partition);
+            this.engine.damage().mark_diverged(partition);
         }
         Ok(())
     }
 
     /// The members' digest that the verifier confirms, if any.
-    async fn judged(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Option<ConsistencyPoint> {
+    async fn verified(&self, mark: Slot, sums: &[(MemberId, ConsistencyDigest)]) -> Option<ConsistencyPoint> {
         let (verifier, row) = {
             let this = self.partition.upgrade()?;
             (this.hub.config.verifier.clone()?, this.row.clone())
@@ -450,7 +450,10 @@ impl<D: Disk, R: Runtime> Comparer<D, R> {
     }
 
     /// The digest shared by a majority of all members, counting those not compared.
-    fn held_by_most(&self, sums: &[(MemberId, ConsistencyDigest)]) -> Result<ConsistencyPoint, ScrubError> {
+    fn majority_digest(
+        &self,
+        sums: &[(MemberId, ConsistencyDigest)],
+    ) -> Result<ConsistencyPoint, ScrubError> {
         let total = self.led()?.group.borrow().replica.configuration().ids().len();
         let count = |mark: &ConsistencyPoint| sums.iter().filter(|(_, marked)| marked.mark == *mark).count();
         let most = sums.iter().map(|(_, marked)| marked.mark).find(|mark| count(mark) > total / 2);
@@ -509,7 +512,7 @@ impl<D: Disk, R: Runtime> PageSource for RemotePages<'_, D, R> {
                 return Ok(bytes);
             }
             if runtime.now_ns() >= ask_at_ns {
-                ask_at_ns = runtime.now_ns() + ASK_EVERY.as_nanos() as u64;
+                ask_at_ns = runtime.now_ns() + RETRY_INTERVAL.as_nanos() as u64;
                 this.replication().send_body(
                     &this.group.borrow(),
                     self.member,

@@ -20,7 +20,7 @@ use outcome_queue::{CompactOutcome, ItemSummary, OUTCOME_BYTES, OutcomeQueue};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 pub(crate) use token::Marker;
-pub use token::{OUTCOMES_KEPT_NS, RequestToken};
+pub use token::{OUTCOME_TTL_NS, RequestToken};
 /// Maximum bytes of outcomes per partition.
 pub const OUTCOMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// 1/N of the outcome memory is reserved for item images.
@@ -87,7 +87,7 @@ pub(crate) struct Sessions {
     images_bytes: usize,
     time: LogTime,
     /// The write time of the last outcome evicted early, for readers that lack `evicted`.
-    forgotten_ns: Option<u64>,
+    evicted_ns: Option<u64>,
     evicted: Option<Box<EvictedTokens>>,
     /// How many of the outcomes are markers.
     marker_count: usize,
@@ -176,8 +176,8 @@ impl Sessions {
                 continue;
             }
             let Some(kept) = self.older.pop().or_else(|| self.recent.pop()) else { return };
-            if self.is_of_use(&kept) {
-                self.forgotten_ns = Some(kept.made_ns);
+            if self.is_needed(&kept) {
+                self.evicted_ns = Some(kept.written_ns);
                 let lowest = self.writers.get(&kept.session).map(|writer| writer.lowest);
                 self.evicted.get_or_insert_default().insert(&kept, lowest);
             }
@@ -194,10 +194,10 @@ impl Sessions {
         new: Option<&Rc<[u8]>>,
     ) {
         self.pass(timestamp);
-        let made_ns = self.time.elapsed_ns;
-        self.keep_noted(note, slot, made_ns, new);
-        let is_old = |kept: &CompactOutcome| kept.made_ns.saturating_add(OUTCOMES_KEPT_NS) < made_ns;
-        while self.older.oldest().is_some_and(|kept| is_old(kept) || !self.is_of_use(kept)) {
+        let written_ns = self.time.elapsed_ns;
+        self.insert_token(note, slot, written_ns, new);
+        let is_old = |kept: &CompactOutcome| kept.written_ns.saturating_add(OUTCOME_TTL_NS) < written_ns;
+        while self.older.oldest().is_some_and(|kept| is_old(kept) || !self.is_needed(kept)) {
             let kept = self.older.pop().expect("checked on the line above");
             self.forget(&kept);
         }
@@ -214,10 +214,10 @@ impl Sessions {
     }
 
     fn expire_evicted(&mut self) {
-        let before_ns = self.time.elapsed_ns.saturating_sub(OUTCOMES_KEPT_NS);
+        let before_ns = self.time.elapsed_ns.saturating_sub(OUTCOME_TTL_NS);
         self.evicted.take_if(|evicted| {
             evicted.expire(before_ns);
-            self.forgotten_ns < Some(before_ns)
+            self.evicted_ns < Some(before_ns)
         });
     }
 
@@ -226,7 +226,13 @@ impl Sessions {
         self.time.last
     }
 
-    fn keep_noted(&mut self, note: &TokenMetadata<'_>, slot: Slot, made_ns: u64, new: Option<&Rc<[u8]>>) {
+    fn insert_token(
+        &mut self,
+        note: &TokenMetadata<'_>,
+        slot: Slot,
+        written_ns: u64,
+        new: Option<&Rc<[u8]>>,
+    ) {
         let RequestToken { session, sequence, lowest } = note.token;
         if lowest > 0 {
             let writer = self.writers.entry(session).or_default();
@@ -241,11 +247,11 @@ impl Sessions {
             }
         };
         let images = Images { old: note.old.filter(|_| old == ItemSummary::WHOLE).map(Rc::from), new: whole };
-        self.keep_images(slot, images);
-        self.keep(CompactOutcome { session, sequence, slot, made_ns, old, new });
+        self.insert_images(slot, images);
+        self.keep(CompactOutcome { session, sequence, slot, written_ns, old, new });
     }
 
-    fn keep_images(&mut self, slot: Slot, images: Images) {
+    fn insert_images(&mut self, slot: Slot, images: Images) {
         if images.old.is_some() || images.new.is_some() {
             self.images_bytes += images.bytes();
             let replaced = self.images.insert(slot, images);
@@ -261,12 +267,12 @@ impl Sessions {
         self.recent.push(kept);
         if self.recent.len() > RECENT_MAX {
             let kept = self.recent.pop().expect("the queue is over its limit");
-            if self.is_of_use(&kept) { self.older.push(kept) } else { self.forget(&kept) }
+            if self.is_needed(&kept) { self.older.push(kept) } else { self.forget(&kept) }
         }
     }
 
     /// Whether the write may still be retried.
-    fn is_of_use(&self, kept: &CompactOutcome) -> bool {
+    fn is_needed(&self, kept: &CompactOutcome) -> bool {
         self.writers.get(&kept.session).is_none_or(|writer| kept.sequence >= writer.lowest)
     }
 
@@ -321,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_are_forgotten_below_the_lowest_unanswered_sequence() {
+    fn outcomes_are_evicted_below_the_lowest_unacknowledged_sequence() {
         let mut sessions = Sessions::default();
         (1..=3).for_each(|sequence| record(&mut sessions, sequence, 1, sequence));
         assert_eq!(slot(&sessions, 1), Some(1));
@@ -335,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_are_forgotten_after_ninety_seconds_of_the_logs_time() {
+    fn outcomes_expire_after_ninety_seconds_of_log_time() {
         let mut sessions = Sessions::default();
         (1..=91).for_each(|at| record(&mut sessions, at, 0, at * SECOND));
         assert_eq!(slot(&sessions, 1), Some(1));
@@ -350,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_that_jumps_ahead_has_no_outcome_forgotten() {
+    fn a_wall_clock_jump_expires_no_outcome() {
         let mut sessions = Sessions::default();
         record(&mut sessions, 1, 0, 1);
         record(&mut sessions, 2, 0, 3_600 * SECOND);
@@ -358,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn items_that_do_not_fit_leave_behind_that_their_writes_were_made() {
+    fn a_write_is_still_deduplicated_after_its_images_are_evicted() {
         let mut sessions = Sessions::default();
         (1..=20).for_each(|sequence| record(&mut sessions, sequence, 0, sequence));
         sessions.shrink(10_000);
@@ -371,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_forgotten_too_early_is_new_only_if_it_comes_first() {
+    fn a_possibly_evicted_token_is_fresh_only_on_its_first_attempt() {
         let mut sessions = Sessions::default();
         let note =
             |sequence| TokenMetadata { token: token(sequence, 0), new: ReturnContent::Size, old: None };

@@ -59,7 +59,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Ok(());
         }
         let proposal = self.propose_settings(settings)?;
-        self.life.chosen(proposal).await
+        self.lifecycle.chosen(proposal).await
     }
 
     /// Proposes the settings, or finds an in-flight entry that makes this unnecessary.
@@ -78,7 +78,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let note_at =
             |slot, timestamp| Entry { slot, timestamp, ..EntryMetadata::Settings(settings).entry() };
         let proposed = self.propose_next(&mut self.group.borrow_mut(), note_at);
-        let slot = proposed.map_err(|refused| self.not_proposed(refused))?;
+        let slot = proposed.map_err(|refused| self.propose_error(refused))?;
         Ok(Proposal { slot, term })
     }
 
@@ -106,7 +106,7 @@ mod tests {
     use evenkeel_model::{MemberId, MemberKind, ReplicaDescriptor, ShardAddr};
 
     #[test]
-    fn settings_survive_being_written_down_and_are_read_whole_or_not_at_all() {
+    fn settings_round_trip_and_reject_truncation() {
         let throughput = Some(Throughput { read_units: u64::MAX, write_units: 0 });
         let on_demand_max = Rates { read_units: None, write_units: Some(4) };
         for settings in [
@@ -127,9 +127,9 @@ mod tests {
     fn the_state_of_an_earlier_program_has_no_settings() {
         let descriptor =
             ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place: ShardAddr::default() };
-        let founders = Membership::first(&[descriptor]);
+        let initial_members = Membership::first(&[descriptor]);
         let settings = PartitionSettings { version: 7, ..PartitionSettings::default() };
-        let state = Metadata { settings, ..Metadata::default() }.encode(&founders);
+        let state = Metadata { settings, ..Metadata::default() }.encode(&initial_members);
         assert_eq!(Metadata::decode(&state).unwrap().1.settings, settings);
 
         let mut own = Writer::default();
@@ -137,13 +137,14 @@ mod tests {
         let earlier = state.len() - own.bytes.len() - 1;
         let (membership, Metadata { settings: none, kept: nothing, .. }) =
             Metadata::decode(&state[..earlier]).unwrap();
-        assert_eq!((&membership, none), (&founders, PartitionSettings::default()));
+        assert_eq!((&membership, none), (&initial_members, PartitionSettings::default()));
         assert!(nothing.is_none());
         assert!((earlier + 1..state.len()).all(|end| Metadata::decode(&state[..end]).is_none()));
 
         let standing = TransactionState { prepared: 5, has_tokens: true, ..TransactionState::default() };
         let kept = FeatureState { global: None, table: None, standing };
-        let longer = Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&founders);
+        let longer =
+            Metadata { settings, kept: kept.clone(), ..Metadata::default() }.encode(&initial_members);
         assert_eq!(
             longer[..state.len()],
             state[..],

@@ -19,7 +19,7 @@ use crate::message::{CoreMessage, GroupMessage};
 use crate::mutants;
 use crate::partition::Partition;
 use crate::replication::journal::Journal;
-use crate::scrub::repair::keep_whole;
+use crate::scrub::repair::run_repairs;
 use crate::shard::broken::BrokenState;
 use crate::shard::recovery::parse_row;
 use crate::shard::restore::Restores;
@@ -44,7 +44,7 @@ use std::time::Duration;
 const SOLE_MEMBER: Member = Member { id: MemberId(1), kind: MemberKind::Storage };
 
 /// Pause before checkpoints that failed are tried again.
-const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Sleep between batches of group ticks.
 const TURN_PAUSE: Duration = Duration::from_micros(20);
@@ -68,7 +68,7 @@ pub(crate) struct Inner<D: Disk, R: Runtime> {
     /// Recently dropped partitions, whose create commands may still be in flight.
     pub dropped: RefCell<BTreeSet<(PartitionId, Generation)>>,
     /// Restores in progress.
-    pub foundings: Restores,
+    pub restores: Restores,
     /// The last frame that became durable, and when this was first noticed.
     progress: Cell<(u64, Time)>,
 }
@@ -94,13 +94,13 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     ) -> Result<Shard<D, R>, OpenError> {
         // With an empty WAL in its first epoch, the core has never granted a lease.
         let unclean = recovery.frames > 0 || config.epoch > 0;
-        let life = epoch::enter(&engine, &runtime, config.epoch, recovery.life);
+        let incarnation = epoch::enter(&engine, &runtime, config.epoch, recovery.incarnation);
         let witness = Witness::new(engine.run(), !unclean, &engine.memo());
-        let hub = Rc::new(Hub::new(runtime.clone(), config, life, unclean, witness));
+        let hub = Rc::new(Hub::new(runtime.clone(), config, incarnation, unclean, witness));
         let journal = Journal::new();
         runtime.spawn(journal.clone().run());
         let progress = Cell::new((0, hub.now()));
-        let (partitions, broken, doubted, first_new, dropped, foundings) = Default::default();
+        let (partitions, broken, doubted, first_new, dropped, restores) = Default::default();
         let core = Inner {
             engine,
             hub,
@@ -110,7 +110,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             doubted,
             first_new,
             dropped,
-            foundings,
+            restores,
             progress,
         };
         let shard = Shard { core: Rc::new(core) };
@@ -126,14 +126,19 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                 shard.core.broken.borrow_mut().insert(found.id, broken);
                 continue;
             }
-            let partition = shard.core.take_up(found, true);
+            let partition = shard.core.reopen(found, true);
             shard.core.admit(partition.map_err(|fault| OpenError::from((found.id, fault)))?);
         }
-        runtime.spawn(keep_time(Rc::downgrade(&shard.core), shard.core.hub.clone()));
+        runtime.spawn(run_timers(Rc::downgrade(&shard.core), shard.core.hub.clone()));
         let core = Rc::downgrade(&shard.core);
         let partition = move |id| core.upgrade()?.partitions.borrow().get(&id).cloned();
-        runtime.spawn(keep_whole(shard.core.engine.clone(), partition));
-        runtime.spawn(keep_room(Rc::downgrade(&shard.core), shard.core.engine.clone(), runtime.clone(), due));
+        runtime.spawn(run_repairs(shard.core.engine.clone(), partition));
+        runtime.spawn(run_checkpoints(
+            Rc::downgrade(&shard.core),
+            shard.core.engine.clone(),
+            runtime.clone(),
+            due,
+        ));
         Ok(shard)
     }
 
@@ -231,7 +236,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         &self,
         id: PartitionId,
         stored_row: &[u8],
-        founders: &[ReplicaDescriptor],
+        initial_members: &[ReplicaDescriptor],
         member: Member,
     ) -> Result<(), CreateError> {
         let row = parse_row(stored_row).map_err(|fault| CreateError::from((id, fault)))?;
@@ -241,22 +246,25 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
                 reason: format!("it describes partition {}", row.id),
             });
         }
-        self.evict_conflicting(&row, founders, member).await?;
-        if self.core.is_here(&row, member)? || self.core.is_outlived(&row) {
+        self.evict_conflicting(&row, initial_members, member).await?;
+        if self.core.is_here(&row, member)? || self.core.has_descendant(&row) {
             // A child exists before its split record is durable.
             self.core.engine.until_written().await.map_err(PartitionError::from)?;
             return Ok(());
         }
-        if self.core.needs_content(&row, founders, member) {
+        if self.core.needs_content(&row, initial_members, member) {
             return Err(CreateError::NeedsContent { partition: id });
         }
-        let bootstrap_record =
-            BootstrapRecord { member, founders: Membership::first(founders), row: stored_row.to_vec() };
+        let bootstrap_record = BootstrapRecord {
+            member,
+            initial_members: Membership::first(initial_members),
+            row: stored_row.to_vec(),
+        };
         let (generation, meta) = (row.generation, bootstrap_record.encode());
-        if let Some(left) = self.core.left_behind(&row, member) {
+        if let Some(left) = self.core.superseded(&row, member) {
             return self.core.take_over(&left, meta).await;
         }
-        if let Some(former) = self.core.former(id, generation, member, founders)? {
+        if let Some(former) = self.core.former(id, generation, member, initial_members)? {
             let found = RecoveredPartition { id, generation, meta, ..RecoveredPartition::default() };
             return self.core.replace(former, member.kind, &found).await;
         }
@@ -265,7 +273,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let found = RecoveredPartition { id, generation, meta, ..RecoveredPartition::default() };
         // Its first writes may share the frame of its creation.
         let submitted = fresh && self.core.engine.generation(id).is_some();
-        let taken = submitted.then(|| self.core.take_up(&found, false));
+        let taken = submitted.then(|| self.core.reopen(&found, false));
         created.await?;
         let partition = taken.expect("what was created was submitted");
         let partition = partition.map_err(|fault| CreateError::from((id, fault)))?;
@@ -288,35 +296,35 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let mutant_enabled = self.core.hub.runtime.mutant_enabled(mutants::LATE_DROP_OBEYED);
         let is_meant = |here: Option<MemberId>| member.is_none() || member == here || mutant_enabled;
         if [Generation(0), Generation::WITH_CONTENT].contains(&generation) {
-            self.core.give_up_founding(id, is_meant).await;
+            self.core.abort_restore(id, is_meant).await;
         }
         let generation =
             if generation == Generation(0) { self.core.generation(id) } else { Some(generation) };
         let Some(generation) = generation else { return Ok(()) };
-        let broken = self.broken_copy(id).filter(|broken| broken.generation == generation);
+        let broken = self.broken_replica(id).filter(|broken| broken.generation == generation);
         if let Some(broken) = broken {
             if !is_meant(broken.member) {
                 return Ok(());
             }
             self.core.engine.drop_partition(id, generation).await?;
             self.core.broken.borrow_mut().remove(&id);
-            self.core.note_drop(id, generation);
+            self.core.record_drop(id, generation);
             return Ok(());
         }
         let partition = self.partition(id, generation).filter(|here| is_meant(Some(here.member())));
         let Some(partition) = partition else { return Ok(()) };
-        partition.release_others();
+        partition.release_peers();
         // From here on it serves nothing, and writes waiting for a latch are rejected. It stays in the map until the
         // drop is durable, so that a drop rejected by the WAL can be retried.
-        partition.life.close();
+        partition.lifecycle.close();
         let dropped = self.core.engine.drop_partition(id, generation);
         if self.core.engine.generation(id).is_none() {
             partition.retire();
         }
         dropped.await?;
         self.core.leave(id);
-        self.core.note_drop(id, generation);
-        self.core.hub.families.borrow_mut().forget(partition.row().parent, id);
+        self.core.record_drop(id, generation);
+        self.core.hub.lineage.borrow_mut().forget(partition.row().parent, id);
         Ok(())
     }
 
@@ -332,7 +340,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Rejects new requests and wakes all waiters, so that in-flight requests end.
     pub fn close(&self) {
-        self.core.all().iter().for_each(|partition| partition.life.close());
+        self.core.all().iter().for_each(|partition| partition.lifecycle.close());
     }
 
     /// The shard's fatal error, if any.
@@ -341,7 +349,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let log = engine.log_failure().map(Stopped::from);
         let pages = || engine.pages().failed().map(Stopped::from);
         let old_copy = || {
-            let known_to = self.core.hub.peers.witness.borrow().outdone_by()?;
+            let known_to = self.core.hub.peers.witness.borrow().newer_at()?;
             Some(Stopped::OldCopy { node: self.core.hub.config.place.node, known_to })
         };
         let refused = || self.core.listed(|registry| &registry.halted).iter().find_map(|one| one.refused());
@@ -370,7 +378,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn receive(&self, from: ShardAddr, message: CoreMessage) {
         match message {
             CoreMessage::Group(message) => self.deliver(from, message),
-            CoreMessage::Log(word) => self.handle_wal_report(from, word),
+            CoreMessage::Log(report) => self.handle_wal_report(from, report),
             CoreMessage::Support { support, chosen } => {
                 let began = self.hub.peers.supported(from, &support);
                 began.into_iter().for_each(|core| self.liveness_changed(core));
@@ -386,11 +394,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             .for_each(|partition| partition.replication().on_liveness());
     }
 
-    fn handle_wal_report(&self, from: ShardAddr, word: WalReport) {
+    fn handle_wal_report(&self, from: ShardAddr, report: WalReport) {
         let mutant_enabled = self.hub.runtime.mutant_enabled(mutants::OLD_COPY_TAKEN_IN);
-        self.hub.peers.handle_wal_report(from, word, |known| mutant_enabled || self.has_reached(known));
-        if self.hub.peers.witness.borrow().outdone_by().is_some() {
-            self.all().iter().for_each(|partition| partition.life.close());
+        self.hub.peers.handle_wal_report(from, report, |known| mutant_enabled || self.has_reached(known));
+        if self.hub.peers.witness.borrow().newer_at().is_some() {
+            self.all().iter().for_each(|partition| partition.lifecycle.close());
         }
     }
 
@@ -405,33 +413,36 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Runs the timers that are due.
     fn tick(&self) {
         for core in self.hub.peers.lapsed() {
-            self.hub.peers.witness.borrow_mut().write_soon();
+            self.hub.peers.witness.borrow_mut().persist_soon();
             self.liveness_changed(core);
         }
         let due = self.hub.timers.due(self.hub.now());
         if due.is_empty() {
             // All candidates are queued by now, so elections start in priority order.
-            self.tick_groups(self.hub.timers.electing(self.hub.now()), |_| true);
+            self.tick_groups(self.hub.timers.due_elections(self.hub.now()), |_| true);
         }
         self.tick_groups(due, |partition| {
-            partition.replication().seeker().is_none_or(|seeker| self.hub.timers.may_seek(seeker))
+            partition
+                .replication()
+                .candidate()
+                .is_none_or(|candidate| self.hub.timers.may_campaign(candidate))
         });
-        for id in self.hub.timers.noticing(self.hub.now()) {
+        for id in self.hub.timers.due_notices(self.hub.now()) {
             let partition = self.partitions.borrow().get(&id).cloned();
-            partition.into_iter().for_each(|partition| partition.replication().give_notice());
+            partition.into_iter().for_each(|partition| partition.replication().send_notice());
         }
-        for id in self.hub.timers.marking(self.hub.now()) {
+        for id in self.hub.timers.due_checks(self.hub.now()) {
             let _attribution = Attribution::enter(id);
             let partition = self.partitions.borrow().get(&id).cloned();
-            partition.into_iter().for_each(|partition| partition.scrub().make_mark());
+            partition.into_iter().for_each(|partition| partition.scrub().write_point());
         }
         let sent = self.hub.peers.send_support(
-            || self.log_moves(),
+            || self.wal_is_live(),
             |core| {
                 let announcing = self.hub.announcing_to(core).into_iter();
                 let here = announcing.filter_map(|id| self.partitions.borrow().get(&id).cloned());
                 let each = |one: Rc<Partition<D, R>>| {
-                    [one.replication().announcement(core), one.retention().held_announcement(core)]
+                    [one.replication().announcement(core), one.retention().trim_announcement(core)]
                 };
                 here.flat_map(each).flatten().collect()
             },
@@ -440,9 +451,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.check_peers();
             self.hub.peers.drop_idle(|core| self.needs_peer(core));
             self.announced();
-            self.hub.peers.compare_logs(self.wal_position());
+            self.hub.peers.send_wal_reports(self.wal_position());
             let memo = self.hub.peers.witness.borrow_mut().memo(self.hub.now());
-            memo.into_iter().for_each(|memo| self.engine.write_down(&memo));
+            memo.into_iter().for_each(|memo| self.engine.write_memo(&memo));
         }
     }
 
@@ -453,9 +464,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             let partition = self.partitions.borrow().get(&id).cloned();
             match partition {
                 Some(partition) if partition.is_split() => self.part(&partition),
-                Some(partition) if may_proceed(&partition) => partition.replication().on_alarm(),
+                Some(partition) if may_proceed(&partition) => partition.replication().on_deadline(),
                 Some(_) => {}
-                None => self.hub.timers.settle(id, || self.hub.now()),
+                None => self.hub.timers.end_election(id, || self.hub.now()),
             }
         }
     }
@@ -471,7 +482,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Whether this core's WAL is making progress. With a stuck disk it must not renew leases.
-    fn log_moves(&self) -> bool {
+    fn wal_is_live(&self) -> bool {
         let statistics = self.engine.statistics();
         let (now, (durable, since)) = (self.hub.now(), self.progress.get());
         let waits = statistics.writes_in_flight > 0 || statistics.frames_queued > 0;
@@ -484,7 +495,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 }
 
 /// The timer task. Runs until the shard is gone.
-async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>) {
+async fn run_timers<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>) {
     hub.runtime.set_task_name("replica_timers");
     while !hub.timers.is_closed() {
         let due = hub.timers.next_due(hub.now(), hub.peers.support_due());
@@ -499,7 +510,7 @@ async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>
         }
         let mut sleep = pin!(hub.runtime.sleep(Duration::from_nanos(pause_ns)));
         poll_fn(|context| {
-            hub.timers.set_keeper(context);
+            hub.timers.set_waker(context);
             if hub.timers.is_before(due) { Poll::Ready(()) } else { sleep.as_mut().poll(context) }
         })
         .await;
@@ -507,7 +518,7 @@ async fn keep_time<D: Disk, R: Runtime>(core: Weak<Inner<D, R>>, hub: Rc<Hub<R>>
 }
 
 /// Checkpoints partitions under memtable or WAL pressure, until the shard is gone. `first` are due immediately.
-async fn keep_room<D: Disk, R: Runtime>(
+async fn run_checkpoints<D: Disk, R: Runtime>(
     core: Weak<Inner<D, R>>,
     engine: Engine<D, R>,
     runtime: R,
@@ -542,7 +553,7 @@ async fn keep_room<D: Disk, R: Runtime>(
         health.record(Job::Checkpoint, None, &committed);
         failed |= committed.is_err();
         if failed {
-            runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
+            runtime.sleep(CHECKPOINT_RETRY_DELAY).await;
         }
     }
 }

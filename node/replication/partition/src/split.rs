@@ -53,7 +53,7 @@ impl From<PartitionRow> for ChildPartition {
 impl Split {
     /// The children's ids and generations.
     pub fn ids(&self) -> [(PartitionId, Generation); 2] {
-        self.halves.each_ref().map(|half| (half.row.id, half.row.generation))
+        self.halves.each_ref().map(|child| (child.row.id, child.row.generation))
     }
 
     /// Whether this entry ends the given partition. The children also find it in their inherited log.
@@ -63,20 +63,20 @@ impl Split {
 
     pub fn write(&self, to: &mut Writer) {
         self.members.write(to);
-        self.halves.iter().for_each(|half| to.counted(&half.stored));
+        self.halves.iter().for_each(|child| to.prefixed(&child.stored));
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<Split> {
         let members = Membership::read(from).filter(|members| members.configuration.is_last())?;
-        let mut half = || {
-            let stored = from.counted()?.to_vec();
+        let mut child = || {
+            let stored = from.prefixed()?.to_vec();
             Some(ChildPartition { row: parse_row(&stored).ok()?, stored })
         };
-        let halves = [half()?, half()?];
+        let halves = [child()?, child()?];
         // Their initial members are the same, renumbered from 1.
         let numbers = || (1..).take(members.places.len()).map(MemberId);
         let is_founded =
-            |half: &ChildPartition| half.row.founders.iter().map(|founder| founder.member).eq(numbers());
+            |child: &ChildPartition| child.row.founders.iter().map(|founder| founder.member).eq(numbers());
         halves.iter().all(is_founded).then_some(Split { members, halves })
     }
 }

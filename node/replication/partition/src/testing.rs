@@ -4,7 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a fixture fails the test that calls it")]
 
-use crate::{CoreConfig, OUTCOMES_KEPT_NS, Shard};
+use crate::{CoreConfig, OUTCOME_TTL_NS, Shard};
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
 use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, ShardId, TableId, encode_item};
@@ -31,7 +31,7 @@ pub fn open_alone(runtime: &TestRuntime, disk: &MemoryDisk, config: EngineConfig
 /// A shard with one partition, which owns the keys from 10 to 20.
 pub fn with_partition(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
     let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
-    let shard = open_alone(runtime, disk, EngineConfig::small(place, OUTCOMES_KEPT_NS));
+    let shard = open_alone(runtime, disk, EngineConfig::small(place, OUTCOME_TTL_NS));
     let row = PartitionRow {
         table: TABLE,
         id: WHOLE,

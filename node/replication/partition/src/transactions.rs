@@ -26,9 +26,9 @@ use locks::Locks;
 use std::cell::Cell;
 
 /// Maximum concurrent item reads per request.
-const READS_AT_ONCE_MAX: usize = 16;
+const READ_CONCURRENCY: usize = 16;
 /// Maximum item bytes per response. Beyond it, a coordinator reads the items one by one.
-const TOGETHER_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
+const RESPONSE_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
 
 /// Actions of a transaction on items of one partition.
 pub struct Preparation<'a> {
@@ -128,7 +128,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// form a consistent snapshot.
     ///
     /// # Errors
-    /// [`ReadError::Conflict`] if a transaction has locked one of them, [`ReadError::TooMuch`], or as for
+    /// [`ReadError::Conflict`] if a transaction has locked one of them, [`ReadError::TooLarge`], or as for
     /// [`crate::Partition::get`].
     pub async fn get_together(self, keys: &[&[u8]]) -> Result<TransactionalRead, ReadError> {
         self.partition.count_request();
@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.load_locks().await?;
         let (before, shown_bytes) = (self.partition.applied(), Cell::new(0));
         let reading = keys.iter().map(|key| self.get_versioned(key, ballot, &shown_bytes));
-        let items = at_most(READS_AT_ONCE_MAX, reading).await.into_iter().collect::<Result<_, _>>()?;
+        let items = at_most(READ_CONCURRENCY, reading).await.into_iter().collect::<Result<_, _>>()?;
         let is_steady = self.partition.applied() == before;
         self.partition.still_readable(term).await?;
         Ok(TransactionalRead { is_steady, items })
@@ -165,7 +165,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !self.partition.serves_key(key) {
             return Err(ReadError::NotOwned(self.id()));
         }
-        if self.locks.hides(key, applied) {
+        if self.locks.blocks_read(key, applied) {
             return Err(ReadError::Conflict);
         }
         // An unapplied delete must not be taken as the cause of the item's absence.
@@ -177,36 +177,36 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             .reader()
             .get(self.id(), key)
             .await
-            .map_err(|error| self.partition.repair().cannot_read(error))?;
+            .map_err(|error| self.partition.repair().read_error(error))?;
         let Some(image) = image else { return Ok((absent_since.0, None)) };
         self.hub().absent_keys.borrow_mut().remove(self.id(), key);
         shown_bytes.set(shown_bytes.get() + image.len());
         match shown_bytes.get() {
-            bytes if bytes > TOGETHER_BYTES_MAX => Err(ReadError::TooMuch(bytes)),
+            bytes if bytes > RESPONSE_BYTES_MAX => Err(ReadError::TooLarge(bytes)),
             _ => Ok((StoredHeader::read(&image)?.slot.0, Some(image))),
         }
     }
 
     /// Waits until all proposals of this term are chosen and the lease is held. Required before any response that
     /// asserts absence.
-    pub(crate) async fn all_settled(self, term: u64) -> Result<(), WriteError> {
+    pub(crate) async fn all_chosen(self, term: u64) -> Result<(), WriteError> {
         let end = self.partition.group.borrow().replica.end().slot;
         self.partition.settled(Some(end), term).await
     }
 
     /// The rows that deduplicate a request for a while: its token, stored after the first action's item, and the
     /// token's TTL row.
-    fn name_rows(self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let name = self.name_key(first, token);
+    fn token_rows(self, first: &[u8], (token, hash): (u128, u64)) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let name = self.token_row_key(first, token);
         let at_ms = self.hub().wall_ns() / 1_000_000 + TOKENS_KEPT_MS;
-        let due = ExpiredRow { at_ms, key: name.clone() }.row(&self.partition.margin);
+        let due = ExpiredRow { at_ms, key: name.clone() }.row(&self.partition.system);
         vec![(name, system_row_image(&hash.to_le_bytes())), (due, system_row_image(&[]))]
     }
 
     /// The key of a request's token row.
-    fn name_key(self, first: &[u8], token: u128) -> Vec<u8> {
+    fn token_row_key(self, first: &[u8], token: u128) -> Vec<u8> {
         match self.mutant_enabled(mutants::TOKEN_LEFT_BEHIND) {
-            true => self.partition.margin.key(SystemRow::Token, &token.to_be_bytes()),
+            true => self.partition.system.key(SystemRow::Token, &token.to_be_bytes()),
             false => behind_item(first, SystemRow::Token, &token.to_be_bytes()),
         }
     }

@@ -21,7 +21,7 @@ use evenkeel_storage::{RangeQuery, Refused};
 use std::rc::Rc;
 
 /// As in DynamoDB, a TTL further in the past is treated as an error and ignored. Five years, in milliseconds.
-pub(crate) const DUE_SINCE_MS_MAX: u64 = 5 * 365 * 24 * 3600 * 1000;
+pub(crate) const TTL_AGE_MS_MAX: u64 = 5 * 365 * 24 * 3600 * 1000;
 /// Maximum item bytes deleted per entry, which includes them if there is a stream.
 const ENTRY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
@@ -52,38 +52,38 @@ enum SweepAction {
     /// It is absent or has not expired.
     Gone,
     /// It cannot be deleted now.
-    Stays,
+    Keep,
     /// Another region may have renewed the item. The sweep continues at this Unix time in milliseconds.
     Paused(u64),
     /// The item has expired.
     Expires(Image),
     /// A ledger row has expired, and its transaction must be finished first.
-    Settles,
+    Resolve,
     /// A transaction token has expired.
-    Forgotten,
+    TokenExpired,
 }
 
 impl ExpiredRow {
     /// The key of its TTL row.
-    pub(crate) fn row(&self, margin: &SystemRange) -> Vec<u8> {
-        due_key(margin, self.at_ms, &self.key)
+    pub(crate) fn row(&self, system: &SystemRange) -> Vec<u8> {
+        ttl_key(system, self.at_ms, &self.key)
     }
 
-    fn parse(margin: &SystemRange, key: &[u8]) -> Option<ExpiredRow> {
-        let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == SystemRow::Due)?;
+    fn parse(system: &SystemRange, key: &[u8]) -> Option<ExpiredRow> {
+        let (_, rest) = system.parse(key).filter(|(kind, _)| *kind == SystemRow::Due)?;
         let (at_ms, key) = rest.split_first_chunk()?;
         Some(ExpiredRow { at_ms: u64::from_be_bytes(*at_ms), key: key.to_vec() })
     }
 }
 
 /// The key of a TTL row, for a time in milliseconds since the Unix epoch.
-pub(crate) fn due_key(margin: &SystemRange, at_ms: u64, key: &[u8]) -> Vec<u8> {
-    margin.key(SystemRow::Due, &[&at_ms.to_be_bytes()[..], key].concat())
+pub(crate) fn ttl_key(system: &SystemRange, at_ms: u64, key: &[u8]) -> Vec<u8> {
+    system.key(SystemRow::Due, &[&at_ms.to_be_bytes()[..], key].concat())
 }
 
 /// When an item expires, in milliseconds since the Unix epoch, if it does. The attribute holds seconds. A fraction is
 /// rounded up to a whole second, so that no item expires early.
-pub(crate) fn due_ms(item: &ItemView<'_>, attribute: &str) -> Option<u64> {
+pub(crate) fn expiry_ms(item: &ItemView<'_>, attribute: &str) -> Option<u64> {
     let ttl = ttl_of(item, attribute)?;
     match u64::try_from(&ttl) {
         Ok(seconds) => seconds.checked_mul(1000),
@@ -109,7 +109,7 @@ fn round_up_fraction(number: &Number) -> Option<u64> {
 }
 
 /// When a transaction token expires, in milliseconds since the Unix epoch.
-pub(crate) fn kept_until_ms(token: StoredHeader) -> u64 {
+pub(crate) fn token_expiry_ms(token: StoredHeader) -> u64 {
     token.timestamp.0 / 1_000_000 + TOKENS_KEPT_MS
 }
 
@@ -120,7 +120,7 @@ component! {
 
 impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// Whether any row here may have an expiry time.
-    pub fn may_have_due(self) -> bool {
+    pub fn may_expire(self) -> bool {
         let expires = self.work.newest().is_some_and(|task| task.table.duties.expiry.is_some());
         expires || self.partition.group.borrow().meta.kept.standing.has_tokens
     }
@@ -136,27 +136,27 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     ) -> Result<SweepResult, WriteError> {
         self.partition.catch_up().delay_write().await;
         let applied = self.partition.applied();
-        let mut rows = self.due_from(from, most + 1).await.map_err(WriteError::from_read)?;
+        let mut rows = self.scheduled_from(from, most + 1).await.map_err(WriteError::from_read)?;
         let due = rows.iter().take(most).take_while(|due| due.at_ms <= now_ms).count();
         let mut swept = SweepResult { next: rows.get(due).cloned(), ..SweepResult::default() };
         if rows.is_empty() && *from == ExpiredRow::default() {
-            swept.is_left = self.forget_tokens(term, applied).await?;
+            swept.is_left = self.clear_tokens(term, applied).await?;
         }
         rows.truncate(due);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
-        let (mut writes, mut beside, mut bytes) = (Vec::new(), ExtraRows::default(), 0);
+        let (mut writes, mut extra, mut bytes) = (Vec::new(), ExtraRows::default(), 0);
         let mut latest_ms = 0;
         for (due, key) in rows.into_iter().zip(keys) {
-            match self.fate(&due, &key, now_ms).await? {
-                SweepAction::Gone => beside.delete.push(due.row(&self.partition.margin)),
+            match self.action(&due, &key, now_ms).await? {
+                SweepAction::Gone => extra.delete.push(due.row(&self.partition.system)),
                 SweepAction::Paused(at_ms) if at_ms > due.at_ms => {
                     (swept.is_left, swept.next) = (true, Some(ExpiredRow { at_ms, key: Vec::new() }));
                     break;
                 }
-                SweepAction::Stays | SweepAction::Paused(_) => swept.is_left = true,
-                SweepAction::Settles => swept.ledger.push(due.key),
-                SweepAction::Forgotten => beside.delete.extend([due.row(&self.partition.margin), due.key]),
+                SweepAction::Keep | SweepAction::Paused(_) => swept.is_left = true,
+                SweepAction::Resolve => swept.ledger.push(due.key),
+                SweepAction::TokenExpired => extra.delete.extend([due.row(&self.partition.system), due.key]),
                 SweepAction::Expires(image) if bytes > 0 && bytes + image.len() > ENTRY_BYTES_MAX => {
                     swept.next = Some(due);
                     break;
@@ -178,7 +178,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
                 }
             }
         }
-        if writes.is_empty() && beside.delete.is_empty() {
+        if writes.is_empty() && extra.delete.is_empty() {
             return Ok(swept);
         }
         // The table may have become global, or begun to drain, during the reads.
@@ -186,23 +186,23 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             return Err(Refused::Busy.into());
         }
         swept.expired = writes.len();
-        let proposal = self.partition.propose_many(&writes, beside, term)?;
+        let proposal = self.partition.propose_many(&writes, extra, term)?;
         drop(latches);
-        self.partition.life.chosen(proposal).await?;
+        self.partition.lifecycle.chosen(proposal).await?;
         Ok(swept)
     }
 
     /// The scheduled rows, starting at `from`.
-    async fn due_from(self, from: &ExpiredRow, most: usize) -> Result<Vec<ExpiredRow>, ReadError> {
-        let (_, upper) = self.partition.margin.rows(SystemRow::Due);
-        let (lower, upper) = (from.row(&self.partition.margin), Some(upper));
+    async fn scheduled_from(self, from: &ExpiredRow, most: usize) -> Result<Vec<ExpiredRow>, ReadError> {
+        let (_, upper) = self.partition.system.rows(SystemRow::Due);
+        let (lower, upper) = (from.row(&self.partition.system), Some(upper));
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: usize::MAX };
         let page = self.partition.read_rows(rows).await?;
-        Ok(page.items.iter().filter_map(|(key, _)| ExpiredRow::parse(&self.partition.margin, key)).collect())
+        Ok(page.items.iter().filter_map(|(key, _)| ExpiredRow::parse(&self.partition.system, key)).collect())
     }
 
     /// Decides the action for a latched row.
-    async fn fate(self, due: &ExpiredRow, key: &Rc<[u8]>, now_ms: u64) -> Result<SweepAction, WriteError> {
+    async fn action(self, due: &ExpiredRow, key: &Rc<[u8]>, now_ms: u64) -> Result<SweepAction, WriteError> {
         if !self.partition.row.owns(key) {
             return Ok(SweepAction::Gone);
         }
@@ -212,34 +212,34 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             return Ok(SweepAction::Paused(until_ms));
         }
         if self.partition.locks.holds(key) {
-            return Ok(SweepAction::Stays);
+            return Ok(SweepAction::Keep);
         }
         let newest = self.partition.newest(key).await.map_err(WriteError::from_read)?;
         let Some(image) = newest.image else { return Ok(SweepAction::Gone) };
         if !is_item(key) {
-            let is_over = kept_until_ms(StoredHeader::read(&image)?) <= now_ms;
-            return Ok(if is_over { SweepAction::Forgotten } else { SweepAction::Stays });
+            let is_over = token_expiry_ms(StoredHeader::read(&image)?) <= now_ms;
+            return Ok(if is_over { SweepAction::TokenExpired } else { SweepAction::Keep });
         }
         let Some(task) = self.work.newest() else { return Ok(SweepAction::Gone) };
         let (item, expiry) = (ItemView::parse(&image)?, task.table.duties.expiry.as_ref());
         let ignores_fractions = self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED);
         let expiry = expiry.filter(|expiry| !(ignores_fractions && has_fraction(&item, &expiry.attribute)));
-        let is_due = expiry.and_then(|expiry| due_ms(&item, &expiry.attribute)) == Some(due.at_ms);
+        let is_due = expiry.and_then(|expiry| expiry_ms(&item, &expiry.attribute)) == Some(due.at_ms);
         if !is_due && !self.mutant_enabled(mutants::EXPIRY_UNCHECKED) {
             return Ok(SweepAction::Gone);
         }
         Ok(match task.table.duties.role {
-            Role::Ledger if item.get(ledger::STATE).is_some() => SweepAction::Settles,
+            Role::Ledger if item.get(ledger::STATE).is_some() => SweepAction::Resolve,
             // The claim of a request token. There is one per transaction, so the TTL rate limit must not apply.
-            Role::Ledger => SweepAction::Forgotten,
-            Role::Table if !self.partition.global().is_below_floor(&image) => SweepAction::Stays,
+            Role::Ledger => SweepAction::TokenExpired,
+            Role::Table if !self.partition.global().is_below_floor(&image) => SweepAction::Keep,
             Role::Table | Role::Index => SweepAction::Expires(image),
         })
     }
 
     /// Called when nothing is scheduled as of a slot. Logs that there are no transaction tokens either, unless a
     /// backfill may still find some. Returns whether to check again.
-    async fn forget_tokens(self, term: u64, applied: Slot) -> Result<bool, WriteError> {
+    async fn clear_tokens(self, term: u64, applied: Slot) -> Result<bool, WriteError> {
         if !self.partition.locks.standing().has_tokens {
             return Ok(false);
         }
@@ -255,8 +255,8 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let standing = Some(TransactionState { has_tokens: false, ..self.partition.locks.standing() });
         let proposal =
             self.partition.propose_many(&[], ExtraRows { standing, ..ExtraRows::default() }, term)?;
-        self.partition.locks.note_tokens(false);
-        self.partition.life.chosen(proposal).await?;
+        self.partition.locks.set_has_tokens(false);
+        self.partition.lifecycle.chosen(proposal).await?;
         Ok(false)
     }
 }
@@ -268,14 +268,14 @@ mod tests {
     use evenkeel_model::{AttributeValue, Attributes, encode_item};
 
     #[test]
-    fn the_keys_of_what_is_due_are_frozen_and_sort_by_time() {
-        let margin = SystemRange::of(&[7; 8]);
+    fn ttl_keys_are_frozen_and_sort_by_time() {
+        let system = SystemRange::of(&[7; 8]);
         let due = ExpiredRow { at_ms: 0x0102, key: vec![8, 9] };
-        let row = due.row(&margin);
+        let row = due.row(&system);
         assert_eq!(Hex(&row).to_string(), "07070707070707070000000600000000000001020809");
-        assert_eq!(ExpiredRow::parse(&margin, &row), Some(due.clone()));
-        assert!(due.row(&margin) < ExpiredRow { at_ms: 0x0103, key: Vec::new() }.row(&margin));
-        assert_eq!(ExpiredRow::parse(&margin, &margin.key(SystemRow::Change, &[0; 10])), None);
+        assert_eq!(ExpiredRow::parse(&system, &row), Some(due.clone()));
+        assert!(due.row(&system) < ExpiredRow { at_ms: 0x0103, key: Vec::new() }.row(&system));
+        assert_eq!(ExpiredRow::parse(&system, &system.key(SystemRow::Change, &[0; 10])), None);
     }
 
     #[test]
@@ -297,9 +297,9 @@ mod tests {
             (AttributeValue::S("1700000000".to_owned()), None),
         ] {
             let item = encode_item(&Attributes::from_iter([("until", value)]));
-            assert_eq!(due_ms(&ItemView::check(&item).unwrap(), "until"), expected);
+            assert_eq!(expiry_ms(&ItemView::check(&item).unwrap(), "until"), expected);
         }
         let other = encode_item(&Attributes::from_iter([("since", number("5"))]));
-        assert_eq!(due_ms(&ItemView::check(&other).unwrap(), "until"), None);
+        assert_eq!(expiry_ms(&ItemView::check(&other).unwrap(), "until"), None);
     }
 }

@@ -42,7 +42,7 @@ impl Environment for TestEnvironment {
 /// Three replicas, and one buffer for each place in the loop that fills one.
 struct Group {
     replicas: Vec<Replica>,
-    facts: TestEnvironment,
+    env: TestEnvironment,
     proposed: Output,
     answered: Output,
     rest: Output,
@@ -52,12 +52,12 @@ struct Group {
 impl Group {
     fn new() -> Group {
         let members = [1, 2, 3].map(|id| Member { id: MemberId(id), kind: MemberKind::Storage });
-        let founders = Configuration::first(&members);
+        let initial = Configuration::first(&members);
         let replicas =
-            members.iter().map(|member| Replica::first(member.id, Generation(1), founders)).collect();
+            members.iter().map(|member| Replica::first(member.id, Generation(1), initial)).collect();
         Group {
             replicas,
-            facts: TestEnvironment(Settings::default()),
+            env: TestEnvironment(Settings::default()),
             proposed: Output::default(),
             answered: Output::default(),
             rest: Output::default(),
@@ -68,7 +68,7 @@ impl Group {
     fn step(&mut self, at: usize, input: Input<'_>) -> Output {
         let mut out = std::mem::take(&mut self.answered);
         out.clear();
-        self.replicas[at].step(Time(1), input, &self.facts, &mut out);
+        self.replicas[at].step(Time(1), input, &self.env, &mut out);
         self.steps += 1;
         out
     }
@@ -86,7 +86,7 @@ impl Group {
                 _ => continue,
             };
             let mut out = Output::default();
-            self.replicas[to].step(Time(1), input, &self.facts, &mut out);
+            self.replicas[to].step(Time(1), input, &self.env, &mut out);
             self.settle(to, &out);
         }
     }
@@ -96,9 +96,9 @@ impl Group {
         let mut proposed = std::mem::take(&mut self.proposed);
         proposed.clear();
         self.replicas[0]
-            .propose(Time(1), &[checksum], &self.facts, &mut proposed)
+            .propose(Time(1), &[checksum], &self.env, &mut proposed)
             .expect("the first replica leads");
-        self.replicas[0].send_proposed(Time(1), &self.facts, &mut proposed);
+        self.replicas[0].send_proposed(Time(1), &self.env, &mut proposed);
         self.steps += 1;
         for action in &proposed.actions {
             match action {
@@ -131,7 +131,7 @@ impl Group {
                 _ => continue,
             };
             self.rest.clear();
-            self.replicas[to].step(Time(1), input, &self.facts, &mut self.rest);
+            self.replicas[to].step(Time(1), input, &self.env, &mut self.rest);
             self.steps += 1;
         }
         self.answered = answered;
@@ -141,7 +141,7 @@ impl Group {
 fn main() {
     let mut group = Group::new();
     let mut out = Output::default();
-    group.replicas[0].step(Time(1), Input::Campaign, &group.facts, &mut out);
+    group.replicas[0].step(Time(1), Input::Campaign, &group.env, &mut out);
     group.settle(0, &out);
     assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
     (1..10_000u128).for_each(|checksum| group.write(checksum));
@@ -170,7 +170,7 @@ fn main() {
 
     let start = Instant::now();
     for _ in 0..WRITES {
-        black_box(group.replicas[0].may_read(black_box(Time(1)), &group.facts));
+        black_box(group.replicas[0].may_read(black_box(Time(1)), &group.env));
     }
     println!("may_read: {:.1} ns", start.elapsed().as_nanos() as f64 / WRITES as f64);
 

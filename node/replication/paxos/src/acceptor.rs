@@ -17,7 +17,7 @@ enum Junction {
     /// They follow this slot, without the first `skip` entries, which are chosen here already.
     At { after: Slot, skip: usize },
     /// There is a gap, or no entry that could be compared.
-    Apart,
+    Gap,
     /// They contradict a chosen entry, so they come from a former leader.
     Stale,
 }
@@ -31,7 +31,7 @@ impl Replica {
         generation: Generation,
         chosen: Anchor,
     ) {
-        if generation != self.generation || self.blank() || !valid(step, ballot) {
+        if generation != self.generation || self.is_blank() || !valid(step, ballot) {
             return;
         }
         if self.log.configuration().has_removed(from) {
@@ -40,8 +40,8 @@ impl Replica {
             self.send(step, from, Message::Begin { ballot, base, configuration });
             return;
         }
-        let restarting = step.now < self.votes_from && !trap!(step.facts, VoteWithoutWait);
-        let bound = self.bound_against(step, ballot) && !trap!(step.facts, BoundMemberPromises);
+        let restarting = step.now < self.votes_from && !trap!(step.env, VoteWithoutWait);
+        let bound = self.bound_against(step, ballot) && !trap!(step.env, BoundMemberPromises);
         if ballot < self.promised || (ballot > self.promised && (restarting || bound)) {
             self.send(step, from, Message::Nack { ballot, promised: self.promised });
             return;
@@ -55,9 +55,9 @@ impl Replica {
         let promise = self.promise(ballot, chosen);
         let Message::Promise { after, .. } = promise else { unreachable!("made on the line above") };
         let held = (self.log.anchor(after.slot) == Some(after)).then_some(after.slot);
-        let entries = held.into_iter().flat_map(|slot| self.log.behind(slot, usize::MAX));
+        let entries = held.into_iter().flat_map(|slot| self.log.suffix(slot, usize::MAX));
         let entries = step.out.hold(entries);
-        if trap!(step.facts, PromiseBeforeDurable) {
+        if trap!(step.env, PromiseBeforeDurable) {
             step.out.push(Action::Send { to: from, message: promise, entries, after: Token(0) });
         } else {
             self.send_durable(step, from, promise, entries);
@@ -89,17 +89,17 @@ impl Replica {
             return;
         }
         self.follow_leader(step, ballot);
-        match self.joint(step, after, entries) {
+        match self.junction(step, after, entries) {
             Junction::Stale => {}
-            Junction::Apart => {
-                self.hear(step);
+            Junction::Gap => {
+                self.on_contact(step);
                 let chosen = self.log.chosen().slot;
                 self.send(step, from, Message::Behind { ballot, chosen });
             }
-            Junction::At { after: joint, skip } => {
+            Junction::At { after: junction, skip } => {
                 let upto = Slot(after.slot.0 + entries.len() as u64);
-                self.accept(step, ballot, joint, &entries[skip..], chosen.min(upto));
-                if trap!(step.facts, CommitBeyondVerified) {
+                self.accept(step, ballot, junction, &entries[skip..], chosen.min(upto));
+                if trap!(step.env, CommitBeyondVerified) {
                     self.choose(step, chosen.min(self.log.end().slot));
                 }
                 self.acknowledge(step, from, ballot, upto);
@@ -114,9 +114,9 @@ impl Replica {
     }
 
     /// Records contact from a leader to which this member cannot bind yet, so that it does not start an election.
-    fn hear<F: Environment>(&mut self, step: &Step<'_, F>) {
+    fn on_contact<F: Environment>(&mut self, step: &Step<'_, F>) {
         if let Some(following) = self.following() {
-            following.hear();
+            following.on_contact();
         }
         self.wait_for_leader(step);
     }
@@ -128,33 +128,33 @@ impl Replica {
         ballot: Ballot,
         upto: Slot,
     ) {
-        let given = step.facts.given(to);
+        let given = step.env.given(to);
         let epoch = if given.live(step.now) { given.epoch } else { 0 };
         self.bound = Binding { ballot, epoch };
         self.outside = false;
         self.wait_for_leader(step);
         let message = Message::Accepted { ballot, upto, epoch };
         let nothing = step.out.hold([]);
-        if trap!(step.facts, AcceptedBeforeDurable) {
+        if trap!(step.env, AcceptedBeforeDurable) {
             step.out.push(Action::Send { to, message, entries: nothing, after: Token(0) });
         } else {
             self.send_durable(step, to, message, nothing);
         }
     }
 
-    fn joint<F: Environment>(&self, step: &Step<'_, F>, after: Anchor, entries: &[Vote]) -> Junction {
+    fn junction<F: Environment>(&self, step: &Step<'_, F>, after: Anchor, entries: &[Vote]) -> Junction {
         let chosen = self.log.chosen();
         if after.slot >= chosen.slot {
-            let unchecked = trap!(step.facts, NoPreviousCheck) && after.slot <= self.log.end().slot;
+            let unchecked = trap!(step.env, NoPreviousCheck) && after.slot <= self.log.end().slot;
             return if self.log.holds(after) || unchecked {
                 Junction::At { after: after.slot, skip: 0 }
             } else {
-                Junction::Apart
+                Junction::Gap
             };
         }
         let skip = usize::try_from(chosen.slot.0 - after.slot.0).unwrap_or(usize::MAX);
         match skip.checked_sub(1).and_then(|last| entries.get(last)) {
-            None => Junction::Apart,
+            None => Junction::Gap,
             Some(entry) if entry.checksum == chosen.checksum => Junction::At { after: chosen.slot, skip },
             Some(_) => Junction::Stale,
         }
@@ -173,20 +173,20 @@ impl Replica {
     ) -> Token {
         let same = entries
             .iter()
-            .zip(self.log.behind(after, usize::MAX))
+            .zip(self.log.suffix(after, usize::MAX))
             .take_while(|(theirs, ours)| theirs.checksum == ours.checksum)
             .count();
-        let joint = Slot(after.0 + same as u64);
+        let junction = Slot(after.0 + same as u64);
         let fresh = &entries[same..];
-        let last = self.log.get(joint);
+        let last = self.log.get(junction);
         let known = last.is_none_or(|entry| entry.ballot >= ballot) && ballot == self.promised;
         let version = self.log.configuration().version;
         let chosen_before = self.log.chosen();
         self.promised = ballot;
-        self.log.reaccept(joint, ballot);
-        let after = self.log.anchor(joint).expect("the log has what was compared with it");
+        self.log.reaccept(junction, ballot);
+        let after = self.log.anchor(junction).expect("the log has what was compared with it");
         if !fresh.is_empty() {
-            self.log.truncate(joint);
+            self.log.truncate(junction);
             for entry in fresh {
                 self.log.append(Vote { ballot, ..*entry });
             }
@@ -198,7 +198,7 @@ impl Replica {
         }
         if self.log.chosen() != chosen_before {
             self.on_chosen_advanced(step, version);
-        } else if trap!(step.facts, CommitGoesBack) && chosen < chosen_before.slot {
+        } else if trap!(step.env, CommitGoesBack) && chosen < chosen_before.slot {
             step.out.push(Action::Committed { chosen: Anchor { slot: chosen, checksum: 0 } });
         }
         self.written
@@ -231,7 +231,7 @@ impl Replica {
         }
         if ballot >= self.promised && from == MemberId(ballot.replica) && valid(step, ballot) {
             self.follow_leader(step, ballot);
-            self.hear(step);
+            self.on_contact(step);
         }
         // The base is chosen regardless of the sender; only the response depends on the ballot. A member that has it
         // has the whole prefix.
@@ -284,7 +284,7 @@ impl Replica {
         configuration: Configuration,
     ) {
         #[cfg(feature = "traps")]
-        if trap!(_step.facts, TailKeptOverInstall) {
+        if trap!(_step.env, TailKeptOverInstall) {
             self.log.begin_keeping_the_tail(base, configuration);
             return;
         }
@@ -316,7 +316,7 @@ impl Replica {
     pub(crate) fn bound_live<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         let Binding { ballot, epoch } = self.bound;
         let leader = MemberId(ballot.replica);
-        let given = step.facts.given(leader);
+        let given = step.env.given(leader);
         let bound = epoch != 0 && ballot == self.promised && given.epoch == epoch;
         bound && given.live(step.now) && !self.log.configuration().has_removed(leader)
     }
@@ -336,5 +336,5 @@ impl Replica {
 
 /// Whether a ballot is plausible.
 fn valid<F: Environment>(step: &Step<'_, F>, ballot: Ballot) -> bool {
-    ballot.round <= ROUND_MAX || trap!(step.facts, RoundUnbounded)
+    ballot.round <= ROUND_MAX || trap!(step.env, RoundUnbounded)
 }

@@ -22,10 +22,10 @@ pub(crate) struct Campaign {
     pub ballot: Ballot,
     /// The write that makes the candidate's own promise durable.
     written: Token,
-    asked: Vec<MemberId>,
+    contacted: Vec<MemberId>,
     promises: Vec<ReceivedPromise>,
     /// The leader to which a rejecting member is bound, if this candidate does not probe it.
-    binder: Option<Ballot>,
+    bound_to: Option<Ballot>,
     /// Set when phase 1 is won: the log that is being fetched.
     adopting: Option<Adoption>,
 }
@@ -57,7 +57,7 @@ impl Campaign {
         size_of::<Campaign>()
             + self.promises.capacity() * size_of::<ReceivedPromise>()
             + entries * size_of::<Vote>()
-            + self.asked.capacity() * size_of::<MemberId>()
+            + self.contacted.capacity() * size_of::<MemberId>()
     }
 }
 
@@ -71,28 +71,31 @@ impl Replica {
         self.role = Role::Campaigning(Box::new(Campaign {
             ballot,
             written,
-            asked: Vec::new(),
+            contacted: Vec::new(),
             promises: Vec::new(),
-            binder: None,
+            bound_to: None,
             adopting: None,
         }));
         self.wake = Some(step.now.after(step.election_round_ns()));
         step.out.push(Action::Leadership { ballot, leads: false });
         let pending = self.log.pending().copied();
-        self.ask(step, self.log.configuration().ids().iter().copied().chain(ids(&pending)).collect());
+        self.send_prepares(
+            step,
+            self.log.configuration().ids().iter().copied().chain(ids(&pending)).collect(),
+        );
     }
 
     /// Sends prepares to members not yet contacted, once the candidate's own promise is durable. Otherwise it could
     /// reuse the ballot after a crash.
-    fn ask<F: Environment>(&mut self, step: &mut Step<'_, F>, members: Vec<MemberId>) {
+    fn send_prepares<F: Environment>(&mut self, step: &mut Step<'_, F>, members: Vec<MemberId>) {
         let chosen = self.log.chosen();
         let (me, generation) = (self.id(), self.generation);
         let Some(campaign) = self.campaigning() else { return };
         let message = Message::Prepare { ballot: campaign.ballot, generation, chosen };
-        let after = if trap!(step.facts, PrepareBeforeDurable) { Token(0) } else { campaign.written };
+        let after = if trap!(step.env, PrepareBeforeDurable) { Token(0) } else { campaign.written };
         for to in members {
-            if to != me && !campaign.asked.contains(&to) {
-                campaign.asked.push(to);
+            if to != me && !campaign.contacted.contains(&to) {
+                campaign.contacted.push(to);
                 let entries = step.out.hold([]);
                 step.out.push(Action::Send { to, message, entries, after });
             }
@@ -118,26 +121,26 @@ impl Replica {
             campaign.promises.push(ReceivedPromise { from, chosen, configuration, after, entries });
         }
         self.have_released(step);
-        self.judge(step);
+        self.check_quorum(step);
     }
 
     pub(crate) fn on_campaign_persisted<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if self.campaigning().is_some_and(|campaign| campaign.adopting.is_none()) {
-            self.judge(step);
+            self.check_quorum(step);
         }
     }
 
     /// Checks whether the promises so far win phase 1; if so, continues with the log that they require.
-    fn judge<F: Environment>(&mut self, step: &mut Step<'_, F>) {
+    fn check_quorum<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let durable = self.durable;
         let own = self.own_promise();
         let me = self.id();
         let Some(campaign) = self.campaigning() else { return };
         let mut adoption = adopt(step, &own, &campaign.promises);
-        if trap!(step.facts, NewerConfigurationIgnored) {
+        if trap!(step.env, NewerConfigurationIgnored) {
             (adoption.configuration, adoption.pending) = (own.configuration, None);
         }
-        let own_durable = durable >= campaign.written || trap!(step.facts, OwnVoteOnSubmission);
+        let own_durable = durable >= campaign.written || trap!(step.env, OwnVoteOnSubmission);
         let promised =
             |id| id == me && own_durable || campaign.promises.iter().any(|promise| promise.from == id);
         let won = adoption.configuration.quorum(promised)
@@ -145,14 +148,14 @@ impl Replica {
         if adoption.configuration.has_removed(me) {
             self.leave(step);
         } else if won && !adoption.configuration.contains(me) && ids(&adoption.pending).all(|id| id != me) {
-            let heard = campaign.ballot;
+            let observed = campaign.ballot;
             self.outside = true;
-            self.give_up(step, heard);
+            self.back_off(step, observed);
         } else if won {
             self.win(step, adoption);
         } else {
             let members = adoption.configuration.ids().iter().copied().chain(ids(&adoption.pending));
-            self.ask(step, members.collect());
+            self.send_prepares(step, members.collect());
         }
     }
 
@@ -163,7 +166,7 @@ impl Replica {
             chosen,
             configuration: *self.log.configuration(),
             after: chosen,
-            entries: self.log.behind(chosen.slot, usize::MAX).collect(),
+            entries: self.log.suffix(chosen.slot, usize::MAX).collect(),
         }
     }
 
@@ -205,7 +208,7 @@ impl Replica {
             self.choose(step, adoption.chosen.slot);
             self.lead(step);
         } else if have >= adoption.end.slot || entries.is_empty() {
-            self.give_up(step, ballot);
+            self.back_off(step, ballot);
         } else if let Some(after) = self.log.anchor(have) {
             self.send(step, adoption.source, Message::Fetch { ballot, after, upto: adoption.end.slot });
         }
@@ -213,8 +216,8 @@ impl Replica {
 
     pub(crate) fn on_campaign_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if self.wake.is_none_or(|wake| step.now >= wake) {
-            let heard = self.promised;
-            self.give_up(step, heard);
+            let observed = self.promised;
+            self.back_off(step, observed);
         }
     }
 
@@ -226,17 +229,17 @@ impl Replica {
         ballot: Ballot,
         promised: Ballot,
     ) {
-        if promised.round > ROUND_MAX && !trap!(step.facts, RoundUnbounded) {
+        if promised.round > ROUND_MAX && !trap!(step.env, RoundUnbounded) {
             return;
         }
         match &mut self.role {
-            Role::Following(following) => following.heard(promised),
+            Role::Following(following) => following.observed(promised),
             Role::Campaigning(_) | Role::Leading(_) => {
                 if ballot == self.promised && promised > ballot {
-                    self.give_up(step, promised);
+                    self.back_off(step, promised);
                 } else if ballot == self.promised && !self.probes(from) {
                     let Some(campaign) = self.campaigning() else { return };
-                    campaign.binder = Some(promised);
+                    campaign.bound_to = Some(promised);
                     self.have_released(step);
                 }
             }
@@ -246,10 +249,10 @@ impl Replica {
     /// A leader that has promised this candidate has stepped down. If a member is still bound to it, requests the
     /// release, as after a probe.
     fn have_released<F: Environment>(&mut self, step: &mut Step<'_, F>) {
-        let Some(Campaign { ballot, promises, binder, .. }) = self.campaigning() else { return };
+        let Some(Campaign { ballot, promises, bound_to, .. }) = self.campaigning() else { return };
         let has_promised =
             |leader: &mut Ballot| promises.iter().any(|promise| promise.from.0 == leader.replica);
-        if let Some(leader) = binder.take_if(has_promised) {
+        if let Some(leader) = bound_to.take_if(has_promised) {
             let message = Message::ProbeReply { ballot: *ballot, leader };
             self.send(step, MemberId(leader.replica), message);
         }
@@ -278,7 +281,7 @@ fn adopt<F: Environment>(
     let logs = || promises.iter().chain([own]);
     let best = logs().max_by_key(|log| log.chosen.slot).expect("the own log is one of them");
     let mut going: Vec<(&ReceivedPromise, &[Vote])> =
-        logs().filter_map(|log| Some((log, log.behind(best.chosen)?))).collect();
+        logs().filter_map(|log| Some((log, log.suffix(best.chosen)?))).collect();
     let mut adoption = Adoption {
         chosen: best.chosen,
         configuration: best.configuration,
@@ -287,7 +290,7 @@ fn adopt<F: Environment>(
         source: best.from,
     };
     #[cfg(feature = "traps")]
-    if trap!(_step.facts, SuffixByLength) {
+    if trap!(_step.env, SuffixByLength) {
         let longest = going.iter().map(|(_, entries)| entries.len()).max();
         going.retain(|(_, entries)| Some(entries.len()) == longest);
     }
@@ -309,7 +312,7 @@ fn adopt<F: Environment>(
 
 impl ReceivedPromise {
     /// The entries after `anchor`, which must not precede the log's start; `None` if the log lacks it.
-    fn behind(&self, anchor: Anchor) -> Option<&[Vote]> {
+    fn suffix(&self, anchor: Anchor) -> Option<&[Vote]> {
         if anchor == self.after {
             return Some(&self.entries);
         }

@@ -41,7 +41,7 @@ impl Replica {
         (peer.rewound, peer.copying) = (true, peer.copying && !is_ahead);
         peer.known = peer.matched.max(chosen);
         peer.sent = peer.known;
-        self.greet(step, at);
+        self.ping(step, at);
     }
 
     /// A candidate that this member has promised asks for the log that it must adopt.
@@ -54,7 +54,7 @@ impl Replica {
         upto: Slot,
     ) {
         if ballot == self.promised && from == MemberId(ballot.replica) {
-            let most = after.slot.0.saturating_add(step.facts.settings().entries_per_message_max as u64);
+            let most = after.slot.0.saturating_add(step.env.settings().entries_per_message_max as u64);
             let upto = upto.min(Slot(most)).min(self.log.end().slot);
             step.out.push(Action::Load { to: from, after: after.slot, upto });
         }
@@ -75,7 +75,7 @@ impl Replica {
             peer.loading = false;
             if peer.sent != after.slot {
                 // The member's position changed while the log was being read.
-                self.supply_member(step, to);
+                self.replicate_to(step, to);
                 return;
             }
             if last > end {
@@ -84,7 +84,7 @@ impl Replica {
             peer.sent = last;
             let message = self.accept_message(after);
             self.send_entries(step, to, message, entries);
-            self.supply_member(step, to);
+            self.replicate_to(step, to);
         } else if to == MemberId(self.promised.replica) {
             let message = Message::Entries { ballot: self.promised, after };
             self.send_entries(step, to, message, entries);
@@ -104,11 +104,11 @@ impl Replica {
             peer.loading = false;
             if peer.sent != after {
                 // The member's position has changed. If it just installed a snapshot, it does not need another.
-                self.supply_member(step, to);
+                self.replicate_to(step, to);
                 return;
             }
             peer.copying = true;
-            self.note_beginning(to, base.slot);
+            self.record_start(to, base.slot);
         } else if to != MemberId(self.promised.replica) {
             return;
         }

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_was_passed_over_is_void_and_one_that_waits_is_not() {
+    fn a_skipped_id_is_void_and_a_pending_one_is_not() {
         let reserved = three().reserved().and_then(|one| one.reserved()).unwrap();
         assert!([4, 5].iter().all(|&id| !reserved.has_removed(MemberId(id))));
         let swapped = reserved.swapped(MemberId(1), member(5, MemberKind::Storage)).unwrap();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_settled_once_a_number_is_reserved_behind_it() {
+    fn a_change_is_settled_once_a_later_id_is_reserved() {
         assert!(three().is_settled(), "nothing has changed");
         let reserved = three().reserved().unwrap();
         let swapped = reserved.swapped(MemberId(3), member(4, MemberKind::Storage)).unwrap();

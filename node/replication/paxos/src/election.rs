@@ -12,7 +12,7 @@ use crate::settings::{Environment, ROUND_MAX, Time, trap};
 use evenkeel_model::Ballot;
 
 /// First election rank for members with corrupt data.
-const DAMAGED_PLACE: usize = 15;
+const DAMAGED_RANK: usize = 15;
 /// Election rank of a replica that is not in its own configuration.
 const NON_MEMBER_RANK: usize = 40;
 
@@ -49,12 +49,12 @@ impl FollowerState {
     }
 
     /// Records contact from the leader, which makes a probe unnecessary.
-    pub fn hear(&mut self) {
+    pub fn on_contact(&mut self) {
         (self.blocked, self.probe) = (0, None);
     }
 
     /// Records a ballot promised by another member.
-    pub fn heard(&mut self, ballot: Ballot) {
+    pub fn observed(&mut self, ballot: Ballot) {
         self.round = self.round.max(ballot.round);
     }
 }
@@ -68,7 +68,7 @@ impl Replica {
         if self.bound_live(step) {
             self.wake = None;
             if let Some(following) = self.following() {
-                following.hear();
+                following.on_contact();
             }
             return;
         }
@@ -167,7 +167,7 @@ impl Replica {
 
     /// Another member reaches the leader that this one does not reach.
     fn on_blocked<F: Environment>(&mut self, step: &mut Step<'_, F>, ballot: Ballot) {
-        let most = step.facts.settings().blocked_probes_max;
+        let most = step.env.settings().blocked_probes_max;
         self.wake = Some(step.now.after(self.timeout_ns(step)));
         let Some(following) = self.following() else { return };
         following.blocked = following.blocked.saturating_add(1);
@@ -175,7 +175,7 @@ impl Replica {
         if blocked == most {
             step.out.push(Action::Blocked { ballot });
         }
-        if blocked >= most && !trap!(step.facts, ProbeBlocksForEver) {
+        if blocked >= most && !trap!(step.env, ProbeBlocksForEver) {
             self.campaign(step);
         }
     }
@@ -209,7 +209,7 @@ impl Replica {
         ballot: Ballot,
         to: Option<MemberId>,
     ) {
-        let any = trap!(step.facts, AnyRelinquishUnbinds);
+        let any = trap!(step.env, AnyRelinquishUnbinds);
         if self.bound.ballot != ballot && !any || self.following().is_none() {
             return;
         }
@@ -226,26 +226,26 @@ impl Replica {
     /// a voter: the swap that added it may have been chosen without its knowledge, and it may be the only possible
     /// leader. Phase 1 decides.
     pub(crate) fn can_campaign<F: Environment>(&self, step: &Step<'_, F>) -> bool {
-        !self.blank() && !self.removed && (self.has_tree() || trap!(step.facts, LogReplicaLeads))
+        !self.is_blank() && !self.removed && (self.has_tree() || trap!(step.env, LogReplicaLeads))
     }
 
     /// The ballot for this member's next campaign; `None` if it may not begin one now.
     pub(crate) fn next_ballot<F: Environment>(&mut self, step: &Step<'_, F>) -> Option<Ballot> {
-        let bound = self.bound_live(step) && !trap!(step.facts, BoundMemberPromises);
+        let bound = self.bound_live(step) && !trap!(step.env, BoundMemberPromises);
         if !self.can_campaign(step) || bound {
             return None;
         }
-        if step.now < self.votes_from && !trap!(step.facts, VoteWithoutWait) {
+        if step.now < self.votes_from && !trap!(step.env, VoteWithoutWait) {
             self.wake = Some(self.votes_from);
             return None;
         }
-        let heard = match &self.role {
+        let observed = match &self.role {
             Role::Following(following) => following.round,
             Role::Campaigning(_) => 0,
             Role::Leading(_) => return None,
         };
         let round =
-            self.promised.round.max(heard).checked_add(1).expect("rounds are bounded where they come in");
+            self.promised.round.max(observed).checked_add(1).expect("rounds are bounded where they come in");
         (round <= ROUND_MAX).then_some(Ballot { round, replica: self.id().0 })
     }
 
@@ -253,11 +253,11 @@ impl Replica {
     /// corrupt data defer to the others. A replica outside its own configuration waits longest, so that it cannot
     /// disrupt an election among the known members.
     pub(crate) fn timeout_ns<F: Environment>(&self, step: &Step<'_, F>) -> u64 {
-        let wait_ns = step.facts.settings().election_wait_ns;
+        let wait_ns = step.env.settings().election_wait_ns;
         let configuration = self.log.pending().unwrap_or(self.log.configuration());
         let place = configuration.ids().iter().position(|&id| id == self.id());
         let place = match place.filter(|_| !self.outside) {
-            Some(place) if step.facts.is_damaged(self.id()) => DAMAGED_PLACE + place,
+            Some(place) if step.env.is_damaged(self.id()) => DAMAGED_RANK + place,
             Some(place) => place,
             None => NON_MEMBER_RANK,
         };
@@ -266,15 +266,15 @@ impl Replica {
             .wrapping_mul(0xBF58_476D_1CE4_E5B9);
         // Without a known leader, another member's election may be under way.
         let path_ns =
-            if self.standing() == ReplicaRole::Follower(None) { 2 * step.facts.round_trip_ns() } else { 0 };
+            if self.standing() == ReplicaRole::Follower(None) { 2 * step.env.round_trip_ns() } else { 0 };
         path_ns + wait_ns + place as u64 * (wait_ns / 2) + (mixed >> 33) % wait_ns.max(1)
     }
 
     /// Reverts to a follower without a leader, to retry later.
-    pub(crate) fn give_up<F: Environment>(&mut self, step: &mut Step<'_, F>, heard: Ballot) {
+    pub(crate) fn back_off<F: Environment>(&mut self, step: &mut Step<'_, F>, observed: Ballot) {
         self.follow(step, Ballot::default());
         if let Some(following) = self.following() {
-            following.heard(heard);
+            following.observed(observed);
         }
         let pause: Time = step.now.after(self.timeout_ns(step));
         self.wake = Some(pause);

@@ -25,10 +25,10 @@ impl Replica {
 
     /// Whether the durable log of a member, possibly this one, ends before `slot`. `None` if inconclusive: this member
     /// does not lead, or `id` does not follow it or is catching up from old entries or a snapshot.
-    pub fn lags(&self, id: MemberId, slot: Slot, now: Time, facts: &impl Environment) -> Option<bool> {
+    pub fn lags(&self, id: MemberId, slot: Slot, now: Time, env: &impl Environment) -> Option<bool> {
         let Role::Leading(leading) = &self.role else { return None };
         let is_busy = leading.peer(id).is_some_and(|peer| peer.loading || peer.copying);
-        let follows = self.supports(self.now.max(now), facts, id) && !is_busy;
+        let follows = self.supports(self.now.max(now), env, id) && !is_busy;
         follows.then(|| leading.durable(self.id(), id) < slot)
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Leadership {
     /// The membership change that is waiting for its learners to catch up.
     pub joining: Option<PendingChange>,
     /// When this leader lost quorum support.
-    alone_since: Option<Time>,
+    isolated_at: Option<Time>,
 }
 
 /// The leader's replication state for one member.
@@ -114,13 +114,13 @@ impl Peer {
 
     /// Whether to hold back a few unsent entries for batching. True while the member has two unacknowledged messages:
     /// its WAL has at most two writes in flight, so more would only queue there.
-    fn is_gathering(&self, now: Time, end: Slot, settings: &Settings) -> bool {
+    fn is_batching(&self, now: Time, end: Slot, settings: &Settings) -> bool {
         let few = end.0 - self.sent.0 < settings.entries_per_message_max as u64;
-        few && self.known < self.last_from.min(self.sent) && now < self.last_at.after(settings.gather_ns)
+        few && self.known < self.last_from.min(self.sent) && now < self.last_at.after(settings.batch_wait_ns)
     }
 
     /// Whether replication to the member is paused.
-    fn rests(&self) -> bool {
+    fn is_paused(&self) -> bool {
         self.loading || self.copying
     }
 }
@@ -167,16 +167,16 @@ impl Replica {
         &mut self,
         now: Time,
         checksums: &[u128],
-        facts: &impl Environment,
+        env: &impl Environment,
         out: &mut Output,
     ) -> Result<Slot, ProposeError> {
-        let mut step = self.begin_step(now, facts, out);
+        let mut step = self.begin_step(now, env, out);
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let swapping = self.log.pending().is_some() || leading.opened == Slot(0);
-        if swapping && !trap!(facts, ProposePastSwap) || self.has_ended(facts) {
+        if swapping && !trap!(env, ProposePastSwap) || self.has_ended(env) {
             return Err(ProposeError::SwapPending);
         }
-        if self.log.len() + checksums.len() > facts.settings().entries_in_flight_max {
+        if self.log.len() + checksums.len() > env.settings().entries_in_flight_max {
             return Err(ProposeError::Full);
         }
         let first = self.log.end().slot.next();
@@ -185,9 +185,9 @@ impl Replica {
     }
 
     /// Sends all proposals since the last call to the other members.
-    pub fn send_proposed(&mut self, now: Time, facts: &impl Environment, out: &mut Output) {
-        let mut step = self.begin_step(now, facts, out);
-        self.supply_all(&mut step);
+    pub fn send_proposed(&mut self, now: Time, env: &impl Environment, out: &mut Output) {
+        let mut step = self.begin_step(now, env, out);
+        self.replicate_all(&mut step);
     }
 
     pub(crate) fn refusal(&self) -> ProposeError {
@@ -226,24 +226,24 @@ impl Replica {
             own: chosen.slot,
             opened: Slot(0),
             joining: None,
-            alone_since: None,
+            isolated_at: None,
         }));
         step.out.push(Action::Leadership { ballot, leads: true });
         self.log.reaccept(end.slot, ballot);
         let (mut after, mut again) = (self.log.end(), 0);
-        if trap!(step.facts, IdentityFromBallot) {
+        if trap!(step.env, IdentityFromBallot) {
             self.reseal(ballot);
             (after, again) = (chosen, self.log.len());
         }
         if self.log.len() > 0 {
             let record = Record::Accept { ballot, after, chosen: chosen.slot };
-            let entries: Vec<Vote> = self.log.behind(chosen.slot, again).collect();
+            let entries: Vec<Vote> = self.log.suffix(chosen.slot, again).collect();
             let token = self.persist(step, record, entries);
             self.wrote(step, token, end.slot);
         }
         self.wake = Some(step.now.after(step.resend_ns()));
         self.open(step);
-        self.greet_all(step);
+        self.ping_all(step);
     }
 
     #[cfg(feature = "traps")]
@@ -256,11 +256,11 @@ impl Replica {
 
     /// Proposes the no-op by which this leader learns what is chosen, unless a swap or the end of the log prevents it.
     pub(crate) fn open<F: Environment>(&mut self, step: &mut Step<'_, F>) {
-        let has_ended = self.has_ended(step.facts);
+        let has_ended = self.has_ended(step.env);
         let Role::Leading(leading) = &mut self.role else { return };
         if leading.opened == Slot(0) && self.log.pending().is_none() && !has_ended {
             leading.opened = self.log.end().slot.next();
-            let checksum = step.facts.seal(self.log.end(), &EntryKind::Noop);
+            let checksum = step.env.seal(self.log.end(), &EntryKind::Noop);
             self.append_own(step, &[checksum], EntryKind::Noop);
         }
     }
@@ -288,7 +288,7 @@ impl Replica {
     fn wrote<F: Environment>(&mut self, step: &mut Step<'_, F>, token: Token, upto: Slot) {
         let Role::Leading(leading) = &mut self.role else { return };
         leading.writes.push_back((token, upto));
-        if trap!(step.facts, OwnVoteOnSubmission) {
+        if trap!(step.env, OwnVoteOnSubmission) {
             leading.own = upto;
         }
     }
@@ -313,7 +313,7 @@ impl Replica {
     ) {
         let end = self.log.end().slot;
         let Role::Leading(leading) = &mut self.role else { return };
-        let ours = ballot == leading.ballot || trap!(step.facts, OldAcceptedCounts);
+        let ours = ballot == leading.ballot || trap!(step.env, OldAcceptedCounts);
         let Some(at) = leading.peers.iter().position(|peer| peer.member.id == from) else { return };
         if !ours || upto > end {
             return;
@@ -326,7 +326,7 @@ impl Replica {
         peer.sent = peer.sent.max(peer.known);
         peer.epoch = peer.epoch.max(epoch);
         self.advance(step);
-        self.supply_member(step, from);
+        self.replicate_to(step, from);
     }
 
     /// Chooses the entries that a quorum has. Votes of this ballot count for the whole log, including entries that
@@ -343,8 +343,8 @@ impl Replica {
             self.progress_change(step);
             return;
         };
-        let old = reached >= end || trap!(step.facts, SwapByNewQuorum);
-        let new = leading.quorum_slot(me, &next) >= end || trap!(step.facts, SwapByOldQuorum);
+        let old = reached >= end || trap!(step.env, SwapByNewQuorum);
+        let new = leading.quorum_slot(me, &next) >= end || trap!(step.env, SwapByOldQuorum);
         let upto = if old && new { end } else { reached.min(Slot(end.0 - 1)) };
         self.choose(step, upto.max(self.log.chosen().slot));
         if old && new {
@@ -352,26 +352,26 @@ impl Replica {
         }
     }
 
-    pub(crate) fn supply_all<F: Environment>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn replicate_all<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Role::Leading(leading) = &self.role else { return };
         for at in 0..leading.peers.len() {
-            self.supply(step, at);
+            self.replicate(step, at);
         }
         let wake = step.now.after(step.resend_ns());
         self.wake = Some(self.wake.map_or(wake, |earlier| earlier.min(wake)));
     }
 
-    pub(crate) fn supply_member<F: Environment>(&mut self, step: &mut Step<'_, F>, id: MemberId) {
+    pub(crate) fn replicate_to<F: Environment>(&mut self, step: &mut Step<'_, F>, id: MemberId) {
         let Role::Leading(leading) = &self.role else { return };
         if let Some(at) = leading.peers.iter().position(|peer| peer.member.id == id) {
-            self.supply(step, at);
+            self.replicate(step, at);
         }
     }
 
     /// Sends a member the entries that it has not been sent. Recent ones come from memory, older ones must first be
     /// read from the log.
-    fn supply<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
-        let settings = step.facts.settings();
+    fn replicate<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
+        let settings = step.env.settings();
         let (chosen, end) = (self.log.chosen().slot, self.log.end().slot);
         loop {
             let Role::Leading(leading) = &mut self.role else { return };
@@ -379,7 +379,7 @@ impl Replica {
             let to = peer.member.id;
             let in_flight = usize::try_from(peer.sent.0 - peer.known.0).unwrap_or(usize::MAX);
             let is_full = in_flight >= settings.entries_in_flight_max;
-            if peer.rests() || peer.sent >= end || is_full || peer.is_gathering(step.now, end, settings) {
+            if peer.is_paused() || peer.sent >= end || is_full || peer.is_batching(step.now, end, settings) {
                 return;
             }
             let after = peer.sent;
@@ -390,9 +390,9 @@ impl Replica {
                 return;
             }
             let most = settings.entries_per_message_max;
-            let entries = step.out.hold(self.log.behind(after, most));
+            let entries = step.out.hold(self.log.suffix(after, most));
             peer.sent = Slot(after.0 + u64::from(entries.end - entries.start));
-            if settings.gather_ns > 0 {
+            if settings.batch_wait_ns > 0 {
                 // Unused otherwise, and the model checker would treat equivalent states as distinct.
                 (peer.last_from, peer.last_at) = (after, step.now);
             }
@@ -408,22 +408,22 @@ impl Replica {
     }
 
     /// Sends every member the entries that it lacks, or otherwise an empty accept. The answer binds the member.
-    pub(crate) fn greet_all<F: Environment>(&mut self, step: &mut Step<'_, F>) {
+    pub(crate) fn ping_all<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let Role::Leading(leading) = &self.role else { return };
         for at in 0..leading.peers.len() {
-            self.greet(step, at);
+            self.ping(step, at);
         }
     }
 
-    pub(crate) fn greet<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
+    pub(crate) fn ping<F: Environment>(&mut self, step: &mut Step<'_, F>, at: usize) {
         let (chosen, end) = (self.log.chosen().slot, self.log.end().slot);
         let Role::Leading(leading) = &mut self.role else { return };
         let peer = &mut leading.peers[at];
         let to = peer.member.id;
-        peer.asked = step.facts.received(to).epoch;
-        let has_more = peer.sent < end && !peer.rests();
-        if has_more && !peer.is_gathering(step.now, end, step.facts.settings()) {
-            self.supply(step, at);
+        peer.asked = step.env.received(to).epoch;
+        let has_more = peer.sent < end && !peer.is_paused();
+        if has_more && !peer.is_batching(step.now, end, step.env.settings()) {
+            self.replicate(step, at);
             return;
         }
         let after = self.log.anchor(peer.known.max(chosen)).unwrap_or(self.log.chosen());
@@ -435,8 +435,8 @@ impl Replica {
     /// without quorum support.
     pub(crate) fn on_leader_time<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         if self.steps_down(step) {
-            let heard = self.promised;
-            self.give_up(step, heard);
+            let observed = self.promised;
+            self.back_off(step, observed);
             return;
         }
         let due = self.wake.is_some_and(|wake| step.now >= wake);
@@ -447,7 +447,7 @@ impl Replica {
             waiting |= self.check_member(step, at, due, end);
         }
         let Role::Leading(leading) = &self.role else { return };
-        let waiting = waiting || leading.alone_since.is_some();
+        let waiting = waiting || leading.isolated_at.is_some();
         if due || self.wake.is_none() {
             let next = step.now.after(step.resend_ns());
             self.wake = waiting.then_some(next);
@@ -465,7 +465,7 @@ impl Replica {
     ) -> bool {
         let Role::Leading(leading) = &mut self.role else { return false };
         let peer = &mut leading.peers[at];
-        let received = step.facts.received(peer.member.id);
+        let received = step.env.received(peer.member.id);
         if !received.live(step.now) {
             return false;
         }
@@ -476,53 +476,51 @@ impl Replica {
         let stuck = due
             && peer.known < end
             && peer.known == peer.seen
-            && (peer.rests() || peer.backoff.is_due(step.facts.settings().resend_backoff_max));
+            && (peer.is_paused() || peer.backoff.is_due(step.env.settings().resend_backoff_max));
         peer.seen = peer.known;
         // Assume that entries in flight when support lapsed were lost.
-        let anew = unbound && peer.asked != received.epoch;
-        if stuck || anew {
+        let rebind = unbound && peer.asked != received.epoch;
+        if stuck || rebind {
             peer.rewind();
         }
         let waiting = unbound || peer.known < end;
-        if stuck || anew || unbound && due {
-            self.greet(step, at);
+        if stuck || rebind || unbound && due {
+            self.ping(step, at);
         }
         waiting
     }
 
     fn steps_down<F: Environment>(&mut self, step: &Step<'_, F>) -> bool {
         let supported = self.holds_lease(step);
-        let wait_ns = step.facts.settings().quorum_wait_ns;
+        let wait_ns = step.env.settings().quorum_wait_ns;
         let Role::Leading(leading) = &mut self.role else { return false };
         if supported {
-            leading.alone_since = None;
+            leading.isolated_at = None;
             return false;
         }
-        let since = *leading.alone_since.get_or_insert(step.now);
+        let since = *leading.isolated_at.get_or_insert(step.now);
         step.now >= since.after(wait_ns)
     }
 
     /// The best target for a leadership transfer, if any. It must be bound to this leader and not be waiting for old
     /// entries or a snapshot. Prefers intact members, then the longest log.
-    pub fn successor(&self, now: Time, facts: &impl Environment) -> Option<MemberId> {
+    pub fn successor(&self, now: Time, env: &impl Environment) -> Option<MemberId> {
         let Role::Leading(leading) = &self.role else { return None };
-        let children = leading.peers.iter().filter(|peer| self.may_lead(peer, now, facts));
-        children
-            .max_by_key(|peer| (!facts.is_damaged(peer.member.id), peer.matched))
-            .map(|peer| peer.member.id)
+        let children = leading.peers.iter().filter(|peer| self.may_lead(peer, now, env));
+        children.max_by_key(|peer| (!env.is_damaged(peer.member.id), peer.matched)).map(|peer| peer.member.id)
     }
 
     /// Whether a member could take over immediately: it is eligible, intact and has all chosen entries.
-    pub fn is_successor(&self, id: MemberId, now: Time, facts: &impl Environment) -> bool {
+    pub fn is_successor(&self, id: MemberId, now: Time, env: &impl Environment) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
-        let is_ready = |peer: &Peer| peer.matched >= self.log.chosen().slot && !facts.is_damaged(id);
-        leading.peer(id).is_some_and(|peer| is_ready(peer) && self.may_lead(peer, now, facts))
+        let is_ready = |peer: &Peer| peer.matched >= self.log.chosen().slot && !env.is_damaged(id);
+        leading.peer(id).is_some_and(|peer| is_ready(peer) && self.may_lead(peer, now, env))
     }
 
-    fn may_lead(&self, peer: &Peer, now: Time, facts: &impl Environment) -> bool {
+    fn may_lead(&self, peer: &Peer, now: Time, env: &impl Environment) -> bool {
         let Member { id, kind } = peer.member;
-        let is_ready = kind == MemberKind::Storage && !peer.rests();
-        is_ready && self.log.configuration().contains(id) && self.supports(self.now.max(now), facts, id)
+        let is_ready = kind == MemberKind::Storage && !peer.is_paused();
+        is_ready && self.log.configuration().contains(id) && self.supports(self.now.max(now), env, id)
     }
 
     /// Transfers leadership. This member stops serving, and every member that receives the notice is released.
@@ -531,12 +529,12 @@ impl Replica {
         let (ballot, peers) = (leading.ballot, leading.peers.len());
         // Stop batching, so that the next leader gets the latest proposals.
         leading.peers.iter_mut().for_each(|peer| peer.last_from = Slot(0));
-        (0..peers).for_each(|at| self.supply(step, at));
+        (0..peers).for_each(|at| self.replicate(step, at));
         self.release_all(step, to);
-        if !trap!(step.facts, LeaseOutlivesTransfer) {
+        if !trap!(step.env, LeaseOutlivesTransfer) {
             self.role = Role::Following(FollowerState::default());
             step.out.push(Action::Leadership { ballot, leads: false });
-            self.give_up(step, ballot);
+            self.back_off(step, ballot);
         }
     }
 

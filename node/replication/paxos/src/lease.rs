@@ -14,34 +14,34 @@ use evenkeel_model::Slot;
 impl Replica {
     /// Whether a strongly consistent read may be served from the applied state. Check after reading the data, just
     /// before responding.
-    pub fn may_read(&self, now: Time, facts: &impl Environment) -> bool {
+    pub fn may_read(&self, now: Time, env: &impl Environment) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let opened = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
-        (opened || trap!(facts, ReadBeforeNoop)) && self.supported(self.clock(now, facts), facts)
+        (opened || trap!(env, ReadBeforeNoop)) && self.supported(self.clock(now, env), env)
     }
 
-    fn clock(&self, now: Time, facts: &impl Environment) -> Time {
-        if trap!(facts, TimeGoesBack) { now } else { self.now.max(now) }
+    fn clock(&self, now: Time, env: &impl Environment) -> Time {
+        if trap!(env, TimeGoesBack) { now } else { self.now.max(now) }
     }
 
     pub(crate) fn holds_lease<F: Environment>(&self, step: &Step<'_, F>) -> bool {
-        self.supported(step.now, step.facts)
+        self.supported(step.now, step.env)
     }
 
     /// Whether a quorum is bound to and supports this leader. A pending swap requires both an old and a new quorum.
-    fn supported(&self, now: Time, facts: &impl Environment) -> bool {
-        let supports = |id| self.supports(now, facts, id);
+    fn supported(&self, now: Time, env: &impl Environment) -> bool {
+        let supports = |id| self.supports(now, env, id);
         self.log.configuration().quorum(supports)
             && self.log.pending().is_none_or(|pending| pending.quorum(supports))
     }
 
-    pub(crate) fn supports(&self, now: Time, facts: &impl Environment, id: MemberId) -> bool {
+    pub(crate) fn supports(&self, now: Time, env: &impl Environment, id: MemberId) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         if id == self.id() {
             return true;
         }
-        let received = facts.received(id);
+        let received = env.received(id);
         let bound = leading.peer(id).is_some_and(|peer| peer.epoch != 0 && peer.epoch == received.epoch);
-        received.live(now) && (bound || trap!(facts, SupportWithoutBinding))
+        received.live(now) && (bound || trap!(env, SupportWithoutBinding))
     }
 }

@@ -73,7 +73,7 @@ impl Log {
     }
 
     /// Up to `most` entries after `slot`, which must not precede the chosen anchor.
-    pub fn behind(&self, slot: Slot, most: usize) -> impl Iterator<Item = Vote> + '_ {
+    pub fn suffix(&self, slot: Slot, most: usize) -> impl Iterator<Item = Vote> + '_ {
         let skip = slot.0.checked_sub(self.chosen.slot.0).expect("older entries are not in memory");
         self.entries.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX)).take(most).copied()
     }

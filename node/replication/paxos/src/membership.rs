@@ -57,13 +57,13 @@ impl Replica {
     pub fn reserve(
         &mut self,
         now: Time,
-        facts: &impl Environment,
+        env: &impl Environment,
         out: &mut Output,
     ) -> Result<MemberId, ProposeError> {
-        let mut step = self.begin_step(now, facts, out);
-        let next = self.changeable(facts)?.reserved().ok_or(ProposeError::BadSwap)?;
+        let mut step = self.begin_step(now, env, out);
+        let next = self.changeable(env)?.reserved().ok_or(ProposeError::BadSwap)?;
         self.propose_members(&mut step, next);
-        self.supply_all(&mut step);
+        self.replicate_all(&mut step);
         Ok(next.id_max)
     }
 
@@ -74,10 +74,10 @@ impl Replica {
         now: Time,
         remove: MemberId,
         add: Member,
-        facts: &impl Environment,
+        env: &impl Environment,
         out: &mut Output,
     ) -> Result<(), ProposeError> {
-        let mut step = self.begin_step(now, facts, out);
+        let mut step = self.begin_step(now, env, out);
         self.begin_change(&mut step, Change::Swap { remove, add })
     }
 
@@ -87,10 +87,10 @@ impl Replica {
         &mut self,
         now: Time,
         add: [Member; 2],
-        facts: &impl Environment,
+        env: &impl Environment,
         out: &mut Output,
     ) -> Result<(), ProposeError> {
-        let mut step = self.begin_step(now, facts, out);
+        let mut step = self.begin_step(now, env, out);
         self.begin_change(&mut step, Change::Growth(add))
     }
 
@@ -106,11 +106,11 @@ impl Replica {
     }
 
     /// The configuration to which a change proposed now would apply.
-    fn changeable(&self, facts: &impl Environment) -> Result<Configuration, ProposeError> {
+    fn changeable(&self, env: &impl Environment) -> Result<Configuration, ProposeError> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let pending = self.log.pending();
-        let is_open = leading.opened != Slot(0) && !self.has_ended(facts);
-        if !is_open || pending.is_some() && !trap!(facts, TwoSwaps) {
+        let is_open = leading.opened != Slot(0) && !self.has_ended(env);
+        if !is_open || pending.is_some() && !trap!(env, TwoSwaps) {
             return Err(ProposeError::SwapPending);
         }
         Ok(*pending.unwrap_or(self.log.configuration()))
@@ -121,7 +121,7 @@ impl Replica {
         step: &mut Step<'_, F>,
         change: Change,
     ) -> Result<(), ProposeError> {
-        let next = change.apply(&self.changeable(step.facts)?);
+        let next = change.apply(&self.changeable(step.env)?);
         // A leader must transfer leadership before it is removed.
         if next.is_none_or(|next| !next.contains(self.id())) {
             return Err(ProposeError::BadSwap);
@@ -138,7 +138,7 @@ impl Replica {
         let first = leading.peers.len();
         leading.peers.extend(added.iter().map(|&member| Peer::new(member, chosen)));
         for at in first..first + added.len() {
-            self.greet(step, at);
+            self.ping(step, at);
         }
         self.progress_change(step);
         Ok(())
@@ -147,8 +147,8 @@ impl Replica {
     /// Proposes the waiting change once its learners have caught up.
     pub(crate) fn progress_change<F: Environment>(&mut self, step: &mut Step<'_, F>) {
         let base = *self.log.pending().unwrap_or(self.log.configuration());
-        let may = self.may_come_in(step) || trap!(step.facts, TwoSwaps);
-        let early = trap!(step.facts, LogReplicaVotesEarly);
+        let may = self.may_join(step) || trap!(step.env, TwoSwaps);
+        let early = trap!(step.env, LogReplicaVotesEarly);
         let Role::Leading(leading) = &mut self.role else { return };
         let Some(PendingChange { change, .. }) = leading.joining.take_if(|_| may || early) else { return };
         let Some(next) = change.apply(&base) else { return };
@@ -159,12 +159,12 @@ impl Replica {
             let added = leading.peers.iter_mut().filter(|peer| change.added().contains(&peer.member));
             added.for_each(|peer| peer.matched = end);
         }
-        self.supply_all(step);
+        self.replicate_all(step);
     }
 
     /// Whether the learners have every chosen entry since their logs' start, and the storage replicas have the earlier
     /// ones.
-    fn may_come_in<F: Environment>(&self, step: &Step<'_, F>) -> bool {
+    fn may_join<F: Environment>(&self, step: &Step<'_, F>) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
         let Some(PendingChange { change, begins }) = &leading.joining else { return false };
         let chosen = self.log.chosen().slot;
@@ -174,27 +174,27 @@ impl Replica {
         }
         let has_learned = |member: &Member| leading.durable(self.id(), member.id) >= chosen;
         let added = change.added();
-        let have_learned = match trap!(step.facts, GrowthBeforeLearned) {
+        let have_learned = match trap!(step.env, GrowthBeforeLearned) {
             true => added.iter().any(has_learned),
             false => added.iter().all(has_learned),
         };
         let has_log_replica = added.iter().any(|member| member.kind == MemberKind::Log);
         let has_tail = !has_log_replica
-            || trap!(step.facts, LogReplicaWithoutTail)
+            || trap!(step.env, LogReplicaWithoutTail)
             || change
                 .apply(self.log.configuration())
-                .is_none_or(|next| self.trees_hold(leading, &next, *begins));
+                .is_none_or(|next| self.is_durable_on_full(leading, &next, *begins));
         have_learned && has_tail
     }
 
     /// Whether the log is durable up to `slot` on all storage replicas.
-    fn trees_hold(&self, leading: &Leadership, members: &Configuration, slot: Slot) -> bool {
+    fn is_durable_on_full(&self, leading: &Leadership, members: &Configuration, slot: Slot) -> bool {
         let mut trees = members.members().filter(|member| member.kind == MemberKind::Storage);
         trees.all(|member| leading.durable(self.id(), member.id) >= slot)
     }
 
     /// Records that a member was instructed to start its log after `base`.
-    pub(crate) fn note_beginning(&mut self, member: MemberId, base: Slot) {
+    pub(crate) fn record_start(&mut self, member: MemberId, base: Slot) {
         let Role::Leading(leading) = &mut self.role else { return };
         let Some(joining) = &mut leading.joining else { return };
         if joining.change.added().iter().any(|added| added.id == member) {
@@ -204,7 +204,7 @@ impl Replica {
 
     fn propose_members<F: Environment>(&mut self, step: &mut Step<'_, F>, next: Configuration) {
         let kind = EntryKind::Swap(next);
-        let checksum = step.facts.seal(self.log.end(), &kind);
+        let checksum = step.env.seal(self.log.end(), &kind);
         self.append_own(step, &[checksum], kind);
     }
 
@@ -225,7 +225,7 @@ impl Replica {
             return;
         }
         self.open(step);
-        self.supply_all(step);
+        self.replicate_all(step);
         // An id may have been reserved while learners were catching up.
         self.progress_change(step);
     }

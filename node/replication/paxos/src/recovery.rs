@@ -21,8 +21,8 @@ pub struct DurableState {
 
 impl DurableState {
     /// The empty log of a new group with these initial members.
-    pub fn new(founders: Configuration) -> DurableState {
-        DurableState::begin(Anchor::default(), founders)
+    pub fn new(initial: Configuration) -> DurableState {
+        DurableState::begin(Anchor::default(), initial)
     }
 
     /// An empty log that starts after a checkpoint's chosen entry.
@@ -74,7 +74,7 @@ impl DurableState {
                 self.accept(ballot, after, chosen, entries);
             }
             Record::Begin { base, configuration } if base.slot >= self.base.slot => {
-                let kept = if self.anchor(base.slot) == Some(base) { self.behind(base.slot) } else { &[] };
+                let kept = if self.anchor(base.slot) == Some(base) { self.suffix(base.slot) } else { &[] };
                 let (promised, entries) = (self.promised, kept.to_vec());
                 let chosen = self.chosen.max(base.slot);
                 *self = DurableState { promised, base, configuration, chosen, entries };
@@ -87,22 +87,22 @@ impl DurableState {
     /// it. In that case nothing in the record was chosen, and it is left out.
     fn accept(&mut self, ballot: Ballot, after: Anchor, chosen: Slot, entries: &[Vote]) {
         let covered = usize::try_from(self.base.slot.0.saturating_sub(after.slot.0)).unwrap_or(usize::MAX);
-        let joint = match covered.checked_sub(1) {
+        let junction = match covered.checked_sub(1) {
             None => after,
             Some(last) if entries.get(last).is_some_and(|e| e.checksum == self.base.checksum) => self.base,
             Some(_) => return,
         };
-        if self.anchor(joint.slot) != Some(joint) {
+        if self.anchor(junction.slot) != Some(junction) {
             return;
         }
         let entries = &entries[covered..];
-        let keep = usize::try_from(joint.slot.0 - self.base.slot.0).unwrap_or(usize::MAX);
+        let keep = usize::try_from(junction.slot.0 - self.base.slot.0).unwrap_or(usize::MAX);
         self.entries[..keep].iter_mut().for_each(|entry| entry.ballot = entry.ballot.max(ballot));
         if !entries.is_empty() {
             self.entries.truncate(keep);
             self.entries.extend_from_slice(entries);
         }
-        let last = Slot(joint.slot.0 + entries.len() as u64);
+        let last = Slot(junction.slot.0 + entries.len() as u64);
         self.chosen = self.chosen.max(chosen.min(last));
     }
 
@@ -113,7 +113,7 @@ impl DurableState {
     pub fn trim(&mut self, slot: Slot) -> (Anchor, Configuration) {
         assert!(slot <= self.chosen, "only what is chosen goes into a checkpoint");
         let base = self.anchor(slot).expect("what is chosen behind the base is in the log");
-        let rest = self.behind(slot).to_vec();
+        let rest = self.suffix(slot).to_vec();
         let trimmed = &self.entries[..self.entries.len() - rest.len()];
         let mut swaps = trimmed.iter().filter_map(|entry| match entry.kind {
             EntryKind::Swap(configuration) => Some(configuration),
@@ -125,7 +125,7 @@ impl DurableState {
     }
 
     /// The entries after `slot`, which must not precede the base.
-    pub fn behind(&self, slot: Slot) -> &[Vote] {
+    pub fn suffix(&self, slot: Slot) -> &[Vote] {
         let skip = usize::try_from(slot.0 - self.base.slot.0).unwrap_or(usize::MAX);
         &self.entries[skip.min(self.entries.len())..]
     }

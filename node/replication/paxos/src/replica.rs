@@ -138,18 +138,18 @@ pub enum ProposeError {
 /// The context of one step: the time, the facts, and the output for its effects.
 pub(crate) struct Step<'a, F: Environment> {
     pub now: Time,
-    pub facts: &'a F,
+    pub env: &'a F,
     pub out: &'a mut Output,
 }
 
 impl<F: Environment> Step<'_, F> {
     /// Allows for a round trip, and for two in which the transport repairs a loss.
     pub fn resend_ns(&self) -> u64 {
-        self.facts.settings().resend_ns + 3 * self.facts.round_trip_ns()
+        self.env.settings().resend_ns + 3 * self.env.round_trip_ns()
     }
 
     pub fn election_round_ns(&self) -> u64 {
-        self.facts.settings().election_round_ns + 2 * self.facts.round_trip_ns()
+        self.env.settings().election_round_ns + 2 * self.env.round_trip_ns()
     }
 }
 
@@ -161,15 +161,15 @@ impl Replica {
         Replica::recover(Member { id: member, kind }, generation, &durable, Time::default())
     }
 
-    /// A learner that a swap or growth will add. It does not vote until it knows where its log starts. `founders` is
+    /// A learner that a swap or growth will add. It does not vote until it knows where its log starts. `initial` is
     /// the group's initial configuration.
-    pub fn joining(member: Member, generation: Generation, founders: Configuration) -> Replica {
-        Replica::recover(member, generation, &DurableState::new(founders), Time::default())
+    pub fn joining(member: Member, generation: Generation, initial: Configuration) -> Replica {
+        Replica::recover(member, generation, &DurableState::new(initial), Time::default())
     }
 
     /// Restores a member from its log. `votes_from` is when all support from the core's previous incarnation has
     /// expired: see [`SupportTable::restart_wait_ns`](crate::SupportTable::restart_wait_ns) after a crash, or
-    /// [`SupportTable::given_until`](crate::SupportTable::given_until) if a clean shutdown recorded it.
+    /// [`SupportTable::granted_until`](crate::SupportTable::granted_until) if a clean shutdown recorded it.
     pub fn recover(
         member: Member,
         generation: Generation,
@@ -194,8 +194,8 @@ impl Replica {
     }
 
     /// Processes one input.
-    pub fn step<F: Environment>(&mut self, now: Time, input: Input<'_>, facts: &F, out: &mut Output) {
-        let mut step = self.begin_step(now, facts, out);
+    pub fn step<F: Environment>(&mut self, now: Time, input: Input<'_>, env: &F, out: &mut Output) {
+        let mut step = self.begin_step(now, env, out);
         let step = &mut step;
         match input {
             Input::Message { from, message, entries } => self.on_message(step, from, message, entries),
@@ -214,11 +214,11 @@ impl Replica {
     pub(crate) fn begin_step<'a, F: Environment>(
         &mut self,
         now: Time,
-        facts: &'a F,
+        env: &'a F,
         out: &'a mut Output,
     ) -> Step<'a, F> {
-        self.now = if trap!(facts, TimeGoesBack) { now } else { self.now.max(now) };
-        Step { now: self.now, facts, out }
+        self.now = if trap!(env, TimeGoesBack) { now } else { self.now.max(now) };
+        Step { now: self.now, env, out }
     }
 
     fn on_message<F: Environment>(
@@ -325,11 +325,11 @@ impl Replica {
     }
 
     /// The query a follower sends its leader about entries not yet known to be chosen.
-    pub fn question(&self) -> Option<(MemberId, Message)> {
+    pub fn chosen_query(&self) -> Option<(MemberId, Message)> {
         let ReplicaRole::Follower(Some(leader)) = self.standing() else { return None };
         let chosen = self.log.chosen().slot;
-        let question = Message::Behind { ballot: self.promised, chosen };
-        (chosen < self.log.end().slot).then_some((leader, question))
+        let chosen_query = Message::Behind { ballot: self.promised, chosen };
+        (chosen < self.log.end().slot).then_some((leader, chosen_query))
     }
 
     /// Frees an idle group's spare memory.
@@ -351,7 +351,7 @@ impl Replica {
     }
 
     /// Whether the member has yet to learn where its log begins. It does not vote until then.
-    pub(crate) fn blank(&self) -> bool {
+    pub(crate) fn is_blank(&self) -> bool {
         self.log.end().slot == Slot(0) && !self.log.configuration().contains(self.member.id)
     }
 

@@ -10,7 +10,7 @@ use evenkeel_model::Slot;
 impl Replica {
     /// The slot up to which the chosen log is durable on all storage replicas, including any that join later. `None`
     /// unless this member leads a group with a log replica.
-    pub fn held_by_trees(&self) -> Option<Slot> {
+    pub fn durable_on_full(&self) -> Option<Slot> {
         let Role::Leading(leading) = &self.role else { return None };
         let members = self.log.configuration();
         if members.members().all(|member| member.kind == MemberKind::Storage) {
@@ -31,7 +31,7 @@ impl Replica {
     /// replicas have those: either they were chosen without the log replica, or it joins only once they do. This does
     /// not hold while a membership change is pending: earlier entries may have been chosen with the departing member's
     /// vote.
-    pub fn may_leap(&self, id: MemberId) -> bool {
+    pub fn may_skip(&self, id: MemberId) -> bool {
         self.leads_log_replica(id) && self.log.pending().is_none()
     }
 }

@@ -16,7 +16,7 @@ use crate::settings::{Environment, Time, trap};
 use evenkeel_model::Slot;
 
 /// Maximum lag of a member, in entries, for sealing the log. One that lags more would take too long to catch up.
-const LACKED_MAX: u64 = 1000;
+const LAG_MAX: u64 = 1000;
 
 impl Replica {
     /// Returns the configuration for the final entry, if it may be proposed now. All members must be intact storage
@@ -24,13 +24,13 @@ impl Replica {
     ///
     /// # Errors
     /// See [`ProposeError`]. [`ProposeError::SwapPending`] means not ready yet.
-    pub fn may_end(&self, now: Time, facts: &impl Environment) -> Result<Configuration, ProposeError> {
+    pub fn may_seal(&self, now: Time, env: &impl Environment) -> Result<Configuration, ProposeError> {
         let Role::Leading(leading) = &self.role else { return Err(self.refusal()) };
         let (now, end) = (self.now.max(now), self.log.end().slot);
         let is_ready = |Member { id, kind }: Member| {
             let lacked = end.0.saturating_sub(leading.durable(self.id(), id).0);
-            let is_whole = kind == MemberKind::Storage && !facts.is_damaged(id);
-            is_whole && lacked <= LACKED_MAX && self.supports(now, facts, id)
+            let is_whole = kind == MemberKind::Storage && !env.is_damaged(id);
+            is_whole && lacked <= LAG_MAX && self.supports(now, env, id)
         };
         let is_open = leading.opened != Slot(0) && self.log.chosen().slot >= leading.opened;
         let is_changing = self.log.pending().is_some() || leading.joining.is_some();
@@ -45,25 +45,25 @@ impl Replica {
     /// and takes effect once chosen.
     ///
     /// # Errors
-    /// As [`Replica::may_end`], or [`ProposeError::BadSwap`] if that now returns a different configuration.
-    pub fn end_with(
+    /// As [`Replica::may_seal`], or [`ProposeError::BadSwap`] if that now returns a different configuration.
+    pub fn seal_with(
         &mut self,
         now: Time,
         last: Configuration,
         checksum: u128,
-        facts: &impl Environment,
+        env: &impl Environment,
         out: &mut Output,
     ) -> Result<Slot, ProposeError> {
-        if self.may_end(now, facts)? != last {
+        if self.may_seal(now, env)? != last {
             return Err(ProposeError::BadSwap);
         }
-        let mut step = self.begin_step(now, facts, out);
+        let mut step = self.begin_step(now, env, out);
         self.append_own(&mut step, &[checksum], EntryKind::Swap(last));
         Ok(self.log.end().slot)
     }
 
     /// Whether the log's final entry is chosen.
-    pub(crate) fn has_ended(&self, facts: &impl Environment) -> bool {
-        self.log.configuration().is_last() && !trap!(facts, EntryBehindTheLast)
+    pub(crate) fn has_ended(&self, env: &impl Environment) -> bool {
+        self.log.configuration().is_last() && !trap!(env, EntryBehindTheLast)
     }
 }

@@ -35,7 +35,7 @@ pub struct Settings {
     pub resend_backoff_max: u8,
     /// While a member has two unacknowledged accepts, new entries are batched, unless the last accept is this old. 0
     /// disables batching.
-    pub gather_ns: u64,
+    pub batch_wait_ns: u64,
     /// Time without a quorum's support after which a leader steps down.
     pub quorum_wait_ns: u64,
     /// How often peers may report the leader reachable before a member campaigns anyway.
@@ -56,7 +56,7 @@ impl Default for Settings {
             election_round_ns: 200_000_000,
             resend_ns: 300_000_000,
             resend_backoff_max: 4,
-            gather_ns: 2_000_000,
+            batch_wait_ns: 2_000_000,
             quorum_wait_ns: 1_000_000_000,
             blocked_probes_max: 10,
             entries_in_flight_max: 4096,
@@ -114,14 +114,14 @@ pub trait Environment {
 
 /// Whether a mutant is enabled. Compiles to false without the `traps` feature.
 macro_rules! trap {
-    ($facts:expr, $name:ident) => {{
+    ($env:expr, $name:ident) => {{
         #[cfg(feature = "traps")]
         {
-            $facts.trap($crate::settings::Mutation::$name)
+            $env.trap($crate::settings::Mutation::$name)
         }
         #[cfg(not(feature = "traps"))]
         {
-            let _ = &$facts;
+            let _ = &$env;
             false
         }
     }};

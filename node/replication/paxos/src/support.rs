@@ -46,7 +46,7 @@ pub struct Support {
     /// The sender's incarnation; increases with each start.
     pub incarnation: u32,
     /// Send time on the sender's clock, if it requests support. A core whose WAL is stalled does not.
-    pub wish: Option<Time>,
+    pub request: Option<Time>,
     /// The response to the latest request received. A request without one comes from a core that does not know this one
     /// yet, or any more, and is waiting for a response.
     pub answer: Option<Answer>,
@@ -71,9 +71,9 @@ pub struct SupportTable {
     epochs: u32,
     now: Time,
     /// When all support granted by earlier incarnations expires. Nothing else is known about it.
-    former_until: Time,
+    prior_until: Time,
     /// Responses to requests sent before this time are ignored.
-    asked_from: Time,
+    valid_from: Time,
     peers: Vec<Peer>,
 }
 
@@ -88,25 +88,20 @@ struct Peer {
 }
 
 impl SupportTable {
-    /// Creates the state for a core's `incarnation`, counted from 1. Its members vote from `former_until`, when all
+    /// Creates the state for a core's `incarnation`, counted from 1. Its members vote from `prior_until`, when all
     /// support granted by earlier incarnations has expired.
     ///
     /// # Panics
     /// If `incarnation` is 0.
-    pub fn new(
-        settings: SupportSettings,
-        incarnation: u32,
-        peers: usize,
-        former_until: Time,
-    ) -> SupportTable {
+    pub fn new(settings: SupportSettings, incarnation: u32, peers: usize, prior_until: Time) -> SupportTable {
         assert!(incarnation > 0, "lives are counted from 1");
         SupportTable {
             settings,
             incarnation,
             epochs: 0,
             now: Time::default(),
-            former_until,
-            asked_from: Time::default(),
+            prior_until,
+            valid_from: Time::default(),
             peers: vec![Peer::default(); peers],
         }
     }
@@ -125,15 +120,15 @@ impl SupportTable {
     /// When all support granted by this core, in any incarnation, expires. A clean shutdown persists this, so that the
     /// next incarnation on the same clock need not wait a full lease to vote. (Shutdown does not revoke support: the
     /// leases outlive it, while the bindings are forgotten.)
-    pub fn given_until(&self) -> Time {
-        self.peers.iter().map(|peer| peer.given.until).fold(self.former_until, Time::max)
+    pub fn granted_until(&self) -> Time {
+        self.peers.iter().map(|peer| peer.given.until).fold(self.prior_until, Time::max)
     }
 
     /// Invalidates all received support after a suspected clock pause. Only support requested from now on counts. A
     /// grantor whose support never lapsed responds with the same epoch.
-    pub fn doubt(&mut self, now: Time) {
+    pub fn invalidate(&mut self, now: Time) {
         self.now = self.clock(now).after(1);
-        self.asked_from = self.now;
+        self.valid_from = self.now;
         for peer in &mut self.peers {
             (peer.received.until, peer.is_doubted) = (Time::default(), true);
         }
@@ -152,12 +147,12 @@ impl SupportTable {
     /// The periodic heartbeat for `peer`. `log_moves` is whether this core's WAL is making progress.
     pub fn message(&mut self, now: Time, peer: usize, log_moves: bool) -> Support {
         let now = self.clock(now);
-        let wishes = log_moves || self.trapped_stuck();
+        let wishes = log_moves || self.mutant_stuck();
         let asks = wishes && std::mem::take(&mut self.peers[peer].is_doubted);
         let other = &self.peers[peer];
         Support {
             incarnation: self.incarnation,
-            wish: wishes.then_some(now),
+            request: wishes.then_some(now),
             answer: (other.given.live(now) && !asks).then_some(Answer {
                 incarnation: other.incarnation,
                 asked: other.asked,
@@ -176,19 +171,19 @@ impl SupportTable {
     }
 
     fn receive_split_request(&mut self, now: Time, peer: usize, message: &Support) -> bool {
-        let Some(asked) = message.wish else { return false };
+        let Some(asked) = message.request else { return false };
         let other = self.peers[peer];
         if message.incarnation < other.incarnation {
             return false;
         }
         let reborn = message.incarnation > other.incarnation;
-        let lapsed = !other.given.live(now) && !self.trapped_lapse(&other);
+        let lapsed = !other.given.live(now) && !self.mutant_lapse(&other);
         let mut given = other.given;
         if reborn || lapsed {
             self.epochs = self.epochs.checked_add(1).expect("2^32 lapses outlast any process");
             given.epoch = u64::from(self.incarnation) << 32 | u64::from(self.epochs);
         }
-        let counted_from = self.granters_start(now, asked);
+        let counted_from = self.grantor_start(now, asked);
         given.until = given.until.max(counted_from.after(self.settings.lease_ns + self.settings.drift_ns));
         let asked = if reborn { asked } else { asked.max(other.asked) };
         self.peers[peer] = Peer { incarnation: message.incarnation, asked, given, ..other };
@@ -197,9 +192,9 @@ impl SupportTable {
 
     fn receive_answer(&mut self, now: Time, peer: usize, answer: Answer) -> bool {
         let lease_ns = self.settings.lease_ns;
-        let counted_from = self.holders_start(now, answer.asked);
+        let counted_from = self.holder_start(now, answer.asked);
         let received = &mut self.peers[peer].received;
-        let is_void = answer.incarnation != self.incarnation || answer.asked < self.asked_from;
+        let is_void = answer.incarnation != self.incarnation || answer.asked < self.valid_from;
         if is_void || answer.epoch < received.epoch {
             return false;
         }
@@ -224,46 +219,46 @@ impl SupportTable {
 #[cfg(feature = "traps")]
 impl SupportTable {
     /// Disables the mutant.
-    pub fn switch_off(&mut self) {
+    pub fn disable_mutant(&mut self) {
         self.settings.trap = None;
     }
 
-    fn trapped(&self, trap: Mutation) -> bool {
+    fn has_mutant(&self, trap: Mutation) -> bool {
         self.settings.trap == Some(trap)
     }
 
-    fn trapped_stuck(&self) -> bool {
-        self.trapped(Mutation::StuckDiskRenews)
+    fn mutant_stuck(&self) -> bool {
+        self.has_mutant(Mutation::StuckDiskRenews)
     }
 
-    fn trapped_lapse(&self, other: &Peer) -> bool {
-        self.trapped(Mutation::LapseForgotten) && other.given.epoch != 0
+    fn mutant_lapse(&self, other: &Peer) -> bool {
+        self.has_mutant(Mutation::LapseForgotten) && other.given.epoch != 0
     }
 
-    fn granters_start(&self, now: Time, asked: Time) -> Time {
-        if self.trapped(Mutation::SupportFromSending) { asked } else { now }
+    fn grantor_start(&self, now: Time, asked: Time) -> Time {
+        if self.has_mutant(Mutation::SupportFromSending) { asked } else { now }
     }
 
-    fn holders_start(&self, now: Time, asked: Time) -> Time {
-        if self.trapped(Mutation::LeaseFromArrival) { now } else { asked }
+    fn holder_start(&self, now: Time, asked: Time) -> Time {
+        if self.has_mutant(Mutation::LeaseFromArrival) { now } else { asked }
     }
 }
 
 #[cfg(not(feature = "traps"))]
 impl SupportTable {
-    fn trapped_stuck(&self) -> bool {
+    fn mutant_stuck(&self) -> bool {
         false
     }
 
-    fn trapped_lapse(&self, _other: &Peer) -> bool {
+    fn mutant_lapse(&self, _other: &Peer) -> bool {
         false
     }
 
-    fn granters_start(&self, now: Time, _asked: Time) -> Time {
+    fn grantor_start(&self, now: Time, _asked: Time) -> Time {
         now
     }
 
-    fn holders_start(&self, _now: Time, asked: Time) -> Time {
+    fn holder_start(&self, _now: Time, asked: Time) -> Time {
         asked
     }
 }
@@ -284,14 +279,14 @@ mod tests {
     /// One exchange: the first core asks at `asked`, the second answers at `answered` on its own clock, and
     /// the answer arrives at `arrived`.
     fn exchange(pair: &mut [SupportTable; 2], asked: u64, answered: u64, arrived: u64) {
-        let wish = pair[0].message(Time(asked), 0, true);
-        pair[1].receive(Time(answered), 0, &wish);
+        let request = pair[0].message(Time(asked), 0, true);
+        pair[1].receive(Time(answered), 0, &request);
         let answer = pair[1].message(Time(answered), 0, true);
         pair[0].receive(Time(arrived), 0, &answer);
     }
 
     #[test]
-    fn the_asker_counts_from_sending_and_the_giver_from_arrival() {
+    fn the_requester_counts_from_sending_and_the_grantor_from_arrival() {
         let mut pair = pair();
         exchange(&mut pair, 1000, 5030, 1060);
         assert_eq!(pair[0].received(0).until, Time(1100));
@@ -311,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_was_started_again_is_supported_anew() {
+    fn a_restarted_core_gets_new_support() {
         let mut pair = pair();
         exchange(&mut pair, 1000, 5000, 1010);
         let first = pair[1].given(0).epoch;
@@ -325,30 +320,32 @@ mod tests {
     }
 
     #[test]
-    fn a_core_whose_log_is_stuck_asks_for_nothing() {
+    fn a_core_with_a_stuck_wal_requests_no_support() {
         let mut pair = pair();
-        assert_eq!(pair[0].message(Time(1), 0, false).wish, None);
+        assert_eq!(pair[0].message(Time(1), 0, false).request, None);
         let mistaken =
             SupportSettings { trap: Some(Mutation::StuckDiskRenews), ..SupportSettings::default() };
-        assert!(SupportTable::new(mistaken, 1, 1, Time::default()).message(Time(1), 0, false).wish.is_some());
+        assert!(
+            SupportTable::new(mistaken, 1, 1, Time::default()).message(Time(1), 0, false).request.is_some()
+        );
     }
 
     #[test]
-    fn what_a_former_life_gave_is_remembered_through_every_stop() {
+    fn grants_of_earlier_incarnations_survive_restarts() {
         let settings = SupportSettings::default();
         let second = SupportTable::new(settings.clone(), 2, 1, Time(500));
-        assert_eq!(second.given_until(), Time(500), "it has given nothing itself");
-        let third = SupportTable::new(settings, 3, 1, second.given_until());
-        assert_eq!(third.given_until(), Time(500));
+        assert_eq!(second.granted_until(), Time(500), "it has given nothing itself");
+        let third = SupportTable::new(settings, 3, 1, second.granted_until());
+        assert_eq!(third.granted_until(), Time(500));
     }
 
     #[test]
-    fn after_a_pause_only_what_is_asked_then_counts() {
+    fn only_requests_sent_after_a_pause_count() {
         let mut pair = pair();
         exchange(&mut pair, 1000, 5000, 1010);
         let before = pair[0].received(0);
         let on_its_way = pair[1].message(Time(5001), 0, true);
-        pair[0].doubt(Time(1020));
+        pair[0].invalidate(Time(1020));
         assert!(!pair[0].received(0).live(Time(1020)));
         pair[0].receive(Time(1020), 0, &on_its_way);
         assert!(!pair[0].received(0).live(Time(1020)), "it was asked for before the pause");
@@ -362,6 +359,6 @@ mod tests {
     fn a_clock_that_goes_backwards_prolongs_nothing() {
         let mut pair = pair();
         exchange(&mut pair, 1000, 5000, 1010);
-        assert_eq!(pair[0].message(Time(900), 0, true).wish, Some(Time(1010)));
+        assert_eq!(pair[0].message(Time(900), 0, true).request, Some(Time(1010)));
     }
 }

@@ -18,7 +18,7 @@ struct TestEnvironment {
 impl TestEnvironment {
     fn new(trap: Option<Mutation>) -> TestEnvironment {
         TestEnvironment {
-            settings: Settings { trap, gather_ns: 0, ..Settings::default() },
+            settings: Settings { trap, batch_wait_ns: 0, ..Settings::default() },
             live: Cell::new(true),
             damaged: Cell::default(),
         }
@@ -55,20 +55,20 @@ fn storage(id: u32) -> Member {
     Member { id: MemberId(id), kind: MemberKind::Storage }
 }
 
-fn founders() -> Configuration {
+fn initial() -> Configuration {
     Configuration::first(&[1, 2, 3].map(storage))
 }
 
 /// Replicas whose disks and links are instant.
 struct Group {
     replicas: Vec<Replica>,
-    facts: TestEnvironment,
+    env: TestEnvironment,
     now: Time,
 }
 
 impl Group {
     fn new() -> Group {
-        Group::founded(founders())
+        Group::bootstrapped(initial())
     }
 
     /// A group in which replica 0 has won the election.
@@ -79,18 +79,18 @@ impl Group {
     }
 
     /// Three replicas. Those that are not initial members may join.
-    fn founded(founders: Configuration) -> Group {
-        let replica = |member: Member| match founders.contains(member.id) {
-            true => Replica::first(member.id, Generation(1), founders),
-            false => Replica::joining(member, Generation(1), founders),
+    fn bootstrapped(initial: Configuration) -> Group {
+        let replica = |member: Member| match initial.contains(member.id) {
+            true => Replica::first(member.id, Generation(1), initial),
+            false => Replica::joining(member, Generation(1), initial),
         };
         let replicas = (1..=3).map(|id| replica(storage(id))).collect();
-        Group { replicas, facts: TestEnvironment::new(None), now: Time(1) }
+        Group { replicas, env: TestEnvironment::new(None), now: Time(1) }
     }
 
     fn input(&mut self, at: usize, input: Input<'_>) -> usize {
         let mut out = Output::default();
-        self.replicas[at].step(self.now, input, &self.facts, &mut out);
+        self.replicas[at].step(self.now, input, &self.env, &mut out);
         self.settle(at, out)
     }
 
@@ -115,31 +115,31 @@ impl Group {
     fn propose(&mut self, at: usize) -> Result<Slot, ProposeError> {
         let mut out = Output::default();
         let checksum = u128::from(self.replicas[at].end().slot.0) * 1000 + 7;
-        let taken = self.replicas[at].propose(self.now, &[checksum], &self.facts, &mut out);
-        self.replicas[at].send_proposed(self.now, &self.facts, &mut out);
+        let taken = self.replicas[at].propose(self.now, &[checksum], &self.env, &mut out);
+        self.replicas[at].send_proposed(self.now, &self.env, &mut out);
         self.settle(at, out);
         taken
     }
 
     fn reserve(&mut self, at: usize) -> Result<MemberId, ProposeError> {
         let mut out = Output::default();
-        let reserved = self.replicas[at].reserve(self.now, &self.facts, &mut out);
+        let reserved = self.replicas[at].reserve(self.now, &self.env, &mut out);
         self.settle(at, out);
         reserved
     }
 
     fn grow(&mut self, add: [u32; 2]) -> Result<(), ProposeError> {
         let mut out = Output::default();
-        let grown = self.replicas[0].grow(self.now, add.map(storage), &self.facts, &mut out);
+        let grown = self.replicas[0].grow(self.now, add.map(storage), &self.env, &mut out);
         self.settle(0, out);
         grown
     }
 }
 
-fn message(replica: &mut Replica, now: u64, facts: &TestEnvironment, from: u32, message: Message) -> Output {
+fn message(replica: &mut Replica, now: u64, env: &TestEnvironment, from: u32, message: Message) -> Output {
     let mut out = Output::default();
     let input = Input::Message { from: MemberId(from), message, entries: &[] };
-    replica.step(Time(now), input, facts, &mut out);
+    replica.step(Time(now), input, env, &mut out);
     out
 }
 
@@ -151,7 +151,7 @@ fn a_write_is_chosen_by_three_and_an_idle_group_sends_nothing_and_stays_small() 
         assert_eq!(group.propose(0), Ok(Slot(slot)));
     }
     assert_eq!(group.replicas[0].chosen().slot, Slot(99));
-    assert!(group.replicas[0].may_read(group.now, &group.facts));
+    assert!(group.replicas[0].may_read(group.now, &group.env));
     let announcement = group.replicas[0].announcement().unwrap();
     for at in 1..3 {
         group.input(at, Input::Message { from: MemberId(1), message: announcement, entries: &[] });
@@ -181,14 +181,14 @@ fn sent_to_second(out: &Output) -> Vec<usize> {
 }
 
 #[test]
-fn what_is_proposed_in_one_turn_goes_in_one_message_to_each_member() {
+fn proposals_of_one_turn_share_one_message_per_member() {
     let mut group = Group::with_leader();
     let mut out = Output::default();
     for checksum in 1..=5 {
-        group.replicas[0].propose(group.now, &[checksum], &group.facts, &mut out).unwrap();
+        group.replicas[0].propose(group.now, &[checksum], &group.env, &mut out).unwrap();
     }
     assert!(sent_to_second(&out).is_empty());
-    group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
+    group.replicas[0].send_proposed(group.now, &group.env, &mut out);
     assert_eq!(sent_to_second(&out), [5]);
     group.settle(0, out);
     assert_eq!(group.replicas[0].chosen().slot, Slot(6));
@@ -197,21 +197,21 @@ fn what_is_proposed_in_one_turn_goes_in_one_message_to_each_member() {
 /// Proposes one entry; returns what the second member is sent.
 fn propose_and_send(group: &mut Group, now: u64) -> Vec<usize> {
     let (leader, mut out) = (&mut group.replicas[0], Output::default());
-    leader.propose(Time(now), &[now.into()], &group.facts, &mut out).expect("it leads");
-    leader.send_proposed(Time(now), &group.facts, &mut out);
+    leader.propose(Time(now), &[now.into()], &group.env, &mut out).expect("it leads");
+    leader.send_proposed(Time(now), &group.env, &mut out);
     sent_to_second(&out)
 }
 
 #[test]
-fn behind_two_unanswered_messages_entries_gather_until_an_answer_comes_or_not_for_long() {
+fn entries_are_batched_after_two_unacknowledged_accepts() {
     let mut group = Group::new();
-    group.facts.settings.gather_ns = 10;
+    group.env.settings.batch_wait_ns = 10;
     group.input(0, Input::Campaign);
     assert_eq!(propose_and_send(&mut group, 1), [1]);
     assert_eq!(propose_and_send(&mut group, 2), [1]);
     assert!(propose_and_send(&mut group, 3).is_empty());
     let accepted = Message::Accepted { ballot: group.replicas[0].promised(), upto: Slot(2), epoch: 1 };
-    let out = message(&mut group.replicas[0], 4, &group.facts, 2, accepted);
+    let out = message(&mut group.replicas[0], 4, &group.env, 2, accepted);
     assert_eq!(sent_to_second(&out), [1]);
     assert!(propose_and_send(&mut group, 5).is_empty());
     assert!(propose_and_send(&mut group, 13).is_empty());
@@ -219,40 +219,40 @@ fn behind_two_unanswered_messages_entries_gather_until_an_answer_comes_or_not_fo
 }
 
 #[test]
-fn leadership_goes_to_who_has_most_of_the_log_and_is_whole() {
+fn leadership_goes_to_the_intact_member_with_the_longest_log() {
     let mut group = Group::new();
-    let successor = |group: &Group| group.replicas[0].successor(group.now, &group.facts);
+    let successor = |group: &Group| group.replicas[0].successor(group.now, &group.env);
     assert_eq!(successor(&group), None, "who does not lead has nothing to hand over");
     group.input(0, Input::Campaign);
     group.propose(0).unwrap();
     let any = successor(&group).unwrap();
-    group.facts.damaged.set(Some(any));
+    group.env.damaged.set(Some(any));
     let whole = MemberId(5 - any.0);
     assert_eq!(successor(&group), Some(whole));
-    group.facts.live.set(false);
+    group.env.live.set(false);
     assert_eq!(successor(&group), None, "no unreachable member");
 }
 
 #[test]
-fn leadership_does_not_go_to_who_waits_for_old_entries() {
+fn leadership_skips_a_member_that_is_catching_up() {
     let mut group = Group::with_leader();
     let mut out = Output::default();
-    assert_eq!(group.replicas[0].propose(group.now, &[7], &group.facts, &mut out), Ok(Slot(2)));
-    group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
+    assert_eq!(group.replicas[0].propose(group.now, &[7], &group.env, &mut out), Ok(Slot(2)));
+    group.replicas[0].send_proposed(group.now, &group.env, &mut out);
     out.actions.retain(|action| !matches!(action, Action::Send { to: MemberId(3), .. }));
     group.settle(0, out);
     let message = Message::Behind { ballot: group.replicas[0].promised(), chosen: Slot(1) };
     group.input(0, Input::Message { from: MemberId(3), message, entries: &[] });
-    group.facts.damaged.set(Some(MemberId(2)));
-    assert_eq!(group.replicas[0].successor(group.now, &group.facts), Some(MemberId(2)));
+    group.env.damaged.set(Some(MemberId(2)));
+    assert_eq!(group.replicas[0].successor(group.now, &group.env), Some(MemberId(2)));
 }
 
 #[test]
 fn a_damaged_member_campaigns_only_if_no_other_does() {
     let (mut group, ns) = (Group::new(), 1_000_000);
     group.input(0, Input::Campaign);
-    group.facts.damaged.set(Some(MemberId(2)));
-    group.facts.live.set(false);
+    group.env.damaged.set(Some(MemberId(2)));
+    group.env.live.set(false);
     let wake = |group: &mut Group, at: usize| {
         group.input(at, Input::Liveness);
         group.replicas[at].wake().unwrap().0 - group.now.0
@@ -270,16 +270,16 @@ fn a_relinquished_group_is_led_by_the_one_it_was_handed_to() {
     assert_eq!(group.replicas[0].standing(), ReplicaRole::Follower(Some(MemberId(3))));
     assert_eq!(group.propose(0), Err(ProposeError::NotLeader(Some(MemberId(3)))));
     assert_eq!(group.propose(2), Ok(Slot(4)));
-    assert!(group.replicas[2].may_read(group.now, &group.facts));
+    assert!(group.replicas[2].may_read(group.now, &group.env));
 }
 
 #[test]
 fn a_leader_without_a_quorums_support_steps_down() {
     let mut group = Group::with_leader();
-    group.facts.live.set(false);
+    group.env.live.set(false);
     group.input(0, Input::Liveness);
     assert_eq!(group.replicas[0].standing(), ReplicaRole::Leader);
-    assert!(!group.replicas[0].may_read(group.now, &group.facts));
+    assert!(!group.replicas[0].may_read(group.now, &group.env));
     group.now = group.now.after(Settings::default().quorum_wait_ns);
     group.input(0, Input::Tick);
     assert_ne!(group.replicas[0].standing(), ReplicaRole::Leader);
@@ -297,44 +297,44 @@ fn with_log_replica() -> Group {
 }
 
 #[test]
-fn a_leader_knows_what_two_members_with_trees_hold() {
+fn a_leader_tracks_the_slot_durable_on_two_storage_replicas() {
     let mut group = with_log_replica();
     group.propose(0).unwrap();
-    let held = |group: &Group| group.replicas[0].held_by_trees();
-    assert_eq!((held(&group), group.replicas[1].held_by_trees()), (Some(Slot(2)), None));
+    let held = |group: &Group| group.replicas[0].durable_on_full();
+    assert_eq!((held(&group), group.replicas[1].durable_on_full()), (Some(Slot(2)), None));
     assert!(group.replicas[0].leads_log_replica(MemberId(3)));
 
     let mut out = Output::default();
-    assert_eq!(group.replicas[0].propose(group.now, &[7], &group.facts, &mut out), Ok(Slot(3)));
-    group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
+    assert_eq!(group.replicas[0].propose(group.now, &[7], &group.env, &mut out), Ok(Slot(3)));
+    group.replicas[0].send_proposed(group.now, &group.env, &mut out);
     out.actions.retain(|action| !matches!(action, Action::Send { to: MemberId(2), .. }));
     group.settle(0, out);
     assert_eq!((group.replicas[0].chosen().slot, held(&group)), (Slot(3), Some(Slot(2))));
 
     let whole = Group::with_leader();
-    assert_eq!(whole.replicas[0].held_by_trees(), None, "no request without a log replica");
+    assert_eq!(whole.replicas[0].durable_on_full(), None, "no request without a log replica");
 }
 
 #[test]
-fn a_log_replica_can_do_without_what_is_chosen_unless_a_change_of_members_is_in_flight() {
+fn a_log_replica_may_skip_chosen_entries_except_during_a_swap() {
     let mut group = with_log_replica();
-    let may_leap = |group: &Group| [2, 3].map(|id| group.replicas[0].may_leap(MemberId(id)));
-    assert_eq!(may_leap(&group), [false, true]);
+    let may_skip = |group: &Group| [2, 3].map(|id| group.replicas[0].may_skip(MemberId(id)));
+    assert_eq!(may_skip(&group), [false, true]);
     let mut unheard = Output::default();
-    assert!(group.replicas[0].reserve(group.now, &group.facts, &mut unheard).is_ok());
-    assert_eq!(may_leap(&group), [false, false]);
+    assert!(group.replicas[0].reserve(group.now, &group.env, &mut unheard).is_ok());
+    assert_eq!(may_skip(&group), [false, false]);
     group.settle(0, unheard);
-    assert_eq!(may_leap(&group), [false, true]);
+    assert_eq!(may_skip(&group), [false, true]);
 }
 
 #[test]
-fn a_member_that_has_the_entry_behind_which_a_log_begins_copies_nothing() {
+fn a_member_with_the_base_entry_needs_no_snapshot() {
     let mut group = Group::with_leader();
     group.propose(0).unwrap();
-    let (follower, facts) = (&mut group.replicas[1], &group.facts);
-    let (base, ballot, configuration) = (follower.end(), follower.promised(), founders());
+    let (follower, env) = (&mut group.replicas[1], &group.env);
+    let (base, ballot, configuration) = (follower.end(), follower.promised(), initial());
     assert!(follower.chosen().slot < base.slot, "it has not heard yet");
-    let out = message(follower, 1, facts, 3, Message::Begin { ballot, base, configuration });
+    let out = message(follower, 1, env, 3, Message::Begin { ballot, base, configuration });
     assert!(!out.actions.iter().any(|action| matches!(action, Action::NeedSnapshot { .. })), "{out:?}");
     assert_eq!(follower.chosen(), base);
 }
@@ -346,7 +346,7 @@ fn a_swap_that_breaks_a_rule_is_refused() {
     let mut out = Output::default();
     let mut swap = |remove: u32, id: u32| {
         let add = Member { id: MemberId(id), kind: MemberKind::Log };
-        group.replicas[0].swap(group.now, MemberId(remove), add, &group.facts, &mut out)
+        group.replicas[0].swap(group.now, MemberId(remove), add, &group.env, &mut out)
     };
     assert_eq!(swap(1, 4), Err(ProposeError::BadSwap), "the leader hands over before it goes");
     assert_eq!(swap(3, 2), Err(ProposeError::BadSwap), "a number is used once");
@@ -370,7 +370,7 @@ fn only_a_group_of_one_grows_and_then_it_needs_others() {
     assert_eq!([three.reserve(0), three.reserve(0)], [Ok(MemberId(4)), Ok(MemberId(5))]);
     assert_eq!(three.grow([4, 5]), Err(ProposeError::BadSwap));
 
-    let mut one = Group::founded(Configuration::first(&[storage(1)]));
+    let mut one = Group::bootstrapped(Configuration::first(&[storage(1)]));
     one.input(0, Input::Campaign);
     assert_eq!(one.grow([2, 3]), Err(ProposeError::BadSwap), "these numbers are not reserved");
     assert_eq!([one.reserve(0), one.reserve(0)], [Ok(MemberId(2)), Ok(MemberId(3))]);
@@ -379,30 +379,30 @@ fn only_a_group_of_one_grows_and_then_it_needs_others() {
     assert!(!one.replicas[0].is_sole());
 }
 
-fn may_end(group: &Group, at: usize) -> Result<Configuration, ProposeError> {
-    group.replicas[at].may_end(group.now, &group.facts)
+fn may_seal(group: &Group, at: usize) -> Result<Configuration, ProposeError> {
+    group.replicas[at].may_seal(group.now, &group.env)
 }
 
 #[test]
 fn a_log_ends_only_when_all_members_can_follow() {
     let mut group = Group::with_leader();
-    assert_eq!(may_end(&group, 1), Err(ProposeError::NotLeader(Some(MemberId(1)))));
-    assert_eq!(may_end(&with_log_replica(), 0), Err(ProposeError::SwapPending), "one has no tree");
-    group.facts.damaged.set(Some(MemberId(3)));
-    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "one is damaged");
-    group.facts.damaged.set(None);
-    group.facts.live.set(false);
-    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "no member is reachable");
-    group.facts.live.set(true);
-    assert_eq!(may_end(&group, 0).ok(), founders().last());
+    assert_eq!(may_seal(&group, 1), Err(ProposeError::NotLeader(Some(MemberId(1)))));
+    assert_eq!(may_seal(&with_log_replica(), 0), Err(ProposeError::SwapPending), "one has no tree");
+    group.env.damaged.set(Some(MemberId(3)));
+    assert_eq!(may_seal(&group, 0), Err(ProposeError::SwapPending), "one is damaged");
+    group.env.damaged.set(None);
+    group.env.live.set(false);
+    assert_eq!(may_seal(&group, 0), Err(ProposeError::SwapPending), "no member is reachable");
+    group.env.live.set(true);
+    assert_eq!(may_seal(&group, 0).ok(), initial().last());
 
     let is_ready = |group: &mut Group| {
         let mut out = Output::default();
-        group.replicas[0].propose(group.now, &[7], &group.facts, &mut out).expect("it leads");
-        group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
+        group.replicas[0].propose(group.now, &[7], &group.env, &mut out).expect("it leads");
+        group.replicas[0].send_proposed(group.now, &group.env, &mut out);
         out.actions.retain(|action| !matches!(action, Action::Send { to: MemberId(3), .. }));
         group.settle(0, out);
-        may_end(group, 0).is_ok()
+        may_seal(group, 0).is_ok()
     };
     assert_eq!((0..2000).take_while(|_| is_ready(&mut group)).count(), 1000, "one lacks too much");
 }
@@ -410,13 +410,13 @@ fn a_log_ends_only_when_all_members_can_follow() {
 #[test]
 fn no_leader_appends_after_the_end_of_a_log() {
     let mut group = Group::with_leader();
-    let (last, mut out) = (may_end(&group, 0).expect("all are ready"), Output::default());
-    let other = group.replicas[0].end_with(group.now, founders(), 77, &group.facts, &mut out);
+    let (last, mut out) = (may_seal(&group, 0).expect("all are ready"), Output::default());
+    let other = group.replicas[0].seal_with(group.now, initial(), 77, &group.env, &mut out);
     assert_eq!((other, out.actions.len()), (Err(ProposeError::BadSwap), 0));
-    let ended = group.replicas[0].end_with(group.now, last, 77, &group.facts, &mut out);
+    let ended = group.replicas[0].seal_with(group.now, last, 77, &group.env, &mut out);
     assert_eq!(ended, Ok(Slot(2)));
-    assert_eq!(may_end(&group, 0), Err(ProposeError::SwapPending), "once is enough");
-    group.replicas[0].send_proposed(group.now, &group.facts, &mut out);
+    assert_eq!(may_seal(&group, 0), Err(ProposeError::SwapPending), "once is enough");
+    group.replicas[0].send_proposed(group.now, &group.env, &mut out);
     group.settle(0, out);
     assert!(group.replicas[..2].iter().all(|replica| *replica.configuration() == last));
     assert_eq!(
@@ -430,13 +430,13 @@ fn no_leader_appends_after_the_end_of_a_log() {
 }
 
 #[test]
-fn new_members_that_were_given_up_are_sent_nothing() {
-    let mut one = Group::founded(Configuration::first(&[storage(1)]));
+fn abandoned_learners_are_sent_nothing() {
+    let mut one = Group::bootstrapped(Configuration::first(&[storage(1)]));
     one.input(0, Input::Campaign);
     assert_eq!([one.reserve(0), one.reserve(0)], [Ok(MemberId(2)), Ok(MemberId(3))]);
     // Both are unreachable.
     let mut unheard = Output::default();
-    assert_eq!(one.replicas[0].grow(one.now, [2, 3].map(storage), &one.facts, &mut unheard), Ok(()));
+    assert_eq!(one.replicas[0].grow(one.now, [2, 3].map(storage), &one.env, &mut unheard), Ok(()));
     one.replicas[0].abandon(&[4, 5].map(MemberId));
     assert!(!one.replicas[0].is_sole(), "others were given up");
     one.replicas[0].abandon(&[2, 3].map(MemberId));
@@ -449,7 +449,7 @@ fn new_members_that_were_given_up_are_sent_nothing() {
 
 #[test]
 fn the_only_member_of_a_group_promises_nothing_and_does_not_stop_leading() {
-    let mut one = Group::founded(Configuration::first(&[storage(1)]));
+    let mut one = Group::bootstrapped(Configuration::first(&[storage(1)]));
     let ballot = Ballot { round: 9, replica: 2 };
     let prepare = Message::Prepare { ballot, generation: Generation(1), chosen: Anchor::default() };
     one.input(0, Input::Message { from: MemberId(2), message: prepare, entries: &[] });
@@ -461,19 +461,19 @@ fn the_only_member_of_a_group_promises_nothing_and_does_not_stop_leading() {
 
 /// A follower that is told "I reach the leader" again and again.
 fn blocked(trap: Option<Mutation>) -> (usize, bool) {
-    let facts = TestEnvironment::new(trap);
-    facts.live.set(false);
-    let mut replica = Replica::first(MemberId(2), Generation(1), founders());
+    let env = TestEnvironment::new(trap);
+    env.live.set(false);
+    let mut replica = Replica::first(MemberId(2), Generation(1), initial());
     let ballot = Ballot { round: 1, replica: 1 };
     let accept =
         Message::Accept { ballot, generation: Generation(1), after: Anchor::default(), chosen: Slot(0) };
-    message(&mut replica, 1, &facts, 1, accept);
+    message(&mut replica, 1, &env, 1, accept);
     let mut reports = 0;
     for probe in 0..40u64 {
         let now = 2 + (probe + 1) * 10_000_000_000;
-        replica.step(Time(now), Input::Tick, &facts, &mut Output::default());
+        replica.step(Time(now), Input::Tick, &env, &mut Output::default());
         let reply = Message::ProbeReply { ballot, leader: ballot };
-        let out = message(&mut replica, now, &facts, 3, reply);
+        let out = message(&mut replica, now, &env, 3, reply);
         reports += out.actions.iter().filter(|action| matches!(action, Action::Blocked { .. })).count();
         if replica.standing() == ReplicaRole::Candidate {
             return (reports, true);
@@ -490,32 +490,32 @@ fn a_blocked_probe_is_reported_and_does_not_block_for_ever() {
 
 /// Starts a member whose log ends in a pending swap. Its leader is gone and only one peer responds. Returns the members
 /// it probes and whether it campaigns.
-fn started_behind_a_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
-    let reserved = founders().reserved().expect("numbers do not run out");
+fn started_after_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
+    let reserved = initial().reserved().expect("numbers do not run out");
     let swapped = reserved
         .swapped(MemberId(3), Member { id: MemberId(4), kind: MemberKind::Log })
         .expect("the number is reserved");
     let ballot = Ballot { round: 1, replica: 1 };
     let vote = |checksum, members| Vote { ballot, checksum, kind: EntryKind::Swap(members) };
-    let mut durable = DurableState::new(founders());
+    let mut durable = DurableState::new(initial());
     let record = Record::Accept { ballot, after: Anchor::default(), chosen: Slot(1) };
     durable.apply(&record, &[vote(7, reserved), vote(8, swapped)]);
     let mut replica = Replica::recover(storage(2), Generation(1), &durable, Time::default());
     assert_eq!(replica.configuration(), &reserved, "it does not know that the swap is chosen");
 
-    let facts = TestEnvironment::new(None);
-    facts.live.set(false);
+    let env = TestEnvironment::new(None);
+    env.live.set(false);
     let (mut now, mut out) = (0, Output::default());
     let mut tick = |replica: &mut Replica| {
         now += 10_000_000_000;
-        replica.step(Time(now), Input::Tick, &facts, &mut out);
+        replica.step(Time(now), Input::Tick, &env, &mut out);
         now
     };
     tick(&mut replica);
     let asked_at = tick(&mut replica);
     if let Some(from) = answers {
         let reply = Message::ProbeReply { ballot, leader: Ballot::default() };
-        message(&mut replica, asked_at, &facts, from, reply);
+        message(&mut replica, asked_at, &env, from, reply);
     }
     tick(&mut replica);
     let is_asked = |action: &Action| match action {
@@ -529,19 +529,19 @@ fn started_behind_a_swap(answers: Option<u32>) -> (Vec<MemberId>, bool) {
 fn a_member_whose_log_ends_with_a_swap_does_not_wait_for_members_that_may_be_gone() {
     let all = [1, 3, 4].map(MemberId).to_vec();
     for (answers, stands) in [(Some(4), true), (Some(3), true), (None, false)] {
-        assert_eq!(started_behind_a_swap(answers), (all.clone(), stands), "{answers:?} answers");
+        assert_eq!(started_after_swap(answers), (all.clone(), stands), "{answers:?} answers");
     }
 }
 
 /// A follower hears of an impossibly high round.
 fn absurd_round(trap: Option<Mutation>) -> u64 {
-    let facts = TestEnvironment::new(trap);
-    let mut replica = Replica::first(MemberId(2), Generation(1), founders());
+    let env = TestEnvironment::new(trap);
+    let mut replica = Replica::first(MemberId(2), Generation(1), initial());
     let promised = Ballot { round: u64::MAX, replica: 3 };
-    message(&mut replica, 1, &facts, 3, Message::Nack { ballot: Ballot::default(), promised });
+    message(&mut replica, 1, &env, 3, Message::Nack { ballot: Ballot::default(), promised });
     let prepare = Message::Prepare { ballot: promised, generation: Generation(1), chosen: Anchor::default() };
-    message(&mut replica, 1, &facts, 3, prepare);
-    replica.step(Time(1), Input::Campaign, &facts, &mut Output::default());
+    message(&mut replica, 1, &env, 3, prepare);
+    replica.step(Time(1), Input::Campaign, &env, &mut Output::default());
     replica.promised().round
 }
 
@@ -553,33 +553,33 @@ fn an_absurd_round_neither_ends_elections_nor_overflows() {
 }
 
 #[test]
-fn a_message_of_another_life_of_the_partition_is_ignored() {
-    let facts = TestEnvironment::new(None);
-    let mut replica = Replica::first(MemberId(2), Generation(2), founders());
+fn a_message_of_another_generation_is_ignored() {
+    let env = TestEnvironment::new(None);
+    let mut replica = Replica::first(MemberId(2), Generation(2), initial());
     let ballot = Ballot { round: 1, replica: 1 };
     let prepare = Message::Prepare { ballot, generation: Generation(1), chosen: Anchor::default() };
-    assert_eq!(message(&mut replica, 1, &facts, 1, prepare).actions, []);
+    assert_eq!(message(&mut replica, 1, &env, 1, prepare).actions, []);
     assert_eq!(replica.promised(), Ballot::default());
 }
 
 #[test]
 fn accept_below_the_promised_ballot_is_refused() {
-    let facts = TestEnvironment::new(None);
-    let mut replica = Replica::first(MemberId(2), Generation(1), founders());
+    let env = TestEnvironment::new(None);
+    let mut replica = Replica::first(MemberId(2), Generation(1), initial());
     let promised = Ballot { round: 2, replica: 3 };
     let prepare = Message::Prepare { ballot: promised, generation: Generation(1), chosen: Anchor::default() };
-    message(&mut replica, 1, &facts, 3, prepare);
+    message(&mut replica, 1, &env, 3, prepare);
     let ballot = Ballot { round: 1, replica: 1 };
     let accept =
         Message::Accept { ballot, generation: Generation(1), after: Anchor::default(), chosen: Slot(0) };
-    let out = message(&mut replica, 1, &facts, 1, accept);
+    let out = message(&mut replica, 1, &env, 1, accept);
     let nacked = |action: &Action| matches!(action, Action::Send { message, .. } if *message == Message::Nack { ballot, promised });
     assert!(out.actions.iter().any(nacked), "{:?}", out.actions);
 }
 
 /// A leader whose log begins later than the third member needs. Returns the messages that it sent to that
 /// member at each input.
-fn sent_while_copying(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
+fn sent_during_snapshot(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
     let mut group = Group::with_leader();
     (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
     let leader = &mut group.replicas[0];
@@ -587,10 +587,10 @@ fn sent_while_copying(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
     let trimmed = Input::Trimmed { to: MemberId(3), after: base.slot, base, configuration };
     let each = |input: &Input<'_>| {
         let mut out = Output::default();
-        leader.step(group.now, *input, &group.facts, &mut out);
+        leader.step(group.now, *input, &group.env, &mut out);
         let checksum = u128::from(leader.end().slot.0) * 1000 + 7;
-        leader.propose(group.now, &[checksum], &group.facts, &mut out).expect("it leads");
-        leader.send_proposed(group.now, &group.facts, &mut out);
+        leader.propose(group.now, &[checksum], &group.env, &mut out).expect("it leads");
+        leader.send_proposed(group.now, &group.env, &mut out);
         let to_third = |action: &Action| match action {
             Action::Send { to: MemberId(3), message, .. } => Some(*message),
             _ => None,
@@ -601,14 +601,14 @@ fn sent_while_copying(inputs: &[Input<'_>]) -> Vec<Vec<Message>> {
 }
 
 #[test]
-fn a_member_that_begins_anew_is_sent_nothing_before_it_says_that_it_has() {
+fn a_resetting_member_is_sent_nothing_until_it_acknowledges() {
     let ballot = Ballot { round: 1, replica: 1 };
-    let behind = |chosen| Input::Message {
+    let suffix = |chosen| Input::Message {
         from: MemberId(3),
         message: Message::Behind { ballot, chosen: Slot(chosen) },
         entries: &[],
     };
-    let sent = sent_while_copying(&[Input::Tick, behind(5), Input::Tick]);
+    let sent = sent_during_snapshot(&[Input::Tick, suffix(5), Input::Tick]);
     assert!(matches!(sent[0][..], [Message::Begin { .. }]), "{sent:?}");
     assert!(sent[1].is_empty(), "writes go on without it: {sent:?}");
     let after = |message: &Message| match message {
@@ -620,7 +620,7 @@ fn a_member_that_begins_anew_is_sent_nothing_before_it_says_that_it_has() {
 }
 
 #[test]
-fn a_member_that_has_got_ahead_while_the_log_was_read_for_it_does_not_begin_anew() {
+fn a_member_that_advanced_during_a_log_read_is_not_reset() {
     let mut group = Group::with_leader();
     (2..5).for_each(|slot| assert_eq!(group.propose(0), Ok(Slot(slot))));
     let (base, configuration) = (group.replicas[0].chosen(), *group.replicas[0].configuration());
@@ -631,41 +631,41 @@ fn a_member_that_has_got_ahead_while_the_log_was_read_for_it_does_not_begin_anew
 }
 
 #[test]
-fn a_copy_is_reported_to_a_leader_that_was_only_heard() {
-    let facts = TestEnvironment::new(None);
-    let mut replica = Replica::first(MemberId(3), Generation(1), founders());
+fn a_snapshot_is_acknowledged_to_a_leader_before_binding() {
+    let env = TestEnvironment::new(None);
+    let mut replica = Replica::first(MemberId(3), Generation(1), initial());
     let ballot = Ballot { round: 7, replica: 1 };
-    let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, founders());
-    let out = message(&mut replica, 1, &facts, 1, Message::Begin { ballot, base, configuration });
+    let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, initial());
+    let out = message(&mut replica, 1, &env, 1, Message::Begin { ballot, base, configuration });
     assert!(matches!(out.actions[..], [Action::NeedSnapshot { .. }]), "{out:?}");
     let mut out = Output::default();
-    replica.step(Time(2), Input::Installed { base, configuration }, &facts, &mut out);
-    let told = out.actions.iter().any(|action| {
+    replica.step(Time(2), Input::Installed { base, configuration }, &env, &mut out);
+    let notified = out.actions.iter().any(|action| {
         let to = MemberId(1);
         let message = Message::Behind { ballot, chosen: Slot(50) };
         matches!(action, Action::Send { to: t, message: m, after, .. }
             if *t == to && *m == message && after.0 > 0)
     });
-    assert!(told, "once it is durable: {out:?}");
+    assert!(notified, "once it is durable: {out:?}");
 }
 
 #[test]
-fn a_member_that_hears_the_leader_does_not_stand_however_often_others_say_that_they_reach_it() {
-    let facts = TestEnvironment::new(None);
-    facts.live.set(false);
-    let mut replica = Replica::first(MemberId(3), Generation(1), founders());
+fn a_member_in_contact_with_the_leader_does_not_campaign() {
+    let env = TestEnvironment::new(None);
+    env.live.set(false);
+    let mut replica = Replica::first(MemberId(3), Generation(1), initial());
     let ballot = Ballot { round: 7, replica: 1 };
-    let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, founders());
+    let (base, configuration) = (Anchor { slot: Slot(50), checksum: 9 }, initial());
     let accept =
         Message::Accept { ballot, generation: Generation(1), after: Anchor::default(), chosen: Slot(0) };
-    message(&mut replica, 1, &facts, 1, accept);
+    message(&mut replica, 1, &env, 1, accept);
     let mut now = 1;
-    for _ in 0..4 * facts.settings.blocked_probes_max {
-        message(&mut replica, now, &facts, 1, Message::Begin { ballot, base, configuration });
+    for _ in 0..4 * env.settings.blocked_probes_max {
+        message(&mut replica, now, &env, 1, Message::Begin { ballot, base, configuration });
         now += 1_000_000_000;
-        replica.step(Time(now), Input::Tick, &facts, &mut Output::default());
+        replica.step(Time(now), Input::Tick, &env, &mut Output::default());
         let reply = Message::ProbeReply { ballot: replica.promised(), leader: ballot };
-        message(&mut replica, now, &facts, 2, reply);
+        message(&mut replica, now, &env, 2, reply);
     }
     assert_eq!(replica.standing(), ReplicaRole::Follower(Some(MemberId(1))));
 }

@@ -95,7 +95,7 @@ impl Pacer {
     }
 
     /// Waits for the time that `bytes` take at the current rate; not at all if that is 0.
-    pub async fn pay(&self, runtime: &impl Runtime, bytes: u64, per_second: impl Fn() -> u64) {
+    pub async fn charge(&self, runtime: &impl Runtime, bytes: u64, per_second: impl Fn() -> u64) {
         if bytes > 0 {
             let _turn = self.0.acquire(1).await;
             let wait_us = bytes.saturating_mul(1_000_000).checked_div(per_second());
@@ -137,7 +137,7 @@ mod tests {
     fn concurrent_callers_share_the_rate() {
         let (runtime, pacer) = (TestRuntime::new(1), Pacer::new());
         let start_ns = runtime.now_ns();
-        let callers = [500, 1000, 0].map(|bytes| pacer.pay(&runtime, bytes, || 1000));
+        let callers = [500, 1000, 0].map(|bytes| pacer.charge(&runtime, bytes, || 1000));
         runtime.block_on(&MemoryDisk::automatic(), all(callers));
         assert_eq!((runtime.now_ns() - start_ns) / 1_000_000, 1500);
     }

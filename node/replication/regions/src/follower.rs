@@ -3,7 +3,7 @@
 //! Progress is logged lazily. After a failover the next leader sends the last few seconds again.
 
 use crate::add;
-use crate::notes::Notes;
+use crate::notes::SavedState;
 use crate::remote::{CallError, RegionLimits};
 use crate::shared::Core;
 use crate::signal::Signal;
@@ -41,7 +41,7 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub resync: RefCell<Option<Vec<u8>>>,
     /// The greatest floor that the peer has reported.
     pub remote_floor: Cell<Timestamp>,
-    pub notes: RefCell<Notes>,
+    pub notes: RefCell<SavedState>,
     /// When this follower last completed a comparison, in Unix milliseconds; 0 if it has not.
     pub compared_ms: Cell<u64>,
     /// Requested comparisons, oldest first.
@@ -87,7 +87,9 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             inherited: global.outgoing_end(),
             resync: RefCell::new(progress.resync.clone()),
             remote_floor: Cell::default(),
-            notes: RefCell::new(Notes::decode(&progress.notes, &partition.row().lower).unwrap_or_default()),
+            notes: RefCell::new(
+                SavedState::decode(&progress.notes, &partition.row().lower).unwrap_or_default(),
+            ),
             compared_ms: Cell::new(0),
             runs: RefCell::default(),
             errors: Default::default(),
@@ -153,7 +155,8 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let current = || (self.sent.get().slot, self.resync.borrow().clone(), self.notes.borrow().clone());
         let (state, lower) = (partition.global().state(), &partition.row().lower);
         let Some(logged) = state.and_then(|state| state.progress_of(self.link).cloned()) else { return };
-        let mut saved = (logged.sent, logged.resync, Notes::decode(&logged.notes, lower).unwrap_or_default());
+        let mut saved =
+            (logged.sent, logged.resync, SavedState::decode(&logged.notes, lower).unwrap_or_default());
         loop {
             let has_changed = || {
                 self.sent.get().slot.min(partition.changelog().feed_end()) > saved.0

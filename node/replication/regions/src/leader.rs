@@ -53,7 +53,7 @@ impl<D: Disk, R: Runtime> Replicator<D, R> {
         self.leaders.borrow_mut().insert(id, Rc::downgrade(&leader));
         let replicator = Rc::clone(self);
         self.core.runtime.spawn(attributed(id, async move {
-            unless(leader.partition.changelog().until_seen_to(term, u64::MAX), leader.supervise()).await;
+            unless(leader.partition.changelog().until_outdated(term, u64::MAX), leader.supervise()).await;
             let mut leaders = replicator.leaders.borrow_mut();
             if leaders.get(&id).is_some_and(|current| current.as_ptr() == Rc::as_ptr(&leader)) {
                 leaders.remove(&id);

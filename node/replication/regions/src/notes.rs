@@ -15,14 +15,14 @@ use xxhash_rust::xxh3::xxh3_64;
 const FORMAT: u8 = 1;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Notes {
+pub(crate) struct SavedState {
     pub conflicts: u64,
     pub last: Verification,
     pub running: Verification,
     pub resume: Vec<u8>,
 }
 
-impl Notes {
+impl SavedState {
     pub fn encode(&self, lower: &[u8]) -> Vec<u8> {
         let fields = |one: &Verification| [one.finished_ms, one.items, one.skipped, one.differences];
         let numbers = [xxh3_64(lower), self.conflicts]
@@ -37,7 +37,7 @@ impl Notes {
     }
 
     /// `None` for an unknown format or another partition; replication does not depend on these values.
-    pub fn decode(bytes: &[u8], lower: &[u8]) -> Option<Notes> {
+    pub fn decode(bytes: &[u8], lower: &[u8]) -> Option<SavedState> {
         let (numbers, resume) = bytes
             .strip_prefix(&[FORMAT])?
             .strip_prefix(&xxh3_64(lower).to_le_bytes())?
@@ -49,7 +49,7 @@ impl Notes {
             skipped: number(first + 2),
             differences: number(first + 3),
         });
-        Some(Notes { conflicts: number(0), last, running, resume: resume.to_vec() })
+        Some(SavedState { conflicts: number(0), last, running, resume: resume.to_vec() })
     }
 }
 
@@ -61,10 +61,10 @@ mod tests {
     fn the_format_is_frozen() {
         let last = Verification { finished_ms: 2, items: 3, skipped: 4, differences: 5 };
         let running = Verification { finished_ms: 6, items: 7, skipped: 8, differences: 9 };
-        let notes = Notes { conflicts: 1, last, running, resume: vec![10] };
+        let notes = SavedState { conflicts: 1, last, running, resume: vec![10] };
         let bytes = notes.encode(b"a");
         assert!(bytes[9..].iter().step_by(8).copied().eq(1..=10));
-        assert_eq!((Notes::decode(&bytes, b"a"), Notes::decode(&bytes, b"b")), (Some(notes), None));
-        assert!((0..81).all(|end| Notes::decode(&bytes[..end], b"a").is_none()));
+        assert_eq!((SavedState::decode(&bytes, b"a"), SavedState::decode(&bytes, b"b")), (Some(notes), None));
+        assert!((0..81).all(|end| SavedState::decode(&bytes[..end], b"a").is_none()));
     }
 }

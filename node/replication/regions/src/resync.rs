@@ -44,7 +44,7 @@ impl<D: Disk, R: Runtime> Source for Resync<'_, D, R> {
         }
         limits
             .resync_rate
-            .pay(&core.runtime, from.read_bytes, || core.settings().resync_bytes_per_second)
+            .charge(&core.runtime, from.read_bytes, || core.settings().resync_bytes_per_second)
             .await;
         core.runtime.yield_if_due().await;
     }

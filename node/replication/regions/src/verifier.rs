@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             }
             self.limits
                 .verify_rate
-                .pay(&core.runtime, read_bytes, || core.settings().verify_bytes_per_second)
+                .charge(&core.runtime, read_bytes, || core.settings().verify_bytes_per_second)
                 .await;
         }
     }
@@ -180,7 +180,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             }
             self.limits
                 .resync_rate
-                .pay(&core.runtime, read_bytes, || core.settings().resync_bytes_per_second)
+                .charge(&core.runtime, read_bytes, || core.settings().resync_bytes_per_second)
                 .await;
         }
         self.runs.borrow_mut().retain(|other| other.id != run.id);

@@ -258,7 +258,7 @@ where
 
 fn spawn_core(config: CoreConfig, make: Main) -> io::Result<thread::JoinHandle<Result<Output, CoreError>>> {
     thread::Builder::new().name(config.name.clone()).spawn(move || {
-        system::forgo_huge_pages();
+        system::disable_huge_pages();
         let (reactor, glommio) = start(&config)?;
         let mailbox = Mailbox::new().map_err(|error| start_error(&config, error))?;
         tasks::begin(&mailbox);
@@ -266,7 +266,7 @@ fn spawn_core(config: CoreConfig, make: Main) -> io::Result<thread::JoinHandle<R
             let (reactor, backend) = (Rc::clone(&reactor), config.backend);
             move |queue| {
                 let core = Core { reactor, backend, queue, origin_ns: system::boot_ns() };
-                core.spawn(wake_for_others(mailbox, core.reactor()));
+                core.spawn(deliver_wake_ups(mailbox, core.reactor()));
                 make(core)
             }
         };
@@ -287,7 +287,7 @@ fn spawn_core(config: CoreConfig, make: Main) -> io::Result<thread::JoinHandle<R
 }
 
 /// Delivers wake-ups from other threads.
-async fn wake_for_others(mailbox: Mailbox, reactor: Rc<Reactor>) {
+async fn deliver_wake_ups(mailbox: Mailbox, reactor: Rc<Reactor>) {
     loop {
         for task in mailbox.take(&reactor).await {
             tasks::wake(mailbox.core(), task);

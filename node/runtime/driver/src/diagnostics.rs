@@ -6,8 +6,8 @@
 use crate::{
     backend::IoBackend,
     limits::{
-        CLOCK_READING_SLOW_NS, FLUSH_SLOW_MS, KERNEL_OLDEST, MEMLOCK_BYTES_MIN, MEMLOCK_BYTES_USUAL,
-        PINNED_BYTES, SOCKET_BUFFER_BYTES, WAKE_UP_SLOW_MS,
+        CLOCK_READING_SLOW_NS, KERNEL_MIN, MEMLOCK_BYTES_DEFAULT, MEMLOCK_BYTES_MIN, PINNED_BYTES,
+        SOCKET_BUFFER_BYTES, SYNC_SLOW_MS, WAKE_UP_SLOW_MS,
     },
     system::Limits,
 };
@@ -100,8 +100,8 @@ pub fn kernel(release: &str) -> Finding {
     let found = Finding::good("kernel", format!("Linux {release}"));
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|part| part.parse::<u32>().ok());
     match (numbers.next(), numbers.next()) {
-        (Some(major), Some(minor)) if (major, minor) < KERNEL_OLDEST => {
-            let (major, minor) = KERNEL_OLDEST;
+        (Some(major), Some(minor)) if (major, minor) < KERNEL_MIN => {
+            let (major, minor) = KERNEL_MIN;
             let remedy = format!("Use Linux {major}.{minor} or later");
             found.poor("Evenkeel is not tested on a kernel this old, and may be slow there", remedy)
         }
@@ -156,7 +156,7 @@ pub fn locked_memory(limit_bytes: u64, is_exempt: bool, cores: usize) -> Finding
     let found = Finding::good("locked memory", most(limit_bytes, integer_size));
     let wanted = PINNED_BYTES as u64 * cores as u64;
     let remedy =
-        || format!("Raise the limit to {}: {RAISE_MEMLOCK}", integer_size(wanted.max(MEMLOCK_BYTES_USUAL)));
+        || format!("Raise the limit to {}: {RAISE_MEMLOCK}", integer_size(wanted.max(MEMLOCK_BYTES_DEFAULT)));
     if limit_bytes < MEMLOCK_BYTES_MIN {
         found.fatal(NO_NODE, remedy())
     } else if limit_bytes < wanted && !is_exempt {
@@ -262,7 +262,7 @@ pub fn time_service(is_synchronised: Option<bool>) -> Finding {
 
 /// Checks an idle core's wake-up latency on packet arrival.
 pub fn wake_ups(median: Duration, kernel: &str) -> Finding {
-    let found = Finding::good("wake-ups", format!("{} for a packet to wake an idle core", spent(median)));
+    let found = Finding::good("wake-ups", format!("{} for a packet to wake an idle core", time_text(median)));
     if median <= Duration::from_millis(WAKE_UP_SLOW_MS) {
         return found;
     }
@@ -330,9 +330,9 @@ pub fn unusable_directory(directory: &Path, refused: &io::Error) -> Finding {
 
 /// Checks the disk's sync latency.
 pub fn flushes(median: Duration, tail: Duration) -> Finding {
-    let measured = format!("median {}, tail {}", spent(median), spent(tail));
+    let measured = format!("median {}, tail {}", time_text(median), time_text(tail));
     let found = Finding::good("flushes", measured);
-    if median <= Duration::from_millis(FLUSH_SLOW_MS) {
+    if median <= Duration::from_millis(SYNC_SLOW_MS) {
         return found;
     }
     found.poor(
@@ -349,7 +349,7 @@ fn most(limit: u64, shown: impl Fn(u64) -> String) -> String {
     if limit == u64::MAX { "no limit".to_owned() } else { format!("at most {}", shown(limit)) }
 }
 
-fn spent(time: Duration) -> String {
+fn time_text(time: Duration) -> String {
     format!("{:.2} ms", time.as_secs_f64() * 1e3)
 }
 

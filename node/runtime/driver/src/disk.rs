@@ -287,7 +287,7 @@ impl Inner {
         bytes: usize,
         mode: WriteMode,
     ) -> impl Future<Output = Result<IoBuffer, DiskError>> + use<> {
-        check_whole_blocks(offset, bytes);
+        check_aligned(offset, bytes);
         let write = self.file(file).map(|open| self.reactor.write(&open, offset, buffer, bytes, mode));
         let failed = move |error: &io::Error| DiskError::new(operation, Some(file), offset, error);
         async move {
@@ -316,7 +316,7 @@ impl Disk for CoreDisk {
     }
 
     async fn create(&self, file: FileId, bytes: u64) -> Result<(), DiskError> {
-        check_whole_blocks(bytes, 0);
+        check_aligned(bytes, 0);
         let created = self.inner.create(file, bytes).await;
         created.map_err(|error| DiskError::new("create", Some(file), 0, &error))
     }
@@ -326,8 +326,8 @@ impl Disk for CoreDisk {
     }
 
     async fn extend(&self, file: FileId, from: u64, to: u64) -> Result<(), DiskError> {
-        check_whole_blocks(from, 0);
-        check_whole_blocks(to, 0);
+        check_aligned(from, 0);
+        check_aligned(to, 0);
         assert!(from <= to, "a file grows");
         let extended = self.inner.extend(file, from..to).await;
         extended.map_err(|error| DiskError::new("extend", Some(file), from, &error))
@@ -348,7 +348,7 @@ impl Disk for CoreDisk {
     }
 
     async fn read(&self, file: FileId, offset: u64, buffer: IoBuffer) -> Result<IoBuffer, DiskError> {
-        check_whole_blocks(offset, buffer.len());
+        check_aligned(offset, buffer.len());
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
         let awake = self.inner.reactor.reads().begin();
@@ -387,11 +387,11 @@ impl Disk for CoreDisk {
         offset: u64,
         buffers: Vec<IoBuffer>,
     ) -> Result<Vec<IoBuffer>, DiskError> {
-        check_whole_blocks(offset, 0);
+        check_aligned(offset, 0);
         let failed = |error: &io::Error| DiskError::new("read", Some(file), offset, error);
         let open = self.inner.file(file).map_err(|error| failed(&error))?;
         let awake = self.inner.reactor.reads().begin();
-        let read = self.inner.reactor.read_several(&open, offset, buffers).await;
+        let read = self.inner.reactor.read_vectored(&open, offset, buffers).await;
         drop(awake);
         read.map_err(|error| failed(&error))
     }
@@ -416,11 +416,11 @@ impl Disk for CoreDisk {
         self.inner.write("write", file, offset, buffer, bytes, WriteMode::Plain)
     }
 
-    fn pass_on(&self) {
+    fn submit_reads(&self) {
         self.inner.reactor.flush();
     }
 
-    async fn give_way(&self) {
+    async fn yield_now(&self) {
         self.inner.reactor.turn();
         yield_now().await;
     }
@@ -443,7 +443,7 @@ fn first_offset(ranges: &[Range<u64>]) -> u64 {
     ranges.first().map_or(0, |bytes| bytes.start)
 }
 
-fn check_whole_blocks(offset: u64, bytes: usize) {
+fn check_aligned(offset: u64, bytes: usize) {
     let whole = offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.is_multiple_of(BLOCK_BYTES);
     assert!(whole, "{bytes} bytes at {offset} are not whole blocks");
 }

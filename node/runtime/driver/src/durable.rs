@@ -13,7 +13,7 @@ use std::{
 const TEMPORARY: &str = "tmp";
 
 /// Creates a directory and any missing parents.
-pub fn make_directory(directory: &Path) -> io::Result<()> {
+pub fn create_dir(directory: &Path) -> io::Result<()> {
     let is_named = |directory: &&Path| !directory.as_os_str().is_empty();
     let missing = directory.ancestors().filter(is_named).take_while(|ancestor| !ancestor.exists()).count();
     fs::create_dir_all(directory)?;
@@ -50,11 +50,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_as_a_whole_and_keeps_no_permission_of_what_was_there() {
+    fn a_file_is_replaced_atomically_with_new_permissions() {
         let directory = tempfile::tempdir().unwrap();
         let deep = directory.path().join("a/b/c");
-        make_directory(&deep).unwrap();
-        make_directory(&deep).unwrap();
+        create_dir(&deep).unwrap();
+        create_dir(&deep).unwrap();
         let path = deep.join("file.toml");
         fs::write(deep.join("file.tmp"), "left by a crash, and longer than what comes").unwrap();
         for (text, mode) in [("one", 0o644), ("two", 0o600)] {

@@ -15,7 +15,7 @@
 
 use crate::caching::Caching;
 use crate::disk::holder;
-use crate::durable::{make_directory, sync_directory};
+use crate::durable::{create_dir, sync_directory};
 use crate::{diagnostics, system};
 use evenkeel_host::FileId;
 use std::{
@@ -37,7 +37,7 @@ const PAGES: &str = "pages.dat";
 /// Creates the directory if needed and locks it for this process.
 pub fn open_directory(directory: &Path) -> Result<File, OpenError> {
     let failed = |source| OpenError::Directory { directory: directory.to_owned(), source };
-    make_directory(&wal(directory)).map_err(failed)?;
+    create_dir(&wal(directory)).map_err(failed)?;
     let mut options = OpenOptions::new();
     let mut lock = options
         .read(true)
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_means_a_file_only_if_the_file_has_that_name() {
+    fn only_canonical_file_names_are_parsed() {
         let directory = Path::new("d");
         for number in [0, 1, 99_999_999, 100_000_000, u32::MAX] {
             let path = path(directory, FileId::Segment(number));

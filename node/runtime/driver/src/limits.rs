@@ -10,7 +10,7 @@ pub const EXECUTOR_RING_ENTRIES: usize = 128;
 /// Soft memlock limit that glommio needs to start an executor.
 pub const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 /// Memlock limit that most systems have.
-pub const MEMLOCK_BYTES_USUAL: u64 = 8 * 1024 * 1024;
+pub const MEMLOCK_BYTES_DEFAULT: u64 = 8 * 1024 * 1024;
 
 /// Time slice of background work. The step that overruns it may take as long again.
 pub const SLICE_NS: u64 = 25_000;
@@ -20,7 +20,7 @@ pub const POLL_INTERVAL_NS: u64 = 200_000;
 pub const PAGE_IO_THREADS: usize = 4;
 
 /// The oldest kernel that Evenkeel is tested on.
-pub const KERNEL_OLDEST: (u32, u32) = (6, 1);
+pub const KERNEL_MIN: (u32, u32) = (6, 1);
 /// File descriptors per core, excluding data files: rings, events, timers, socket.
 pub const CORE_FILES: u64 = 32;
 /// File descriptors per process, excluding those of its cores.
@@ -58,7 +58,7 @@ pub const THOROUGH_TEST_APPENDS: usize = 1000;
 /// Time limit of the thorough test.
 pub const THOROUGH_TEST_TIME_MS: u64 = 1000;
 /// Median sync latency above which a disk counts as slow.
-pub const FLUSH_SLOW_MS: u64 = 2;
+pub const SYNC_SLOW_MS: u64 = 2;
 /// Number of wake-ups that the self-test measures.
 pub const WAKE_UP_TESTS: usize = 9;
 /// Time limit for measuring wake-ups.
@@ -76,5 +76,5 @@ pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 const _: () = assert!(RING_BUFFER_BYTES.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(ZERO_SLICE_BYTES.is_multiple_of(BLOCK_BYTES));
 // All pinned memory of three cores and the executors fits the usual memlock limit, with room for the rings.
-const _: () = assert!(3 * PINNED_BYTES as u64 <= MEMLOCK_BYTES_USUAL / 2);
+const _: () = assert!(3 * PINNED_BYTES as u64 <= MEMLOCK_BYTES_DEFAULT / 2);
 const _: () = assert!(RING_COMPLETIONS.is_power_of_two() && RING_COMPLETIONS >= 2 * RING_ENTRIES);

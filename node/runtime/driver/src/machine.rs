@@ -21,11 +21,11 @@ use std::{
 const CLOCK_SOURCES: &str = "/sys/devices/system/clocksource/clocksource0";
 /// Clock reads per round, and the number of rounds. The fastest round counts, since others may have been interrupted.
 const CLOCK_READINGS: u32 = 1000;
-const CLOCK_TRIES: usize = 5;
+const CLOCK_ROUNDS: usize = 5;
 /// The bit of the capability to lock any amount of memory (`CAP_IPC_LOCK`).
-const MAY_LOCK: u64 = 1 << 14;
+const CAP_IPC_LOCK: u64 = 1 << 14;
 /// Seccomp mode of a process with a filter.
-const FILTERED: u64 = 2;
+const SECCOMP_FILTER: u64 = 2;
 
 /// A process's resource requirements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct Requirements {
 
 impl Requirements {
     /// Requirements of cores with up to `log_files` WAL segments each.
-    pub fn of_cores(cores: usize, log_files: u64) -> Requirements {
+    pub fn for_cores(cores: usize, log_files: u64) -> Requirements {
         let files = (log_files + CORE_FILES).saturating_mul(cores as u64).saturating_add(PROCESS_FILES);
         Requirements { cores, files_min: files, files, ..Requirements::default() }
     }
@@ -58,7 +58,7 @@ impl Requirements {
 /// current limits, so call [`raise_limits`] first, as a node does.
 ///
 /// [`raise_limits`]: crate::raise_limits
-pub fn examine(needs: &Requirements) -> Vec<Finding> {
+pub fn diagnose(needs: &Requirements) -> Vec<Finding> {
     Machine::read(needs.cores > 0 && !needs.backend.is_portable()).findings(needs)
 }
 
@@ -75,7 +75,7 @@ struct Machine {
     socket_buffers: Option<(usize, usize)>,
     processors: usize,
     /// CPU quota, in CPUs.
-    granted: usize,
+    cpu_quota: usize,
     memory_bytes: Option<u64>,
     clock_source: String,
     clock_sources: String,
@@ -96,10 +96,10 @@ impl Machine {
             kernel: system::kernel_release(),
             ring: if tries_io_uring { probe_io_uring().err() } else { None },
             guards,
-            may_lock: status("CapEff").is_some_and(|capabilities| capabilities & MAY_LOCK != 0),
+            may_lock: status("CapEff").is_some_and(|capabilities| capabilities & CAP_IPC_LOCK != 0),
             socket_buffers: udp::granted_buffers().ok(),
             processors,
-            granted: std::thread::available_parallelism().map_or(processors, usize::from),
+            cpu_quota: std::thread::available_parallelism().map_or(processors, usize::from),
             memory_bytes: memory_bytes(),
             clock_source: clock("current").trim().to_owned(),
             clock_sources: clock("available"),
@@ -126,7 +126,7 @@ impl Machine {
             found.extend(
                 self.socket_buffers.map(|(receive, send)| diagnostics::socket_buffers(receive, send)),
             );
-            found.push(diagnostics::processors(self.processors, self.granted, needs.processors));
+            found.push(diagnostics::processors(self.processors, self.cpu_quota, needs.processors));
         }
         found.push(diagnostics::open_files(self.limits.files, needs.files_min, needs.files));
         let memory = |bytes| diagnostics::memory(bytes, needs.memory_bytes, needs.memory_settings);
@@ -140,7 +140,10 @@ impl Machine {
 
 /// Settings that may block io_uring for this process.
 pub fn guards() -> Restrictions {
-    Restrictions { disabled: system::io_uring_disabled(), is_filtered: status("Seccomp") == Some(FILTERED) }
+    Restrictions {
+        disabled: system::io_uring_disabled(),
+        is_filtered: status("Seccomp") == Some(SECCOMP_FILTER),
+    }
 }
 
 /// A numeric field of the process status.
@@ -161,7 +164,7 @@ fn clock_reading_ns() -> u64 {
         }
         begin.elapsed() / CLOCK_READINGS
     };
-    let best = (0..CLOCK_TRIES).map(|_| read()).min().unwrap_or(Duration::ZERO);
+    let best = (0..CLOCK_ROUNDS).map(|_| read()).min().unwrap_or(Duration::ZERO);
     u64::try_from(best.as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -170,12 +173,12 @@ mod tests {
     use super::*;
 
     fn subjects(needs: &Requirements) -> Vec<&'static str> {
-        examine(needs).iter().map(|finding| finding.subject).collect()
+        diagnose(needs).iter().map(|finding| finding.subject).collect()
     }
 
     #[test]
-    fn a_router_is_not_told_of_what_only_nodes_need() {
-        let node = subjects(&Requirements::of_cores(1, 64));
+    fn a_router_skips_node_only_checks() {
+        let node = subjects(&Requirements::for_cores(1, 64));
         let router = subjects(&Requirements::default());
         for subject in ["io_uring", "locked memory", "processors"] {
             assert!(node.contains(&subject) && !router.contains(&subject), "{node:?} {router:?}");
@@ -184,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn planted_values_are_found() {
-        let planted = Machine {
+    fn injected_faults_are_found() {
+        let faulty = Machine {
             ring: Some(io::Error::from_raw_os_error(libc::EPERM)),
             guards: Restrictions { disabled: Some(2), is_filtered: false },
             limits: Limits { memlock_bytes: 64 << 10, files: 64 },
             socket_buffers: Some((212_992, 212_992)),
             processors: 4,
-            granted: 2,
+            cpu_quota: 2,
             memory_bytes: Some(1 << 30),
             clock_source: "hpet".to_owned(),
             clock_reading_ns: 1500,
@@ -199,14 +202,14 @@ mod tests {
             kernel: "5.4.0".to_owned(),
             ..Machine::read(true)
         };
-        let needs = Requirements { processors: 3, memory_bytes: 2 << 30, ..Requirements::of_cores(3, 64) };
-        let found = planted.findings(&needs);
+        let needs = Requirements { processors: 3, memory_bytes: 2 << 30, ..Requirements::for_cores(3, 64) };
+        let found = faulty.findings(&needs);
         assert!(found.iter().all(|finding| finding.fault.is_some()), "{found:?}");
         let fatal: Vec<_> =
             found.iter().filter(|finding| finding.is_fatal()).map(|one| one.subject).collect();
         assert_eq!(fatal, ["io_uring", "locked memory", "open files", "memory"]);
         for backend in [IoBackend::Auto, IoBackend::Portable] {
-            let found = planted.findings(&Requirements { backend, ..needs.clone() });
+            let found = faulty.findings(&Requirements { backend, ..needs.clone() });
             assert!(found[1].to_string().contains("use the portable I/O backend"), "{found:?}");
             let fatal = found.iter().filter(|finding| finding.is_fatal()).map(|one| one.subject);
             assert!(fatal.eq(["open files", "memory"]), "{found:?}");
@@ -216,8 +219,8 @@ mod tests {
     #[test]
     fn a_field_of_the_status_is_found_by_its_whole_name() {
         let text = "Name:\tx\nSeccomp_filters:\t1\nSeccomp:\t2\nCapEff:\t0000000000004000\n";
-        assert_eq!(status_in(text, "Seccomp"), Some(FILTERED));
-        assert_eq!(status_in(text, "CapEff"), Some(MAY_LOCK));
+        assert_eq!(status_in(text, "Seccomp"), Some(SECCOMP_FILTER));
+        assert_eq!(status_in(text, "CapEff"), Some(CAP_IPC_LOCK));
         assert_eq!(status_in(text, "Cap"), None);
         assert!(status("CapEff").is_some());
     }

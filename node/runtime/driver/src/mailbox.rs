@@ -20,7 +20,7 @@ static NEXT_CORE: AtomicU32 = AtomicU32::new(0);
 struct Shared {
     tasks: Mutex<Vec<u32>>,
     /// An eventfd, readable while there are tasks.
-    bell: File,
+    eventfd: File,
 }
 
 /// The mailbox of a core. What is posted after it was dropped is lost.
@@ -39,7 +39,7 @@ impl Mailbox {
     /// # Errors
     /// No file could be opened.
     pub fn new() -> io::Result<Mailbox> {
-        let shared = Arc::new(Shared { tasks: Mutex::default(), bell: system::event()? });
+        let shared = Arc::new(Shared { tasks: Mutex::default(), eventfd: system::event()? });
         let core = NEXT_CORE.fetch_add(1, Ordering::Relaxed);
         lock(&MAILBOXES).insert(core, Arc::clone(&shared));
         Ok(Mailbox { core, shared })
@@ -59,16 +59,16 @@ impl Mailbox {
             tasks.len() == 1
         };
         if is_first {
-            (&shared.bell).write_all(&1u64.to_ne_bytes()).expect("an eventfd takes a count of one");
+            (&shared.eventfd).write_all(&1u64.to_ne_bytes()).expect("an eventfd takes a count of one");
         }
     }
 
     /// Waits for the eventfd and drains the queue.
     pub async fn take(&self, reactor: &Rc<Reactor>) -> Vec<u32> {
-        reactor.poll(&self.shared.bell, libc::POLLIN).await;
+        reactor.poll(&self.shared.eventfd, libc::POLLIN).await;
         // Reset the eventfd first: from now on a sender that finds the queue empty signals it again. It may already be
         // reset.
-        drop((&self.shared.bell).read(&mut [0; 8]));
+        drop((&self.shared.eventfd).read(&mut [0; 8]));
         mem::take(&mut lock(&self.shared.tasks))
     }
 }

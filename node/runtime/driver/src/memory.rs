@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tightest_group_counts_or_else_the_machine() {
+    fn the_lowest_cgroup_limit_applies_or_else_physical_memory() {
         let group = ("proc/self/cgroup", "0::/system.slice/node.service\n");
         let of_service = "sys/fs/cgroup/system.slice/node.service/memory.max";
         let of_slice = "sys/fs/cgroup/system.slice/memory.max";
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_says_how_much_it_has() {
+    fn this_machine_reports_its_memory() {
         assert!(memory_bytes().unwrap() > 64 << 20);
     }
 }

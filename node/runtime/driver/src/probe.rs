@@ -21,7 +21,7 @@ const NAME: &str = "doctor";
 ///
 /// # Errors
 /// The core could not be started.
-pub fn try_core(directory: &Path, backend: IoBackend) -> Result<Vec<Finding>, CoreError> {
+pub fn probe_core(directory: &Path, backend: IoBackend) -> Result<Vec<Finding>, CoreError> {
     let directory = nearest_existing(directory).to_owned();
     let config = CoreConfig { backend, ..CoreConfig::new(NAME) };
     let core = run_core(config, move |core| async move {
@@ -64,11 +64,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_core_is_tried_where_the_data_will_be_and_leaves_nothing_there() {
+    fn the_probe_uses_the_data_disk_and_leaves_no_files() {
         // The default directory may be in memory, which is a finding of its own.
         let build = std::env::current_exe().unwrap();
         let directory = tempfile::tempdir_in(build.parent().unwrap()).unwrap();
-        let found = try_core(&directory.path().join("not/yet/there"), IoBackend::Auto).unwrap();
+        let found = probe_core(&directory.path().join("not/yet/there"), IoBackend::Auto).unwrap();
         let subjects: Vec<_> = found.iter().map(|finding| finding.subject).collect();
         assert_eq!(subjects, ["wake-ups", "data directory", "flushes"]);
         assert!(found[1].measured.starts_with(directory.path().to_str().unwrap()), "{found:?}");
@@ -79,12 +79,12 @@ mod tests {
     #[test]
     fn a_file_is_no_data_directory() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let found = try_core(file.path(), IoBackend::Auto).unwrap();
+        let found = probe_core(file.path(), IoBackend::Auto).unwrap();
         assert!(found[1].is_fatal() && found[1].subject == "data directory", "{found:?}");
     }
 
     #[test]
-    fn the_nearest_directory_that_is_there_stands_for_the_others() {
+    fn a_missing_directory_resolves_to_its_nearest_ancestor() {
         assert_eq!(nearest_existing(Path::new("/proc/none/at/all")), Path::new("/proc"));
         assert_eq!(nearest_existing(Path::new("none/at/all")), Path::new("."));
         assert_eq!(nearest_existing(Path::new("/")), Path::new("/"));

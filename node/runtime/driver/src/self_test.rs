@@ -21,7 +21,7 @@ use std::{
 
 /// Use linked writes if `RWF_DSYNC` is slower by more than this factor. Smaller differences are noise and would make
 /// identical machines choose differently (decision 0014).
-const PLAINLY_SLOWER: u64 = 2;
+const SLOWDOWN_MAX: u64 = 2;
 
 /// Results of the self-test. Times are for durable appends of one block, one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ pub async fn run(reactor: &Rc<Reactor>, scratch: &Rc<OpenFile>, effort: Effort) 
 
 /// Compares medians: the tail of a few dozen writes is noise from other activity.
 fn choose(linked: Latency, dsync: Latency) -> SyncStrategy {
-    match dsync.p50_ns > PLAINLY_SLOWER.saturating_mul(linked.p50_ns) {
+    match dsync.p50_ns > SLOWDOWN_MAX.saturating_mul(linked.p50_ns) {
         true => SyncStrategy::Linked,
         false => SyncStrategy::Dsync,
     }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_are_linked_only_where_the_others_stall() {
+    fn writes_are_linked_only_if_dsync_stalls() {
         let us = |p50: u64, tail: u64| Latency { p50_ns: p50 * 1000, tail_ns: tail * 1000 };
         assert_eq!(choose(us(313, 1452), us(323, 2566)), SyncStrategy::Dsync, "chance");
         assert_eq!(choose(us(374, 3518), us(269, 873)), SyncStrategy::Dsync);

@@ -54,7 +54,7 @@ impl Classes {
 struct Class {
     regions: BTreeMap<usize, Region>,
     /// Addresses of the regions with free slots.
-    with_room: BTreeSet<usize>,
+    non_full: BTreeSet<usize>,
 }
 
 #[derive(Debug)]
@@ -121,11 +121,11 @@ impl Slabs {
 impl Class {
     fn take(&mut self, blocks: usize) -> NonNull<u8> {
         let slots = REGION_BYTES / (blocks * BLOCK_BYTES);
-        let address = self.with_room.first().copied().unwrap_or_else(|| {
+        let address = self.non_full.first().copied().unwrap_or_else(|| {
             let region = Region::new();
             let address = region.address();
             self.regions.insert(address, region);
-            self.with_room.insert(address);
+            self.non_full.insert(address);
             address
         });
         let region = self.regions.get_mut(&address).expect("a region with room is there");
@@ -138,22 +138,22 @@ impl Class {
         };
         region.used += 1;
         if region.used == slots {
-            self.with_room.remove(&address);
+            self.non_full.remove(&address);
         }
         // SAFETY: the slot lies inside its region, whose bytes are at least `slots` times a slot's.
         unsafe { region.start.add(index * blocks * BLOCK_BYTES) }
     }
 
-    fn give_back(&mut self, start: NonNull<u8>, blocks: usize) {
+    fn release(&mut self, start: NonNull<u8>, blocks: usize) {
         let owner = self.regions.range_mut(..=start.as_ptr() as usize).next_back();
         let (&address, region) = owner.expect("a slot keeps its region");
         let index = (start.as_ptr() as usize - address) / (blocks * BLOCK_BYTES);
         region.free.push(u16::try_from(index).expect("a region has few slots"));
         region.used -= 1;
         let is_empty = region.used == 0;
-        self.with_room.insert(address);
-        if is_empty && self.with_room.len() > 1 {
-            self.with_room.remove(&address);
+        self.non_full.insert(address);
+        if is_empty && self.non_full.len() > 1 {
+            self.non_full.remove(&address);
             self.regions.remove(&address);
         }
     }
@@ -169,7 +169,7 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut classes = self.slabs.classes.borrow_mut();
-        classes.of(self.blocks).expect("a slot is of a class").give_back(self.start, self.blocks);
+        classes.of(self.blocks).expect("a slot is of a class").release(self.start, self.blocks);
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn slots_are_aligned_and_apart_however_often_they_were_used() {
+    fn reused_slots_are_aligned_and_disjoint() {
         let slabs = Rc::new(Slabs::default());
         let mut kept: Vec<Slot> = Vec::new();
         for round in 0..3000_usize {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_take_what_they_are_long_and_empty_regions_are_given_back() {
+    fn pages_use_only_their_size_and_empty_regions_are_freed() {
         let slabs = Rc::new(Slabs::default());
         let slots: Vec<_> = (0..4096).map(|_| slabs.slot(2 * BLOCK_BYTES).unwrap()).collect();
         assert_eq!(slabs.bytes(), 4096 * 2 * BLOCK_BYTES);

@@ -11,7 +11,7 @@ use std::{
 
 /// Two clock reads count as simultaneous if at most this many ticks apart (a few microseconds on most CPUs). A larger
 /// gap means that the thread was interrupted.
-const MOMENT_TICKS: u64 = 20_000;
+const SKEW_TICKS_MAX: u64 = 20_000;
 /// Maximum attempts at a simultaneous read.
 const READINGS_MAX: usize = 4;
 
@@ -51,7 +51,7 @@ fn limit(resource: libc::__rlimit_resource_t) -> Option<libc::rlimit> {
 
 /// Disables transparent huge pages. They inflate memory use, and a fault that zeroes one is a hundred times slower than
 /// a normal one.
-pub fn forgo_huge_pages() {
+pub fn disable_huge_pages() {
     // SAFETY: this option takes integers only. A kernel without it has nothing to disable.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
 }
@@ -143,7 +143,7 @@ pub fn boot_ns_with(ticks: fn() -> u64) -> (u64, u64) {
         let now_ns = boot_ns();
         let width = ticks().wrapping_sub(before);
         narrowest = narrowest.min((width, now_ns, before));
-        if width <= MOMENT_TICKS {
+        if width <= SKEW_TICKS_MAX {
             break;
         }
     }
@@ -176,7 +176,7 @@ pub fn is_clock_synchronised() -> Option<bool> {
 /// nanoseconds on the clock that excludes suspend.
 pub fn ticks() -> u64 {
     #[cfg(target_arch = "x86_64")]
-    if has_steady_counter() {
+    if has_invariant_tsc() {
         // SAFETY: every processor of this kind has the instruction, and it touches no memory.
         return unsafe { core::arch::x86_64::_rdtsc() };
     }
@@ -184,15 +184,15 @@ pub fn ticks() -> u64 {
 }
 
 #[cfg(target_arch = "x86_64")]
-fn has_steady_counter() -> bool {
+fn has_invariant_tsc() -> bool {
     use core::arch::x86_64::__cpuid;
     /// The CPUID leaf on power management. A bit in its fourth register shows that the counter's rate is constant.
     const POWER_MANAGEMENT: u32 = 0x8000_0007;
     const INVARIANT_COUNTER: u32 = 1 << 8;
-    static IS_STEADY: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
+    static IS_INVARIANT: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
         __cpuid(0x8000_0000).eax >= POWER_MANAGEMENT && __cpuid(POWER_MANAGEMENT).edx & INVARIANT_COUNTER != 0
     });
-    *IS_STEADY
+    *IS_INVARIANT
 }
 
 /// The CPUs that this process may use; empty if unknown.
@@ -263,14 +263,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_processors_of_this_process_are_known() {
+    fn the_allowed_cpus_are_known() {
         let processors = processors();
         assert!(processors.len() >= std::thread::available_parallelism().unwrap().get(), "{processors:?}");
         assert!(processors.is_sorted());
     }
 
     #[test]
-    fn a_file_system_says_how_much_is_free() {
+    fn a_file_system_reports_free_space() {
         let directory = tempfile::tempdir().unwrap();
         assert!(free_bytes(directory.path()).is_some());
         assert_eq!(free_bytes(&directory.path().join("missing")), None);

@@ -181,7 +181,7 @@ pub fn end() {
 }
 
 /// Whether no task is ready, and the core has not ended.
-pub fn are_waiting() -> bool {
+pub fn are_idle() -> bool {
     with_tasks(|tasks| tasks.ready == 0 && !tasks.has_ended)
 }
 
@@ -191,7 +191,7 @@ pub fn have_ended() -> bool {
 }
 
 /// Whether no task is left.
-pub fn are_gone() -> bool {
+pub fn is_empty() -> bool {
     with_tasks(|tasks| tasks.slots.is_empty())
 }
 
@@ -271,9 +271,9 @@ pub fn wake(core: u32, number: u32) {
 const _: () = assert!(usize::BITS == 2 * u32::BITS, "a waker holds two numbers instead of a pointer");
 
 static WAKERS: RawWakerVTable =
-    RawWakerVTable::new(|numbers| RawWaker::new(numbers, &WAKERS), wake_by_numbers, wake_by_numbers, drop);
+    RawWakerVTable::new(|numbers| RawWaker::new(numbers, &WAKERS), wake_by_id, wake_by_id, drop);
 
-fn wake_by_numbers(numbers: *const ()) {
+fn wake_by_id(numbers: *const ()) {
     wake((numbers.addr() >> u32::BITS) as u32, numbers.addr() as u32);
 }
 

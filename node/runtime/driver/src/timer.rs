@@ -23,12 +23,12 @@ struct Timers {
     deadlines: Heap<(Instant, u64)>,
     /// A slot belongs to its [`Timer`], even after that has fired.
     wakers: Slab<Option<Waker>>,
-    made: u64,
+    next_id: u64,
 }
 
 thread_local! {
     static TIMERS: RefCell<Timers> =
-        RefCell::new(Timers { deadlines: Heap::new(), wakers: Slab::new(), made: 0 });
+        RefCell::new(Timers { deadlines: Heap::new(), wakers: Slab::new(), next_id: 0 });
     static LAST_READ: Cell<(Cycles, Instant)> = Cell::new((Cycles::now(), Instant::now()));
 }
 
@@ -94,17 +94,17 @@ impl Timer {
         }
         let Some(due) = ahead else { return deadline.map_or(Poll::Pending, |_| Poll::Ready(())) };
         let waker = context.waker().clone();
-        let former = TIMERS.with_borrow_mut(|timers| {
+        let old = TIMERS.with_borrow_mut(|timers| {
             let (_, id) = *self.entry.get_or_insert_with(|| {
                 let id = timers.wakers.insert(None) as u32;
-                timers.made += 1;
-                timers.deadlines.insert((due, timers.made), id);
+                timers.next_id += 1;
+                timers.deadlines.insert((due, timers.next_id), id);
                 (due, id)
             });
             timers.wakers[id as usize].replace(waker)
         });
         // Dropping a waker may run arbitrary code.
-        drop(former);
+        drop(old);
         Poll::Pending
     }
 

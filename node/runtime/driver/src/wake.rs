@@ -16,7 +16,7 @@ use std::{
 };
 
 /// Time that the other thread waits before it sends, so that the core is asleep by then.
-const UNTIL_ASLEEP: Duration = Duration::from_micros(300);
+const SEND_DELAY: Duration = Duration::from_micros(300);
 
 /// A thread that wakes a sleeping core through a socket. It ends when this is dropped.
 #[derive(Debug)]
@@ -32,9 +32,9 @@ impl Alarm {
         socket.set_nonblocking(true)?;
         let origin = Instant::now();
         thread::Builder::new().name("alarm".to_owned()).spawn(move || {
-            let mut asked = [0];
-            while other.read_exact(&mut asked).is_ok() {
-                thread::sleep(UNTIL_ASLEEP);
+            let mut request = [0];
+            while other.read_exact(&mut request).is_ok() {
+                thread::sleep(SEND_DELAY);
                 let sent_ns = u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
                 if other.write_all(&sent_ns.to_ne_bytes()).is_err() {
                     return;

@@ -35,7 +35,7 @@ fn block(number: u8, blocks: usize) -> Vec<u8> {
     (0..blocks * BLOCK_BYTES).map(|at| number.wrapping_mul(31).wrapping_add(at as u8)).collect()
 }
 
-fn what_was_appended_is_read_back_after_opening_again(backend: IoBackend) {
+fn appends_are_read_back_after_reopening(backend: IoBackend) {
     for strategy in [SyncStrategy::Linked, SyncStrategy::Dsync] {
         let directory = directory();
         let path = directory.path().join("shard");
@@ -92,7 +92,7 @@ fn adjacent_buffers_of_any_lengths_are_filled_together(backend: IoBackend) {
     });
 }
 
-fn whatever_begins_together_is_done(backend: IoBackend) {
+fn batched_operations_all_complete(backend: IoBackend) {
     const WRITES: usize = 200;
     with_disk(backend, directory().path(), |disk| async move {
         disk.create(FileId::Pages, (WRITES * BLOCK_BYTES) as u64).await.unwrap();
@@ -114,7 +114,7 @@ fn whatever_begins_together_is_done(backend: IoBackend) {
     });
 }
 
-fn reads_at_the_same_time_are_all_done(backend: IoBackend) {
+fn concurrent_reads_all_complete(backend: IoBackend) {
     with_disk(backend, directory().path(), |disk| async move {
         disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
         for count in 1..20_u64 {
@@ -139,7 +139,7 @@ fn reads_at_the_same_time_are_all_done(backend: IoBackend) {
     });
 }
 
-fn appends_are_in_flight_before_anyone_waits_and_when_nobody_does(backend: IoBackend) {
+fn appends_are_submitted_even_if_never_awaited(backend: IoBackend) {
     let directory = directory();
     let path = directory.path().to_owned();
     on_a_core(backend, move |core| async move {
@@ -206,7 +206,7 @@ fn a_directory_is_opened_once_and_its_unfinished_files_are_removed(backend: IoBa
     });
 }
 
-fn errors_say_what_was_attempted_and_where(backend: IoBackend) {
+fn errors_name_the_operation_and_location(backend: IoBackend) {
     with_disk(backend, directory().path(), |disk| async move {
         let missing = disk.read(SEGMENT, 0, disk.buffer(BLOCK_BYTES)).await.unwrap_err();
         assert_eq!((missing.operation, missing.source.kind), ("read", std::io::ErrorKind::NotFound));
@@ -238,7 +238,7 @@ fn the_self_test_chooses_a_strategy_and_reports_what_it_saw(backend: IoBackend) 
     });
 }
 
-fn the_page_file_is_made_grows_by_zeros_and_is_found_again(backend: IoBackend) {
+fn the_page_file_is_created_zero_extended_and_reopened(backend: IoBackend) {
     let directory = directory();
     let path = directory.path().to_owned();
     let step = 64 * BLOCK_BYTES as u64;
@@ -317,16 +317,16 @@ fn a_linked_write_reports_its_outcome_once(backend: IoBackend) {
 }
 
 tests![
-    what_was_appended_is_read_back_after_opening_again,
+    appends_are_read_back_after_reopening,
     adjacent_buffers_of_any_lengths_are_filled_together,
-    whatever_begins_together_is_done,
-    reads_at_the_same_time_are_all_done,
-    appends_are_in_flight_before_anyone_waits_and_when_nobody_does,
+    batched_operations_all_complete,
+    concurrent_reads_all_complete,
+    appends_are_submitted_even_if_never_awaited,
     an_executor_may_end_with_appends_in_flight,
     a_directory_is_opened_once_and_its_unfinished_files_are_removed,
-    errors_say_what_was_attempted_and_where,
+    errors_name_the_operation_and_location,
     the_self_test_chooses_a_strategy_and_reports_what_it_saw,
-    the_page_file_is_made_grows_by_zeros_and_is_found_again,
+    the_page_file_is_created_zero_extended_and_reopened,
     a_hole_outlasts_growth_and_restarts_until_it_is_filled,
     a_linked_write_reports_its_outcome_once
 ];

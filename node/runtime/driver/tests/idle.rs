@@ -36,7 +36,7 @@ fn two_cores_wake_each_other_again_and_again(backend: IoBackend) {
             pong.send(ping.await.unwrap() + 1).unwrap();
         }
     });
-    let asking = start(backend, |_| async move {
+    let pinger = start(backend, |_| async move {
         let mut count = 0;
         for (ping, pong) in pings.into_iter().zip(ponged) {
             ping.send(count).unwrap();
@@ -44,15 +44,15 @@ fn two_cores_wake_each_other_again_and_again(backend: IoBackend) {
         }
         count
     });
-    assert_eq!(asking.join().unwrap(), TIMES);
+    assert_eq!(pinger.join().unwrap(), TIMES);
     answering.join().unwrap();
 }
 
-fn another_thread_is_heard_while_a_task_runs_on_and_on(backend: IoBackend) {
+fn cross_thread_wake_ups_reach_a_busy_core(backend: IoBackend) {
     let core = start(backend, |core| async move {
-        let (done, (sender, heard)) = (Rc::new(Cell::new(false)), oneshot::channel());
+        let (done, (sender, receiver)) = (Rc::new(Cell::new(false)), oneshot::channel());
         let has_heard = Rc::clone(&done);
-        core.spawn(async move { has_heard.set(heard.await.unwrap()) });
+        core.spawn(async move { has_heard.set(receiver.await.unwrap()) });
         core.yield_now().await;
         thread::spawn(move || sender.send(true).unwrap());
         while !done.get() {
@@ -164,7 +164,7 @@ fn a_waker_may_outlive_its_task_and_its_core(backend: IoBackend) {
 
 tests![
     two_cores_wake_each_other_again_and_again,
-    another_thread_is_heard_while_a_task_runs_on_and_on,
+    cross_thread_wake_ups_reach_a_busy_core,
     background_tasks_run_beside_a_busy_task_and_keep_an_idle_core_awake,
     timers_fire_in_the_order_of_their_times_and_never_early,
     timers_that_were_moved_or_dropped_wake_no_core,

@@ -23,7 +23,7 @@ fn a_core_returns_what_its_future_returns(backend: IoBackend) {
     assert!(slept_ns >= 1_000_000 && spawned, "slept {slept_ns} ns, spawned {spawned}");
 }
 
-fn timers_fire_while_a_task_runs_on_and_on(backend: IoBackend) {
+fn timers_fire_while_a_task_stays_busy(backend: IoBackend) {
     let core = start(backend, |core| async move {
         let done = Rc::new(Cell::new(false));
         core.spawn({
@@ -72,7 +72,7 @@ fn a_blocking_task_is_observed_as_a_long_turn(backend: IoBackend) {
 
 tests![
     a_core_returns_what_its_future_returns,
-    timers_fire_while_a_task_runs_on_and_on,
+    timers_fire_while_a_task_stays_busy,
     a_panic_is_reported_with_its_message,
     cores_release_their_resources,
     a_pinned_core_runs_on_one_cpu,

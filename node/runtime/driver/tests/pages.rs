@@ -52,7 +52,7 @@ async fn write_and_checkpoint(core: Core, path: PathBuf) -> Vec<PageReference> {
 async fn read_back(core: Core, path: PathBuf, references: Vec<PageReference>) {
     let disk = core.open_disk(&path, DiskConfig { strategy: Some(SyncStrategy::Linked) }).await.unwrap();
     let (pages, opened) = Pages::open(disk, core.runtime(), config()).await.unwrap();
-    assert_eq!((opened.sequence, opened.copies_healed), (1, 0));
+    assert_eq!((opened.sequence, opened.copies_repaired), (1, 0));
     assert_eq!(pages.used().used_blocks, 2 * PAGES as u64 + pages.manifest_blocks());
     let start = Instant::now();
     for (number, reference) in references.iter().enumerate() {

@@ -155,10 +155,10 @@ pub trait Disk: Clone + 'static {
     fn together(&self) -> impl Sized {}
 
     /// Submits reads queued for batching. Call during long work that does not yield.
-    fn pass_on(&self) {}
+    fn submit_reads(&self) {}
 
     /// Yields to other ready tasks, including those whose disk operations have completed. For long-running work.
-    fn give_way(&self) -> impl Future<Output = ()> {
+    fn yield_now(&self) -> impl Future<Output = ()> {
         crate::runtime::yield_now()
     }
 

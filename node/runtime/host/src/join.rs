@@ -60,7 +60,7 @@ pub async fn unless<F: Future>(end: impl Future<Output = ()>, future: F) -> Opti
 ///
 /// # Panics
 /// If it waits all the same.
-pub fn without_waiting<F: Future>(future: F) -> F::Output {
+pub fn run_inline<F: Future>(future: F) -> F::Output {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
         Poll::Pending => panic!("the computation has nothing to wait for"),
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_future_goes_on_unless_the_other_one_ends_first() {
+    fn a_future_runs_unless_the_other_completes_first() {
         assert_eq!(run(unless(after(2), after(3))), None);
         assert_eq!(run(unless(after(3), after(2))), Some(()));
     }

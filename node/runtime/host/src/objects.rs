@@ -13,7 +13,7 @@ pub enum ObjectError {
     Absent(String),
     /// The outcome is unknown; the request may be retried.
     #[error("the object store is unavailable: {0}")]
-    Away(String),
+    Transient(String),
     /// Permanently rejected; do not retry.
     #[error("the object store rejected the request: {0}")]
     Refused(String),

@@ -57,7 +57,7 @@ impl AdminEndpoint {
 
     fn open_with(address: SocketAddr, admin: Admin, max_wait: Duration) -> io::Result<AdminEndpoint> {
         let guard = admin.guard.clone();
-        admin.https.iter().for_each(|(_, renewal)| admin.readiness.show(renewal.remark()));
+        admin.https.iter().for_each(|(_, renewal)| admin.readiness.show(renewal.warning()));
         let https = admin.https.as_ref().map(|(https, _)| https.clone());
         WebServer::open("admin", address, admin, guard, https, max_wait).map(AdminEndpoint)
     }
@@ -78,7 +78,7 @@ impl Site for Admin {
         page(self, &request)
     }
 
-    fn tells_status(&self, path: &str) -> bool {
+    fn is_probe_path(&self, path: &str) -> bool {
         ["/livez", "/readyz"].contains(&path)
     }
 }
@@ -93,7 +93,7 @@ fn page(admin: &Admin, request: &RequestHead) -> Response<Full<Bytes>> {
                 false => (StatusCode::OK, without_legacy_metrics(&text)),
             }
         }
-        (&Method::GET, "/livez") => match admin.status.moves() {
+        (&Method::GET, "/livez") => match admin.status.check_live() {
             Ok(()) => (StatusCode::OK, "alive\n".to_owned()),
             Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("stuck: {reason}\n")),
         },
@@ -102,7 +102,7 @@ fn page(admin: &Admin, request: &RequestHead) -> Response<Full<Bytes>> {
                 Ok(()) => (StatusCode::OK, "ready".to_owned()),
                 Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}")),
             };
-            let lines = [vec![state], admin.readiness.remarks()].concat();
+            let lines = [vec![state], admin.readiness.warnings()].concat();
             (status, lines.join("\n") + "\n")
         }
         (&Method::GET, "/status") => {
@@ -153,10 +153,10 @@ mod tests {
         assert!(get(address, "/readyz").starts_with("HTTP/1.1 503"));
         readiness.set(Ok(()));
         assert!(get(address, "/readyz").starts_with("HTTP/1.1 200"));
-        let remark = Warning::default();
-        readiness.show(remark.clone());
+        let warning = Warning::default();
+        readiness.show(warning.clone());
         assert!(get(address, "/readyz").ends_with("\r\n\r\nready\n"));
-        remark.set(Some("the certificate ends soon".to_owned()));
+        warning.set(Some("the certificate ends soon".to_owned()));
         let answer = get(address, "/readyz");
         assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("ready\nthe certificate ends soon\n"));
         assert!(get(address, "/metrics").ends_with("evenkeel_partitions 3\n"));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_no_whole_request_is_cut_off() {
+    fn an_incomplete_request_times_out() {
         let admin = Admin {
             metrics: Arc::new(String::new),
             readiness: Arc::default(),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_says_what_the_process_is_and_whether_it_moves_on() {
+    fn the_status_reports_identity_and_liveness() {
         let (readiness, status) = (Arc::<Readiness>::default(), Arc::new(Status::new("node")));
         let metrics: MetricsRenderer = Arc::new(String::new);
         let admin = Admin {
@@ -205,11 +205,11 @@ mod tests {
         let answer = get(endpoint.address(), "/status");
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(head.contains("content-type: application/json"), "{head}");
-        let said: serde_json::Value = serde_json::from_str(body).unwrap();
-        assert_eq!(said["process"], "node");
-        assert_eq!(said["zone"], "a");
-        assert_eq!(said["ready"], false);
-        assert_eq!(said["not_ready_because"], "it is starting");
+        let shown: serde_json::Value = serde_json::from_str(body).unwrap();
+        assert_eq!(shown["process"], "node");
+        assert_eq!(shown["zone"], "a");
+        assert_eq!(shown["ready"], false);
+        assert_eq!(shown["not_ready_because"], "it is starting");
         readiness.set(Ok(()));
         assert!(get(endpoint.address(), "/status").contains("\"ready\": true"));
         let long_ago = Instant::now().checked_sub(Duration::from_secs(40)).unwrap();

@@ -21,7 +21,7 @@ pub struct Certificate {
     /// The host names and addresses that it is for.
     pub names: Vec<String>,
     /// Whether it is a CA certificate.
-    pub is_authority: bool,
+    pub is_ca: bool,
     /// Start of validity, in Unix seconds.
     pub begins_s: i64,
     /// End of validity, in Unix seconds.
@@ -44,10 +44,10 @@ pub enum UnusableCertificate {
     Malformed(String),
     /// It was signed by an untrusted CA.
     #[error("it is not signed by the configured CA")]
-    Stranger,
+    UnknownCa,
     /// It has expired or is not valid yet.
     #[error("it is valid only from {begins} to {ends}")]
-    Untimely {
+    OutOfPeriod {
         /// Its first day.
         begins: String,
         /// Its last day.
@@ -55,7 +55,7 @@ pub enum UnusableCertificate {
     },
     /// It is for other uses.
     #[error("it cannot be used as a client certificate: {0}")]
-    Unfit(String),
+    WrongUsage(String),
 }
 
 impl Certificate {
@@ -75,16 +75,16 @@ impl Certificate {
     /// Checks that it is valid at this time, in Unix seconds.
     ///
     /// # Errors
-    /// [`UnusableCertificate::Untimely`].
+    /// [`UnusableCertificate::OutOfPeriod`].
     pub fn check_time(&self, now_s: i64) -> Result<(), UnusableCertificate> {
         match (self.begins_s..=self.ends_s).contains(&now_s) {
             true => Ok(()),
-            false => Err(self.untimely()),
+            false => Err(self.period_error()),
         }
     }
 
-    fn untimely(&self) -> UnusableCertificate {
-        UnusableCertificate::Untimely { begins: day(self.begins_s), ends: day(self.ends_s) }
+    fn period_error(&self) -> UnusableCertificate {
+        UnusableCertificate::OutOfPeriod { begins: day(self.begins_s), ends: day(self.ends_s) }
     }
 
     fn read(der: &[u8]) -> Result<Certificate, UnusableCertificate> {
@@ -94,7 +94,7 @@ impl Certificate {
         Ok(Certificate {
             der: der.to_vec(),
             names: names.unwrap_or_default(),
-            is_authority: parsed.is_ca(),
+            is_ca: parsed.is_ca(),
             begins_s: parsed.validity().not_before.timestamp(),
             ends_s: parsed.validity().not_after.timestamp(),
             public_key: parsed.public_key().raw.to_vec(),
@@ -145,15 +145,15 @@ pub fn check(authorities: &[u8], certificate: &[u8], now_s: i64) -> Result<(), U
     let Err(error) = verifier.verify_client_cert(first, others, now) else { return Ok(()) };
     Err(match error {
         rustls::Error::InvalidCertificate(Verdict::UnknownIssuer | Verdict::BadSignature) => {
-            UnusableCertificate::Stranger
+            UnusableCertificate::UnknownCa
         }
         rustls::Error::InvalidCertificate(
             Verdict::Expired
             | Verdict::ExpiredContext { .. }
             | Verdict::NotValidYet
             | Verdict::NotValidYetContext { .. },
-        ) => Certificate::read(first)?.untimely(),
-        error => UnusableCertificate::Unfit(error.to_string()),
+        ) => Certificate::read(first)?.period_error(),
+        error => UnusableCertificate::WrongUsage(error.to_string()),
     })
 }
 
@@ -203,14 +203,14 @@ mod tests {
         let read = Certificate::read_all(format!("{pem}{authority}").as_bytes()).unwrap();
         assert_eq!(read[0].names, ["db.example.com", "10.0.0.1", "fd00::1"]);
         assert_eq!((day(read[0].begins_s), day(read[0].ends_s)), ("2020-01-01".into(), "2029-12-31".into()));
-        assert_eq!((read.len(), read[0].is_authority, read[1].is_authority), (2, false, true));
+        assert_eq!((read.len(), read[0].is_ca, read[1].is_ca), (2, false, true));
         let other = Certificate::read_all(other.as_bytes()).unwrap();
         assert!(read[0].is_signed_by(&read[1]) && !read[0].is_signed_by(&other[0]));
         assert_eq!(Certificate::read_all(&read[0].der).unwrap(), read[..1], "DER is read too");
     }
 
     #[test]
-    fn what_holds_no_certificate_is_refused() {
+    fn input_without_a_certificate_is_rejected() {
         let key = KeyPair::generate().unwrap().serialize_pem();
         for (file, expected) in [
             ("", "it contains no readable certificate"),
@@ -224,14 +224,14 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_proves_nothing_out_of_its_time_or_to_peers_of_another_authority() {
+    fn a_certificate_is_rejected_outside_its_validity_or_under_another_ca() {
         let ((authority, issuer), (other, _)) = (authority(), authority());
         let pem = signed(&issuer, &["node.evenkeel"]);
         let verdict = |authorities: &str, year| check(authorities.as_bytes(), pem.as_bytes(), at(year));
         verdict(&authority, 2025).unwrap();
         Certificate::read_all(pem.as_bytes()).unwrap()[0].check_time(at(2025)).unwrap();
         verdict(&format!("{other}{authority}"), 2025).unwrap();
-        assert!(matches!(verdict(&other, 2025), Err(UnusableCertificate::Stranger)));
+        assert!(matches!(verdict(&other, 2025), Err(UnusableCertificate::UnknownCa)));
         for year in [2019, 2030] {
             let error = verdict(&authority, year).unwrap_err().to_string();
             assert_eq!(error, "it is valid only from 2020-01-01 to 2029-12-31");

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_listened_on_may_have_a_name() {
+    fn a_listen_address_may_be_a_host_name() {
         let listen = |text: &str| load(&format!("[admin]\nlisten = \"{text}\""), &[]);
         assert_eq!(listen("localhost:9101").unwrap(), SocketAddr::from(([127, 0, 0, 1], 9101)));
         assert_eq!(listen("[::]:9101").unwrap().to_string(), "[::]:9101");
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_file_lacks_may_come_from_the_environment() {
+    fn missing_keys_may_come_from_the_environment() {
         let variable = ("EVENKEEL__ADMIN__LISTEN", "[::]:7");
         assert_eq!(load("[admin]", &[variable]).unwrap().port(), 7);
         assert_eq!(load("", &[variable]).unwrap().port(), 7);

@@ -62,12 +62,12 @@ fn head(text: &mut String, section: &Section, mark: &str) {
 /// Writes a section's keys; `values` is `None` if the section is absent.
 fn keys(text: &mut String, section: &Section, values: Option<&Table>, is_explained: bool) {
     for key in section.keys {
-        let Key { name, without, .. } = key;
+        let Key { name, absent, .. } = key;
         let value = values.and_then(|values| values.get(*name));
         if is_explained {
-            explain(text, &key.meaning());
+            explain(text, &key.description());
         }
-        match (value, without) {
+        match (value, absent) {
             (Some(value), _) => text.push_str(&format!("{name} = {value}\n")),
             (None, WhenAbsent::Value(value) | WhenAbsent::Example(value)) if is_explained => {
                 text.push_str(&format!("#{name} = {value}\n"));
@@ -79,9 +79,9 @@ fn keys(text: &mut String, section: &Section, values: Option<&Table>, is_explain
 }
 
 /// Writes a comment.
-fn explain(text: &mut String, meaning: &str) {
+fn explain(text: &mut String, description: &str) {
     let mut line = String::from("#");
-    for word in meaning.split_whitespace() {
+    for word in description.split_whitespace() {
         if line.chars().count() + 1 + word.chars().count() > LINE_CHARS_MAX {
             text.push_str(&line);
             text.push('\n');
@@ -103,12 +103,12 @@ mod tests {
 
     const NODE: &[Key] = &[
         Key::required("id", ValueKind::Number, "Which of the nodes this is."),
-        Key::usually("pin", ValueKind::Switch, "true", "Whether threads are bound to processors.").live(),
+        Key::default("pin", ValueKind::Bool, "true", "Whether threads are bound to processors.").live(),
         Key::optional("replaces", ValueKind::Number, "4", "The node whose copies it takes over."),
     ];
     const NODES: &[Key] = &[
         Key::required("host", ValueKind::Text, "Its host."),
-        Key::usually("port", ValueKind::Number, "7", "Its port."),
+        Key::default("port", ValueKind::Number, "7", "Its port."),
     ];
     const ADMIN: &[Key] = &[Key::required("listen", ValueKind::Text, "Where it listens.")];
 

@@ -46,7 +46,7 @@ pub enum AccessDenied {
     Forbidden,
     /// Users are not loaded yet.
     #[error("permissions are not loaded yet; retry shortly")]
-    NotYet,
+    NotReady,
 }
 
 impl AccessDenied {
@@ -54,7 +54,7 @@ impl AccessDenied {
         match self {
             AccessDenied::Unknown => StatusCode::UNAUTHORIZED,
             AccessDenied::Forbidden => StatusCode::FORBIDDEN,
-            AccessDenied::NotYet => StatusCode::SERVICE_UNAVAILABLE,
+            AccessDenied::NotReady => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 
@@ -102,8 +102,8 @@ pub(crate) fn accept_token(guard: Guard, file: std::path::PathBuf) -> Guard {
 /// Reduces a response to its status.
 pub(crate) fn only_status(answer: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     let (parts, _) = answer.into_parts();
-    let told = parts.status.canonical_reason().unwrap_or_default();
-    Response::from_parts(parts, Full::new(Bytes::from(format!("{told}\n"))))
+    let reason = parts.status.canonical_reason().unwrap_or_default();
+    Response::from_parts(parts, Full::new(Bytes::from(format!("{reason}\n"))))
 }
 
 /// User name and password from Basic authentication (RFC 7617). A bearer token is a password without a name.
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_token_needs_no_users_and_follows_its_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let guard = accept_token(Arc::new(|_| Err(AccessDenied::NotYet)), file.path().to_owned());
+        let guard = accept_token(Arc::new(|_| Err(AccessDenied::NotReady)), file.path().to_owned());
         let basic = format!("Basic {}", BASE64.encode("anyone:0123456789abcdef"));
         for (content, header, expected) in [
             ("\u{FEFF}0123456789abcdef\r\n", "Bearer 0123456789abcdef", Ok(())),
@@ -138,11 +138,11 @@ mod tests {
         }
     }
 
-    fn ask(authorization: Option<&str>) -> Result<(), AccessDenied> {
+    fn check(authorization: Option<&str>) -> Result<(), AccessDenied> {
         let guard: Guard = Arc::new(|visit| match visit.credentials.unwrap_or_default() {
             ("ann", "open:sesame") => Ok(()),
             ("bob", "open") => Err(AccessDenied::Forbidden),
-            ("new", _) => Err(AccessDenied::NotYet),
+            ("new", _) => Err(AccessDenied::NotReady),
             _ => Err(AccessDenied::Unknown),
         });
         let mut headers = HeaderMap::new();
@@ -157,27 +157,27 @@ mod tests {
     }
 
     #[test]
-    fn only_whoever_may_look_is_let_in() {
-        assert_eq!(ask(Some(&basic("ann:open:sesame"))), Ok(()));
+    fn only_authorised_users_are_admitted() {
+        assert_eq!(check(Some(&basic("ann:open:sesame"))), Ok(()));
         let refused = [
             ("ann:open", AccessDenied::Unknown),
             ("ann", AccessDenied::Unknown),
             ("bob:open", AccessDenied::Forbidden),
-            ("new:open", AccessDenied::NotYet),
+            ("new:open", AccessDenied::NotReady),
         ];
         for (credentials, reason) in refused {
-            assert_eq!(ask(Some(&basic(credentials))), Err(reason), "{credentials}");
+            assert_eq!(check(Some(&basic(credentials))), Err(reason), "{credentials}");
         }
         for authorization in [None, Some("Basic"), Some("Basic ???"), Some("Bearer YTpi")] {
-            assert_eq!(ask(authorization), Err(AccessDenied::Unknown), "{authorization:?}");
+            assert_eq!(check(authorization), Err(AccessDenied::Unknown), "{authorization:?}");
         }
         assert_eq!(admit(None, &HeaderMap::new(), Visit::default()), Ok(()), "nobody is asked");
     }
 
     #[test]
-    fn browsers_ask_for_a_name_only_if_one_could_help() {
+    fn browsers_prompt_only_if_credentials_could_help() {
         for (refused, status) in
-            [(AccessDenied::Unknown, 401), (AccessDenied::Forbidden, 403), (AccessDenied::NotYet, 503)]
+            [(AccessDenied::Unknown, 401), (AccessDenied::Forbidden, 403), (AccessDenied::NotReady, 503)]
         {
             let answer = refused.answer();
             let is_asked = answer.headers().contains_key(WWW_AUTHENTICATE);

@@ -26,7 +26,7 @@ pub type Protocols = &'static [&'static [u8]];
 /// Those of a [`crate::WebServer`].
 pub const HTTP1: Protocols = &[b"http/1.1"];
 /// The response to plain HTTP on the TLS port. The tools recognise its text.
-const SPEAKS_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 46\r\n\
+const TLS_REQUIRED: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 46\r\n\
     connection: close\r\n\r\nthis port speaks TLS: use https:// in the URL\n";
 
 /// A server's certificate, in PEM files.
@@ -143,7 +143,7 @@ impl Https {
     ///
     /// # Errors
     /// If the client does not use TLS or rejects the certificate; `UnexpectedEof` if it disconnected.
-    pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
+    pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: TcpStream,
         wrap: impl FnOnce(TcpStream) -> S,
@@ -156,7 +156,7 @@ impl Https {
         if first != [HANDSHAKE] {
             // Closing a socket with unread input resets it, which can discard the response.
             stream.read_buf(&mut Vec::with_capacity(16 * 1024)).await?;
-            stream.write_all(SPEAKS_TLS).await?;
+            stream.write_all(TLS_REQUIRED).await?;
             stream.shutdown().await?;
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the client did not use TLS"));
         }

@@ -10,12 +10,12 @@ use serde::de::DeserializeOwned;
 use toml::Table;
 
 /// How similar a mistyped name must be to a known one, from 0 to 1, for a hint.
-const SIMILAR: f64 = 0.7;
+const SIMILARITY_MIN: f64 = 0.7;
 /// A name that no key has.
 const PROBE: &str = "no_key";
 
 /// The log format key, shared by nodes and routers.
-pub const LOG: Key = Key::usually(
+pub const LOG: Key = Key::default(
     "log",
     ValueKind::Text,
     "\"text\"",
@@ -38,7 +38,7 @@ pub const ADMIN: &[Key] = &[
     ),
     Key::optional(
         "legacy_metrics",
-        ValueKind::Switch,
+        ValueKind::Bool,
         "false",
         "Also export metrics under their legacy names and units. On by default; when off, \
          `/metrics` passes `promtool check metrics`.",
@@ -73,9 +73,9 @@ pub const STORE_OPTIONS: Key = Key::optional(
      in the standard environment variables (`AWS_ACCESS_KEY_ID`).",
 );
 /// Whether that store uses instance credentials.
-pub const STORE_CREDENTIALS: Key = Key::usually(
+pub const STORE_CREDENTIALS: Key = Key::default(
     "instance_credentials",
-    ValueKind::Switch,
+    ValueKind::Bool,
     "false",
     "Fetch credentials from the cloud's instance metadata service.",
 );
@@ -144,9 +144,9 @@ pub struct Key {
     /// Its name.
     pub name: &'static str,
     /// What kind of value it has.
-    pub takes: ValueKind,
+    pub kind: ValueKind,
     /// The behaviour when it is omitted.
-    pub without: WhenAbsent,
+    pub absent: WhenAbsent,
     /// The default of an optional key, as TOML.
     pub unwritten_default: Option<&'static str>,
     /// Its description, in full sentences.
@@ -163,7 +163,7 @@ pub enum ValueKind {
     /// A whole number.
     Number,
     /// `true` or `false`.
-    Switch,
+    Bool,
     /// A list of strings.
     Texts,
     /// A path, or a list of paths.
@@ -185,31 +185,31 @@ pub enum WhenAbsent {
 
 impl Key {
     /// A required key.
-    pub const fn required(name: &'static str, takes: ValueKind, text: &'static str) -> Key {
-        Key { name, takes, without: WhenAbsent::Refused, unwritten_default: None, text, is_live: false }
+    pub const fn required(name: &'static str, kind: ValueKind, text: &'static str) -> Key {
+        Key { name, kind, absent: WhenAbsent::Refused, unwritten_default: None, text, is_live: false }
     }
 
     /// A key with a default.
-    pub const fn usually(
+    pub const fn default(
         name: &'static str,
-        takes: ValueKind,
+        kind: ValueKind,
         value: &'static str,
         text: &'static str,
     ) -> Key {
-        Key { name, takes, without: WhenAbsent::Value(value), unwritten_default: None, text, is_live: false }
+        Key { name, kind, absent: WhenAbsent::Value(value), unwritten_default: None, text, is_live: false }
     }
 
     /// An optional key whose description explains the default behaviour.
     pub const fn optional(
         name: &'static str,
-        takes: ValueKind,
+        kind: ValueKind,
         example: &'static str,
         text: &'static str,
     ) -> Key {
         Key {
             name,
-            takes,
-            without: WhenAbsent::Example(example),
+            kind,
+            absent: WhenAbsent::Example(example),
             unwritten_default: None,
             text,
             is_live: false,
@@ -229,7 +229,7 @@ impl Key {
     }
 
     /// Its description, with a note if it is reloadable.
-    pub fn meaning(&self) -> String {
+    pub fn description(&self) -> String {
         let when = if self.is_live { " Reloaded on SIGHUP." } else { "" };
         format!("{}{when}", self.text)
     }
@@ -258,8 +258,8 @@ pub fn nearest(sections: &[Section], path: &str) -> Option<String> {
     let last = |path: &str| path.rsplit('.').next().unwrap_or_default().to_owned();
     let wanted = last(path);
     // The name counts most: a key is more often in a wrong section than mistyped twice.
-    let likeness = |known: &str| strsim::jaro(&last(known), &wanted) + strsim::jaro(known, path) / 100.0;
-    most_alike(paths(sections), likeness)
+    let score = |known: &str| strsim::jaro(&last(known), &wanted) + strsim::jaro(known, path) / 100.0;
+    most_similar(paths(sections), score)
 }
 
 /// The dotted paths of all keys, including aliases.
@@ -268,15 +268,15 @@ fn paths(sections: &[Section]) -> impl Iterator<Item = String> {
     paths.flat_map(|path| standard_path(&path).into_iter().chain([path]))
 }
 
-fn most_alike(known: impl Iterator<Item = String>, likeness: impl Fn(&str) -> f64) -> Option<String> {
-    let rated = known.map(|name| (likeness(&name), name)).filter(|(alike, _)| *alike > SIMILAR);
+fn most_similar(known: impl Iterator<Item = String>, score: impl Fn(&str) -> f64) -> Option<String> {
+    let rated = known.map(|name| (score(&name), name)).filter(|(alike, _)| *alike > SIMILARITY_MIN);
     rated.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, name)| name)
 }
 
 /// A suggestion for the unknown key in serde's error message.
 pub fn hint(sections: &[Section], message: &str) -> Option<String> {
     let (unknown, expected) = unknown_field(message)?;
-    let here = most_alike(expected.map(str::to_owned), |known| strsim::jaro(known, unknown));
+    let here = most_similar(expected.map(str::to_owned), |known| strsim::jaro(known, unknown));
     here.or_else(|| nearest(sections, unknown))
 }
 
@@ -298,7 +298,7 @@ pub fn check<C: DeserializeOwned + Serialize>(sections: &[Section], least: &str)
     let values = Table::try_from(&config).expect("TOML has all that was read from it");
     for section in sections {
         for key in section.keys {
-            let WhenAbsent::Value(value) = key.without else { continue };
+            let WhenAbsent::Value(value) = key.absent else { continue };
             let path = section.path(key.name);
             assert_eq!(at(&values, &path).map(ToString::to_string).as_deref(), Some(value), "{path}");
         }
@@ -360,7 +360,7 @@ mod tests {
             is_list: false,
             text: "The front.",
             keys: &[
-                Key::usually("workers", ValueKind::Number, "2", "Threads."),
+                Key::default("workers", ValueKind::Number, "2", "Threads."),
                 Key::optional("zone", ValueKind::Text, "\"a\"", "Where it is."),
             ],
         },

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// A thread without a heartbeat for this long is stalled. Each beats every few seconds regardless of load.
-const STANDS_STILL_AFTER: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each thread's last heartbeat.
 #[derive(Debug)]
@@ -30,10 +30,10 @@ impl Liveness {
     ///
     /// # Errors
     /// Which one is stalled, and for how long.
-    pub fn moves(&self, now: Instant) -> Result<(), String> {
+    pub fn check_live(&self, now: Instant) -> Result<(), String> {
         let beats = self.beats.lock().unwrap_or_else(PoisonError::into_inner);
         let still = beats.iter().map(|beat| now.saturating_duration_since(*beat)).enumerate();
-        match still.max_by_key(|(_, still)| *still).filter(|(_, still)| *still > STANDS_STILL_AFTER) {
+        match still.max_by_key(|(_, still)| *still).filter(|(_, still)| *still > STALL_TIMEOUT) {
             Some((thread, still)) => {
                 Err(format!("{} {thread} has been stalled for {} seconds", self.name, still.as_secs()))
             }
@@ -47,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_that_has_long_not_beaten_stands_still() {
+    fn a_thread_without_recent_heartbeats_is_stalled() {
         let now = Instant::now();
         let (pulse, later) = (Liveness::new("shard", 2, now), now + Duration::from_secs(45));
         pulse.beat(1, now + Duration::from_secs(40));
-        assert_eq!(pulse.moves(now + STANDS_STILL_AFTER), Ok(()));
-        assert_eq!(pulse.moves(later).unwrap_err(), "shard 0 has been stalled for 45 seconds");
+        assert_eq!(pulse.check_live(now + STALL_TIMEOUT), Ok(()));
+        assert_eq!(pulse.check_live(later).unwrap_err(), "shard 0 has been stalled for 45 seconds");
         pulse.beat(0, later);
-        assert_eq!(pulse.moves(later), Ok(()));
+        assert_eq!(pulse.check_live(later), Ok(()));
     }
 }

@@ -50,7 +50,7 @@ impl Overrides {
                 return Err(fault(variable, reason));
             }
             let value =
-                read(key.takes, text).map_err(|reason| fault(variable, format!("{text:?} {reason}")))?;
+                read(key.kind, text).map_err(|reason| fault(variable, format!("{text:?} {reason}")))?;
             set(given, section.name, key.name, alias, value);
         }
         Ok(())
@@ -78,10 +78,10 @@ fn unknown(sections: &[Section], path: &str) -> String {
 }
 
 /// Reads a value of a kind.
-fn read(takes: ValueKind, text: &str) -> Result<Value, &'static str> {
+fn read(kind: ValueKind, text: &str) -> Result<Value, &'static str> {
     let number = |text: &str| text.parse().map(Value::Integer).map_err(|_| "is not an integer");
     let parts = || text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    match takes {
+    match kind {
         // A single path may contain a comma.
         ValueKind::Paths if parts().count() > 1 && parts().all(|part| part.starts_with('/')) => {
             read(ValueKind::Texts, text)
@@ -89,7 +89,7 @@ fn read(takes: ValueKind, text: &str) -> Result<Value, &'static str> {
         ValueKind::Text | ValueKind::Paths => Ok(Value::String(text.to_owned())),
         ValueKind::Number if text == crate::config::AUTO => Ok(Value::String(text.to_owned())),
         ValueKind::Number => number(text),
-        ValueKind::Switch => text.parse().map(Value::Boolean).map_err(|_| "is neither true nor false"),
+        ValueKind::Bool => text.parse().map(Value::Boolean).map_err(|_| "is neither true nor false"),
         ValueKind::Texts => Ok(Value::Array(parts().map(|part| Value::String(part.to_owned())).collect())),
         ValueKind::Numbers => parts().map(number).collect::<Result<_, _>>().map(Value::Array),
     }
@@ -122,7 +122,7 @@ mod tests {
         Key::required("catalogue_nodes", ValueKind::Numbers, ""),
     ];
     const HTTP: &[Key] =
-        &[Key::required("workers", ValueKind::Number, ""), Key::required("open", ValueKind::Switch, "")];
+        &[Key::required("workers", ValueKind::Number, ""), Key::required("open", ValueKind::Bool, "")];
     const NODES: &[Key] = &[Key::required("port", ValueKind::Number, "")];
     const SECTIONS: &[Section] = &[
         section("cluster", false, CLUSTER),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_count_more_than_the_file_and_have_the_type_of_their_key() {
+    fn variables_override_the_file_and_have_their_keys_type() {
         let variables = [
             ("EVENKEEL__CLUSTER__ID", "7"),
             ("EVENKEEL__CLUSTER__SEEDS", "a:1, b:2"),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub struct Readiness {
     state: Mutex<Result<(), String>>,
-    remarks: Mutex<Vec<Warning>>,
+    warnings: Mutex<Vec<Warning>>,
 }
 
 /// An operator warning that does not affect readiness, such as an expiring certificate. Clones share the value.
@@ -15,7 +15,7 @@ pub struct Warning(Arc<Mutex<Option<String>>>);
 
 impl Default for Readiness {
     fn default() -> Self {
-        Readiness { state: Mutex::new(Err("it is starting".to_owned())), remarks: Mutex::default() }
+        Readiness { state: Mutex::new(Err("it is starting".to_owned())), warnings: Mutex::default() }
     }
 }
 
@@ -34,13 +34,13 @@ impl Readiness {
     }
 
     /// Registers a warning, shown whenever it is set.
-    pub fn show(&self, remark: Warning) {
-        lock(&self.remarks).push(remark);
+    pub fn show(&self, warning: Warning) {
+        lock(&self.warnings).push(warning);
     }
 
     /// The current warnings, one line each.
-    pub fn remarks(&self) -> Vec<String> {
-        lock(&self.remarks).iter().filter_map(Warning::get).collect()
+    pub fn warnings(&self) -> Vec<String> {
+        lock(&self.warnings).iter().filter_map(Warning::get).collect()
     }
 }
 

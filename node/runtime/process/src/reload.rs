@@ -65,7 +65,7 @@ mod tests {
     use crate::keys::{Key, ValueKind};
 
     const HTTP: &[Key] =
-        &[Key::required("listen", ValueKind::Text, ""), Key::required("open", ValueKind::Switch, "").live()];
+        &[Key::required("listen", ValueKind::Text, ""), Key::required("open", ValueKind::Bool, "").live()];
     const NODES: &[Key] = &[Key::required("id", ValueKind::Number, "")];
     const SECTIONS: &[Section] = &[
         Section { name: "http", is_list: false, text: "", keys: HTTP },
@@ -73,17 +73,17 @@ mod tests {
     ];
 
     #[test]
-    fn what_is_in_force_and_what_needs_a_restart_are_told_apart() {
+    fn applied_changes_are_distinguished_from_those_needing_a_restart() {
         let table = |text: &str| text.parse::<Table>().unwrap();
         let before = table("http = { listen = \"a:1\", open = true }\nnodes = [{ id = 1 }]");
         let now = table("http = { listen = \"a:1\", open = false }\nnodes = [{ id = 1 }]");
         let wanted = table("http = { listen = \"a:2\", open = false }\nnodes = [{ id = 1 }, { id = 2 }]");
-        let said = |now, wanted| Changes::between(SECTIONS, &before, now, wanted).unwrap().to_string();
-        assert_eq!(said(&before, &before), "nothing has changed");
-        assert_eq!(said(&now, &now), "new values applied: http.open");
-        assert_eq!(said(&before, &wanted), "new values need a restart: http.listen, http.open, nodes");
+        let diff = |now, wanted| Changes::between(SECTIONS, &before, now, wanted).unwrap().to_string();
+        assert_eq!(diff(&before, &before), "nothing has changed");
+        assert_eq!(diff(&now, &now), "new values applied: http.open");
+        assert_eq!(diff(&before, &wanted), "new values need a restart: http.listen, http.open, nodes");
         assert_eq!(
-            said(&now, &wanted),
+            diff(&now, &wanted),
             "new values applied: http.open; others need a restart: http.listen, nodes"
         );
     }

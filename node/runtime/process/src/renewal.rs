@@ -19,7 +19,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// File polling interval.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY_S: i64 = 86_400;
 /// Warning thresholds: the days before expiry, but at most 1/N of the lifetime. cert-manager renews at a third.
 const THRESHOLDS: [(i64, i64); 3] = [(90, 4), (30, 6), (7, 12)];
@@ -28,7 +28,7 @@ const URGENT: usize = THRESHOLDS.len();
 
 /// Watches a process's certificates until dropped.
 pub struct Renewal {
-    remark: Warning,
+    warning: Warning,
     stop: Option<mpsc::Sender<Infallible>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -74,21 +74,21 @@ impl Renewal {
         mut watch: Watch<impl FnMut(&Pem) -> Result<(), String> + Send + 'static>,
         read: impl Fn() -> Result<Pem, String> + Send + 'static,
     ) -> io::Result<Renewal> {
-        let remark = watch.remark.clone();
-        watch.look(read(), now_s());
+        let warning = watch.warning.clone();
+        watch.poll(read(), now_s());
         let (stop, stopped) = mpsc::channel();
         let run = move || {
-            while matches!(stopped.recv_timeout(LOOK_EVERY), Err(RecvTimeoutError::Timeout)) {
-                watch.look(read(), now_s());
+            while matches!(stopped.recv_timeout(POLL_INTERVAL), Err(RecvTimeoutError::Timeout)) {
+                watch.poll(read(), now_s());
             }
         };
         let thread = thread::Builder::new().name("certificates".to_owned()).spawn(run)?;
-        Ok(Renewal { remark, stop: Some(stop), thread: Some(thread) })
+        Ok(Renewal { warning, stop: Some(stop), thread: Some(thread) })
     }
 
     /// The operator warning about the certificates.
-    pub fn remark(&self) -> Warning {
-        self.remark.clone()
+    pub fn warning(&self) -> Warning {
+        self.warning.clone()
     }
 }
 
@@ -111,21 +111,21 @@ struct Watch<Take> {
     take: Take,
     /// Why the files cannot be used as they are now.
     fault: Option<String>,
-    is_fault_told: bool,
+    fault_logged: bool,
     /// The urgency level last reported.
-    told: usize,
+    reported: usize,
     left: Gauge,
     /// Called at each poll, with the Unix time.
     other_warnings: Box<dyn Fn(u64) -> Vec<String> + Send>,
-    remark: Warning,
+    warning: Warning,
 }
 
 impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     fn new(file: &Path, used: Pem, take: Take) -> Watch<Take> {
-        let (file, expiring) = (file.display().to_string(), first_end(&used));
+        let (file, expiring) = (file.display().to_string(), first_expiry(&used));
         let urgency = CERTIFICATE_URGENCY.register_gauge(vec![Label::new("file", file.clone())]);
         let left = CERTIFICATE_EXPIRES.register_gauge(vec![Label::new("file", file.clone())]);
-        let (fault, remark) = (None, Warning::default());
+        let (fault, warning) = (None, Warning::default());
         let other_warnings = Box::new(|_| Vec::new());
         Watch {
             file,
@@ -134,29 +134,29 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
             urgency,
             take,
             fault,
-            is_fault_told: false,
-            told: 0,
+            fault_logged: false,
+            reported: 0,
             left,
             other_warnings,
-            remark,
+            warning,
         }
     }
 
     /// Processes the result of one poll.
-    fn look(&mut self, found: Result<Pem, String>, now_s: i64) {
+    fn poll(&mut self, found: Result<Pem, String>, now_s: i64) {
         let fault = found.and_then(|found| self.renew(found)).err();
         // The files briefly mismatch while they are replaced one by one.
-        let lasts = fault.is_some() && fault == self.fault;
-        let fault_text = fault.as_ref().filter(|_| lasts).map(|reason| {
+        let persists = fault.is_some() && fault == self.fault;
+        let fault_text = fault.as_ref().filter(|_| persists).map(|reason| {
             format!("cannot load the renewed certificates: {reason}; the previous ones stay in use")
         });
-        if let Some(text) = fault_text.as_ref().filter(|_| !self.is_fault_told) {
+        if let Some(text) = fault_text.as_ref().filter(|_| !self.fault_logged) {
             tracing::error!("{text}");
         }
-        (self.fault, self.is_fault_told) = (fault, lasts);
-        let mut lines: Vec<String> = fault_text.into_iter().chain(self.tell_of_end(now_s)).collect();
+        (self.fault, self.fault_logged) = (fault, persists);
+        let mut lines: Vec<String> = fault_text.into_iter().chain(self.warn_of_expiry(now_s)).collect();
         lines.extend((self.other_warnings)(now_s.unsigned_abs()));
-        self.remark.set((!lines.is_empty()).then(|| lines.join("\n")));
+        self.warning.set((!lines.is_empty()).then(|| lines.join("\n")));
     }
 
     /// Installs the files' content if it has changed.
@@ -165,7 +165,7 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
             return Ok(());
         }
         (self.take)(&found)?;
-        (self.expiring, self.told) = (first_end(&found), 0);
+        (self.expiring, self.reported) = (first_expiry(&found), 0);
         self.used = found;
         let ends = self.expiring.as_ref().map(|certificate| day(certificate.ends_s));
         tracing::info!(file = self.file, ends, "renewed certificates are in use");
@@ -173,25 +173,25 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
     }
 
     /// The expiry warning, if any. It is logged whenever its urgency increases.
-    fn tell_of_end(&mut self, now_s: i64) -> Option<String> {
+    fn warn_of_expiry(&mut self, now_s: i64) -> Option<String> {
         let &Certificate { begins_s, ends_s, .. } = self.expiring.as_ref()?;
         self.left.set((ends_s - now_s) as f64);
         let (urgency, text) =
-            (urgency(ends_s - now_s, ends_s - begins_s), end_text(&self.file, ends_s, now_s));
+            (urgency(ends_s - now_s, ends_s - begins_s), expiry_text(&self.file, ends_s, now_s));
         self.urgency.set(urgency as f64);
-        if urgency > self.told {
+        if urgency > self.reported {
             match urgency < URGENT {
                 true => tracing::warn!("{text}"),
                 false => tracing::error!("{text}"),
             }
         }
-        self.told = urgency;
+        self.reported = urgency;
         (urgency > 0).then_some(text)
     }
 }
 
 /// The certificate of a chain that expires first.
-fn first_end(pem: &Pem) -> Option<Certificate> {
+fn first_expiry(pem: &Pem) -> Option<Certificate> {
     Certificate::read_all(&pem.certificate).ok()?.into_iter().min_by_key(|certificate| certificate.ends_s)
 }
 
@@ -201,7 +201,7 @@ fn urgency(left_s: i64, lifetime_s: i64) -> usize {
         + usize::from(left_s < 0)
 }
 
-fn end_text(file: &str, ends_s: i64, now_s: i64) -> String {
+fn expiry_text(file: &str, ends_s: i64, now_s: i64) -> String {
     let (day, left_s) = (day(ends_s), ends_s - now_s);
     let left = match left_s / DAY_S {
         0 if left_s < 7200 => format!("{} minutes", left_s / 60),
@@ -243,21 +243,21 @@ mod tests {
     }
 
     #[test]
-    fn operators_hear_of_the_end_on_three_days_and_when_it_has_come() {
+    fn expiry_is_reported_at_three_thresholds_and_once_expired() {
         let used = pem(2030);
         let mut watch = Watch::new(Path::new("node.pem"), copy(&used), |_: &Pem| Ok(()));
-        let mut say = |days| {
-            watch.look(Ok(copy(&used)), before(days));
-            (watch.told, watch.remark.get().unwrap_or_default())
+        let mut poll_at = |days| {
+            watch.poll(Ok(copy(&used)), before(days));
+            (watch.reported, watch.warning.get().unwrap_or_default())
         };
-        assert_eq!(say(91), (0, String::new()));
+        assert_eq!(poll_at(91), (0, String::new()));
         for (days, urgency) in [(90, 1), (31, 1), (30, 2), (8, 2), (7, 3), (2, 3)] {
             let text = format!("the certificate node.pem expires in {days} days, on 2030-12-31; ");
-            let said = say(days);
-            assert!(said.0 == urgency && said.1.starts_with(&text), "{said:?}");
+            let shown = poll_at(days);
+            assert!(shown.0 == urgency && shown.1.starts_with(&text), "{shown:?}");
         }
-        assert!(say(1).1.contains("expires in 24 hours"));
-        let (urgency, text) = say(-1);
+        assert!(poll_at(1).1.contains("expires in 24 hours"));
+        let (urgency, text) = poll_at(-1);
         assert_eq!(urgency, URGENT + 1);
         assert!(text.starts_with("the certificate node.pem expired on 2030-12-31: "), "{text}");
     }
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_told_once_it_lasts_and_what_fits_is_taken() {
+    fn persistently_invalid_files_are_reported_and_valid_ones_loaded() {
         let (used, renewed, taken) = (pem(2030), pem(2032), RefCell::new(0));
         let take = |pem: &Pem| match pem.key == renewed.key {
             true => {
@@ -279,21 +279,21 @@ mod tests {
         };
         let mut watch = Watch::new(Path::new("node.pem"), copy(&used), take);
         let half = || Ok(Pem { certificate: renewed.certificate.clone(), ..copy(&used) });
-        watch.look(half(), before(1));
-        let said = watch.remark.get().unwrap();
+        watch.poll(half(), before(1));
+        let shown = watch.warning.get().unwrap();
         assert!(
-            said.starts_with("the certificate node.pem expires"),
-            "the second file may be on its way: {said}"
+            shown.starts_with("the certificate node.pem expires"),
+            "the second file may be on its way: {shown}"
         );
-        watch.look(half(), before(1));
-        let said = watch.remark.get().unwrap();
+        watch.poll(half(), before(1));
+        let shown = watch.warning.get().unwrap();
         let expected = "cannot load the renewed certificates: the key belongs to another certificate; ";
-        assert!(said.starts_with(expected) && said.lines().count() == 2, "{said}");
+        assert!(shown.starts_with(expected) && shown.lines().count() == 2, "{shown}");
         for _ in 0..2 {
-            watch.look(Ok(copy(&renewed)), before(1));
-            assert_eq!((watch.remark.get(), *taken.borrow()), (None, 1));
+            watch.poll(Ok(copy(&renewed)), before(1));
+            assert_eq!((watch.warning.get(), *taken.borrow()), (None, 1));
         }
-        watch.look(Err("tls.key = node.key: gone".to_owned()), before(1));
-        assert_eq!((watch.remark.get(), watch.used == renewed), (None, true));
+        watch.poll(Err("tls.key = node.key: gone".to_owned()), before(1));
+        assert_eq!((watch.warning.get(), watch.used == renewed), (None, true));
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 /// Facts that a process sets and its admin endpoint shows.
 #[derive(Debug)]
 pub struct Status {
-    began: Instant,
+    started: Instant,
     facts: Mutex<Map<String, Value>>,
     /// Unset during startup.
     pulse: OnceLock<Arc<Liveness>>,
@@ -24,7 +24,7 @@ impl Status {
         facts.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
         facts.insert("pid".to_owned(), std::process::id().into());
         facts.insert("started_s".to_owned(), began_s.into());
-        Status { began: Instant::now(), facts: Mutex::new(facts), pulse: OnceLock::new() }
+        Status { started: Instant::now(), facts: Mutex::new(facts), pulse: OnceLock::new() }
     }
 
     /// Sets a fact, in place of an earlier one of this name.
@@ -42,15 +42,15 @@ impl Status {
     ///
     /// # Errors
     /// Why the process is stalled.
-    pub fn moves(&self) -> Result<(), String> {
-        self.pulse.get().map_or(Ok(()), |pulse| pulse.moves(Instant::now()))
+    pub fn check_live(&self) -> Result<(), String> {
+        self.pulse.get().map_or(Ok(()), |pulse| pulse.check_live(Instant::now()))
     }
 
     /// All facts, and whether the process is ready, as one JSON object.
     pub fn render(&self, readiness: &Readiness) -> String {
         let mut shown = self.lock().clone();
         let ready = readiness.get();
-        shown.insert("up_seconds".to_owned(), self.began.elapsed().as_secs().into());
+        shown.insert("up_seconds".to_owned(), self.started.elapsed().as_secs().into());
         shown.insert("ready".to_owned(), ready.is_ok().into());
         shown.insert("not_ready_because".to_owned(), json!(ready.err()));
         format!("{:#}\n", Value::Object(shown))

@@ -31,7 +31,7 @@ pub trait Site: Send + Sync + 'static {
     fn answer(&self, request: RequestHead) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
     /// Whether anonymous callers get this path's status code, for service managers' health probes.
-    fn tells_status(&self, _path: &str) -> bool {
+    fn is_probe_path(&self, _path: &str) -> bool {
         false
     }
 }
@@ -136,11 +136,11 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https
         let (shown, https) = (shown.clone(), https.clone());
         tokio::spawn(async move {
             match https {
-                None => converse(stream, from, shown).await,
+                None => serve_connection(stream, from, shown).await,
                 Some(https) => {
-                    let handshake = https.greet(stream, |stream| stream);
+                    let handshake = https.accept(stream, |stream| stream);
                     if let Ok(Ok(stream)) = tokio::time::timeout(shown.max_wait, handshake).await {
-                        converse(stream, from, shown).await;
+                        serve_connection(stream, from, shown).await;
                     }
                 }
             }
@@ -150,7 +150,7 @@ async fn serve<S: Site>(listener: TcpListener, shown: Arc<GuardedSite<S>>, https
 }
 
 /// Answers the requests of a connection until it ends.
-async fn converse<S: Site>(
+async fn serve_connection<S: Site>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     from: SocketAddr,
     shown: Arc<GuardedSite<S>>,
@@ -158,8 +158,8 @@ async fn converse<S: Site>(
     let max_wait = shown.max_wait;
     let service = service_fn(move |request: Request<Incoming>| {
         let (shown, (parts, _)) = (shown.clone(), request.into_parts());
-        let asked = RequestHead { method: parts.method, uri: parts.uri, headers: parts.headers };
-        async move { Ok::<_, Infallible>(shown.answer(asked, Some(from)).await) }
+        let head = RequestHead { method: parts.method, uri: parts.uri, headers: parts.headers };
+        async move { Ok::<_, Infallible>(shown.answer(head, Some(from)).await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(max_wait);
@@ -168,13 +168,13 @@ async fn converse<S: Site>(
 
 impl<S: Site> GuardedSite<S> {
     /// Serves the page to authorised callers, and only public information to others.
-    async fn answer(&self, asked: RequestHead, address: Option<SocketAddr>) -> Response<Full<Bytes>> {
-        let (path, is_probe) = (asked.uri.path(), self.site.tells_status(asked.uri.path()));
-        let query = asked.uri.query().unwrap_or_default();
+    async fn answer(&self, head: RequestHead, address: Option<SocketAddr>) -> Response<Full<Bytes>> {
+        let (path, is_probe) = (head.uri.path(), self.site.is_probe_path(head.uri.path()));
+        let query = head.uri.query().unwrap_or_default();
         let visit = Visit { credentials: None, address, site: &self.name, path, query, is_probe };
-        match guard::admit(self.guard.as_ref(), &asked.headers, visit) {
-            Ok(()) => self.site.answer(asked).await,
-            Err(_) if is_probe => guard::only_status(self.site.answer(asked).await),
+        match guard::admit(self.guard.as_ref(), &head.headers, visit) {
+            Ok(()) => self.site.answer(head).await,
+            Err(_) if is_probe => guard::only_status(self.site.answer(head).await),
             Err(refused) => refused.answer(),
         }
     }
@@ -197,20 +197,20 @@ mod tests {
             response
         }
 
-        fn tells_status(&self, path: &str) -> bool {
+        fn is_probe_path(&self, path: &str) -> bool {
             path == "/readyz"
         }
     }
 
     #[tokio::test]
-    async fn who_may_not_look_learns_a_status_where_everybody_may_and_nothing_elsewhere() {
+    async fn unauthorised_callers_get_only_the_status_of_probe_paths() {
         let guard: Guard = Arc::new(|visit| match visit.credentials {
             Some((_, "sesame")) => Ok(()),
             _ => Err(crate::AccessDenied::Unknown),
         });
         let shown =
             GuardedSite { name: String::new(), site: Secret, guard: Some(guard), max_wait: Duration::ZERO };
-        let ask = async |path: &'static str, authorization: Option<&'static str>| {
+        let fetch = async |path: &'static str, authorization: Option<&'static str>| {
             let authorization = authorization.map(HeaderValue::from_static);
             let headers = authorization.map(|value| (AUTHORIZATION, value)).into_iter().collect();
             let response = shown
@@ -220,10 +220,10 @@ mod tests {
             (status, response.into_body().collect().await.expect("it is there").to_bytes())
         };
         // "ann:sesame"
-        let (status, body) = ask("/metrics", Some("Basic YW5uOnNlc2FtZQ==")).await;
+        let (status, body) = fetch("/metrics", Some("Basic YW5uOnNlc2FtZQ==")).await;
         assert_eq!((status, &body[..]), (503, &b"10.0.0.1 is away"[..]));
-        assert_eq!(ask("/metrics", None).await.0, 401);
-        let (status, body) = ask("/readyz", None).await;
+        assert_eq!(fetch("/metrics", None).await.0, 401);
+        let (status, body) = fetch("/readyz", None).await;
         assert_eq!((status, &body[..]), (503, &b"Service Unavailable\n"[..]));
     }
 }

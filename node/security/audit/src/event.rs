@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_escaped_and_comes_back_unchanged() {
+    fn escaped_text_round_trips() {
         let event = filled_with("a\"}\n{\\\r\u{1b}[2J\u{7f}\u{9b}\u{2028}\u{202e}é🚢");
         let line = event.clone().encode();
         assert!(line.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{line}");

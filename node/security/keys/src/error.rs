@@ -27,7 +27,7 @@ pub enum KeyError {
     #[error("{path} is newer than the keyring that this process has loaded; restart the node")]
     NewerKeyring { path: PathBuf },
     #[error("{path} was written by a later version of Evenkeel; start the later version")]
-    Later { path: PathBuf },
+    TooNew { path: PathBuf },
     #[error(
         "the root key is unavailable: Vault at {url}: {reason}; check that Vault is running and unsealed"
     )]

@@ -48,7 +48,7 @@ impl Keyring {
         for path in paths(drives) {
             match Stored::read(&path) {
                 Ok(copy) => intact.extend(copy.filter(|copy| store.is_none_or(|store| store == copy.store))),
-                Err(error @ KeyError::Later { .. }) => return Err(error),
+                Err(error @ KeyError::TooNew { .. }) => return Err(error),
                 Err(error) => failure = Some(error),
             }
         }
@@ -155,7 +155,7 @@ impl Stored {
         };
         let (line, path) = (String::from_utf8_lossy(&bytes), path.to_owned());
         match line.split_once(' ').filter(|(sum, body)| *sum == checksum(body)) {
-            Some((_, body)) => Stored::parse(body).map(Some).ok_or(KeyError::Later { path }),
+            Some((_, body)) => Stored::parse(body).map(Some).ok_or(KeyError::TooNew { path }),
             None => Err(KeyError::DamagedKeyring { path }),
         }
     }
@@ -220,7 +220,7 @@ mod tests {
         paths(&drives).for_each(|path| fs::write(path, [0xFF]).unwrap());
         assert!(matches!(load(), Err(KeyError::DamagedKeyring { .. })));
         fs::write(drives[0].join(COPIES[0]), checksum("2") + " 2").unwrap();
-        assert!(matches!(load(), Err(KeyError::Later { .. })));
+        assert!(matches!(load(), Err(KeyError::TooNew { .. })));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 /// Followers wait twice as long. The total stays below the threshold of the archive lag alarm.
 const EVERY_SECONDS: RangeInclusive<u32> = 1..=400;
 /// At most 1/N of the WAL space may be retained for the archive.
-const BACKLOG_PART: u64 = 4;
+const BACKLOG_DIVISOR: u64 = 4;
 /// Minimum background read rate.
 const BYTES_PER_SECOND_MIN: u64 = 4096;
 
@@ -84,7 +84,7 @@ impl ArchiveSection {
 
     /// WAL bytes that a shard may retain for the archive, given its WAL limit.
     pub fn backlog_bytes(&self, wal_bytes_max: u64) -> u64 {
-        if self.backlog_bytes == 0 { wal_bytes_max / BACKLOG_PART } else { self.backlog_bytes }
+        if self.backlog_bytes == 0 { wal_bytes_max / BACKLOG_DIVISOR } else { self.backlog_bytes }
     }
 
     /// Checks every value.
@@ -100,7 +100,7 @@ impl ArchiveSection {
             let (least, most) = EVERY_SECONDS.into_inner();
             return Err(fault("archive.every_seconds", format!("must be between {least} and {most}")));
         }
-        if self.backlog_bytes > wal_bytes_max / BACKLOG_PART {
+        if self.backlog_bytes > wal_bytes_max / BACKLOG_DIVISOR {
             return Err(fault("archive.backlog_bytes", "must be at most a quarter of storage.wal_bytes_max"));
         }
         if self.reference_bytes_per_second < BYTES_PER_SECOND_MIN {

@@ -107,15 +107,15 @@ mod tests {
 
     #[test]
     fn metadata_servers_are_given_with_their_ports_and_once() {
-        let said = |servers: &[&str]| {
+        let check = |servers: &[&str]| {
             let servers: Vec<String> = servers.iter().map(ToString::to_string).collect();
             check_servers(&servers).err().map(|error| error.to_string()).unwrap_or_default()
         };
-        assert_eq!(said(&["m1:7100", "m2.example.com:7100", "10.0.0.1:7101", "[fd00::1]:7101"]), "");
+        assert_eq!(check(&["m1:7100", "m2.example.com:7100", "10.0.0.1:7101", "[fd00::1]:7101"]), "");
         for wrong in ["m1", "m1:", "m1:0", "m1:65536", ":7100", "fd00::1:7101", "[m1]:7100", "10.0.0.256:1"] {
-            let error = said(&["m0:1", wrong]);
+            let error = check(&["m0:1", wrong]);
             assert!(error.contains(&format!("cluster.metadata[1]: {wrong:?} must be HOST:PORT")), "{error}");
         }
-        assert!(said(&["m1:1", "m2:1", "m1:1"]).ends_with("cluster.metadata[2]: m1:1 is given twice"));
+        assert!(check(&["m1:1", "m2:1", "m1:1"]).ends_with("cluster.metadata[2]: m1:1 is given twice"));
     }
 }

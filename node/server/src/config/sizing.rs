@@ -2,8 +2,8 @@
 //!
 //! Only this module divides memory, for `evenkeel node` and `evenkeel dev` alike.
 
-use super::{ConfigError, NodeConfig, NodeEntry, TABLE_BYTES_MIN};
-use evenkeel_archive::limits::KEPT_BYTES_MAX;
+use super::{ConfigError, MEMTABLE_BYTES_MIN, NodeConfig, NodeEntry};
+use evenkeel_archive::limits::BUFFER_BYTES_MAX;
 use evenkeel_driver::{Topology, memory_share_bytes};
 use evenkeel_node_service::gateway::RegionBuffers;
 use evenkeel_node_service::limits::WAITING_WRITES_BYTES_MAX;
@@ -77,7 +77,7 @@ impl Buffers {
                 sender_bytes: part(REGION_SENDER_DIVISOR, min.sender_bytes, max.sender_bytes),
                 gateway_bytes: part(GATEWAY_DIVISOR, min.gateway_bytes, max.gateway_bytes),
             },
-            archive_bytes: part(ARCHIVE_DIVISOR, ARCHIVE_BYTES_MIN, KEPT_BYTES_MAX),
+            archive_bytes: part(ARCHIVE_DIVISOR, ARCHIVE_BYTES_MIN, BUFFER_BYTES_MAX),
             transfers_max: (shard_bytes < SMALL_SHARD_BYTES).then_some(SMALL_SHARD_TRANSFERS_MAX),
         }
     }
@@ -116,13 +116,13 @@ impl LocalMemory {
         let router_bytes = total_bytes / LOCAL_ROUTER_DIVISOR;
         let shard_bytes = ((total_bytes - router_bytes) / (nodes * shards)).max(SHARD_BYTES_MIN);
         // A local cluster has few inner pages to cache, and is loaded in bursts.
-        let half = (storage_bytes(shard_bytes, shards) / 2).max(TABLE_BYTES_MIN);
+        let half = (storage_bytes(shard_bytes, shards) / 2).max(MEMTABLE_BYTES_MIN);
         LocalMemory {
             router_bytes,
             node_bytes: shard_bytes * shards,
             memtable_bytes: half,
             cache_bytes: half,
-            total_bytes_min: nodes * shards * 2 * TABLE_BYTES_MIN,
+            total_bytes_min: nodes * shards * 2 * MEMTABLE_BYTES_MIN,
         }
     }
 }
@@ -195,16 +195,17 @@ impl NodeConfig {
         let cache = is_set(given, "storage.page_cache_bytes").then_some(storage.page_cache_bytes);
         if has_shards && self.node.memory_bytes.is_none() {
             // The file of an earlier release. An upgrade must not take more memory.
-            let most = (resources.machine_bytes / 8 * 3 / shards).max(TABLE_BYTES_MIN);
+            let most = (resources.machine_bytes / 8 * 3 / shards).max(MEMTABLE_BYTES_MIN);
             storage.table_bytes_max = memtable.unwrap_or(storage.table_bytes_max.min(most));
             storage.page_cache_bytes = cache.unwrap_or(storage.page_cache_bytes.min(most));
             return Ok(());
         }
         let budget = storage_bytes(shard_bytes, shards);
-        let rest = |used: u64| budget.saturating_sub(used).max(TABLE_BYTES_MIN);
+        let rest = |used: u64| budget.saturating_sub(used).max(MEMTABLE_BYTES_MIN);
         // The fixed default is also the maximum: a larger memtable would outgrow the WAL and lengthen recovery.
         let wanted = cache.map_or(budget / MEMTABLE_DIVISOR, rest);
-        storage.table_bytes_max = memtable.unwrap_or(wanted.clamp(TABLE_BYTES_MIN, storage.table_bytes_max));
+        storage.table_bytes_max =
+            memtable.unwrap_or(wanted.clamp(MEMTABLE_BYTES_MIN, storage.table_bytes_max));
         storage.page_cache_bytes = cache.unwrap_or(rest(storage.table_bytes_max));
         self.node.memory_bytes = Some(memory_bytes);
 
@@ -280,7 +281,7 @@ mod tests {
             assert!(config.needs().memory_bytes + config.buffers().bytes() + fixed <= bytes, "{bytes}");
         }
         let full =
-            Buffers { regions: RegionBuffers::MAX, archive_bytes: KEPT_BYTES_MAX, transfers_max: None };
+            Buffers { regions: RegionBuffers::MAX, archive_bytes: BUFFER_BYTES_MAX, transfers_max: None };
         assert_eq!(
             [Buffers::of(1 << 30), fitted("", "shards = 8", machine(8, 1)).unwrap().buffers()],
             [full; 2]

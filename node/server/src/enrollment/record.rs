@@ -9,7 +9,7 @@
 use crate::config::NodeEntry;
 use crate::process::random;
 use crate::store::StoreError;
-use evenkeel_driver::{make_directory, write_file};
+use evenkeel_driver::{create_dir, write_file};
 use evenkeel_node_service::enrollment::Assignment;
 use evenkeel_wire::message::{NamedNode, NodeAddress};
 use serde::{Deserialize, Serialize};
@@ -52,7 +52,7 @@ impl Record {
     fn write(&self, data: &[PathBuf]) -> Result<(), StoreError> {
         let (directory, text) = (directory(data), toml::to_string(self).expect("a nonce has 63 bits"));
         let path = directory.join(FILE);
-        let written = make_directory(directory).and_then(|()| write_file(&path, text.as_bytes(), 0o644));
+        let written = create_dir(directory).and_then(|()| write_file(&path, text.as_bytes(), 0o644));
         written.map_err(|source| StoreError::File { path, source })
     }
 

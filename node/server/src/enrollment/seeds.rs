@@ -50,6 +50,6 @@ impl Seeds for QuicSeeds {
     }
 
     fn request<'a>(&'a self, to: SocketAddr, request: Encoder<'a>) -> SeedReply<'a, Frame> {
-        Box::pin(self.peers.ask_address(to, request))
+        Box::pin(self.peers.call_address(to, request))
     }
 }

@@ -30,9 +30,9 @@ pub struct ActiveLink {
     timer_ns: u64,
     outgoing: Outgoing,
     incoming: Incoming,
-    /// Whether anything has arrived since `heard_ns`, which only heartbeats update.
-    is_heard: bool,
-    heard_ns: u64,
+    /// Whether anything has arrived since `input_ns`, which only heartbeats update.
+    has_input: bool,
+    input_ns: u64,
 }
 
 impl ActiveLink {
@@ -56,31 +56,31 @@ impl ActiveLink {
             timer_ns: 0,
             outgoing: Outgoing::default(),
             incoming: Incoming::default(),
-            is_heard: false,
-            heard_ns: runtime.now_ns(),
+            has_input: false,
+            input_ns: runtime.now_ns(),
         })
     }
 
     /// How long nothing has arrived, to within the interval between calls.
     pub fn silence(&mut self, now_ns: u64) -> Duration {
-        if std::mem::take(&mut self.is_heard) {
-            self.heard_ns = now_ns;
+        if std::mem::take(&mut self.has_input) {
+            self.input_ns = now_ns;
         }
-        Duration::from_nanos(now_ns.saturating_sub(self.heard_ns))
+        Duration::from_nanos(now_ns.saturating_sub(self.input_ns))
     }
 
     /// Decodes the messages that a frame completes.
     pub fn read(&mut self, mut frame: Frame, messages: &mut Vec<CoreMessage>) -> Result<(), Box<dyn Error>> {
-        self.is_heard = true;
+        self.has_input = true;
         if frame.header.kind == Kind::ChunksTaken as u16 {
             self.outgoing.path_bytes = self.connection.long_path().map_or(0, |path| path.window_bytes);
-            self.outgoing.taken(decode::<ChunksTaken>(&frame)?.bytes.into());
+            self.outgoing.ack(decode::<ChunksTaken>(&frame)?.bytes.into());
             self.send_chunks();
             return Ok(());
         }
         if frame.header.kind == Kind::Chunk as u16 {
             let complete = self.incoming.push(decode::<Chunk>(&frame)?)?;
-            if let Some(bytes) = self.incoming.untold() {
+            if let Some(bytes) = self.incoming.due_ack() {
                 let _ = self.lane.send(encode(&ChunksTaken { bytes }, 0, 0));
             }
             let Some(complete) = complete else { return Ok(()) };
@@ -203,7 +203,7 @@ pub struct LinkCounts {
     /// Messages that were dropped because a link was down or full.
     pub dropped: Cell<u64>,
     /// Links established, by either side.
-    pub made: Cell<u64>,
+    pub opened: Cell<u64>,
 }
 
 pub(crate) fn add(count: &Cell<u64>) {

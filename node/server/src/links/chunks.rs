@@ -19,13 +19,13 @@ use std::collections::VecDeque;
 #[derive(Default)]
 pub struct Outgoing {
     /// Large messages in round-robin order. Only the first few are active.
-    larges: VecDeque<ChunkedMessage>,
+    chunked: VecDeque<ChunkedMessage>,
     queued_bytes: usize,
     /// The congestion window of a long path, or 0.
     pub path_bytes: u64,
-    numbered: u64,
+    sequence: u64,
     sent_bytes: u64,
-    taken_bytes: u64,
+    acked_bytes: u64,
 }
 
 /// A message being sent in chunks, and its group's later messages.
@@ -39,7 +39,7 @@ struct ChunkedMessage {
 
 impl ChunkedMessage {
     /// Whether a large frame equals this unfinished message or one behind it.
-    fn has_copy_of(&self, frame: &Bytes) -> bool {
+    fn is_duplicate(&self, frame: &Bytes) -> bool {
         let is_current = || self.offset < self.body.len() && self.body == frame[HEADER_BYTES..];
         frame.len() > HEADER_BYTES + CHUNK_BYTES && (is_current() || self.behind.contains(frame))
     }
@@ -49,9 +49,9 @@ impl ChunkedMessage {
 #[derive(Default)]
 pub struct Incoming {
     partial: FxHashMap<u64, BytesMut>,
-    taken_bytes: u64,
+    acked_bytes: u64,
     /// The byte count last acknowledged.
-    told_bytes: u64,
+    last_ack_bytes: u64,
 }
 
 /// An out-of-order chunk.
@@ -69,7 +69,7 @@ pub struct OutOfOrderChunk {
 impl Outgoing {
     /// Whether a group's frame of this size needs no chunks and waits behind none.
     pub fn is_immediate(&self, group: PartitionId, frame_bytes: usize) -> bool {
-        frame_bytes <= HEADER_BYTES + CHUNK_BYTES && self.larges.iter().all(|large| large.group != group)
+        frame_bytes <= HEADER_BYTES + CHUNK_BYTES && self.chunked.iter().all(|large| large.group != group)
     }
 
     /// Submits a group's frame. Returns it if it can be sent immediately.
@@ -80,9 +80,9 @@ impl Outgoing {
         if self.queued_bytes + frame.len() > QUEUE_BYTES_MAX {
             return None;
         }
-        let large = self.larges.iter_mut().find(|large| large.group == group);
+        let large = self.chunked.iter_mut().find(|large| large.group == group);
         // On a slow link, retransmissions of a message that is still queued would displace all new ones.
-        if large.as_ref().is_some_and(|large| large.has_copy_of(&frame)) {
+        if large.as_ref().is_some_and(|large| large.is_duplicate(&frame)) {
             return None;
         }
         self.queued_bytes += frame.len();
@@ -94,18 +94,18 @@ impl Outgoing {
     }
 
     fn begin(&mut self, group: PartitionId, frame: Bytes, behind: VecDeque<Bytes>) {
-        self.numbered += 1;
+        self.sequence += 1;
         let body = frame.slice(HEADER_BYTES..);
-        self.larges.push_back(ChunkedMessage { group, number: self.numbered, body, offset: 0, behind });
+        self.chunked.push_back(ChunkedMessage { group, number: self.sequence, body, offset: 0, behind });
     }
 
     /// The next frame to send, if flow control allows.
     pub fn next(&mut self) -> Option<Bytes> {
-        let large = self.larges.front_mut()?;
+        let large = self.chunked.front_mut()?;
         if large.offset == large.body.len() {
-            return self.next_behind();
+            return self.next_in_group();
         }
-        if self.sent_bytes - self.taken_bytes
+        if self.sent_bytes - self.acked_bytes
             >= self.path_bytes.clamp(CHUNKS_IN_FLIGHT_BYTES_MAX, LONG_PATH_BYTES_MAX)
         {
             return None;
@@ -125,36 +125,36 @@ impl Outgoing {
         if end == large.body.len() {
             self.queued_bytes -= HEADER_BYTES + end;
             if large.behind.is_empty() {
-                self.larges.pop_front();
+                self.chunked.pop_front();
                 return Some(frame);
             }
         }
         // The first few take turns; the others begin when one of these has ended.
-        let turn = self.larges.pop_front().expect("looked at above");
-        let at = self.larges.len().min(CHUNKED_MESSAGES_MAX - 1);
-        self.larges.insert(at, turn);
+        let turn = self.chunked.pop_front().expect("looked at above");
+        let at = self.chunked.len().min(CHUNKED_MESSAGES_MAX - 1);
+        self.chunked.insert(at, turn);
         Some(frame)
     }
 
     /// The next message of the group whose large message, the first in the queue, is complete.
-    fn next_behind(&mut self) -> Option<Bytes> {
-        let large = self.larges.front_mut()?;
+    fn next_in_group(&mut self) -> Option<Bytes> {
+        let large = self.chunked.front_mut()?;
         let frame = large.behind.pop_front().expect("what has nothing behind it is gone");
         if frame.len() > HEADER_BYTES + CHUNK_BYTES {
-            let ChunkedMessage { group, behind, .. } = self.larges.pop_front().expect("looked at above");
+            let ChunkedMessage { group, behind, .. } = self.chunked.pop_front().expect("looked at above");
             self.begin(group, frame, behind);
             return self.next();
         }
         self.queued_bytes -= frame.len();
         if large.behind.is_empty() {
-            self.larges.pop_front();
+            self.chunked.pop_front();
         }
         Some(frame)
     }
 
     /// Records the receiver's cumulative acknowledgement of chunk bytes.
-    pub fn taken(&mut self, bytes: u64) {
-        self.taken_bytes = self.taken_bytes.max(bytes.min(self.sent_bytes));
+    pub fn ack(&mut self, bytes: u64) {
+        self.acked_bytes = self.acked_bytes.max(bytes.min(self.sent_bytes));
     }
 }
 
@@ -173,7 +173,7 @@ impl Incoming {
         if begun != offset as usize || !fits || is_new && self.partial.len() >= CHUNKED_MESSAGES_MAX {
             return Err(OutOfOrderChunk { message, offset, body_bytes });
         }
-        self.taken_bytes += part.len() as u64;
+        self.acked_bytes += part.len() as u64;
         let partial = self
             .partial
             .entry(message)
@@ -190,12 +190,12 @@ impl Incoming {
     }
 
     /// The cumulative chunk bytes received, if an acknowledgement is due.
-    pub fn untold(&mut self) -> Option<u64> {
-        if self.taken_bytes - self.told_bytes < CHUNKS_IN_FLIGHT_BYTES_MAX / 4 {
+    pub fn due_ack(&mut self) -> Option<u64> {
+        if self.acked_bytes - self.last_ack_bytes < CHUNKS_IN_FLIGHT_BYTES_MAX / 4 {
             return None;
         }
-        self.told_bytes = self.taken_bytes;
-        Some(self.taken_bytes)
+        self.last_ack_bytes = self.acked_bytes;
+        Some(self.acked_bytes)
     }
 }
 
@@ -230,7 +230,7 @@ mod tests {
         assert!(outgoing.offer(group(2), frame(3, 2 * CHUNK_BYTES)).is_none());
         assert!(outgoing.offer(group(3), frame(4, 1)).is_some(), "others do not wait");
         let sent = std::iter::from_fn(|| {
-            outgoing.taken(u64::MAX);
+            outgoing.ack(u64::MAX);
             outgoing.next()
         });
         let sent: Vec<_> = sent.map(chunk).collect();
@@ -267,12 +267,12 @@ mod tests {
             }
             assert_eq!(std::iter::from_fn(|| outgoing.next()).count(), 4, "two messages of two chunks");
             assert_eq!(outgoing.queued_bytes, 0);
-            outgoing.taken(u64::MAX);
+            outgoing.ack(u64::MAX);
         }
     }
 
     #[test]
-    fn what_is_sent_is_put_together_again() {
+    fn chunked_messages_are_reassembled() {
         let (mut outgoing, mut incoming) = (Outgoing::default(), Incoming::default());
         let bodies = [70_000, CHUNK_BYTES + 1, 300_000, 1_000_000, 90_000];
         for (id, bytes) in bodies.into_iter().enumerate() {
@@ -284,8 +284,8 @@ mod tests {
             let (_, _, frame) = chunk(next);
             let whole = incoming.push(decode::<Chunk>(&frame).unwrap()).unwrap();
             arrived.extend(whole.map(|whole| (whole.body[0], whole.body.len())));
-            if let Some(bytes) = incoming.untold() {
-                outgoing.taken(bytes);
+            if let Some(bytes) = incoming.due_ack() {
+                outgoing.ack(bytes);
             }
         }
         arrived.sort_unstable();
@@ -295,30 +295,30 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_beyond_what_the_receiver_has_taken() {
+    fn unacknowledged_chunks_stay_within_the_window() {
         let mut outgoing = Outgoing::default();
         outgoing.offer(group(1), frame(1, 4 * CHUNKS_IN_FLIGHT_BYTES_MAX as usize));
         let sent = std::iter::from_fn(|| outgoing.next()).count();
         assert_eq!(sent * CHUNK_BYTES, CHUNKS_IN_FLIGHT_BYTES_MAX as usize);
-        outgoing.taken(CHUNK_BYTES as u64);
+        outgoing.ack(CHUNK_BYTES as u64);
         assert!(outgoing.next().is_some() && outgoing.next().is_none());
-        outgoing.taken(u64::MAX);
+        outgoing.ack(u64::MAX);
         assert!(outgoing.next().is_some(), "a receiver that claims too much gets no more than the window");
     }
 
     #[test]
-    fn a_full_queue_drops_what_comes_and_is_never_larger() {
+    fn a_full_queue_drops_new_messages_and_stays_bounded() {
         let mut outgoing = Outgoing::default();
         for id in 0..64 {
             outgoing.offer(group(id), frame(1, 1 << 20));
             assert!(outgoing.queued_bytes <= QUEUE_BYTES_MAX);
         }
-        assert!(outgoing.larges.len() < 64);
+        assert!(outgoing.chunked.len() < 64);
         assert!(outgoing.offer(group(99), frame(2, 10)).is_some(), "small messages are not in the queue");
     }
 
     #[test]
-    fn parts_that_do_not_follow_are_refused() {
+    fn out_of_order_chunks_are_rejected() {
         let cases = [
             ("not at the beginning", vec![(1, 100, 5, 10)]),
             ("a hole", vec![(1, 100, 0, 10), (1, 100, 20, 10)]),
@@ -338,8 +338,8 @@ mod tests {
                 let part = vec![7; bytes];
                 let chunk = Chunk { message, body_bytes, offset, part: &part };
                 let frame = open(encode(&chunk, 0, 0)).unwrap();
-                let taken = incoming.push(decode::<Chunk>(&frame).unwrap());
-                assert_eq!(taken.is_err(), at == last, "{name}, part {at}");
+                let ack = incoming.push(decode::<Chunk>(&frame).unwrap());
+                assert_eq!(ack.is_err(), at == last, "{name}, part {at}");
             }
         }
     }

@@ -9,11 +9,11 @@ use evenkeel_wire::encode;
 use std::time::Duration;
 
 /// How long a report is valid. An overloaded core repeats it every half second.
-const BELIEVED: Duration = Duration::from_millis(1500);
+const REPORT_TTL: Duration = Duration::from_millis(1500);
 
 impl Links {
     /// Reports that this core has no headroom.
-    pub fn say_no_room(&self) {
+    pub fn announce_busy(&self) {
         let frame = encode(&NoRoom {}, 0, 0);
         for link in self.joined.borrow().values() {
             if let Some(up) = &*link.up.borrow() {
@@ -24,7 +24,7 @@ impl Links {
     }
 
     /// Records that another core has no headroom.
-    pub(super) fn hear_no_room(&self, from: ShardAddr) {
+    pub(super) fn record_busy(&self, from: ShardAddr) {
         self.busy.borrow_mut().insert(from, self.core.runtime().now_ns());
     }
 
@@ -33,7 +33,7 @@ impl Links {
         let mut busy = self.busy.borrow_mut();
         if !busy.is_empty() {
             let now_ns = self.core.runtime().now_ns();
-            busy.retain(|_, said_ns| now_ns.saturating_sub(*said_ns) < BELIEVED.as_nanos() as u64);
+            busy.retain(|_, said_ns| now_ns.saturating_sub(*said_ns) < REPORT_TTL.as_nanos() as u64);
         }
         busy.keys().copied().collect()
     }

@@ -27,7 +27,7 @@ pub const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for a new link, which the peer may not know to be needed.
 pub const FIRST_JOIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// Heartbeat timeout after which a link reconnects. Support arrives several times per second.
-pub const SILENCE_MAX: Duration = Duration::from_secs(3);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay between reconnecting links, so that a group rarely loses two members at once.
 pub const RENEW_PAUSE: Duration = Duration::from_millis(100);
 /// Priority of the snapshot transfer lane; other lanes have 0.

@@ -36,7 +36,7 @@ use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use limits::{
-    CONNECT_TIMEOUT, FIRST_JOIN_TIMEOUT, JOIN_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, SILENCE_MAX,
+    CONNECT_TIMEOUT, FIRST_JOIN_TIMEOUT, IDLE_TIMEOUT, JOIN_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX,
 };
 use rustc_hash::FxHashMap;
 use std::cell::{Cell, RefCell};
@@ -68,7 +68,7 @@ pub struct Links {
 struct Link {
     to: ShardAddr,
     up: RefCell<Option<ActiveLink>>,
-    making: Cell<bool>,
+    dialing: Cell<bool>,
     failures: Cell<u32>,
     try_at_ns: Cell<u64>,
     /// Since when messages have been waiting while the link was down.
@@ -131,7 +131,7 @@ impl Links {
     }
 
     /// Whether frames of this kind are for links.
-    pub fn takes(kind: u16) -> bool {
+    pub fn handles(kind: u16) -> bool {
         (Kind::CoreSupport as u16..=Kind::Records as u16).contains(&kind)
     }
 
@@ -144,7 +144,7 @@ impl Links {
     ) {
         let Some(link) = self.joined.borrow().get(&connection.id()).cloned() else { return };
         if frame.header.kind == Kind::NoRoom as u16 {
-            return self.hear_no_room(link.to);
+            return self.record_busy(link.to);
         }
         let mut messages = self.decoded.take();
         let result = link.up.borrow_mut().as_mut().map(|up| up.read(frame, &mut messages));
@@ -206,8 +206,8 @@ impl Links {
             tracing::debug!(peer = %link.to, "link lost");
             let unused_ns =
                 link.used_ns.get().map(|used_ns| self.core.runtime().now_ns().saturating_sub(used_ns));
-            match unused_ns.is_some_and(|unused_ns| Duration::from_nanos(unused_ns) < SILENCE_MAX) {
-                true => self.make(&link),
+            match unused_ns.is_some_and(|unused_ns| Duration::from_nanos(unused_ns) < IDLE_TIMEOUT) {
+                true => self.dial(&link),
                 false => link.used_ns.set(None),
             }
         }
@@ -220,7 +220,7 @@ impl Links {
         let link = Rc::new(Link {
             to,
             up: RefCell::default(),
-            making: Cell::new(false),
+            dialing: Cell::new(false),
             failures: Cell::new(0),
             try_at_ns: Cell::new(0),
             wanted_since_ns: Cell::new(None),
@@ -248,27 +248,27 @@ impl Links {
         link.failures.set(0);
         link.wanted_since_ns.set(None);
         link.reported.borrow_mut().clear();
-        add(&self.counts.made);
+        add(&self.counts.opened);
         Ok(())
     }
 
     /// Connects if this side is responsible and an attempt is due.
-    fn make(&self, link: &Rc<Link>) {
+    fn dial(&self, link: &Rc<Link>) {
         let now_ns = self.core.runtime().now_ns();
         let since_ns = link.wanted_since_ns.get().unwrap_or(now_ns);
         link.wanted_since_ns.set(Some(since_ns));
         let timeout = if link.used_ns.get().is_some() { JOIN_TIMEOUT } else { FIRST_JOIN_TIMEOUT };
         let is_joined = self.own > link.to && now_ns.saturating_sub(since_ns) < timeout.as_nanos() as u64;
-        let waits = link.making.get() || now_ns < link.try_at_ns.get();
+        let waits = link.dialing.get() || now_ns < link.try_at_ns.get();
         if is_joined || waits || self.closed.get() || self.nodes.is_gone(link.to.node) {
             return;
         }
-        link.making.set(true);
+        link.dialing.set(true);
         let (links, link) = (self.this.upgrade().expect("whoever calls a method holds it"), link.clone());
         self.core.runtime().spawn(async move {
-            let made = links.open(&link).await;
-            link.making.set(false);
-            if let Err(reason) = made {
+            let opened = links.open(&link).await;
+            link.dialing.set(false);
+            if let Err(reason) = opened {
                 links.failed(&link, reason);
             }
         });
@@ -305,7 +305,7 @@ impl Links {
     async fn open_and_join(&self, to: ShardAddr) -> Result<(Lane, u16), String> {
         let opened = self.peers.open(to, CONNECT_TIMEOUT).await;
         if matches!(opened, Err(CallError::Unknown { .. })) {
-            self.peers.look_for(to.node, self.own);
+            self.peers.discover(to.node, self.own);
         }
         let lane = opened.map_err(|error| error.to_string())?;
         let joined = self.join_over(&lane, to).await;
@@ -415,9 +415,10 @@ impl Outbox for Links {
         let Some(up) = up.as_mut().filter(|up| up.connection.is_open()) else {
             drop(up);
             add(&self.counts.dropped);
-            return self.make(&link);
+            return self.dial(&link);
         };
-        if !matches!(message, CoreMessage::Group(_)) && up.silence(self.core.runtime().now_ns()) > SILENCE_MAX
+        if !matches!(message, CoreMessage::Group(_))
+            && up.silence(self.core.runtime().now_ns()) > IDLE_TIMEOUT
         {
             // A new connection gets through at once, while this one would still wait for acknowledgements.
             up.connection.close(CloseCode::Unwanted, "heartbeat timeout");

@@ -145,7 +145,7 @@ impl Side {
         side
     }
 
-    fn knows(&self, other: &Side) {
+    fn add_peer(&self, other: &Side) {
         self.nodes.learn(address(other.place.node.0, other.endpoint.local_addr()));
     }
 
@@ -175,7 +175,7 @@ fn start(core: &Core, authority: &Authority, node: u32) -> Side {
 }
 
 fn support() -> CoreMessage {
-    let support = Support { incarnation: 1, wish: Some(Time(5)), answer: None };
+    let support = Support { incarnation: 1, request: Some(Time(5)), answer: None };
     CoreMessage::Support { support, chosen: Vec::new() }
 }
 
@@ -215,13 +215,13 @@ fn seen(arrived: &[(ShardAddr, CoreMessage)]) -> Vec<(u64, u64, usize)> {
     arrived.iter().filter_map(one).collect()
 }
 
-/// Repeats `say` until `over`, because links drop messages while they are down.
-async fn repeat(core: &Core, mut say: impl FnMut(), over: impl Fn() -> bool) {
+/// Repeats `action` until `over`, because links drop messages while they are down.
+async fn repeat(core: &Core, mut action: impl FnMut(), over: impl Fn() -> bool) {
     for _ in 0..2000 {
         if over() {
             return;
         }
-        say();
+        action();
         core.sleep(Duration::from_millis(5)).await;
     }
     panic!("it did not come to that within ten seconds");
@@ -242,8 +242,8 @@ fn records_that_get_no_vote_still_arrive_in_shared_frames() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        [&one, &two].iter().for_each(|side| side.links.write_log_in(LOG_VERSION));
-        one.knows(&two);
+        [&one, &two].iter().for_each(|side| side.links.set_log_version(LOG_VERSION));
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         let before = one.links.counts().sent.get();
         for slot in 1..=10 {
@@ -264,8 +264,8 @@ fn exchange_all_sizes(log_version: u16) {
     on_a_core(move |core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        [&one, &two].iter().for_each(|side| side.links.write_log_in(log_version));
-        one.knows(&two);
+        [&one, &two].iter().for_each(|side| side.links.set_log_version(log_version));
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         for (from, to) in [(&one, &two), (&two, &one)] {
             to.arrived.borrow_mut().clear();
@@ -298,7 +298,7 @@ fn a_small_message_does_not_wait_for_large_ones_of_other_groups() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         for partition in 1..=6 {
             one.send(&two, accept(partition, 1, 3_500_000));
@@ -310,12 +310,12 @@ fn a_small_message_does_not_wait_for_large_ones_of_other_groups() {
 }
 
 #[test]
-fn what_thousands_of_groups_say_in_one_turn_leaves_together() {
+fn messages_of_thousands_of_groups_are_batched() {
     on_a_core(|core| async move {
         const GROUPS: u64 = 3000;
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         let before = (one.endpoint.statistics().datagrams_sent, one.links.counts().dropped.get());
         (1..=GROUPS).for_each(|partition| one.send(&two, accept(partition, 1, 10)));
@@ -333,7 +333,7 @@ fn a_released_link_is_closed_and_the_next_message_opens_it_again() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         one.links.release(two.place);
         repeat(&core, || {}, || one.links.up_count() + two.links.up_count() == 0).await;
@@ -346,23 +346,23 @@ fn a_late_connection_attempt_does_not_replace_a_link_or_report_a_fault() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
-        let made = || [&one, &two].map(|side| side.links.counts().made.get());
-        let (before, link) = (made(), two.links.link(one.place));
+        let opened = || [&one, &two].map(|side| side.links.counts().opened.get());
+        let (before, link) = (opened(), two.links.link(one.place));
         assert_eq!(two.links.open(&link).await, Ok(()));
-        assert_eq!(made(), before);
-        two.knows(&start(&core, &Authority::new(), 1));
+        assert_eq!(opened(), before);
+        two.add_peer(&start(&core, &Authority::new(), 1));
         assert_eq!(two.links.open(&link).await, Ok(()));
     });
 }
 
 #[test]
-fn a_link_is_made_again_when_the_peer_comes_back() {
+fn a_link_reconnects_when_the_peer_returns() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         let at = two.endpoint.local_addr();
         two.links.close();
@@ -374,30 +374,30 @@ fn a_link_is_made_again_when_the_peer_comes_back() {
         let name = node_name(NodeId(2));
         let again = Side::start(&core, 2, authority.config(at, &[SERVER_NAME, &name]));
         joined(&core, &one, &again).await;
-        assert!(one.links.counts().made.get() >= 2);
+        assert!(one.links.counts().opened.get() >= 2);
     });
 }
 
 #[test]
-fn a_core_that_has_no_time_to_spare_is_believed_for_a_while() {
+fn an_overload_report_is_valid_until_it_expires() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
         assert!(two.links.busy().is_empty());
-        repeat(&core, || one.links.say_no_room(), || two.links.busy() == [one.place]).await;
+        repeat(&core, || one.links.announce_busy(), || two.links.busy() == [one.place]).await;
         assert!(one.links.busy().is_empty(), "nobody has told it so");
         repeat(&core, || {}, || two.links.busy().is_empty()).await;
     });
 }
 
 #[test]
-fn a_core_that_has_moved_joins_those_that_should_join_it() {
+fn a_core_with_a_new_address_initiates_its_links() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        two.knows(&one);
+        two.add_peer(&one);
         joined(&core, &one, &two).await;
         assert_eq!(one.nodes.address(two.place), host_and_port(&two), "it said where it is");
         assert_eq!((one.endpoint.connections(), two.endpoint.connections()), (1, 1));
@@ -405,20 +405,20 @@ fn a_core_that_has_moved_joins_those_that_should_join_it() {
 }
 
 #[test]
-fn a_core_that_nobody_has_heard_of_is_looked_for() {
+fn an_unknown_cores_address_is_looked_up() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, fresh) = (start(&core, &authority, 1), start(&core, &authority, 3));
         let holder = start(&core, &authority, HOLDER.node.0);
-        one.knows(&holder);
-        holder.knows(&fresh);
+        one.add_peer(&holder);
+        holder.add_peer(&fresh);
         joined(&core, &one, &fresh).await;
         assert_eq!(one.nodes.address(fresh.place), host_and_port(&fresh));
     });
 }
 
 #[test]
-fn cores_of_one_node_find_each_other_wherever_its_name_leads() {
+fn cores_of_one_node_connect_regardless_of_dns() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, other) = (start(&core, &authority, 1), start(&core, &authority, 1));
@@ -433,9 +433,9 @@ fn a_connection_attempt_outlives_callers_that_give_up() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &Authority::new(), 2));
-        one.knows(&two);
+        one.add_peer(&two);
         {
-            let call = std::pin::pin!(one.peers.greet_again(two.place));
+            let call = std::pin::pin!(one.peers.repeat_hello(two.place));
             assert!(call.poll(&mut std::task::Context::from_waker(std::task::Waker::noop())).is_pending());
         }
         // Only an attempt that ran to its end records that the peer is untrusted.
@@ -444,29 +444,29 @@ fn a_connection_attempt_outlives_callers_that_give_up() {
 }
 
 #[test]
-fn why_no_connection_was_made_is_known_until_there_is_one() {
+fn a_connection_error_is_kept_until_a_connection_succeeds() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        let stranger = start(&core, &Authority::new(), 2);
+        let untrusted = start(&core, &Authority::new(), 2);
         let version = evenkeel_wire::PROTOCOL_VERSION;
         let hello =
             Hello { cluster: Some(CLUSTER), version_min: version, version_max: version, incarnation: 1 };
-        one.knows(&stranger);
+        one.add_peer(&untrusted);
         assert!(
-            one.peers.ask(two.place, &encoder(&hello)).await.is_err()
+            one.peers.call(two.place, &encoder(&hello)).await.is_err()
                 && one.peers.failure(two.place).is_some()
         );
-        one.knows(&two);
+        one.add_peer(&two);
         assert!(
-            one.peers.ask(two.place, &encoder(&hello)).await.is_ok()
+            one.peers.call(two.place, &encoder(&hello)).await.is_ok()
                 && one.peers.failure(two.place).is_none()
         );
     });
 }
 
 #[test]
-fn whoever_does_not_prove_to_be_the_node_it_says_is_refused() {
+fn a_peer_without_its_claimed_nodes_certificate_is_rejected() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let two = start(&core, &authority, 2);
@@ -479,7 +479,7 @@ fn whoever_does_not_prove_to_be_the_node_it_says_is_refused() {
         ];
         for (name, names, expected) in cases {
             let impostor = Side::start(&core, 1, authority.config(any_port(), names));
-            impostor.knows(&two);
+            impostor.add_peer(&two);
             let refused = impostor.links.open_and_join(two.place).await.err().unwrap();
             assert!(refused.contains(expected), "{name}: {refused}");
             assert_eq!(two.links.up_count(), 0, "{name}");
@@ -493,11 +493,11 @@ fn whoever_does_not_prove_to_be_the_node_it_says_is_refused() {
 }
 
 #[test]
-fn cores_that_want_another_or_write_another_log_do_not_join() {
+fn joins_with_a_wrong_target_or_log_version_are_rejected() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         let lane = one.peers.open(two.place, CONNECT_TIMEOUT).await.unwrap();
         let join = |wanted: u32, lowest, written| Join {
             node: address(1, one.endpoint.local_addr()),
@@ -518,7 +518,7 @@ fn cores_that_want_another_or_write_another_log_do_not_join() {
             let text = refusal_text(&answer);
             assert!(text.ends_with(&expected), "{text}");
         }
-        two.links.write_log_in(latest);
+        two.links.set_log_version(latest);
         // The peer's WAL uses the earliest version, the same one, or a later release's.
         for (lowest, written, common) in
             [(earliest, earliest, earliest), (earliest, latest, latest), (latest, next, latest)]
@@ -543,24 +543,25 @@ fn cores_that_want_another_or_write_another_log_do_not_join() {
 }
 
 #[test]
-fn the_answer_to_a_join_names_a_version_that_is_read_here() {
+fn a_join_response_names_a_supported_version() {
     let named = [LOG_VERSION_MIN - 1, LOG_VERSION_MIN, LOG_VERSION, LOG_VERSION + 1];
     let answers = named.map(|named| common_version(named, named, LOG_VERSION));
     assert_eq!(answers, [None, Some(LOG_VERSION_MIN), Some(LOG_VERSION), None]);
 }
 
 #[test]
-fn cores_hear_of_it_when_a_log_goes_on_in_a_later_version() {
+fn peers_learn_of_a_log_version_upgrade() {
     on_a_core(|core| async move {
         let authority = Authority::new();
         let (one, two) = (start(&core, &authority, 1), start(&core, &authority, 2));
-        one.knows(&two);
+        one.add_peer(&two);
         joined(&core, &one, &two).await;
-        let say = || (one.send(&two, support()), two.send(&one, support())).0;
+        let action = || (one.send(&two, support()), two.send(&one, support())).0;
         for (changed, expected) in [(&one, false), (&two, true)] {
-            let made = two.links.counts().made.get();
-            changed.links.write_log_in(LOG_VERSION);
-            repeat(&core, say, || two.links.counts().made.get() > made && two.links.up_count() > 0).await;
+            let opened = two.links.counts().opened.get();
+            changed.links.set_log_version(LOG_VERSION);
+            repeat(&core, action, || two.links.counts().opened.get() > opened && two.links.up_count() > 0)
+                .await;
             joined(&core, &one, &two).await;
             let known = [one.links.reads_splits(two.place), two.links.reads_splits(one.place)];
             assert_eq!(known, [expected; 2], "both logs must be in that version");
@@ -569,7 +570,7 @@ fn cores_hear_of_it_when_a_log_goes_on_in_a_later_version() {
 }
 
 #[test]
-fn pauses_double_up_to_their_limit_and_half_is_jitter() {
+fn backoff_doubles_up_to_its_limit_and_half_is_jitter() {
     let cases = [(1, 0, 10), (1, 10_000, 20), (3, 0, 40), (9, 0, 500), (99, 500_000, 1000)];
     for (failures, random, expected_ms) in cases {
         assert_eq!(pause(failures, random), Duration::from_millis(expected_ms), "{failures} {random}");

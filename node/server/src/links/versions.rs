@@ -10,7 +10,7 @@ use evenkeel_storage::{LOG_VERSION, LOG_VERSION_MIN};
 impl Links {
     /// Sets this core's WAL format version. Peers learn it on joining, so all links reconnect: one at a time, because a
     /// link's lost messages must be retransmitted.
-    pub fn write_log_in(&self, version: u16) {
+    pub fn set_log_version(&self, version: u16) {
         if self.log_version.replace(version) >= version || self.up_count() == 0 {
             return;
         }

@@ -98,7 +98,7 @@ impl MetadataConfig {
 
     /// The server's resource requirements.
     pub fn needs(&self) -> Requirements {
-        Requirements { processors: 1, backend: self.metadata.io_backend, ..Requirements::of_cores(1, 0) }
+        Requirements { processors: 1, backend: self.metadata.io_backend, ..Requirements::for_cores(1, 0) }
     }
 
     /// The changed values that need a restart. No key is reloadable.
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_needs_to_say_only_which_cluster_and_who_the_server_is() {
+    fn a_file_needs_only_the_cluster_and_the_identity() {
         let config = load(GOOD).unwrap();
         assert!(config.tls.ca.is_absolute() && config.metadata.pin && config.admin.is_none());
         assert_eq!(config.metadata.listen.to_string(), "0.0.0.0:7100");

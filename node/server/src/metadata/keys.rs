@@ -30,14 +30,14 @@ pub const KEYS: &[Section] = &[
 ];
 
 const METADATA: &[Key] = &[
-    Key::usually(
+    Key::default(
         "listen",
         ValueKind::Text,
         "\"0.0.0.0:7100\"",
         "UDP HOST:PORT to listen on. Routers and clients must reach it at an address listed in the nodes' \
          `cluster.metadata`.",
     ),
-    Key::usually("pin", ValueKind::Switch, "true", "Pin the server's thread to its own CPU."),
+    Key::default("pin", ValueKind::Bool, "true", "Pin the server's thread to its own CPU."),
     crate::keys::IO_BACKEND,
 ];
 
@@ -53,7 +53,7 @@ mod tests {
     use evenkeel_process::keys::check;
 
     /// A minimal file.
-    const LEAST: &str = r#"
+    const MINIMAL: &str = r#"
         tls = { ca = "ca.pem", certificate = "metadata.pem", key = "metadata.key" }
         [cluster]
         id = "0123456789abcdef0123456789abcdef"
@@ -62,6 +62,6 @@ mod tests {
 
     #[test]
     fn the_table_has_the_keys_and_defaults_of_the_configuration() {
-        check::<MetadataConfig>(KEYS, LEAST);
+        check::<MetadataConfig>(KEYS, MINIMAL);
     }
 }

@@ -27,9 +27,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 /// Interval between health and metrics updates.
-const REPORT_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Polling interval until the map is complete.
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which a starting server logs what it is waiting for.
 const REMINDER: Duration = Duration::from_secs(10);
 
@@ -120,7 +120,7 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
             ready.take().into_iter().for_each(|ready| ready());
         }
         if ready.is_none() {
-            plan.map.look(!is_whole);
+            plan.map.observe(!is_whole);
         } else if reminded.elapsed() >= REMINDER {
             tracing::warn!("the metadata server is waiting for the cluster: {}", server.awaited());
             reminded = core.now();
@@ -132,10 +132,10 @@ async fn report(core: &Core, server: &Server, plan: &Plan, endpoint: &Endpoint, 
 /// Waits for the next report, or during startup until the map is complete.
 async fn pause(core: &Core, server: &Server, is_starting: bool) {
     if !is_starting {
-        return core.sleep(REPORT_EVERY).await;
+        return core.sleep(REPORT_INTERVAL).await;
     }
-    let began = core.now();
-    while !server.map_updater.is_whole() && began.elapsed() < REPORT_EVERY {
-        core.sleep(LOOK_PAUSE).await;
+    let started = core.now();
+    while !server.map_updater.is_whole() && started.elapsed() < REPORT_INTERVAL {
+        core.sleep(POLL_INTERVAL).await;
     }
 }

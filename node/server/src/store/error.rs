@@ -24,7 +24,7 @@ pub enum StoreError {
         "{data} was written by a later version of Evenkeel, in format {format}, which this one cannot read; nothing was \
          changed: start the later version"
     )]
-    Later { data: PathBuf, format: toml::Value },
+    TooNew { data: PathBuf, format: toml::Value },
     #[error(
         "{data} contains shards but no store.toml; restore the file, or give the node a fresh id and an empty directory"
     )]

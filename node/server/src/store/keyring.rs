@@ -2,7 +2,7 @@
 
 use super::error::StoreError;
 use super::label::Label;
-use super::plan::{Plan, Wanted};
+use super::plan::{Desired, Plan};
 use crate::encryption::data_keys;
 use evenkeel_keys::{Keyring, RootKey};
 use evenkeel_storage::DataKeys;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 impl Plan {
     /// The keyring of an encrypted node; a new one if it has no shards yet.
-    pub(super) fn keyring(&self, wanted: &Wanted<'_>) -> Result<Option<Keyring>, StoreError> {
+    pub(super) fn keyring(&self, wanted: &Desired<'_>) -> Result<Option<Keyring>, StoreError> {
         let data = wanted.paths[0].clone();
         match (load(wanted.paths, self.store, wanted.root.as_ref()), &wanted.root) {
             (Ok(None), Some(_)) => Err(StoreError::Plaintext { data }),

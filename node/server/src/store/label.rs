@@ -96,7 +96,7 @@ impl Label {
         let malformed = |reason: String| StoreError::Malformed { path: path.clone(), reason };
         let table: toml::Table = toml::from_str(&text).map_err(|error| malformed(error.to_string()))?;
         if let Some(format) = table.get(FORMAT) {
-            return Err(StoreError::Later { data: data.to_owned(), format: format.clone() });
+            return Err(StoreError::TooNew { data: data.to_owned(), format: format.clone() });
         }
         let file: StoreFile = toml::from_str(&text).map_err(|error| malformed(error.to_string()))?;
         let store = u128::from_str_radix(&file.store, 16);

@@ -18,17 +18,17 @@ use std::path::{Path, PathBuf};
 pub const REPLACED: &str = "replaced";
 
 /// What the configuration requests.
-pub struct Wanted<'a> {
+pub struct Desired<'a> {
     pub paths: &'a [PathBuf],
     pub shard_count: usize,
     pub owner: String,
     pub root: Option<RootKey>,
 }
 
-impl Wanted<'_> {
-    pub fn of(config: &NodeConfig) -> Wanted<'_> {
+impl Desired<'_> {
+    pub fn of(config: &NodeConfig) -> Desired<'_> {
         let owner = format!("node {} of cluster {}", config.node.id, config.cluster.id.to_lowercase());
-        Wanted {
+        Desired {
             paths: &config.node.data,
             shard_count: config.own().shards.into(),
             owner,
@@ -90,11 +90,11 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn new(wanted: &Wanted<'_>) -> Result<Plan, StoreError> {
+    pub fn new(wanted: &Desired<'_>) -> Result<Plan, StoreError> {
         check_distinct(wanted.paths)?;
         let drives = wanted.paths.iter().map(|path| Drive::read(path)).collect::<Result<Vec<_>, _>>();
         let drives = drives.map_err(|error| match error {
-            StoreError::Later { .. } => error,
+            StoreError::TooNew { .. } => error,
             _ if wanted.paths.len() == 1 => error,
             _ => StoreError::Unreadable(Box::new(error)),
         })?;

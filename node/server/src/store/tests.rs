@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 /// A machine whose drives are directories with one-letter names.
 struct Machine(tempfile::TempDir);
 
-fn wanted(paths: &[PathBuf], shard_count: usize) -> Wanted<'_> {
-    Wanted { paths, shard_count, owner: "node 1".to_owned(), root: None }
+fn wanted(paths: &[PathBuf], shard_count: usize) -> Desired<'_> {
+    Desired { paths, shard_count, owner: "node 1".to_owned(), root: None }
 }
 
-fn open(wanted: &Wanted<'_>) -> Result<Store, StoreError> {
+fn open(wanted: &Desired<'_>) -> Result<Store, StoreError> {
     super::open(wanted).map(|(store, _)| store)
 }
 
@@ -114,7 +114,7 @@ fn a_marker_gives_up_only_the_drive_that_was_at_its_path() {
 #[test]
 fn a_new_drive_is_never_alone_in_recording_a_move() {
     let machine = Machine::new("a", 2);
-    make_directory(&machine.path("b")).unwrap();
+    create_dir(&machine.path("b")).unwrap();
     let plan = Plan::new(&wanted(&machine.paths("ba"), 2)).unwrap();
     plan.commit(&plan.current).unwrap();
     plan.create_shards().unwrap();
@@ -146,7 +146,7 @@ fn nodes_grow_but_do_not_shrink() {
 #[test]
 fn foreign_duplicate_and_busy_drives_are_rejected() {
     let machine = Machine::new("ab", 2);
-    open(&Wanted { owner: "node 2".to_owned(), ..wanted(&machine.paths("f"), 2) }).unwrap();
+    open(&Desired { owner: "node 2".to_owned(), ..wanted(&machine.paths("f"), 2) }).unwrap();
     machine.rejects("af", 2, "f belongs to node 2, but this is node 1");
     machine.start("g", 2);
     machine.rejects("abg", 2, "belong to different nodes");
@@ -196,7 +196,7 @@ fn a_change_that_is_interrupted_at_any_step_is_completed_by_the_next_start() {
                     plan.create_shards().unwrap();
                     continue;
                 };
-                make_directory(&drive.path).unwrap();
+                create_dir(&drive.path).unwrap();
                 Label { store: plan.store, drive: drive.id, layout }.write(&drive.path).unwrap();
             }
             // If the marker outlives the commit, the shards that are still empty skip an epoch.
@@ -213,7 +213,7 @@ fn the_keyring_survives_the_loss_of_a_drive_and_a_key_error_changes_nothing() {
     ["right", "wrong"].into_iter().for_each(|name| drop(RootKey::create_file(&machine.path(name)).unwrap()));
     let start = |drives: &str, key: Option<&str>| {
         let (paths, root) = (machine.paths(drives), key.map(|name| RootKey::file(machine.path(name))));
-        let (_, keyring) = super::open(&Wanted { root, ..wanted(&paths, 2) })?;
+        let (_, keyring) = super::open(&Desired { root, ..wanted(&paths, 2) })?;
         Ok::<_, StoreError>(*keyring.unwrap().keys().next().unwrap().1)
     };
     let is_rejected = |drives, key, reason| {

@@ -50,9 +50,9 @@ pub fn refusal(answer: &Frame) -> Option<RefusalCode> {
 }
 
 /// Where an item of a table is.
-pub async fn find(asker: &TestClient, lane: &Lane, table: &str, is_sure: bool) -> Option<PartitionLocation> {
+pub async fn find(client: &TestClient, lane: &Lane, table: &str, is_sure: bool) -> Option<PartitionLocation> {
     let asked = vec![Lookup { table, sought: LookupTarget::Owner, key: b"Hull" }];
-    let answer = asker.ask(lane, &LookUps { is_sure, asked }).await;
+    let answer = client.call(lane, &LookUps { is_sure, asked }).await;
     let looked_up = decode::<LookupResponse>(&answer).unwrap();
     let found = &looked_up.answers[0];
     assert_eq!(
@@ -124,18 +124,18 @@ impl Cluster {
     }
 
     /// Runs requests with an administrator's certificate.
-    pub fn ask<T: Send + 'static, Asking: Future<Output = T> + 'static>(
+    pub fn call<T: Send + 'static, Task: Future<Output = T> + 'static>(
         &self,
-        ask: impl FnOnce(TestClient) -> Asking + Send + 'static,
+        call: impl FnOnce(TestClient) -> Task + Send + 'static,
     ) -> T {
-        self.ask_as(Role::Admin, ask)
+        self.call_as(Role::Admin, call)
     }
 
     /// Runs requests with a certificate of this role.
-    pub fn ask_as<T: Send + 'static, Asking: Future<Output = T> + 'static>(
+    pub fn call_as<T: Send + 'static, Task: Future<Output = T> + 'static>(
         &self,
         role: Role,
-        ask: impl FnOnce(TestClient) -> Asking + Send + 'static,
+        call: impl FnOnce(TestClient) -> Task + Send + 'static,
     ) -> T {
         let (certificate, key) = self.sign(&[role.name()]);
         let tls = client_tls(self.authority.as_bytes(), certificate.as_bytes(), key.as_bytes()).unwrap();
@@ -148,13 +148,13 @@ impl Cluster {
             limits: EndpointLimits::default(),
         };
         let core = CoreConfig::new("asker");
-        let asking = run_core(core, move |core| async move {
+        let task = run_core(core, move |core| async move {
             let endpoint = Endpoint::bind(&core, config).unwrap();
             let answers = Answers::default();
             core.spawn(endpoint.run(answers.clone()));
-            ask(TestClient { core, endpoint, answers, next: Cell::new(1) }).await
+            call(TestClient { core, endpoint, answers, next: Cell::new(1) }).await
         });
-        asking.unwrap().join().unwrap()
+        task.unwrap().join().unwrap()
     }
 }
 
@@ -194,13 +194,13 @@ impl TestClient {
         let lane = self.endpoint.connect(address, name).await.unwrap().open_lane().unwrap();
         let (version_min, version_max) = (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION);
         let hello = Hello { cluster: None, version_min, version_max, incarnation: 1 };
-        let welcome = self.ask(&lane, &hello).await;
+        let welcome = self.call(&lane, &hello).await;
         assert!(decode::<Welcome>(&welcome).is_ok(), "kind {:#x}", welcome.header.kind);
         (lane, welcome)
     }
 
     /// Sends one request and waits for the response.
-    pub async fn ask<M: Message>(&self, lane: &Lane, message: &M) -> Frame {
+    pub async fn call<M: Message>(&self, lane: &Lane, message: &M) -> Frame {
         self.begin(lane, message, TIMEOUT.as_micros() as u64).await.expect("the connection lasts")
     }
 
@@ -223,7 +223,7 @@ impl TestClient {
     ) -> T {
         let deadline = self.core.now() + TIMEOUT;
         loop {
-            let answer = self.ask(lane, message).await;
+            let answer = self.call(lane, message).await;
             if let Some(found) = wanted(&answer) {
                 return found;
             }
@@ -238,7 +238,7 @@ impl TestClient {
     }
 
     /// Creates a table whose partition key is `id`.
-    pub async fn make_table(&self, lane: &Lane, name: &str) {
+    pub async fn create_table(&self, lane: &Lane, name: &str) {
         let partition = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
         let table = CreateTable {
             name: name.to_owned(),

@@ -121,7 +121,7 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
             upper: None,
             filter: None,
         };
-        let response = self.context.ask_leader(&mut self.leader, &probe, Kind::Page).await?;
+        let response = self.context.call_leader(&mut self.leader, &probe, Kind::Page).await?;
         Some((&decode::<Page>(&response).ok()?.applied).into())
     }
 

@@ -6,7 +6,7 @@
 use super::uses_store;
 use crate::context::ShardContext;
 use evenkeel_archive::Archiver;
-use evenkeel_archive::limits::{ORDER_TIMEOUT, PARTITIONS_AT_ONCE};
+use evenkeel_archive::limits::{COMMAND_TIMEOUT, PARTITIONS_AT_ONCE};
 use evenkeel_control::CallError;
 use evenkeel_host::join::{at_most, unless};
 use evenkeel_host::{Disk, Runtime};
@@ -75,7 +75,7 @@ async fn flush_partition<D: Disk, R: Runtime>(
         }
     };
     let confirmed = async {
-        while !ask_to_archive(context, partition, &request).await {
+        while !request_archive(context, partition, &request).await {
             context.runtime.sleep(RETRY_PAUSE).await;
         }
     };
@@ -87,7 +87,7 @@ async fn flush_partition<D: Disk, R: Runtime>(
 }
 
 /// Tries the leader first, then the other members: an idle follower may not know the leader.
-async fn ask_to_archive<D: Disk, R: Runtime>(
+async fn request_archive<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     partition: &Partition<D, R>,
     request: &ArchiveUpTo,
@@ -100,7 +100,7 @@ async fn ask_to_archive<D: Disk, R: Runtime>(
         if is_own || !context.shard.is_silent(member.place.node) {
             match context
                 .runtime
-                .within(ORDER_TIMEOUT, context.members.archive_up_to(member.place, request))
+                .within(COMMAND_TIMEOUT, context.members.archive_up_to(member.place, request))
                 .await
             {
                 Some(Ok(())) => return true,

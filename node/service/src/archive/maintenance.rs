@@ -31,11 +31,11 @@ pub async fn archive_state<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     place: ShardAddr,
 ) -> Option<ArchiveState> {
-    let answer = context.ask_shard(place, &AskArchive {}).await?;
-    if Kind::from_number(answer.header.kind) == Some(Kind::ArchiveState) {
-        return Some(decode::<ArchiveState>(&answer).ok()?.into());
+    let reply = context.call_shard(place, &AskArchive {}).await?;
+    if Kind::from_number(reply.header.kind) == Some(Kind::ArchiveState) {
+        return Some(decode::<ArchiveState>(&reply).ok()?.into());
     }
-    let code = RefusalCode::from_number(decode::<Refusal>(&answer).ok()?.code.into());
+    let code = RefusalCode::from_number(decode::<Refusal>(&reply).ok()?.code.into());
     (code == Some(RefusalCode::Unsupported)).then(ArchiveState::default)
 }
 

@@ -41,7 +41,7 @@ pub async fn run<D: Disk, R: Runtime>(context: &ShardContext<D, R>, upload_inter
         let Some(windows) = read_windows(context, now_ms).await else { continue };
         let result = store_proxy.collect_garbage(windows, now_ms).await;
         retry.record(&result.as_ref().map_err(|error| format!("deleting expired objects: {error}")));
-        if !matches!(result, Err(RebuildError::Store(ObjectError::Away(_)))) {
+        if !matches!(result, Err(RebuildError::Store(ObjectError::Transient(_)))) {
             due_ns = context.runtime.now_ns() + PASS_INTERVAL.as_nanos() as u64;
         }
         match result {
@@ -58,8 +58,8 @@ async fn is_chosen<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> bool {
     if !members.contains(&own) {
         return false;
     }
-    let ask = async |member| Some((member, archive_state(context, member).await?));
-    let states: Vec<_> = all(members.into_iter().map(ask)).await.into_iter().flatten().collect();
+    let call = async |member| Some((member, archive_state(context, member).await?));
+    let states: Vec<_> = all(members.into_iter().map(call)).await.into_iter().flatten().collect();
     choose(&states) == Some(own)
 }
 
@@ -85,7 +85,7 @@ async fn read_windows<D: Disk, R: Runtime>(context: &ShardContext<D, R>, now_ms:
             upper: upper.as_deref(),
             filter: None,
         };
-        let response = context.ask_leader(&mut leader, &range, Kind::Page).await?;
+        let response = context.call_leader(&mut leader, &range, Kind::Page).await?;
         let page = decode::<Page>(&response).ok()?;
         for row in page.rows.iter() {
             let row = RecoveryRow::from_attributes(&ItemView::parse(&row.item).ok()?.to_attributes()).ok()?;

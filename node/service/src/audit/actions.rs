@@ -11,7 +11,7 @@ use evenkeel_model::catalogue::{
 };
 use evenkeel_model::{Generation, NodeId, PartitionId, ShardId};
 use evenkeel_policy::StoredPolicy;
-use evenkeel_wire::frame::{open_whole, parse_header};
+use evenkeel_wire::frame::{open_exact, parse_header};
 use evenkeel_wire::message::{self as wire, ArchivedNodeChange, ArchivedUserAction};
 use evenkeel_wire::{DecodeError, Frame, Kind, decode};
 
@@ -28,7 +28,7 @@ pub(crate) struct ItemAccess {
 
 /// The request inside a traced one.
 fn traced_request(frame: &Frame) -> Option<Frame> {
-    open_whole(frame.body.slice_ref(&decode::<wire::Traced>(frame).ok()?.frame)).ok()
+    open_exact(frame.body.slice_ref(&decode::<wire::Traced>(frame).ok()?.frame)).ok()
 }
 
 pub(super) fn item_access(frame: &Frame) -> Option<ItemAccess> {
@@ -274,7 +274,7 @@ fn setting(name: &str) -> ([&'static str; 2], &'static str, &str) {
 
 /// The error code, if a regular response says that the request had no effect.
 pub(super) fn unmet_condition(response: &Bytes) -> Option<&'static str> {
-    let frame = || open_whole(response.clone()).ok();
+    let frame = || open_exact(response.clone()).ok();
     let is_applied = match Kind::from_number(parse_header(response.first_chunk()?).ok()?.kind)? {
         Kind::ConditionFailed => false,
         Kind::SecurityChanged => decode::<wire::SecurityChanged>(&frame()?).ok()?.is_applied,

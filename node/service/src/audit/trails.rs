@@ -52,7 +52,7 @@ impl<D: Disk, R: Runtime> Auditor<D, R> {
     /// Returns the leader's backlog if it has stored the events.
     async fn send_events(self: &Rc<Self>, events: Vec<String>) -> Option<u64> {
         let mut leader = self.leader.get();
-        let response = self.context.ask_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
+        let response = self.context.call_leader(&mut leader, &AppendAudit { events }, Kind::AuditAck).await;
         self.leader.set(leader);
         Some(decode::<AuditAck>(&response?).ok()?.backlog_ms.into())
     }

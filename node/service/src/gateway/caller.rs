@@ -50,7 +50,7 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
         check_size(&request)?;
         let (table, timeout) = (Some(table.to_owned()), timeout.min(CALL_TIMEOUT_MAX));
         let call = Call { region: region.to_owned(), table, class, timeout, request };
-        frame::open_whole(self.call_within(call, timeout).await?).map_err(|error| {
+        frame::open_exact(self.call_within(call, timeout).await?).map_err(|error| {
             RegionError::Unreachable(format!("malformed response from region {region}: {error}"))
         })
     }

@@ -50,7 +50,7 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
             return Err(outdated(&region, own));
         }
         let inner =
-            frame::open_whole(call.request).map_err(|error| RegionError::Denied(error.to_string()))?;
+            frame::open_exact(call.request).map_err(|error| RegionError::Denied(error.to_string()))?;
         if let Ok(theirs) = decode::<AskPeerTrust>(&inner) {
             return Ok(reply(&inner.header, &self.compare_trust(peer, theirs)));
         }

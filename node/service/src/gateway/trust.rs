@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
         let exchange = async {
             let request = encode(&self.authorities(self.context.pairings()?.peer(region)?), 0, 0);
             let response = self.call_within(Call { request, ..Call::ping(region) }, TIMEOUT).await.ok()?;
-            decode::<PeerTrust>(&frame::open_whole(response).ok()?).ok().map(PeerTrust::from)
+            decode::<PeerTrust>(&frame::open_exact(response).ok()?).ok().map(PeerTrust::from)
         };
         let unknown =
             || Rejection::new(RefusalCode::Invalid, format!("region {region:.64} has not reported its CAs"));

@@ -38,8 +38,8 @@ pub(super) async fn archive_up_to<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let order = ArchiveUpTo::from(decode::<ArchiveUpTo>(frame)?);
-    context.archive.archiver()?.waiters.archive_up_to(&order).await?;
+    let command = ArchiveUpTo::from(decode::<ArchiveUpTo>(frame)?);
+    context.archive.archiver()?.waiters.archive_up_to(&command).await?;
     Ok(reply(&frame.header, &Done {}))
 }
 
@@ -47,13 +47,13 @@ pub(super) fn begin_with_content<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<BeginWithContent>(frame)?;
+    let request = decode::<BeginWithContent>(frame)?;
     // A permanent error would abort the restore. This core may soon archive again, or its node be replaced.
     let not_yet = |reason: String| Rejection::new(RefusalCode::Overloaded, reason);
     let archiver = context.archive.archiver().map_err(|none| not_yet(none.to_string()))?;
-    for_this_disk(&context.identity, asked.store.into())
+    for_this_disk(&context.identity, request.store.into())
         .map_err(|_| not_yet("the node is registered with a different disk".to_owned()))?;
-    archiver.loads.begin_with_content(&asked.row, &(&asked.source).into())?;
+    archiver.loads.begin_with_content(&request.row, &(&request.source).into())?;
     Ok(reply(&frame.header, &Done {}))
 }
 
@@ -66,21 +66,21 @@ pub(super) fn compare_reference<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<CompareReference>(frame)?;
-    let partition = context.leader((&asked.partition).into(), (&asked.generation).into())?;
+    let request = decode::<CompareReference>(frame)?;
+    let partition = context.leader((&request.partition).into(), (&request.generation).into())?;
     Ok(reply(
         &frame.header,
-        &context.archive.archiver()?.verifications.compare_reference(&partition, asked.begin),
+        &context.archive.archiver()?.verifications.compare_reference(&partition, request.begin),
     ))
 }
 
 pub(super) async fn cut_table<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<CutTable>(frame)?;
-    let time = asked.time.as_ref().map(Timestamp::from);
-    let cut = host.get()?.cut_table(&asked.table, time, table_timeout(&frame.header)).await?;
+    let request = decode::<CutTable>(frame)?;
+    let time = request.time.as_ref().map(Timestamp::from);
+    let cut = host.get()?.cut_table(&request.table, time, table_timeout(&frame.header)).await?;
     // A gap is recorded before the data after it is archived. The table's archive may have only just started.
     if let Some(part) = cut.parts.first() {
-        host.context.archive.archiver()?.refuse_gap(part.source.table, cut.time, time.is_none()).await?;
+        host.context.archive.archiver()?.reject_gap(part.source.table, cut.time, time.is_none()).await?;
     }
     Ok(reply(&frame.header, &cut))
 }

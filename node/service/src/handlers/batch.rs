@@ -14,7 +14,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         let invalid = |reason: &str| Rejection::new(RefusalCode::Invalid, format!("request batch: {reason}"));
         let (mut frames, mut bytes, mut map_sent) = (Vec::new(), 0, None);
         for request in decode::<RequestBatch>(batch)?.frames.iter() {
-            let request = frame::open_whole(Bytes::copy_from_slice(request))
+            let request = frame::open_exact(Bytes::copy_from_slice(request))
                 .map_err(|error| invalid(&error.to_string()))?;
             let result = match Kind::from_number(request.header.kind) {
                 Some(Kind::HealthReport) => {

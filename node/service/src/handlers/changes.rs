@@ -16,36 +16,36 @@ use evenkeel_wire::message::{
 };
 use evenkeel_wire::{Frame, decode};
 
-pub(super) async fn take_changes<D: Disk, R: Runtime>(
+pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     admission: &Admission<D, R>,
     session: &Session,
     frame: &Frame,
 ) -> Response {
     let batch = decode::<TakeChanges>(frame)?;
     let key = handlers::first_key(batch);
-    let asked = KeyRequest::new(&frame.header, &batch.partition, &batch.generation, key);
-    let owner = admission.context.owner(&asked)?;
-    let take = async |owner: &Partition<D, R>| handlers::take_changes_in(owner, batch).await;
-    let taken = admission.context.ask_owner(session, &asked, owner.clone(), take).await?;
+    let request = KeyRequest::new(&frame.header, &batch.partition, &batch.generation, key);
+    let owner = admission.context.owner(&request)?;
+    let take = async |owner: &Partition<D, R>| handlers::apply_changes_in(owner, batch).await;
+    let taken = admission.context.call_owner(session, &request, owner.clone(), take).await?;
     // Writers were already charged, but this load may call for a split.
     for row in batch.rows.iter() {
         let bytes = row.item.as_deref().map_or(0, stored_item_bytes);
-        admission.meters.note_write(&owner, &row.key, write_units(bytes));
+        admission.meters.charge_write(&owner, &row.key, write_units(bytes));
     }
     Ok(reply(&frame.header, &taken))
 }
 
 pub(super) fn feed_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
-    let asked = AskFeed::from(decode::<AskFeed>(frame)?);
-    Ok(reply(&frame.header, &commands::feed_state(&context.shard, &asked)?))
+    let request = AskFeed::from(decode::<AskFeed>(frame)?);
+    Ok(reply(&frame.header, &commands::feed_state(&context.shard, &request)?))
 }
 
 pub(super) async fn read_changes<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = ReadChanges::from(decode::<ReadChanges>(frame)?);
-    let records = handlers::read_changes(&context.shard, &asked).await?;
+    let request = ReadChanges::from(decode::<ReadChanges>(frame)?);
+    let records = handlers::read_changes(&context.shard, &request).await?;
     Ok(reply(&frame.header, &records.answer()))
 }
 

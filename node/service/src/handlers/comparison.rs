@@ -11,9 +11,9 @@ pub(super) fn compare_partition<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<ComparePartition>(frame)?;
-    let partition = context.partition((&asked.partition).into(), (&asked.generation).into())?;
-    let leads = if asked.begin { partition.scrub().compare().is_some() } else { partition.serves() };
+    let request = decode::<ComparePartition>(frame)?;
+    let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
+    let leads = if request.begin { partition.scrub().compare().is_some() } else { partition.serves() };
     if !leads {
         return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
     }

@@ -36,7 +36,7 @@ pub(super) async fn serve(
         Kind::ShardReport => {
             let report = wire::ShardReport::from(decode::<wire::ShardReport>(frame)?);
             only_from(session, report.place.node)?;
-            reply(header, &control?.hear(&report).await?)
+            reply(header, &control?.on_report(&report).await?)
         }
         Kind::ShardWishes => {
             let requests = wire::ShardWishes::from(decode::<wire::ShardWishes>(frame)?);
@@ -55,7 +55,7 @@ pub(super) async fn serve(
             reply(header, &control?.change_recovery(&request.table, change, timeout).await?)
         }
         Kind::AskRestore => {
-            reply(header, &control?.ask_restore(&decode::<wire::AskRestore>(frame)?.table).await?)
+            reply(header, &control?.poll_restore(&decode::<wire::AskRestore>(frame)?.table).await?)
         }
         Kind::ChangeReplicas => {
             let row =
@@ -127,6 +127,6 @@ pub(super) fn unknown_kind(frame: &Frame) -> Rejection {
 
 /// How long this request may wait for a table, leaving time for the response to arrive.
 pub(super) fn table_timeout(header: &FrameHeader) -> Duration {
-    let given = Duration::from_micros(header.timeout_us);
-    if given.is_zero() { TABLE_TIMEOUT_MAX } else { (given * 2 / 3).min(TABLE_TIMEOUT_MAX) }
+    let timeout = Duration::from_micros(header.timeout_us);
+    if timeout.is_zero() { TABLE_TIMEOUT_MAX } else { (timeout * 2 / 3).min(TABLE_TIMEOUT_MAX) }
 }

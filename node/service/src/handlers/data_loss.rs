@@ -21,13 +21,13 @@ pub(super) async fn rejoin<D: Disk, R: Runtime>(
     session: &Session,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<Rejoin>(frame)?;
-    let at = ShardAddr::from(&asked.place);
+    let request = decode::<Rejoin>(frame)?;
+    let at = ShardAddr::from(&request.place);
     only_from(session, at.node)?;
-    if host.get()?.rejoin(at, asked.incarnation.into()).await? {
+    if host.get()?.rejoin(at, request.incarnation.into()).await? {
         return Ok(reply(&frame.header, &Done {}));
     }
-    if let Some(first_new) = host.get()?.first_new_partition(at, asked.incarnation.into()).await? {
+    if let Some(first_new) = host.get()?.first_new_partition(at, request.incarnation.into()).await? {
         return Ok(reply(&frame.header, &Rejoining { first_new }));
     }
     Err(Rejection::new(RefusalCode::Overloaded, format!("the replicas on {at} are being replaced")))
@@ -35,8 +35,8 @@ pub(super) async fn rejoin<D: Disk, R: Runtime>(
 
 /// Lets a partition's sole replica resume without its lost data.
 pub(super) async fn accept_loss<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<AcceptLoss>(frame)?;
-    let id = PartitionId::from(&asked.partition);
+    let request = decode::<AcceptLoss>(frame)?;
+    let id = PartitionId::from(&request.partition);
     let is_replicated =
         |one: &Rc<Partition<D, R>>| one.row().id == id && one.redirect().members.places.len() > 1;
     if let Some(last) = host.context.shard.partitions().into_iter().find(is_replicated) {
@@ -46,14 +46,14 @@ pub(super) async fn accept_loss<D: Disk, R: Runtime>(host: &ControlHost<D, R>, f
         let lost = format!("any writes after slot {slot} that only its lost replicas had");
         return Ok(reply(&frame.header, &LossAccepted { lost }));
     }
-    let copy = host.context.shard.broken_copy(id);
-    if copy.is_none_or(|copy| copy.member.is_none()) {
-        describe_again(&host.context, id, copy.is_some()).await?;
+    let replica = host.context.shard.broken_replica(id);
+    if replica.is_none_or(|replica| replica.member.is_none()) {
+        restore_row(&host.context, id, replica.is_some()).await?;
     }
-    let lost = match copy {
-        Some(copy) => {
+    let lost = match replica {
+        Some(replica) => {
             host.context.shard.accept_loss(id).await?;
-            copy.missing.to_string()
+            replica.missing.to_string()
         }
         None => "all its data".to_owned(),
     };
@@ -98,7 +98,7 @@ async fn check_lost<D: Disk, R: Runtime>(
         return Ok(());
     }
     let request = PartitionState { partition: id, generation: row.generation };
-    let Some(response) = context.ask_shard(member.place, &request).await else {
+    let Some(response) = context.call_shard(member.place, &request).await else {
         let text = format!(
             "node {node} is unreachable, and may still have partition {id}; start or replace it first"
         );
@@ -118,7 +118,7 @@ async fn check_lost<D: Disk, R: Runtime>(
 }
 
 /// Restores a sole replica's partition description if that was lost too. Recreates the replica if nothing is left.
-async fn describe_again<D: Disk, R: Runtime>(
+async fn restore_row<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     id: PartitionId,
     is_left: bool,
@@ -130,7 +130,7 @@ async fn describe_again<D: Disk, R: Runtime>(
     }
     let stored = encode_item(&row.to_attributes());
     if is_left {
-        context.shard.remind(id, &stored, only);
+        context.shard.restore_row(id, &stored, only);
         return Ok(());
     }
     Ok(context.shard.create_member(id, &stored, &[only], only.into()).await?)
@@ -142,7 +142,7 @@ async fn row_of<D: Disk, R: Runtime>(
     id: PartitionId,
 ) -> Result<PartitionRow, Rejection> {
     if id == PartitionId::CATALOGUE {
-        return Ok(PartitionRow::catalogue(context.identity.founders.clone()));
+        return Ok(PartitionRow::catalogue(context.identity.initial_members.clone()));
     }
     match context.members.partition_row(id).await {
         Ok(Some(stored)) => Ok(partition_row(id, &stored)?),

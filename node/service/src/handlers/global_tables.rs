@@ -3,7 +3,7 @@
 use crate::context::ShardContext;
 use crate::gateway::Origin;
 use crate::response::{Rejection, Response, reply};
-use crate::transport::ask_in_turn;
+use crate::transport::try_in_turn;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_wire::message::{Redirect, ReplicaCall, ReplicaReply, named_leader};
 use evenkeel_wire::{Frame, Refusal, RefusalCode, decode};
@@ -19,8 +19,8 @@ pub(crate) async fn replica_call_from<D: Disk, R: Runtime>(
     let mut places = context.catalogue();
     places
         .sort_by_key(|&place| (place != context.identity.place, context.transport.failure(place).is_some()));
-    let ask = |place| async move {
-        let response = context.ask_shard(place, call).await.ok_or(None)?;
+    let send = |place| async move {
+        let response = context.call_shard(place, call).await.ok_or(None)?;
         match (decode::<ReplicaReply>(&response), decode::<Refusal>(&response)) {
             (Ok(result), _) => Ok(Ok(reply(&frame.header, &ReplicaReply::from(result)))),
             (_, Ok(refusal)) if refusal.code == RefusalCode::TableInUse as u16 => {
@@ -29,7 +29,7 @@ pub(crate) async fn replica_call_from<D: Disk, R: Runtime>(
             _ => Err(decode::<Redirect>(&response).ok().and_then(named_leader)),
         }
     };
-    match ask_in_turn(places, ask).await {
+    match try_in_turn(places, send).await {
         Some((_, result)) => result,
         None => Err(Rejection::new(RefusalCode::Overloaded, "its control plane is unavailable")),
     }

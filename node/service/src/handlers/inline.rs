@@ -43,11 +43,11 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 AccessKind::Read,
                 read_units(0, get.consistent),
             )?;
-            self.context.counts.items_wanted(request.id);
+            self.context.counts.count_access(request.id);
             match admitted {
                 Ok(Some(charge)) => {
                     let bytes = item.filter(|item| !selection.omits(item)).map_or(0, stored_item_bytes);
-                    charge.pay(&get.key, read_units(bytes, get.consistent))
+                    charge.settle(&get.key, read_units(bytes, get.consistent))
                 }
                 Ok(None) => {}
                 Err(rejection) => return Some(Served::Rejected(rejection)),
@@ -85,7 +85,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                         self.pending_writes.push(&owner, write, record);
                         Served::Proposed
                     }
-                    Err(rejection) if rejection.is_elsewhere() => return None,
+                    Err(rejection) if rejection.is_redirect() => return None,
                     Err(rejection) => Served::Rejected(rejection),
                 },
                 Err(rejection) => {
@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                     Served::Rejected(rejection)
                 }
             };
-        self.context.counts.items_wanted(request.target.id);
+        self.context.counts.count_access(request.target.id);
         Some(served)
     }
 
@@ -120,7 +120,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 if let Some((charge, units)) = charge.take().zip(cost(written.sizes))
                     && !self.context.runtime.mutant_enabled(WRITE_NOT_CHARGED)
                 {
-                    charge.pay(write.key, units);
+                    charge.settle(write.key, units);
                 }
                 sizes.with_response(written, |response| channel.reply(header, response));
             }

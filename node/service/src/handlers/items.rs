@@ -38,24 +38,26 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn get(&self, session: &Session, frame: &Frame) -> Response {
         let get = decode::<Get>(frame)?;
         let selection = SelectionView::check(get.hint(frame)).map_err(bad_program)?;
-        let asked = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
-        let asked = KeyRequest { of_leader: get.consistent, ..asked };
-        self.context.counts.items_wanted(asked.id);
-        let owner = self.context.owner(&asked)?;
-        let bill =
-            self.admission.admit(session, &owner, AccessKind::Read, read_units(0, asked.of_leader)).await?;
-        let read = async |owner: &Partition<D, R>| match asked.of_leader {
-            true => owner.get(asked.key).await,
-            false => owner.get_eventual(asked.key).await,
+        let target = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
+        let target = KeyRequest { leader_only: get.consistent, ..target };
+        self.context.counts.count_access(target.id);
+        let owner = self.context.owner(&target)?;
+        let charge = self
+            .admission
+            .admit(session, &owner, AccessKind::Read, read_units(0, target.leader_only))
+            .await?;
+        let read = async |owner: &Partition<D, R>| match target.leader_only {
+            true => owner.get(target.key).await,
+            false => owner.get_eventual(target.key).await,
         };
         let is_guarded = is_user_in_ledger(&self.context, session, &owner);
-        let image = self.context.ask_owner(session, &asked, owner, read).await?;
+        let image = self.context.call_owner(session, &target, owner, read).await?;
         if let Some(row) = image.as_deref().filter(|_| is_guarded) {
             check_ledger_read(&self.context, session, row)?;
         }
-        if let Some(bill) = bill {
+        if let Some(charge) = charge {
             let bytes = image.as_deref().filter(|item| !selection.omits(item)).map_or(0, stored_item_bytes);
-            bill.pay(asked.key, read_units(bytes, asked.of_leader));
+            charge.settle(target.key, read_units(bytes, target.leader_only));
         }
         let item = image.as_deref().map(|item| selection.apply(item));
         Ok(reply(&frame.header, &GetResponse { item: item.as_deref() }))
@@ -76,17 +78,17 @@ impl<D: Disk, R: Runtime> Items<D, R> {
 
     pub(super) async fn write(&self, session: &Session, frame: &Frame) -> Response {
         let request = WriteRequest::decode(frame)?;
-        let (asked, change) = (&request.target, request.change);
-        self.context.counts.items_wanted(asked.id);
-        let (owner, terms) = (self.context.owner(asked)?, request.options()?);
+        let (target, change) = (&request.target, request.change);
+        self.context.counts.count_access(target.id);
+        let (owner, terms) = (self.context.owner(target)?, request.options()?);
         let began_ns = self.context.runtime.now_ns();
         let wait_left = || {
-            leader_timeout(asked.header)
+            leader_timeout(target.header)
                 .min(WAIT_MAX)
                 .saturating_sub(Duration::from_nanos(self.context.runtime.now_ns().saturating_sub(began_ns)))
         };
         if self.is_paced(session, &owner, &request) {
-            Box::pin(self.admission.pace(&owner, asked.header, request.units_min(), wait_left())).await?;
+            Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await?;
         }
         let stamped = match is_user_in_ledger(&self.context, session, &owner) {
             true => {
@@ -105,13 +107,13 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             // A retry may have been applied before a leader change. Rejecting it would leave its outcome unknown.
             Err(_) if terms.is_repeated && !session.is_native() => None,
             Err(rejection) if self.context.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) => {
-                Box::pin(owner.write(asked.key, change, terms)).await?;
+                Box::pin(owner.write(target.key, change, terms)).await?;
                 return Err(rejection);
             }
             admitted => admitted?,
         };
         let write = async |owner: &Partition<D, R>| loop {
-            match owner.write(asked.key, change, terms).await {
+            match owner.write(target.key, change, terms).await {
                 // Others have taken the room while this write read its item.
                 Err(WriteError::Refused(refused))
                     if refused.retry_after().is_some()
@@ -119,19 +121,19 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                         && self.is_paced(session, owner, &request) =>
                 {
                     Box::pin(self.context.runtime.sleep(POLL_INTERVAL)).await;
-                    Box::pin(self.admission.pace(owner, asked.header, request.units_min(), wait_left()))
+                    Box::pin(self.admission.pace(owner, target.header, request.units_min(), wait_left()))
                         .await?;
                 }
                 result => return Ok::<_, Rejection>(result?),
             }
         };
-        let outcome = self.context.ask_owner(session, asked, owner, write).await?;
+        let outcome = self.context.call_owner(session, target, owner, write).await?;
         if let Some((bill, units)) = bill.zip(cost(outcome.sizes()))
             && !self.context.runtime.mutant_enabled(WRITE_NOT_CHARGED)
         {
-            bill.pay(asked.key, units);
+            bill.settle(target.key, units);
         }
-        Ok(SizesWanted::new(session, &terms).reply(asked.header, &outcome))
+        Ok(SizesWanted::new(session, &terms).reply(target.header, &outcome))
     }
 }
 

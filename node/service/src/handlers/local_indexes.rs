@@ -11,12 +11,12 @@ use evenkeel_wire::{Frame, decode};
 
 impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn range_of_index(&self, session: &Session, frame: &Frame) -> Response {
-        let asked = decode::<RangeOfIndex>(frame)?;
-        let (index, whole, strong) = (asked.index, asked.whole, asked.range.consistent);
+        let query = decode::<RangeOfIndex>(frame)?;
+        let (index, whole, strong) = (query.index, query.whole, query.range.consistent);
         let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| {
             owner.range_of_index(index, whole, request, strong).await
         };
-        self.span(session, frame, &asked.range, read).await
+        self.span(session, frame, &query.range, read).await
     }
 }
 
@@ -24,10 +24,10 @@ pub(super) async fn weigh_collection<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<WeighCollection>(frame)?;
-    let (id, generation) = ((&asked.partition).into(), (&asked.generation).into());
+    let request = decode::<WeighCollection>(frame)?;
+    let (id, generation) = ((&request.partition).into(), (&request.generation).into());
     let owner =
-        context.shard.owner(id, generation, &asked.key).ok_or_else(|| context.missing(id, generation))?;
-    let bytes = owner.weigh(&asked.key).await?;
+        context.shard.owner(id, generation, &request.key).ok_or_else(|| context.missing(id, generation))?;
+    let bytes = owner.measure(&request.key).await?;
     Ok(reply(&frame.header, &CollectionWeight { bytes }))
 }

@@ -34,9 +34,9 @@ pub(crate) async fn register_node<D: Disk, R: Runtime>(
     session: &Session,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<RegisterNode>(frame)?;
-    only_from(session, (&asked.node.id).into())?;
-    host.register(&host.get()?, asked).await?;
+    let request = decode::<RegisterNode>(frame)?;
+    only_from(session, (&request.node.id).into())?;
+    host.register(&host.get()?, request).await?;
     Ok(reply(&frame.header, &Done {}))
 }
 
@@ -44,11 +44,11 @@ pub(super) async fn create_partition<D: Disk, R: Runtime>(
     host: &ControlHost<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<CreatePartition>(frame)?;
-    for_this_disk(&host.context.identity, asked.store.into())?;
-    let id = PartitionId::from(&asked.partition);
-    let member = Member { id: (&asked.member).into(), kind: (&asked.kind).into() };
-    commands::make_member(&host.context.shard, id, &asked.row, member).await?;
+    let request = decode::<CreatePartition>(frame)?;
+    for_this_disk(&host.context.identity, request.store.into())?;
+    let id = PartitionId::from(&request.partition);
+    let member = Member { id: (&request.member).into(), kind: (&request.kind).into() };
+    commands::create_member(&host.context.shard, id, &request.row, member).await?;
     if id == PartitionId::CATALOGUE {
         host.start();
     }
@@ -56,33 +56,33 @@ pub(super) async fn create_partition<D: Disk, R: Runtime>(
 }
 
 pub(super) fn replace_member<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<ReplaceMember>(frame)?;
+    let request = decode::<ReplaceMember>(frame)?;
     host.reconfigurator.replace(&ReplaceMember {
-        partition: (&asked.partition).into(),
-        generation: (&asked.generation).into(),
-        lost: (&asked.lost).into(),
-        to: (&asked.to).into(),
-        kind: (&asked.kind).into(),
+        partition: (&request.partition).into(),
+        generation: (&request.generation).into(),
+        lost: (&request.lost).into(),
+        to: (&request.to).into(),
+        kind: (&request.kind).into(),
     })?;
     Ok(reply(&frame.header, &Done {}))
 }
 
 pub(super) fn grow_group<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<GrowGroup>(frame)?;
+    let request = decode::<GrowGroup>(frame)?;
     host.reconfigurator.grow(&GrowGroup {
-        partition: (&asked.partition).into(),
-        generation: (&asked.generation).into(),
-        to: [(&asked.to[0]).into(), (&asked.to[1]).into()],
+        partition: (&request.partition).into(),
+        generation: (&request.generation).into(),
+        to: [(&request.to[0]).into(), (&request.to[1]).into()],
     })?;
     Ok(reply(&frame.header, &Done {}))
 }
 
 pub(super) fn pass_lead<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<PassLead>(frame)?;
+    let request = decode::<PassLead>(frame)?;
     host.reconfigurator.pass_lead(&PassLead {
-        partition: (&asked.partition).into(),
-        generation: (&asked.generation).into(),
-        to: (&asked.to).into(),
+        partition: (&request.partition).into(),
+        generation: (&request.generation).into(),
+        to: (&request.to).into(),
     })?;
     Ok(reply(&frame.header, &Done {}))
 }
@@ -92,14 +92,14 @@ pub(super) fn take_back<D: Disk, R: Runtime>(
     session: &Session,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<TakeBack>(frame)?;
-    let at = ShardAddr::from(&asked.at);
+    let request = decode::<TakeBack>(frame)?;
+    let at = ShardAddr::from(&request.at);
     only_from(session, at.node)?;
     host.reconfigurator.take_back(&TakeBack {
-        partition: (&asked.partition).into(),
-        generation: (&asked.generation).into(),
-        member: (&asked.member).into(),
-        kind: (&asked.kind).into(),
+        partition: (&request.partition).into(),
+        generation: (&request.generation).into(),
+        member: (&request.member).into(),
+        kind: (&request.kind).into(),
         at,
     })?;
     Ok(reply(&frame.header, &Done {}))
@@ -109,9 +109,9 @@ pub(super) async fn drop_partition<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<DropPartition>(frame)?;
-    let member = asked.member.as_ref().map(|member| member.into());
-    let dropped = context.shard.drop_partition((&asked.partition).into(), (&asked.generation).into(), member);
+    let query = decode::<DropPartition>(frame)?;
+    let member = query.member.as_ref().map(|member| member.into());
+    let dropped = context.shard.drop_partition((&query.partition).into(), (&query.generation).into(), member);
     dropped.await?;
     Ok(reply(&frame.header, &Done {}))
 }
@@ -120,8 +120,8 @@ pub(super) async fn split_partition<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let order = SplitPartition::from(decode::<SplitPartition>(frame)?);
-    let parted = commands::split_partition(&context.shard, &order, leader_timeout(&frame.header)).await?;
+    let command = SplitPartition::from(decode::<SplitPartition>(frame)?);
+    let parted = commands::split_partition(&context.shard, &command, leader_timeout(&frame.header)).await?;
     Ok(reply(&frame.header, &parted))
 }
 

@@ -50,13 +50,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let (id, generation) = ((&range.partition).into(), (&range.generation).into());
         let (header, selection) =
             (&frame.header, SelectionView::check(range.hint(frame)).map_err(bad_program)?);
-        self.context.counts.items_wanted(id);
-        let of_leader = range.consistent;
-        let max_wait = || if of_leader { leader_timeout(header) } else { Duration::ZERO };
+        self.context.counts.count_access(id);
+        let leader_only = range.consistent;
+        let max_wait = || if leader_only { leader_timeout(header) } else { Duration::ZERO };
         let mut span = Span { request: range_request(range)?, page: None };
         let mut next = owners(&self.context, id, generation, &span.request)?;
         let first = next.last().expect("there is one, or an error");
-        let bill = self.admission.admit(session, first, AccessKind::Read, read_units(0, of_leader)).await?;
+        let charge =
+            self.admission.admit(session, first, AccessKind::Read, read_units(0, leader_only)).await?;
         while let Some(owner) = next.pop() {
             let Some(rest) = span.rest() else {
                 if !self.context.runtime.mutant_enabled(RANGE_ENDS_AT_SPLIT) {
@@ -66,7 +67,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             };
             let ask = async |owner: &Partition<D, R>| read(owner, rest.clone()).await;
             let found = self.context.ask(&owner, max_wait, ask).await;
-            let added = match found.map_err(|rejection| self.context.name_owner(session, &owner, rejection)) {
+            let added = match found.map_err(|rejection| self.context.add_route(session, &owner, rejection)) {
                 Ok(Some(page)) => {
                     span.add(page);
                     Ok(())
@@ -86,10 +87,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         if id == PartitionId::CATALOGUE {
             hide_rows(&self.context, session, &mut page);
         }
-        if let Some(bill) = bill {
+        if let Some(charge) = charge {
             // What follows the last item is read next.
             let key = page.last.as_deref().unwrap_or(&range.lower);
-            bill.pay(key, read_units(page.scanned_bytes, of_leader));
+            charge.settle(key, read_units(page.scanned_bytes, leader_only));
         }
         if selection.is_count() {
             let count = std::mem::take(&mut page.items).len() as u32;
@@ -160,12 +161,12 @@ impl<'a> Span<'a> {
     /// If the client would have no key to resume from.
     fn stop_at(&mut self, error: Rejection) -> Result<(), Rejection> {
         match &self.page {
-            Some(page) if error.is_elsewhere() && page.last.is_some() => {
+            Some(page) if error.is_redirect() && page.last.is_some() => {
                 self.end_early();
                 Ok(())
             }
             // The next partition's leader may not lead the previous one, and would redirect the request back.
-            Some(_) if error.is_elsewhere() => {
+            Some(_) if error.is_redirect() => {
                 let text =
                     "the partition was split and the range now spans several partitions; look it up again";
                 Err(Rejection::new(RefusalCode::WrongPartition, text))
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_partition_is_asked_for_what_the_limits_leave() {
+    fn the_next_partition_gets_the_remaining_limits() {
         let mut both = span(5, 100);
         assert_eq!(limits(&both), Some((5, 100)));
         both.add(page(2, 7, false));
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_before_a_partition_that_is_elsewhere_if_the_sender_can_go_on_from_there() {
+    fn a_page_ends_before_a_remote_partition_if_the_client_can_resume() {
         let elsewhere = || Rejection::new(RefusalCode::WrongPartition, "it has moved");
         let mut some = span(9, 100);
         some.add(page(2, 7, false));

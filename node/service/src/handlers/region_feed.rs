@@ -10,7 +10,7 @@ use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
 use evenkeel_partition::Partition;
 use evenkeel_regions::{Replicator, RequestError};
-use evenkeel_wire::frame::open_whole;
+use evenkeel_wire::frame::open_exact;
 use evenkeel_wire::message::{
     AskPartitionReport, DigestRange, Done, MergeRows, RewriteKey, ToPartition, VerifyReplicas,
 };
@@ -60,13 +60,13 @@ impl<D: Disk, R: Runtime> RegionFeed<D, R> {
 
     pub(super) async fn routed_request(&self, session: &Session, frame: &Frame) -> Response {
         let outer = decode::<ToPartition>(frame)?;
-        let inner = open_whole(frame.body.slice_ref(&outer.request));
+        let inner = open_exact(frame.body.slice_ref(&outer.request));
         let inner = inner.map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
         let target = KeyRequest::new(&frame.header, &outer.partition, &outer.generation, &outer.key);
         let serve = async |owner: &Partition<D, R>| {
             Box::pin(self.serve_routed(owner, &outer.region, &inner, &frame.header)).await
         };
-        self.context.ask_owner(session, &target, self.context.owner(&target)?, serve).await
+        self.context.call_owner(session, &target, self.context.owner(&target)?, serve).await
     }
 
     async fn serve_routed(
@@ -83,7 +83,7 @@ impl<D: Disk, R: Runtime> RegionFeed<D, R> {
                 let merged = leader.merge(region, request).await?;
                 // Never throttled, but this load may call for a split.
                 for row in request.rows.iter() {
-                    self.admission.meters.note_write(
+                    self.admission.meters.charge_write(
                         owner,
                         &row.key,
                         write_units(row.item.as_deref().map_or(0, stored_item_bytes)),

@@ -13,8 +13,8 @@ use evenkeel_wire::{Frame, decode};
 use std::time::Duration;
 
 pub(crate) fn heat<D: Disk, R: Runtime>(admission: &Admission<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<AskHeat>(frame)?;
-    let partition = admission.context.leader((&asked.partition).into(), (&asked.generation).into())?;
+    let request = decode::<AskHeat>(frame)?;
+    let partition = admission.context.leader((&request.partition).into(), (&request.generation).into())?;
     Ok(reply(&frame.header, &admission.meters.heat(&partition)))
 }
 
@@ -25,8 +25,8 @@ pub(crate) async fn watch<D: Disk, R: Runtime>(context: &ShardContext<D, R>, fra
         // This replica no longer receives changes.
         return Err(Rejection::Elsewhere(Box::new(partition.redirect())));
     }
-    let given = Duration::from_micros(frame.header.timeout_us) / 2;
-    let applied = partition.changed(Slot::from(&watch.after), given.min(WATCH_TIMEOUT_MAX)).await;
+    let timeout = Duration::from_micros(frame.header.timeout_us) / 2;
+    let applied = partition.changed(Slot::from(&watch.after), timeout.min(WATCH_TIMEOUT_MAX)).await;
     Ok(reply(&frame.header, &Changed { applied }))
 }
 
@@ -34,15 +34,15 @@ pub(crate) fn partition_statistics<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let asked = decode::<PartitionStatistics>(frame)?;
-    let partition = context.partition((&asked.partition).into(), (&asked.generation).into())?;
+    let request = decode::<PartitionStatistics>(frame)?;
+    let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
     let counts = partition.counts();
     Ok(reply(&frame.header, &PartitionCounts { items: counts.items, bytes: counts.bytes }))
 }
 
 pub(crate) fn partition_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<PartitionState>(frame)?;
-    let partition = context.partition((&asked.partition).into(), (&asked.generation).into())?;
+    let request = decode::<PartitionState>(frame)?;
+    let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
     let (state, counts) = (partition.report(), partition.counts());
     let answer = ReplicaState {
         member: state.member.0,

@@ -14,8 +14,8 @@ pub(crate) async fn renew_features<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let order = RenewDuties::from(decode::<RenewDuties>(frame)?);
-    commands::renew_features(&context.shard, &order, leader_timeout(&frame.header)).await?;
+    let command = RenewDuties::from(decode::<RenewDuties>(frame)?);
+    commands::renew_features(&context.shard, &command, leader_timeout(&frame.header)).await?;
     Ok(reply(&frame.header, &Done {}))
 }
 
@@ -23,9 +23,9 @@ pub(crate) async fn configure_replication<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let order = ConfigureReplication::from(decode::<ConfigureReplication>(frame)?);
+    let command = ConfigureReplication::from(decode::<ConfigureReplication>(frame)?);
     let configured =
-        commands::configure_replication(&context.shard, &order, leader_timeout(&frame.header)).await?;
+        commands::configure_replication(&context.shard, &command, leader_timeout(&frame.header)).await?;
     Ok(reply(&frame.header, &configured))
 }
 
@@ -33,13 +33,13 @@ pub(super) async fn renew_settings<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
     frame: &Frame,
 ) -> Response {
-    let order = RenewSettings::from(decode::<RenewSettings>(frame)?);
-    commands::renew_settings(&context.shard, &order, leader_timeout(&frame.header)).await?;
+    let command = RenewSettings::from(decode::<RenewSettings>(frame)?);
+    commands::renew_settings(&context.shard, &command, leader_timeout(&frame.header)).await?;
     Ok(reply(&frame.header, &Done {}))
 }
 
 pub(super) fn known_settings<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
-    let asked = decode::<AskSettings>(frame)?;
-    let partition = context.leader((&asked.partition).into(), (&asked.generation).into())?;
+    let request = decode::<AskSettings>(frame)?;
+    let partition = context.leader((&request.partition).into(), (&request.generation).into())?;
     Ok(reply(&frame.header, &KnownSettings { settings: partition.settings() }))
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot};
 use evenkeel_partition::{Partition, Progress};
-use evenkeel_wire::frame::{open, open_whole};
+use evenkeel_wire::frame::{open, open_exact};
 use evenkeel_wire::message::{
     AskSlowest, Delete, Done, FindTrace, KeepTrace, Put, Slowest, TracePart, TraceParts, TraceStep, Traced,
     Update, Written,
@@ -32,17 +32,17 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     /// Runs a traced request.
     pub(super) async fn traced(&self, session: &Session, frame: &Frame) -> Response {
         let traced = decode::<Traced>(frame)?;
-        let request = open_whole(frame.body.slice_ref(&traced.frame))
+        let request = open_exact(frame.body.slice_ref(&traced.frame))
             .map_err(|error| Rejection::new(RefusalCode::Invalid, error.to_string()))?;
         authorize(&self.context, session, Kind::from_number(request.header.kind), &request).await?;
         let (began_us, began_ns) = (self.context.runtime.wall_ns() / 1000, self.context.runtime.now_ns());
         let reads_before = self.context.shard.cache_counts().device_reads;
-        let (answer, seen) = match written(&self.context, &request) {
-            Some(partition) => follow(&self.context, self.carry_out(session, &request), &partition).await,
-            None => (self.carry_out(session, &request).await, Vec::new()),
+        let (reply, seen) = match written(&self.context, &request) {
+            Some(partition) => follow(&self.context, self.execute(session, &request), &partition).await,
+            None => (self.execute(session, &request).await, Vec::new()),
         };
         let mut steps = vec![TraceStep { after_ns: 0, what: "request received".to_owned() }];
-        if let Some(slot) = answer.as_ref().ok().and_then(written_slot) {
+        if let Some(slot) = reply.as_ref().ok().and_then(written_slot) {
             steps.extend(steps_of(slot, &seen, began_ns));
         }
         let after_ns = self.context.runtime.now_ns() - began_ns;
@@ -51,14 +51,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             let what = format!("{reads} pages read from disk meanwhile, across all requests on this core");
             steps.push(TraceStep { after_ns, what });
         }
-        steps.push(TraceStep { after_ns, what: outcome(&answer) });
+        steps.push(TraceStep { after_ns, what: outcome(&reply) });
         let ShardAddr { node, shard } = self.context.identity.place;
         let place = format!("node {node}, shard {shard}");
         self.context.node.traces.keep(&traced.id, TracePart { place, is_origin: false, began_us, steps });
-        answer
+        reply
     }
 
-    async fn carry_out(&self, session: &Session, request: &Frame) -> Response {
+    async fn execute(&self, session: &Session, request: &Frame) -> Response {
         match Kind::from_number(request.header.kind) {
             Some(Kind::Get) => self.get(session, request).await,
             Some(Kind::Put | Kind::Delete | Kind::Update) => self.write(session, request).await,
@@ -93,27 +93,27 @@ fn written<D: Disk, R: Runtime>(
 /// Awaits a response while recording each state of the partition's group.
 async fn follow<D: Disk, R: Runtime, T>(
     context: &ShardContext<D, R>,
-    asking: impl Future<Output = T>,
+    call: impl Future<Output = T>,
     partition: &Partition<D, R>,
 ) -> (T, StateTimeline) {
-    let mut asking = pin!(asking);
+    let mut call = pin!(call);
     let mut seen = vec![(context.runtime.now_ns(), partition.progress())];
     while seen.len() < STATES_MAX {
         let last = seen.last().expect("it begins with one").1.clone();
         let mut moving = pin!(partition.progressed(&last));
-        let next = poll_fn(|context| match asking.as_mut().poll(context) {
-            Poll::Ready(answer) => Poll::Ready(Err(answer)),
+        let next = poll_fn(|context| match call.as_mut().poll(context) {
+            Poll::Ready(reply) => Poll::Ready(Err(reply)),
             Poll::Pending => moving.as_mut().poll(context).map(Ok),
         });
         match next.await {
             Ok(progress) => seen.push((context.runtime.now_ns(), progress)),
-            Err(answer) => {
+            Err(reply) => {
                 seen.push((context.runtime.now_ns(), partition.progress()));
-                return (answer, seen);
+                return (reply, seen);
             }
         }
     }
-    (asking.await, seen)
+    (call.await, seen)
 }
 
 /// Stores a trace from another process.
@@ -138,8 +138,8 @@ pub(super) fn slowest<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: 
 }
 
 /// The slot in a successful write's response.
-fn written_slot(answer: &Bytes) -> Option<Slot> {
-    let frame = open(answer.clone()).ok()?;
+fn written_slot(reply: &Bytes) -> Option<Slot> {
+    let frame = open(reply.clone()).ok()?;
     Some((&decode::<Written>(&frame).ok()?.slot).into())
 }
 
@@ -169,8 +169,8 @@ fn steps_of(slot: Slot, seen: &[(u64, Progress)], began_ns: u64) -> Vec<TraceSte
 }
 
 /// Describes the response.
-fn outcome(answer: &Response) -> String {
-    match answer {
+fn outcome(reply: &Response) -> String {
+    match reply {
         Ok(frame) => format!("response sent, {} bytes", frame.len()),
         Err(Rejection::Refusal(refusal)) => format!("refused: {}", refusal.message),
         Err(Rejection::Elsewhere(_) | Rejection::Owner(_)) => "redirected to the leader".to_owned(),
@@ -195,7 +195,7 @@ mod tests {
             (130, state(8, 6, [6, 7, 5])),
             (150, state(8, 7, [8, 7, 6])),
         ];
-        let said: Vec<(u64, String)> =
+        let messages: Vec<(u64, String)> =
             steps_of(Slot(7), &seen, 100).into_iter().map(|step| (step.after_ns, step.what)).collect();
         let expected = [
             (10, "it goes to the log, at slot 7, and to the other members"),
@@ -204,7 +204,7 @@ mod tests {
             (50, "most members have it: it is chosen and applied"),
             (50, "node 3 has not acknowledged yet"),
         ];
-        assert_eq!(said, expected.map(|(after_ns, what)| (after_ns, what.to_owned())));
+        assert_eq!(messages, expected.map(|(after_ns, what)| (after_ns, what.to_owned())));
         assert!(steps_of(Slot(7), &[], 0).is_empty());
     }
 }

@@ -30,37 +30,37 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn prepare(&self, session: &Session, frame: &Frame) -> Response {
         let prepare = decode::<Prepare>(frame)?;
         let key = transactions::first_key(prepare)?;
-        let asked = KeyRequest::new(&frame.header, &prepare.partition, &prepare.generation, key);
-        self.context.counts.items_wanted((&prepare.partition).into());
-        let owner = self.context.owner(&asked)?;
+        let target = KeyRequest::new(&frame.header, &prepare.partition, &prepare.generation, key);
+        self.context.counts.count_access((&prepare.partition).into());
+        let owner = self.context.owner(&target)?;
         let least = twice(prepare.actions.iter().map(|_| write_units(0)));
         if self.admission.must_pace(&owner, &frame.header, least) {
             self.admission.pace(&owner, &frame.header, least, PREPARE_WAIT_MAX).await?;
         }
-        let bill = self.admission.admit(session, &owner, AccessKind::Write, least).await?;
-        let ask = async |owner: &Partition<D, R>| {
+        let charge = self.admission.admit(session, &owner, AccessKind::Write, least).await?;
+        let call = async |owner: &Partition<D, R>| {
             check_prepared(&self.context, session, Kind::Prepare, owner, prepare.transaction.into()).await?;
             let name = owned_name(session, (&prepare.request).into());
             Ok::<_, Rejection>(transactions::prepare_in(owner, prepare, name).await?)
         };
-        let outcome = self.context.ask_owner(session, &asked, owner, ask).await?;
+        let outcome = self.context.call_owner(session, &target, owner, call).await?;
         let sizes = outcome.sizes();
         // No sizes means that it was already charged.
-        if let Some(bill) = bill.filter(|_| !sizes.is_empty()) {
-            bill.pay(key, twice(sizes.into_iter().map(write_units)));
+        if let Some(charge) = charge.filter(|_| !sizes.is_empty()) {
+            charge.settle(key, twice(sizes.into_iter().map(write_units)));
         }
         Ok(reply(&frame.header, &outcome.answer()))
     }
 
     pub(super) async fn finish(&self, session: &Session, frame: &Frame) -> Response {
         let finish = Finish::from(decode::<Finish>(frame)?);
-        let asked = KeyRequest::new(&frame.header, finish.partition, finish.generation, finish.key);
-        let owner = self.context.owner(&asked)?;
-        let ask = async |owner: &Partition<D, R>| {
+        let target = KeyRequest::new(&frame.header, finish.partition, finish.generation, finish.key);
+        let owner = self.context.owner(&target)?;
+        let call = async |owner: &Partition<D, R>| {
             check_prepared(&self.context, session, Kind::Finish, owner, finish.transaction).await?;
             Ok::<_, Rejection>(transactions::finish_in(owner, &finish).await?)
         };
-        self.context.ask_owner(session, &asked, owner, ask).await?;
+        self.context.call_owner(session, &target, owner, call).await?;
         Ok(reply(&frame.header, &Done {}))
     }
 
@@ -71,16 +71,16 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             return Err(Rejection::new(RefusalCode::Invalid, message));
         }
         let key = wanted.keys.first().map(|key| &key[..]).unwrap_or_default();
-        let asked = KeyRequest::new(&frame.header, &wanted.partition, &wanted.generation, key);
-        self.context.counts.items_wanted((&wanted.partition).into());
-        let owner = self.context.owner(&asked)?;
+        let target = KeyRequest::new(&frame.header, &wanted.partition, &wanted.generation, key);
+        self.context.counts.count_access((&wanted.partition).into());
+        let owner = self.context.owner(&target)?;
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
-        let bill = self.admission.admit(session, &owner, AccessKind::Read, least).await?;
-        let ask = async |owner: &Partition<D, R>| transactions::get_together_in(owner, wanted).await;
-        let together = self.context.ask_owner(session, &asked, owner, ask).await?;
-        if let Some(bill) = bill {
+        let charge = self.admission.admit(session, &owner, AccessKind::Read, least).await?;
+        let call = async |owner: &Partition<D, R>| transactions::transact_get_in(owner, wanted).await;
+        let together = self.context.call_owner(session, &target, owner, call).await?;
+        if let Some(charge) = charge {
             let sizes = together.items.iter().map(|(_, item)| item.as_deref().map_or(0, stored_item_bytes));
-            bill.pay(key, twice(sizes.map(|bytes| read_units(bytes, true))));
+            charge.settle(key, twice(sizes.map(|bytes| read_units(bytes, true))));
         }
         Ok(reply(&frame.header, &transactions::found(&together)))
     }

@@ -9,7 +9,7 @@ use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::time::Duration;
 
 /// Polling interval until the WAL has a file for its next segment.
-const AGAIN_AFTER: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // Nodes report the WAL version that they write. Clients infer the one that they can read from the request version.
 const _: () =
@@ -33,13 +33,13 @@ pub(super) async fn adopt_formats<D: Disk, R: Runtime>(
     let adopting = async {
         loop {
             match context.shard.adopt_log_version().await {
-                Err(AdoptError::Refused(Refused::Busy)) => context.runtime.sleep(AGAIN_AFTER).await,
+                Err(AdoptError::Refused(Refused::Busy)) => context.runtime.sleep(POLL_INTERVAL).await,
                 settled => return settled,
             }
         }
     };
-    let given = Duration::from_micros(frame.header.timeout_us) / 2;
-    let adopted = context.runtime.within(given, adopting).await;
+    let timeout = Duration::from_micros(frame.header.timeout_us) / 2;
+    let adopted = context.runtime.within(timeout, adopting).await;
     adopted.unwrap_or(Err(AdoptError::Refused(Refused::Busy))).map_err(|error| {
         let code = match error {
             AdoptError::Refused(_) => RefusalCode::Overloaded,

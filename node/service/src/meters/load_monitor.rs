@@ -13,23 +13,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timer's period. Its lateness measures the core's headroom.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Ticks per round. The timer keeps running while a round has at least as many requests.
-const LOOKS: u32 = 50;
-const ROUND_US: u64 = LOOK_EVERY.as_micros() as u64 * LOOKS as u64;
+const ROUND_TICKS: u32 = 50;
+const ROUND_US: u64 = TICK_INTERVAL.as_micros() as u64 * ROUND_TICKS as u64;
 
 /// A core's cached clock and headroom estimate.
 pub struct LoadMonitor<R> {
     runtime: R,
     now_us: Cell<u64>,
-    lateness: Cell<TimerLag>,
+    lag: Cell<TimerLag>,
     /// The cores of the node, and which of them this one is.
     rooms: Arc<NodeHeadroom>,
     core: usize,
     room: Cell<Headroom>,
     is_running: Cell<bool>,
     /// Requests in this round.
-    asked: Cell<u32>,
+    requests: Cell<u32>,
     /// When the round began, while the timer does not run.
     round_from_us: Cell<u64>,
 }
@@ -38,19 +38,9 @@ impl<R: Runtime> LoadMonitor<R> {
     /// Its timer does not run yet.
     pub fn new(runtime: R, rooms: Arc<NodeHeadroom>, core: usize) -> Rc<LoadMonitor<R>> {
         let now_us = Cell::new(runtime.now_ns() / 1000);
-        let lateness = Cell::new(TimerLag::new(now_us.get()));
-        let (room, is_running, asked, round_from_us) = Default::default();
-        Rc::new(LoadMonitor {
-            runtime,
-            now_us,
-            lateness,
-            rooms,
-            core,
-            room,
-            is_running,
-            asked,
-            round_from_us,
-        })
+        let lag = Cell::new(TimerLag::new(now_us.get()));
+        let (room, is_running, requests, round_from_us) = Default::default();
+        Rc::new(LoadMonitor { runtime, now_us, lag, rooms, core, room, is_running, requests, round_from_us })
     }
 
     /// Monotonic microseconds, at most 20 ms stale.
@@ -61,19 +51,19 @@ impl<R: Runtime> LoadMonitor<R> {
 
     /// Records activity.
     pub fn wake(self: &Rc<Self>) {
-        self.asked.set(self.asked.get().saturating_add(1));
+        self.requests.set(self.requests.get().saturating_add(1));
         if !self.is_running.get() {
-            self.look_or_start();
+            self.refresh_or_start();
         }
     }
 
     /// Reads the clock.
-    pub fn look(&self) -> u64 {
+    pub fn refresh(&self) -> u64 {
         let now_us = self.runtime.now_ns() / 1000;
         self.now_us.set(now_us);
         if !self.is_running.get() {
             // The core was nearly idle until now.
-            self.note(0, now_us);
+            self.record(0, now_us);
         }
         now_us
     }
@@ -83,13 +73,13 @@ impl<R: Runtime> LoadMonitor<R> {
         self.room.get()
     }
 
-    fn look_or_start(self: &Rc<Self>) {
-        let now_us = self.look();
+    fn refresh_or_start(self: &Rc<Self>) {
+        let now_us = self.refresh();
         if now_us >= self.round_from_us.get() + ROUND_US {
             self.round_from_us.set(now_us);
-            self.asked.set(1);
+            self.requests.set(1);
         }
-        if self.asked.get() >= LOOKS {
+        if self.requests.get() >= ROUND_TICKS {
             self.is_running.set(true);
             let watch = Rc::clone(self);
             self.runtime.spawn(async move { watch.run().await });
@@ -98,23 +88,23 @@ impl<R: Runtime> LoadMonitor<R> {
 
     async fn run(&self) {
         let mut now_us = self.now_us.get();
-        while self.asked.take() >= LOOKS {
-            for _ in 0..LOOKS {
-                let due_us = now_us + LOOK_EVERY.as_micros() as u64;
-                self.runtime.sleep(LOOK_EVERY).await;
-                now_us = self.look();
-                self.note(now_us.saturating_sub(due_us), now_us);
+        while self.requests.take() >= ROUND_TICKS {
+            for _ in 0..ROUND_TICKS {
+                let due_us = now_us + TICK_INTERVAL.as_micros() as u64;
+                self.runtime.sleep(TICK_INTERVAL).await;
+                now_us = self.refresh();
+                self.record(now_us.saturating_sub(due_us), now_us);
             }
         }
         self.is_running.set(false);
     }
 
-    fn note(&self, late_us: u64, now_us: u64) {
-        let mut lateness = self.lateness.get();
-        lateness.note(late_us, now_us);
-        self.lateness.set(lateness);
-        self.rooms.set(self.core, lateness.room());
-        self.room.set(lateness.room().max(self.rooms.of_node()));
+    fn record(&self, late_us: u64, now_us: u64) {
+        let mut lag = self.lag.get();
+        lag.record(late_us, now_us);
+        self.lag.set(lag);
+        self.rooms.set(self.core, lag.room());
+        self.room.set(lag.room().max(self.rooms.of_node()));
     }
 }
 
@@ -124,11 +114,11 @@ mod tests {
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
-    fn it_runs_while_many_ask_for_the_time() {
+    fn the_timer_runs_while_requests_are_frequent() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let rooms = Arc::new(NodeHeadroom::new(2));
         let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);
-        let ask_often = || (0..LOOKS).for_each(|_| watch.wake());
+        let ask_often = || (0..ROUND_TICKS).for_each(|_| watch.wake());
         runtime.pass(&disk, Duration::from_secs(5));
         assert!(!watch.is_running.get(), "no requests");
         assert_eq!(watch.now_us(), 5_000_000, "it has looked at once");
@@ -148,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn rare_requests_look_at_the_clock_themselves_and_start_no_timer() {
+    fn rare_requests_read_the_clock_and_start_no_timer() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let rooms = Arc::new(NodeHeadroom::new(2));
         let watch = LoadMonitor::new(runtime.clone(), rooms.clone(), 0);

@@ -13,13 +13,13 @@ use std::cell::{Cell, RefCell};
 const PART_MIN: f64 = 0.1;
 /// A partition's minimum allocated capacity. It is negligible for a core, and with less a low-throughput table could
 /// not run two concurrent requests on a busy core.
-const ALLOTTED_MIN: Units = Units(10 * Units::ONE.0);
+const ALLOCATED_MIN: Units = Units(10 * Units::ONE.0);
 /// Keys are not tracked below one read unit per second.
-const NOTED_LOAD_MIN: Units = Units(Units::ONE.0 / 3);
+const TRACKED_LOAD_MIN: Units = Units(Units::ONE.0 / 3);
 /// Interval between hot key evaluations.
 const KEY_CHECK_INTERVAL_US: u64 = 10_000_000;
 /// The time over which usage is averaged.
-const AVERAGED_OVER_US: f64 = 5_000_000.0;
+const AVERAGING_US: f64 = 5_000_000.0;
 
 /// Converts units to load: three read units equal one write unit.
 pub fn load(access: AccessKind, units: Units) -> Units {
@@ -49,7 +49,7 @@ struct State {
     flow: Flow,
     /// Key statistics, if tracked, and when they were last evaluated.
     heat: Option<(Heat, u64)>,
-    found: Option<HeatAnalysis>,
+    analysis: Option<HeatAnalysis>,
 }
 
 /// Usage and throttling, since the last tick and per second.
@@ -57,13 +57,13 @@ struct State {
 struct Flow {
     since_us: u64,
     used: Usage,
-    asked: u32,
+    attempts: u32,
     refused: u32,
     rate: Usage,
     /// The fraction of requests throttled.
     refused_part: f64,
     /// No requests since the previous tick, and earlier usage has decayed to zero.
-    is_over: bool,
+    is_drained: bool,
 }
 
 impl Meter {
@@ -72,7 +72,7 @@ impl Meter {
         let mut allocation = Allocation::new(cap, now_us);
         allocation.inherit(peak);
         let flow = Flow { since_us: now_us, ..Flow::default() };
-        let state = RefCell::new(State { allocation, flow, heat: None, found: None });
+        let state = RefCell::new(State { allocation, flow, heat: None, analysis: None });
         let (generation, others, is_awake) = (row.generation, Cell::default(), Cell::default());
         Meter { generation, others, is_awake, requests: RefCell::default(), part: part_of_table(row), state }
     }
@@ -85,11 +85,11 @@ impl Meter {
             Some(room) => allocation.take(load, room, now_us),
             None => {
                 allocation.settle(load);
-                Verdict::Go
+                Verdict::Admit
             }
         };
-        flow.asked = flow.asked.saturating_add(1);
-        flow.refused = flow.refused.saturating_add(u32::from(verdict != Verdict::Go));
+        flow.attempts = flow.attempts.saturating_add(1);
+        flow.refused = flow.refused.saturating_add(u32::from(verdict != Verdict::Admit));
         verdict
     }
 
@@ -100,7 +100,7 @@ impl Meter {
     }
 
     /// Settles a request's actual cost for this key; `taken` was reserved.
-    pub fn pay(&self, access: AccessKind, taken: Units, units: Units, key: &[u8]) {
+    pub fn settle(&self, access: AccessKind, taken: Units, units: Units, key: &[u8]) {
         self.give_back(access, taken - units);
         let State { flow, heat, .. } = &mut *self.state.borrow_mut();
         match access {
@@ -108,7 +108,7 @@ impl Meter {
             AccessKind::Write => flow.used.writes += units,
         }
         if let Some((heat, _)) = heat {
-            heat.note(key, load(access, units));
+            heat.record(key, load(access, units));
         }
     }
 
@@ -126,9 +126,9 @@ impl Meter {
 
     /// Its load, its hottest keys, and how they are being handled.
     pub fn heat(&self) -> message::Heat {
-        let State { flow, heat, found, .. } = &*self.state.borrow();
-        let (remedy, keys) = match (found, heat) {
-            (Some(found), _) => (found.remedy, found.keys.clone()),
+        let State { flow, heat, analysis, .. } = &*self.state.borrow();
+        let (remedy, keys) = match (analysis, heat) {
+            (Some(analysis), _) => (analysis.remedy, analysis.keys.clone()),
             (None, Some((heat, _))) => (Remedy::NotNeeded, heat.keys()),
             (None, None) => (Remedy::NotNeeded, Vec::new()),
         };
@@ -138,8 +138,8 @@ impl Meter {
 
     /// The load per second and the split key, if the load calls for a split.
     pub fn boundary(&self) -> Option<(Units, Vec<u8>)> {
-        let State { flow, found, .. } = &*self.state.borrow();
-        Some((flow.load(), found.as_ref()?.key.clone()?))
+        let State { flow, analysis, .. } = &*self.state.borrow();
+        Some((flow.load(), analysis.as_ref()?.key.clone()?))
     }
 
     /// Resumes after an idle period, which averages exclude.
@@ -149,14 +149,14 @@ impl Meter {
     }
 
     /// Whether further idle ticks would change nothing. True after a minute or two.
-    pub fn is_at_rest(&self) -> bool {
-        self.state.borrow().flow.is_over
+    pub fn is_quiescent(&self) -> bool {
+        self.state.borrow().flow.is_drained
     }
 
     /// Runs once per second while active. `cap` is the per-partition limit.
     pub fn tick(&self, settings: &PartitionSettings, cap: Units, now_us: u64) {
         let State { allocation, flow, .. } = &mut *self.state.borrow_mut();
-        allocation.change(cap, allotted(settings, self.part, allocation.peak()), now_us);
+        allocation.change(cap, allocated(settings, self.part, allocation.peak()), now_us);
         flow.tick(now_us);
     }
 
@@ -166,22 +166,22 @@ impl Meter {
         let State { flow, heat, .. } = &*self.state.borrow();
         let load = flow.load();
         let weight = if heat.is_some() { load + load } else { load };
-        (load >= NOTED_LOAD_MIN).then_some(weight)
+        (load >= TRACKED_LOAD_MIN).then_some(weight)
     }
 
     /// Enables key tracking and evaluates the keys periodically.
     pub fn evaluate_keys(&self, cap: Units, now_us: u64) {
-        let State { heat, found, .. } = &mut *self.state.borrow_mut();
+        let State { heat, analysis, .. } = &mut *self.state.borrow_mut();
         let (heat, looked_us) = heat.get_or_insert_with(|| (Heat::new(now_us), now_us));
         if now_us.saturating_sub(*looked_us) >= KEY_CHECK_INTERVAL_US {
-            (*found, *looked_us) = (Some(heat.look(cap, now_us)), now_us);
+            (*analysis, *looked_us) = (Some(heat.analyze(cap, now_us)), now_us);
         }
     }
 
     /// Disables key tracking.
     pub fn forget_keys(&self) {
-        let State { heat, found, .. } = &mut *self.state.borrow_mut();
-        (*heat, *found) = (None, None);
+        let State { heat, analysis, .. } = &mut *self.state.borrow_mut();
+        (*heat, *analysis) = (None, None);
     }
 }
 
@@ -196,7 +196,7 @@ impl Flow {
         if span_us <= 0.0 {
             return;
         }
-        let weight = (span_us / AVERAGED_OVER_US).min(1.0);
+        let weight = (span_us / AVERAGING_US).min(1.0);
         let near = |before: Units, used: Units| {
             let now = used.0 as f64 * 1e6 / span_us;
             Units((before.0 as f64 + (now - before.0 as f64) * weight) as i64)
@@ -205,12 +205,12 @@ impl Flow {
             reads: near(self.rate.reads, self.used.reads),
             writes: near(self.rate.writes, self.used.writes),
         };
-        if self.asked > 0 {
-            let refused_part = f64::from(self.refused) / f64::from(self.asked);
+        if self.attempts > 0 {
+            let refused_part = f64::from(self.refused) / f64::from(self.attempts);
             self.refused_part += (refused_part - self.refused_part) * weight;
         }
-        self.is_over = self.asked == 0 && self.rate == Usage::default();
-        (self.since_us, self.used, self.asked, self.refused) = (now_us, Usage::default(), 0, 0);
+        self.is_drained = self.attempts == 0 && self.rate == Usage::default();
+        (self.since_us, self.used, self.attempts, self.refused) = (now_us, Usage::default(), 0, 0);
     }
 }
 
@@ -228,14 +228,14 @@ fn part_of_table(row: &PartitionRow) -> f64 {
 
 /// A partition's guaranteed capacity. For on-demand tables it is twice the previous peak, and at least DynamoDB's
 /// initial throughput.
-fn allotted(settings: &PartitionSettings, part: f64, peak: Units) -> Units {
+fn allocated(settings: &PartitionSettings, part: f64, peak: Units) -> Units {
     let part_of = |Throughput { read_units, write_units }: Throughput| {
         let whole = load(AccessKind::Read, Units::whole(read_units))
             + load(AccessKind::Write, Units::whole(write_units));
         Units((whole.0 as f64 * part.max(PART_MIN)) as i64)
     };
     match settings.throughput {
-        Some(throughput) => part_of(throughput).max(ALLOTTED_MIN),
+        Some(throughput) => part_of(throughput).max(ALLOCATED_MIN),
         None => (peak + peak).max(part_of(WARM_ON_DEMAND)),
     }
 }
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_allotted_its_part_of_the_table() {
+    fn a_partition_is_allocated_its_fraction_of_the_table() {
         let provisioned = PartitionSettings {
             throughput: Some(Throughput { read_units: 3000, write_units: 1000 }),
             ..PartitionSettings::default()
@@ -275,19 +275,19 @@ mod tests {
             (on_demand, 0x80, Some(0x81), 0, 800),
         ] {
             let part = part_of_table(&row(lower, upper));
-            assert_eq!(allotted(&settings, part, units(peak)), units(expected), "{settings:?} {part}");
+            assert_eq!(allocated(&settings, part, units(peak)), units(expected), "{settings:?} {part}");
         }
     }
 
     #[test]
-    fn what_is_used_and_refused_is_averaged_over_seconds() {
+    fn usage_and_throttling_are_averaged_over_seconds() {
         let meter = Meter::new(&row(0, None), units(100), Units::ZERO, 0);
         for second in 1..=40 {
             let now_us = second * SECOND_US;
-            let asked =
+            let attempts =
                 (0..40).map(|_| meter.take(AccessKind::Write, units(5), Some(Headroom::Plenty), now_us));
-            let taken = asked.filter(|verdict| *verdict == Verdict::Go).count();
-            (0..taken).for_each(|_| meter.pay(AccessKind::Write, units(5), units(5), b"key"));
+            let taken = attempts.filter(|verdict| *verdict == Verdict::Admit).count();
+            (0..taken).for_each(|_| meter.settle(AccessKind::Write, units(5), units(5), b"key"));
             meter.tick(&PartitionSettings::default(), units(100), now_us);
         }
         let state = meter.state.borrow();
@@ -299,7 +299,8 @@ mod tests {
     fn hot_keys_are_reported_soon_and_handled_if_the_partition_is_busy() {
         let meter = Meter::new(&row(0, None), units(100), Units::ZERO, 0);
         let second = |second: u64, writes: u64| {
-            (0..writes).for_each(|write| meter.pay(AccessKind::Write, Units::ZERO, units(1), &[write as u8]));
+            (0..writes)
+                .for_each(|write| meter.settle(AccessKind::Write, Units::ZERO, units(1), &[write as u8]));
             meter.tick(&PartitionSettings::default(), units(100), second * SECOND_US);
             let weight = meter.weight();
             meter.evaluate_keys(units(100), second * SECOND_US);

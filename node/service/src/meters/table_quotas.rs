@@ -53,7 +53,7 @@ impl Drop for WaitGuard<'_> {
 impl Share {
     /// Settles the request's actual cost.
     #[inline]
-    pub fn pay(mut self, units: Units) {
+    pub fn settle(mut self, units: Units) {
         self.natives.count(self.table, self.access, units);
         if let Some(taken) = self.taken.take() {
             self.natives.local_buckets.borrow_mut().settle(self.table, self.access, units - taken);
@@ -100,7 +100,7 @@ impl TableQuotas {
         let mut local_buckets = self.local_buckets.borrow_mut();
         let taken = local_buckets.take(table, settings, access, units, watch.now_us());
         // Tokens may have accrued since the cached time.
-        let taken = taken.or_else(|_| local_buckets.take(table, settings, access, units, watch.look()));
+        let taken = taken.or_else(|_| local_buckets.take(table, settings, access, units, watch.refresh()));
         let turn = Duration::from_micros(taken.err().unwrap_or(0));
         if turn > TIMEOUT || !turn.is_zero() && self.waiting.get() >= WAITING_MAX {
             local_buckets.refuse(table, access, units);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_take_turns_for_some_milliseconds_and_are_refused_then() {
+    fn requests_queue_briefly_and_are_then_throttled() {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let (natives, watch) = (TableQuotas::new(1), watch(&runtime));
         let throughput = Some(Throughput { read_units: 1, write_units: 1000 });
@@ -174,7 +174,7 @@ mod tests {
             let shares = std::iter::from_fn(|| take().ok());
             let turns = shares.map(|share| {
                 let turn = share.turn;
-                share.pay(Units::ONE);
+                share.settle(Units::ONE);
                 turn
             });
             turns.collect::<Vec<Duration>>()
@@ -191,13 +191,13 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_was_not_carried_out_takes_nothing() {
+    fn an_unexecuted_request_uses_no_quota() {
         let (natives, watch) = (TableQuotas::new(1), watch(&TestRuntime::new(1)));
         let on_demand_max = Rates { read_units: Some(10), write_units: None };
         let settings = PartitionSettings { version: 1, on_demand_max, ..PartitionSettings::default() };
         let take = |access| natives.take((TABLE, &settings), access, units(10), &watch);
         (0..5).for_each(|_| drop(take(AccessKind::Read).unwrap()));
-        take(AccessKind::Read).unwrap().pay(units(30));
+        take(AccessKind::Read).unwrap().settle(units(30));
         assert_eq!(take(AccessKind::Read).err(), Some(Throttled::OnDemand));
         assert!((0..5).all(|_| take(AccessKind::Write).is_ok()), "there is no limit");
         assert_eq!(natives.used(), [(TABLE, Usage { reads: units(30), writes: Units::ZERO })]);
@@ -207,7 +207,7 @@ mod tests {
     fn many_tables_are_counted_together() {
         let natives = TableQuotas::new(1);
         let tables = TABLES_COUNTED_MAX as u64 + 5;
-        (0..tables).for_each(|table| natives.follow(TableId(table), AccessKind::Read).pay(Units::ONE));
+        (0..tables).for_each(|table| natives.follow(TableId(table), AccessKind::Read).settle(Units::ONE));
         let used: FxHashMap<TableId, Usage> = natives.used().into_iter().collect();
         assert_eq!((used.len(), used[&OTHER_TABLES].reads), (TABLES_COUNTED_MAX + 1, units(5)));
     }

@@ -83,7 +83,7 @@ async fn attempt<D: Disk, R: Runtime>(
 
 /// The catalogue's nodes, if its leader responds.
 async fn registered<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> Option<Vec<NodeRow>> {
-    read_node_rows(&context.ask_leader(&mut None, &node_rows(true), Kind::Page).await?)
+    read_node_rows(&context.call_leader(&mut None, &node_rows(true), Kind::Page).await?)
 }
 
 /// Whether this node has another node's root key. A plaintext node or an earlier release raises no objection.
@@ -92,7 +92,7 @@ async fn agrees<D: Disk, R: Runtime>(
     keys: &dyn KeyManager,
     place: ShardAddr,
 ) -> Option<bool> {
-    let response = context.ask_shard(place, &AskKeyProof {}).await?;
+    let response = context.call_shard(place, &AskKeyProof {}).await?;
     if let Ok(refusal) = decode::<Refusal>(&response) {
         return (u16::from(refusal.code) == RefusalCode::Unsupported as u16).then_some(true);
     }

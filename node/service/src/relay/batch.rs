@@ -89,7 +89,7 @@ impl<R: Runtime> Relay<R> {
     async fn unpack(&self, response: &Frame) -> Option<Vec<Frame>> {
         let (mut responses, mut map) = (Vec::new(), None);
         for bytes in decode::<ResponseBatch>(response).ok()?.frames.iter() {
-            let mut response = frame::open_whole(Bytes::copy_from_slice(bytes)).ok()?;
+            let mut response = frame::open_exact(Bytes::copy_from_slice(bytes)).ok()?;
             if let Ok(mut ack) = decode::<HealthReportAck>(&response).map(HealthReportAck::from) {
                 ack.heard.map = ack.heard.map.or(map);
                 response = frame::open(encode(&ack, 0, 0)).ok()?;

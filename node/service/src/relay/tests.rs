@@ -88,7 +88,8 @@ impl Node {
             let nodes = Rc::new(Nodes::new((1..=3).map(|id| address(id, shards)).collect(), Vec::new()));
             nodes.take_map(map());
             let (cluster, place) = (ClusterId(1), place(1, shard));
-            let identity = Identity { cluster, place, store: 1, replaces: None, nodes, founders: Vec::new() };
+            let identity =
+                Identity { cluster, place, store: 1, replaces: None, nodes, initial_members: Vec::new() };
             let runtime = if stalled_shard == Some(shard) { &stalled } else { &runtime };
             Relay::start(&identity, &state, Rc::new(Network(shard, sent.clone())), runtime.clone())
         };

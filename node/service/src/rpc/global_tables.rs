@@ -35,7 +35,7 @@ impl<D: Disk, R: Runtime> GlobalTableClient<D, R> {
     ) -> Result<T, CallError> {
         let unreachable = || CallError::Unreachable { place, reason: "no response".to_owned() };
         let gateway = self.gateway.upgrade().ok_or_else(unreachable)?;
-        let response = gateway.context.ask_shard(place, request).await.ok_or_else(unreachable)?;
+        let response = gateway.context.call_shard(place, request).await.ok_or_else(unreachable)?;
         read(&response).ok_or_else(|| CallError::Refused { place, message: reason(&response) })
     }
 }

@@ -46,11 +46,11 @@ impl<D: Disk, R: Runtime> MemberClient<D, R> {
         order: &M,
         wanted: Kind,
     ) -> Result<Frame, CallError> {
-        let answer = self.transport.ask(place, order).await?;
-        if answer.header.kind == wanted as u16 {
-            return Ok(answer);
+        let reply = self.transport.ask(place, order).await?;
+        if reply.header.kind == wanted as u16 {
+            return Ok(reply);
         }
-        match decode::<Refusal>(&answer) {
+        match decode::<Refusal>(&reply) {
             Ok(refusal) if u16::from(refusal.code) == RefusalCode::Overloaded as u16 => {
                 Err(CallError::InProgress { place, message: refusal.message.to_string() })
             }
@@ -70,14 +70,14 @@ impl<D: Disk, R: Runtime> MemberClient<D, R> {
             return Ok(found.map(|stored| stored.to_vec()));
         }
         let get = Get { partition, generation, consistent: true, key: &key };
-        let answer = self.transport.call(holder, &get, Kind::GetResponse).await?;
-        let found = decode::<GetResponse>(&answer).map_err(|error| refused(error.to_string()))?;
+        let reply = self.transport.call(holder, &get, Kind::GetResponse).await?;
+        let found = decode::<GetResponse>(&reply).map_err(|error| refused(error.to_string()))?;
         Ok(found.item.as_ref().map(|stored| stored.to_vec()))
     }
 }
 
 impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
-    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn create_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
@@ -99,14 +99,14 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
 
     fn split_partition<'a>(&'a self, at: ShardAddr, order: &'a SplitPartition) -> Reply<'a, SplitResponse> {
         Box::pin(async move {
-            let answer = self.result_of(at, order, Kind::SplitResponse).await?;
+            let reply = self.result_of(at, order, Kind::SplitResponse).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
-            decode::<SplitResponse>(&answer).map(SplitResponse::from).map_err(malformed)
+            decode::<SplitResponse>(&reply).map(SplitResponse::from).map_err(malformed)
         })
     }
 
-    fn take_back<'a>(&'a self, at: ShardAddr, asked: &'a TakeBack) -> Reply<'a, ()> {
-        Box::pin(self.order(at, asked))
+    fn take_back<'a>(&'a self, at: ShardAddr, request: &'a TakeBack) -> Reply<'a, ()> {
+        Box::pin(self.order(at, request))
     }
 
     fn renew_settings<'a>(&'a self, at: ShardAddr, order: &'a RenewSettings) -> Reply<'a, ()> {
@@ -117,22 +117,22 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         Box::pin(async move { self.transport.call(at, order, Kind::Done).await.map(drop) })
     }
 
-    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn query_feed<'a>(&'a self, at: ShardAddr, request: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
-            let answer = self.transport.call(at, asked, Kind::FeedState).await?;
+            let reply = self.transport.call(at, request, Kind::FeedState).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
-            decode::<FeedState>(&answer).map(FeedState::from).map_err(malformed)
+            decode::<FeedState>(&reply).map(FeedState::from).map_err(malformed)
         })
     }
 
-    fn ask_member<'a>(
+    fn query_member<'a>(
         &'a self,
         at: ShardAddr,
-        question: &'a PartitionState,
+        query: &'a PartitionState,
     ) -> Reply<'a, Option<MemberState>> {
         Box::pin(async move {
-            let answer = self.transport.ask(at, question).await?;
-            read_state(&answer).map_err(|message| CallError::Refused { place: at, message })
+            let reply = self.transport.ask(at, query).await?;
+            read_state(&reply).map_err(|message| CallError::Refused { place: at, message })
         })
     }
 
@@ -172,15 +172,15 @@ impl<D: Disk, R: Runtime> Members for MemberClient<D, R> {
         })
     }
 
-    fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
+    fn query_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         Box::pin(async move {
             if at == self.own {
                 let archived = self.archive.reported_state();
                 return archived.map_err(|none| none.at(at));
             }
-            let answer = self.transport.call(at, &AskArchive {}, Kind::ArchiveState).await?;
+            let reply = self.transport.call(at, &AskArchive {}, Kind::ArchiveState).await?;
             let malformed = |error: DecodeError| CallError::Refused { place: at, message: error.to_string() };
-            decode::<ArchiveState>(&answer).map(ArchiveState::from).map_err(malformed)
+            decode::<ArchiveState>(&reply).map(ArchiveState::from).map_err(malformed)
         })
     }
 }
@@ -195,10 +195,10 @@ fn unfinished_at(place: ShardAddr, unfinished: &ArchiverError) -> CallError {
 }
 
 /// Decodes a member's state; `None` if the member is absent or not intact.
-fn read_state(answer: &Frame) -> Result<Option<MemberState>, String> {
-    match Kind::from_number(answer.header.kind) {
+fn read_state(reply: &Frame) -> Result<Option<MemberState>, String> {
+    match Kind::from_number(reply.header.kind) {
         Some(Kind::ReplicaState) => {
-            let state = decode::<ReplicaState>(answer).map_err(|error| error.to_string())?;
+            let state = decode::<ReplicaState>(reply).map_err(|error| error.to_string())?;
             let members = decode_members(&state.redirect.members)
                 .ok_or("a message contains an invalid group membership")?;
             let (member, items) = (MemberId(state.member.into()), state.items.into());
@@ -206,7 +206,7 @@ fn read_state(answer: &Frame) -> Result<Option<MemberState>, String> {
             Ok(Some(MemberState { member, leased: state.leased, items, timestamp, members }))
         }
         Some(Kind::Refusal) => {
-            let refusal = decode::<Refusal>(answer).map_err(|error| error.to_string())?;
+            let refusal = decode::<Refusal>(reply).map_err(|error| error.to_string())?;
             match RefusalCode::from_number(refusal.code.into()) {
                 Some(RefusalCode::WrongPartition | RefusalCode::Damaged) => Ok(None),
                 _ => Err(refusal.message.to_string()),

@@ -1,7 +1,7 @@
 //! The RPC client that keeps a partition map current, from other maps, the nodes' leaders and the catalogue.
 
 use crate::identity::CATALOGUE_GENERATION;
-use crate::transport::{Transport, ask_in_turn};
+use crate::transport::{Transport, try_in_turn};
 use evenkeel_control::metadata::{LedGroups, Sources};
 use evenkeel_control::{CallError, Nodes, Reply};
 use evenkeel_host::{Disk, Runtime};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub struct MapClient<D: Disk, R: Runtime> {
     transport: Rc<dyn Transport>,
     nodes: Rc<Nodes>,
-    here: Option<LocalShard<D, R>>,
+    local: Option<LocalShard<D, R>>,
     /// Counts the nodes that were asked where the catalogue is.
     turn: Cell<usize>,
 }
@@ -35,64 +35,64 @@ pub struct LocalShard<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Sources for MapClient<D, R> {
-    fn compare<'a>(&'a self, at: ShardAddr, question: &'a CompareMaps) -> Reply<'a, MapsCompared> {
+    fn compare<'a>(&'a self, at: ShardAddr, query: &'a CompareMaps) -> Reply<'a, MapsCompared> {
         Box::pin(async move {
-            if self.here.as_ref().is_some_and(|here| here.own == at) {
+            if self.local.as_ref().is_some_and(|local| local.own == at) {
                 let message = "cannot compare a partition map with itself".to_owned();
                 return Err(CallError::Refused { place: at, message });
             }
-            let answer = self.transport.call(at, question, Kind::MapsCompared).await?;
-            decode::<MapsCompared>(&answer).map(MapsCompared::from).map_err(|error| malformed(at, &error))
+            let reply = self.transport.call(at, query, Kind::MapsCompared).await?;
+            decode::<MapsCompared>(&reply).map(MapsCompared::from).map_err(|error| malformed(at, &error))
         })
     }
 
-    fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse> {
+    fn led(&self, at: ShardAddr, query: AskLed) -> Reply<'_, LedResponse> {
         Box::pin(async move {
-            if let Some(here) = self.here.as_ref().filter(|here| here.own.node == at.node) {
-                return Ok(here.led.answer(question, |_| false));
+            if let Some(local) = self.local.as_ref().filter(|local| local.own.node == at.node) {
+                return Ok(local.led.answer(query, |_| false));
             }
-            let answer = self.transport.call(at, &question, Kind::LedResponse).await?;
+            let answer = self.transport.call(at, &query, Kind::LedResponse).await?;
             decode::<LedResponse>(&answer).map(LedResponse::from).map_err(|error| malformed(at, &error))
         })
     }
 
     fn latest(&self) -> Reply<'_, Slot> {
         Box::pin(async move {
-            if let Some(slot) = self.ask_holders().await {
+            if let Some(slot) = self.query_hosts().await {
                 return Ok(slot);
             }
-            self.discover_holders().await;
+            self.discover_hosts().await;
             let place = self.nodes.holders().first().copied().unwrap_or_default();
             let reason = "the catalogue's leader is unknown".to_owned();
-            self.ask_holders().await.ok_or(CallError::Unreachable { place, reason })
+            self.query_hosts().await.ok_or(CallError::Unreachable { place, reason })
         })
     }
 }
 
 impl<D: Disk, R: Runtime> MapClient<D, R> {
-    /// A client over this transport. `here` is the local shard, which is accessed directly; a dedicated metadata server
+    /// A client over this transport. `local` is the local shard, which is accessed directly; a dedicated metadata server
     /// has none.
-    pub fn new(transport: Rc<dyn Transport>, nodes: Rc<Nodes>, here: Option<LocalShard<D, R>>) -> Self {
-        MapClient { transport, nodes, here, turn: Cell::new(0) }
+    pub fn new(transport: Rc<dyn Transport>, nodes: Rc<Nodes>, local: Option<LocalShard<D, R>>) -> Self {
+        MapClient { transport, nodes, local, turn: Cell::new(0) }
     }
 
     /// The catalogue leader's applied slot, if the known replicas can locate the leader.
-    async fn ask_holders(&self) -> Option<Slot> {
-        let ask = |place: ShardAddr| async move {
-            match self.here.as_ref().filter(|here| here.own == place) {
-                Some(here) => here.applied().await,
+    async fn query_hosts(&self) -> Option<Slot> {
+        let call = |place: ShardAddr| async move {
+            match self.local.as_ref().filter(|local| local.own == place) {
+                Some(local) => local.applied().await,
                 None => self.applied(place).await,
             }
         };
-        let (leader, slot) = ask_in_turn(self.nodes.holders(), ask).await?;
+        let (leader, slot) = try_in_turn(self.nodes.holders(), call).await?;
         self.nodes.record_holder(leader);
         Some(slot)
     }
 
     /// Asks the next node who holds the catalogue, because it may have moved.
-    async fn discover_holders(&self) {
+    async fn discover_hosts(&self) {
         let mut nodes = self.nodes.all();
-        nodes.retain(|node| self.here.as_ref().is_none_or(|here| here.own.node != node.id));
+        nodes.retain(|node| self.local.as_ref().is_none_or(|local| local.own.node != node.id));
         let turn = self.turn.replace(self.turn.get() + 1);
         if let Some(node) = nodes.get(turn % nodes.len().max(1)) {
             // If it is unreachable, the next call tries another node.
@@ -116,10 +116,10 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
             upper: None,
             filter: None,
         };
-        let answer = self.transport.ask(place, &range).await.map_err(|_| None::<ShardAddr>)?;
-        match decode::<Page>(&answer) {
+        let reply = self.transport.ask(place, &range).await.map_err(|_| None::<ShardAddr>)?;
+        match decode::<Page>(&reply) {
             Ok(page) => Ok((&page.applied).into()),
-            Err(_) => Err(decode::<Redirect>(&answer).ok().and_then(named_leader)),
+            Err(_) => Err(decode::<Redirect>(&reply).ok().and_then(named_leader)),
         }
     }
 }

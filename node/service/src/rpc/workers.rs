@@ -28,24 +28,24 @@ impl<D: Disk, R: Runtime> Transport for WorkerClient<D, R> {
         })
     }
 
-    fn ask<'a>(&'a self, at: ShardAddr, asked: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
+    fn ask<'a>(&'a self, at: ShardAddr, request: WorkerRequest<'a>) -> Reply<'a, WorkerReply> {
         Box::pin(async move {
             let Some(context) = self.0.upgrade() else { return WorkerReply::Silent };
-            let asking = async {
-                match &asked {
-                    WorkerRequest::Take(batch) => context.ask_shard(at, batch).await,
-                    WorkerRequest::Feed(question) => context.ask_shard(at, question).await,
-                    WorkerRequest::Finish(order) => context.ask_shard(at, order).await,
-                    WorkerRequest::Get(get) => context.ask_shard(at, get).await,
-                    WorkerRequest::Update(update) => context.ask_shard(at, update).await,
-                    WorkerRequest::Delete(delete) => context.ask_shard(at, delete).await,
-                    WorkerRequest::Clock => context.ask_shard(at, &AskClock {}).await,
+            let call = async {
+                match &request {
+                    WorkerRequest::Take(batch) => context.call_shard(at, batch).await,
+                    WorkerRequest::Feed(query) => context.call_shard(at, query).await,
+                    WorkerRequest::Finish(order) => context.call_shard(at, order).await,
+                    WorkerRequest::Get(get) => context.call_shard(at, get).await,
+                    WorkerRequest::Update(update) => context.call_shard(at, update).await,
+                    WorkerRequest::Delete(delete) => context.call_shard(at, delete).await,
+                    WorkerRequest::Clock => context.call_shard(at, &AskClock {}).await,
                 }
             };
-            let answer = context.runtime.within(PEER_CALL_TIMEOUT, asking).await.flatten();
-            let told = answer.map(|answer| decode_reply(&answer, &context.identity.nodes));
-            told.map_or(WorkerReply::Silent, |told| {
-                told.unwrap_or(WorkerReply::Refused(RefusalCode::Invalid))
+            let answer = context.runtime.within(PEER_CALL_TIMEOUT, call).await.flatten();
+            let reply = answer.map(|answer| decode_reply(&answer, &context.identity.nodes));
+            reply.map_or(WorkerReply::Silent, |reply| {
+                reply.unwrap_or(WorkerReply::Refused(RefusalCode::Invalid))
             })
         })
     }
@@ -58,13 +58,13 @@ async fn look_up<D: Disk, R: Runtime>(
     table: TableRef<'_>,
     key: &[u8],
 ) -> Owner {
-    let question = Lookup { table: table.name, sought: LookupTarget::Owner, key };
-    let question = LookUps { is_sure, asked: vec![question] };
+    let query = Lookup { table: table.name, sought: LookupTarget::Owner, key };
+    let query = LookUps { is_sure, asked: vec![query] };
     let mut holders = context.catalogue();
     holders.sort_by_key(|holder| *holder != context.identity.place);
     for holder in holders {
-        let answer = context.ask_shard(holder, &question).await;
-        if let Some(found) = answer.as_ref().and_then(|answer| decode::<LookupResponse>(answer).ok()) {
+        let reply = context.call_shard(holder, &query).await;
+        if let Some(found) = reply.as_ref().and_then(|reply| decode::<LookupResponse>(reply).ok()) {
             return owner_in(found, table, &context.identity.nodes);
         }
     }
@@ -73,40 +73,40 @@ async fn look_up<D: Disk, R: Runtime>(
 
 /// The partition in a look-up response. A recreated table of the same name does not match.
 fn owner_in(found: &ArchivedLookupResponse<'_>, table: TableRef<'_>, nodes: &Nodes) -> Owner {
-    let Some(answer) = found.answers.first() else { return Owner::Unknown };
+    let Some(reply) = found.answers.first() else { return Owner::Unknown };
     match route_in(found, nodes) {
         Some(route) if table.id.is_none_or(|id| id == route.table) => Owner::At(Rc::new(route)),
         Some(_) => Owner::NoTable,
-        None if answer.table.is_none() => Owner::NoTable,
+        None if reply.table.is_none() => Owner::NoTable,
         None => Owner::Unknown,
     }
 }
 
 /// The route in a response, if any. Records its nodes' addresses.
 fn route_in(found: &ArchivedLookupResponse<'_>, nodes: &Nodes) -> Option<PartitionLocation> {
-    found.nodes.iter().for_each(|node| nodes.hear_of(node.into()));
+    found.nodes.iter().for_each(|node| nodes.add_hint(node.into()));
     found.answers.first()?.route.as_ref().map(PartitionLocation::from)
 }
 
 /// Decodes a core's response.
-pub(super) fn decode_reply(answer: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
+pub(super) fn decode_reply(reply: &Frame, nodes: &Nodes) -> Result<WorkerReply, DecodeError> {
     let item = |item: Option<&[u8]>| item.map(<[u8]>::to_vec);
-    Ok(match Kind::from_number(answer.header.kind) {
-        Some(Kind::ChangesAck) => WorkerReply::Taken((&decode::<ChangesAck>(answer)?.upto).into()),
-        Some(Kind::FeedState) => WorkerReply::Feed(decode::<FeedState>(answer)?.into()),
+    Ok(match Kind::from_number(reply.header.kind) {
+        Some(Kind::ChangesAck) => WorkerReply::Taken((&decode::<ChangesAck>(reply)?.upto).into()),
+        Some(Kind::FeedState) => WorkerReply::Feed(decode::<FeedState>(reply)?.into()),
         Some(Kind::Done) => WorkerReply::Done,
-        Some(Kind::GetResponse) => WorkerReply::Found(item(decode::<GetResponse>(answer)?.item.as_deref())),
-        Some(Kind::Written) => WorkerReply::Written { old: item(decode::<Written>(answer)?.old.as_deref()) },
+        Some(Kind::GetResponse) => WorkerReply::Found(item(decode::<GetResponse>(reply)?.item.as_deref())),
+        Some(Kind::Written) => WorkerReply::Written { old: item(decode::<Written>(reply)?.old.as_deref()) },
         Some(Kind::ConditionFailed) => {
-            WorkerReply::ConditionFailed { old: item(decode::<ConditionFailed>(answer)?.old.as_deref()) }
+            WorkerReply::ConditionFailed { old: item(decode::<ConditionFailed>(reply)?.old.as_deref()) }
         }
-        Some(Kind::Clock) => WorkerReply::Clock(decode::<Clock>(answer)?.wall_ns.into()),
+        Some(Kind::Clock) => WorkerReply::Clock(decode::<Clock>(reply)?.wall_ns.into()),
         Some(Kind::Redirect) => WorkerReply::Elsewhere(None),
         Some(Kind::LookupResponse) => {
-            WorkerReply::Elsewhere(route_in(decode::<LookupResponse>(answer)?, nodes).map(Box::new))
+            WorkerReply::Elsewhere(route_in(decode::<LookupResponse>(reply)?, nodes).map(Box::new))
         }
         _ => {
-            let code = RefusalCode::from_number(decode::<Refusal>(answer)?.code.into());
+            let code = RefusalCode::from_number(decode::<Refusal>(reply)?.code.into());
             WorkerReply::Refused(code.unwrap_or(RefusalCode::Failed))
         }
     })
@@ -144,10 +144,10 @@ mod tests {
     }
 
     #[test]
-    fn a_later_table_of_the_same_name_is_not_the_one_that_was_looked_for() {
+    fn a_lookup_does_not_match_a_recreated_table() {
         let nodes = Nodes::new(Vec::new(), Vec::new());
-        let owner = |answer: LookupResponse<'_>, id: u64| {
-            let frame = sent(&answer);
+        let owner = |reply: LookupResponse<'_>, id: u64| {
+            let frame = sent(&reply);
             let found = decode::<LookupResponse>(&frame).unwrap();
             owner_in(found, TableRef { name: "orders:byGroup", id: Some(TableId(id)) }, &nodes)
         };
@@ -159,18 +159,18 @@ mod tests {
     }
 
     #[test]
-    fn answers_say_what_is_there_or_who_is_to_be_asked() {
+    fn responses_decode_to_results_or_redirects() {
         let nodes = Nodes::new(Vec::new(), Vec::new());
-        let told = |frame: Frame| decode_reply(&frame, &nodes).unwrap();
-        assert!(matches!(told(sent(&ChangesAck { upto: Slot(5) })), WorkerReply::Taken(Slot(5))));
+        let reply = |frame: Frame| decode_reply(&frame, &nodes).unwrap();
+        assert!(matches!(reply(sent(&ChangesAck { upto: Slot(5) })), WorkerReply::Taken(Slot(5))));
         let old = WorkerReply::Written { old: Some(b"old".to_vec()) };
-        let written = told(sent(&Written { slot: Slot(1), old: Some(b"old"), new: None }));
+        let written = reply(sent(&Written { slot: Slot(1), old: Some(b"old"), new: None }));
         assert_eq!(format!("{written:?}"), format!("{old:?}"));
-        let elsewhere = told(sent(&looked_up(None, Some(route()))));
+        let elsewhere = reply(sent(&looked_up(None, Some(route()))));
         assert!(matches!(elsewhere, WorkerReply::Elsewhere(Some(at)) if *at == route()));
         let members = Members { version: 0, id_max: 1, descriptors: Vec::new() };
-        assert!(matches!(told(sent(&Redirect { leader: None, members })), WorkerReply::Elsewhere(None)));
+        assert!(matches!(reply(sent(&Redirect { leader: None, members })), WorkerReply::Elsewhere(None)));
         let refusal = Refusal::new(RefusalCode::Overloaded, "busy");
-        assert!(matches!(told(sent(&refusal)), WorkerReply::Refused(RefusalCode::Overloaded)));
+        assert!(matches!(reply(sent(&refusal)), WorkerReply::Refused(RefusalCode::Overloaded)));
     }
 }

@@ -98,7 +98,7 @@ impl Verdict {
 mod tests {
     use super::*;
 
-    fn judge(nodes: impl IntoIterator<Item = Performance>) -> Option<String> {
+    fn evaluate(nodes: impl IntoIterator<Item = Performance>) -> Option<String> {
         let mut peers: BTreeMap<_, _> = (0..).map(NodeId).zip(nodes).collect();
         outlier(NodeId(0), &peers.remove(&NodeId(0)).unwrap(), &peers)
     }
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn a_drive_is_an_outlier_only_if_it_is_slow_and_most_others_are_not() {
         let reads = |all: &[u64]| {
-            judge(all.iter().map(|&us| Performance { read_us: Some(us), ..Default::default() }))
+            evaluate(all.iter().map(|&us| Performance { read_us: Some(us), ..Default::default() }))
         };
         assert_eq!(
             reads(&[800_000, 100, 200]).unwrap(),
@@ -127,7 +127,7 @@ mod tests {
                 loss: (0..).map(NodeId).zip(row).filter(|(to, _)| to.0 != from).collect(),
                 ..Default::default()
             };
-            judge((0..).zip(matrix).map(row)).is_some()
+            evaluate((0..).zip(matrix).map(row)).is_some()
         };
         assert!(is_blamed([[0, 20, 20], [0; 3], [0; 3]]));
         assert!(is_blamed([[0; 3], [20, 0, 0], [20, 0, 0]]));

@@ -39,7 +39,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         drop(partitions);
         admitted.map_err(|refused| {
             // This may be the only call that wakes the checkpoint task to free space.
-            self.inner.schedule.wake_upkeep();
+            self.inner.schedule.wake_flusher();
             self.inner.state.refuse(refused)
         })
     }
@@ -192,7 +192,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let durable = log.commits.wait(frame);
         drop((partitions, log));
         // A group stuck in elections keeps writing these records without applying anything.
-        self.inner.schedule.wake_upkeep();
+        self.inner.schedule.wake_flusher();
         Ok(durable)
     }
 
@@ -237,12 +237,12 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         });
         let durable = log.commits.wait(frame);
         drop((partitions, log));
-        self.inner.schedule.wake_upkeep();
+        self.inner.schedule.wake_flusher();
         Ok(durable)
     }
 
     /// A result that is durable already, for callers that have nothing to write.
-    pub fn nothing_to_write(&self) -> Durable {
+    pub fn already_durable(&self) -> Durable {
         let log = self.inner.state.log.borrow();
         match log.stopped() {
             Some(reason) => log.commits.refused(reason),
@@ -269,7 +269,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     pub fn apply(&self, id: PartitionId, slot: Slot, visit: impl FnMut(&Entry) -> ControlFlow<()>) {
         self.inner.state.partitions.borrow_mut().counted(id, |partition| partition.apply(slot, visit));
         self.inner.committer.commit_if_segment_is_new();
-        self.inner.schedule.wake_upkeep();
+        self.inner.schedule.wake_flusher();
     }
 
     /// Sets how many bytes of applied entries a partition caches for follower catch-up. When memtables need the memory,

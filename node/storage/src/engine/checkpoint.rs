@@ -26,7 +26,7 @@ use crate::partition::frozen::{ConsistencyPoint, Frozen};
 use crate::partitions::Partitions;
 use crate::{
     attribution::{Attribution, attributed},
-    limits::STUCK_AGAIN_NS,
+    limits::FLUSH_RETRY_NS,
     memtable,
     partition::Partition,
     partitions::Progress,
@@ -83,43 +83,43 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         state: &[u8],
     ) -> impl Future<Output = Result<(), CheckpointError>> + use<D, R> {
         let _attribution = Attribution::enter(id);
-        let begun = self.begin_merge(id, state).map(|merging| {
-            let (of, writer) = (merging.of, self.clone());
-            (merging, of, FlushGuard { writer, id, life: of.life })
+        let begun = self.begin_flush(id, state).map(|flushing| {
+            let (of, writer) = (flushing.of, self.clone());
+            (flushing, of, FlushGuard { writer, id, incarnation: of.incarnation })
         });
         async move {
-            let (merging, of, in_flight) = begun?;
+            let (flushing, of, in_flight) = begun?;
             let writer = &in_flight.writer;
-            let merged = attributed(id, writer.merge(merging)).await;
-            if let Some(error) = merged.as_ref().err().and_then(CheckpointError::unreadable) {
-                writer.damage.meet(of, error);
-                in_flight.hold_back();
+            let flushed = attributed(id, writer.run_flush(flushing)).await;
+            if let Some(error) = flushed.as_ref().err().and_then(CheckpointError::unreadable) {
+                writer.damage.on_error(of, error);
+                in_flight.back_off();
             }
-            writer.after_merge(&merged).await;
-            merged
+            writer.after_flush(&flushed).await;
+            flushed
         }
     }
 
     /// Follow-up work after a flush or physical split.
-    pub(super) async fn after_merge(&self, merged: &Result<(), CheckpointError>) {
-        self.state.count_failure(merged);
-        self.schedule.is_out_of_space.set(merged.as_ref().is_err_and(CheckpointError::is_space_shortage));
-        if merged.is_ok() && self.committer.gives_up_much() {
+    pub(super) async fn after_flush(&self, flushed: &Result<(), CheckpointError>) {
+        self.state.count_failure(flushed);
+        self.schedule.is_out_of_space.set(flushed.as_ref().is_err_and(CheckpointError::is_space_shortage));
+        if flushed.is_ok() && self.committer.releases_much() {
             // On failure, the caller's own commit reports the error.
             let _ = self.committer.commit_checkpoint().await;
         }
     }
 
-    fn begin_merge(&self, id: PartitionId, state: &[u8]) -> Result<ActiveFlush<D, R>, CheckpointError> {
+    fn begin_flush(&self, id: PartitionId, state: &[u8]) -> Result<ActiveFlush<D, R>, CheckpointError> {
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
-        let may_be_merged = partitions.may_be_merged(id);
+        let can_flush = partitions.can_flush(id);
         let begun = partitions.counted(id, |partition| {
-            if !may_be_merged || partition.standing.part_of().is_some() {
+            if !can_flush || partition.standing.part_of().is_some() {
                 return Err(CheckpointError::InProgress { id });
             }
             let frozen = self.frozen(&mut log, id, partition, state)?;
-            partition.content.begin_merge();
+            partition.content.begin_flush();
             Ok(ActiveFlush {
                 of: ContentVersion::of(id, partition),
                 frozen,
@@ -132,84 +132,84 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         begun.unwrap_or(Err(CheckpointError::Gone { id }))
     }
 
-    async fn merge(&self, mut merging: ActiveFlush<D, R>) -> Result<(), CheckpointError> {
-        if matches!(merging.frozen.isolation, Isolation::Spilled) {
+    async fn run_flush(&self, mut flushing: ActiveFlush<D, R>) -> Result<(), CheckpointError> {
+        if matches!(flushing.frozen.isolation, Isolation::Spilled) {
             return Ok(());
         }
         let pages = &self.state.pages;
         let mut batch = pages.batch();
-        batch.set_owner(merging.of.id);
+        batch.set_owner(flushing.of.id);
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure());
         pace.yield_if_due().await;
         let is_spilled =
-            self.spill_if_quarantined(&mut batch, merging.of, &mut merging.frozen, &pace).await?;
-        if merging.tree.is_some_and(|root| root.key_id < batch.key_id())
-            && self.damage.damage(merging.of.id).is_none()
+            self.spill_if_quarantined(&mut batch, flushing.of, &mut flushing.frozen, &pace).await?;
+        if flushing.tree.is_some_and(|root| root.key_id < batch.key_id())
+            && self.damage.damage(flushing.of.id).is_none()
         {
             batch.rewrite_bytes = self.schedule.rewrite_bytes.take();
         }
-        let purged = merging.purged.take();
+        let purged = flushing.purged.take();
         let root = if is_spilled
-            || (merging.frozen.memtable.is_empty() && batch.rewrite_bytes == 0 && purged.is_none())
+            || (flushing.frozen.memtable.is_empty() && batch.rewrite_bytes == 0 && purged.is_none())
         {
-            merging.tree
+            flushing.tree
         } else {
-            let flush = tree::Flush { purged, ..self.tree_flush(merging.of.id, &mut batch, &pace) };
-            let memtable = &merging.frozen.memtable;
+            let flush = tree::Flush { purged, ..self.tree_flush(flushing.of.id, &mut batch, &pace) };
+            let memtable = &flushing.frozen.memtable;
             let room = ReclaimGuard::begin(&self.state.partitions, memtable.len());
             let passed = || room.progress.pass();
-            flush.run(merging.tree, memtable, &passed).await?
+            flush.run(flushing.tree, memtable, &passed).await?
         };
         self.schedule.rewrite_bytes.update(|bytes| bytes.max(batch.rewrite_bytes));
-        let replaced = merging.replaced.as_ref();
-        if let Some(old) = replaced.and_then(|replaced| replaced.root).filter(|_| merging.is_replacing()) {
+        let replaced = flushing.replaced.as_ref();
+        if let Some(old) = replaced.and_then(|replaced| replaced.root).filter(|_| flushing.is_replacing()) {
             self.state.release_tree(&mut batch, &old).await;
         }
         if let Some(old) = replaced.and_then(|replaced| replaced.state) {
             self.state.release_state(&mut batch, old);
         }
-        let Frozen { checkpoint, state, .. } = &mut merging.frozen;
+        let Frozen { checkpoint, state, .. } = &mut flushing.frozen;
         checkpoint.root = root;
         if !is_spilled {
             checkpoint.state = write_state(&mut batch, state).await?;
         }
         let finished = batch.finish().await?;
-        let merged = self.end_merge(merging, finished)?;
-        pace.free(merged.free()).await;
+        let flushed = self.end_flush(flushing, finished)?;
+        pace.free(flushed.free()).await;
         Ok(())
     }
 
     /// Atomically installs the new tree. Returns the flushed part of the memtable.
-    fn end_merge(
+    fn end_flush(
         &self,
-        merging: ActiveFlush<D, R>,
+        flushing: ActiveFlush<D, R>,
         finished: FinishedBatch<D, R>,
     ) -> Result<memtable::Pinned, CheckpointError> {
-        let ActiveFlush { of, frozen, tree, pin, .. } = merging;
+        let ActiveFlush { of, frozen, tree, pin, .. } = flushing;
         drop(pin);
-        let Frozen { memtable, table_bytes, checkpoint, moved_frame, logged_bytes, is_mark, .. } = frozen;
+        let Frozen { memtable, memtable_bytes, checkpoint, moved_frame, logged_bytes, is_mark, .. } = frozen;
         let mut partitions = self.state.partitions.borrow_mut();
-        let ContentVersion { id, life, .. } = of;
+        let ContentVersion { id, incarnation, .. } = of;
         let (segment, root) = (checkpoint.log.segment, checkpoint.root);
         let content_hash = root.map_or(0, |root| root.content_hash);
         let mut mark = is_mark.then_some(ConsistencyPoint { slot: checkpoint.applied, content_hash });
         if partitions.get(id).is_some_and(|partition| of.is_in(partition)) {
             partitions.counted(id, |partition| partition.checkpointed(&memtable, checkpoint, mark));
-        } else if partitions.merged_before_split(life, tree, &memtable, checkpoint) {
+        } else if partitions.flushed_before_split(incarnation, tree, &memtable, checkpoint) {
             // A partition that has been split gets no consistency check.
             mark = None;
         } else {
             self.state.free_in_background(memtable);
             return Err(CheckpointError::Gone { id });
         }
-        self.schedule.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
+        self.schedule.add_trim(Trim { id, incarnation, segment, moved_frame, logged_bytes });
         self.committer.add_finished(finished);
-        mark.into_iter().for_each(|mark| self.keep_if_wanted(id, mark, root));
+        mark.into_iter().for_each(|mark| self.pin_if_wanted(id, mark, root));
         self.state.count(|counts| {
             counts.merges += 1;
             counts.marks += u64::from(mark.is_some());
-            counts.table_bytes += table_bytes;
+            counts.memtable_bytes += memtable_bytes;
         });
         Ok(memtable)
     }
@@ -248,25 +248,25 @@ impl Drop for ReclaimGuard<'_> {
 pub(super) struct FlushGuard<D: Disk, R: Runtime> {
     pub(super) writer: Rc<TreeWriter<D, R>>,
     pub(super) id: PartitionId,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
 }
 
 impl<D: Disk, R: Runtime> FlushGuard<D, R> {
     /// Backs off after an unreadable page: other partitions are flushed first and this one is retried later.
-    fn hold_back(&self) {
-        let until_ns = self.writer.state.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
+    fn back_off(&self) {
+        let until_ns = self.writer.state.runtime.now_ns().saturating_add(FLUSH_RETRY_NS);
         let mut partitions = self.writer.state.partitions.borrow_mut();
-        let same = |partition: &&mut Partition| partition.standing.life() == self.life;
+        let same = |partition: &&mut Partition| partition.standing.incarnation() == self.incarnation;
         if let Some(partition) = partitions.get_mut(self.id).filter(same) {
-            partition.content.hold_back(until_ns);
+            partition.content.back_off(until_ns);
         }
     }
 }
 
 impl<D: Disk, R: Runtime> Drop for FlushGuard<D, R> {
     fn drop(&mut self) {
-        self.writer.state.partitions.borrow_mut().end_merge(self.id, self.life);
+        self.writer.state.partitions.borrow_mut().end_flush(self.id, self.incarnation);
         // A physical split may be waiting for this.
-        self.writer.schedule.wake_upkeep();
+        self.writer.schedule.wake_flusher();
     }
 }

@@ -28,7 +28,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let has_backlog = || !partitions.get(id).is_none_or(can_move);
         // No flush frees pending entries. If they filled the memtables, leaders would reject each other's for ever.
         let pins_memory = || {
-            partitions.unapplied_bytes() > partitions.mergeable_bytes().1 / PENDING_MEMORY_PART
+            partitions.unapplied_bytes() > partitions.flushable_bytes().1 / PENDING_MEMORY_PART
                 && partitions.get(id).is_some_and(|partition| partition.tail.pending_bytes() > 0)
         };
         let lacks_segments = || {
@@ -43,7 +43,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         if !is_congested || self.inner.schedule.is_out_of_space() || log.ring.is_starved() {
             return false;
         }
-        self.inner.schedule.wake_upkeep();
+        self.inner.schedule.wake_flusher();
         true
     }
 }

@@ -47,19 +47,23 @@ pub(super) struct UnreportedDamage {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ContentVersion {
     pub(super) id: PartitionId,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
     content: u64,
 }
 
 impl ContentVersion {
     /// The present edition of a partition.
     pub(super) fn of(id: PartitionId, partition: &Partition) -> ContentVersion {
-        ContentVersion { id, life: partition.standing.life(), content: partition.content.edition() }
+        ContentVersion {
+            id,
+            incarnation: partition.standing.incarnation(),
+            content: partition.content.epoch(),
+        }
     }
 
     /// Whether this is still the partition's edition.
     pub(super) fn is_in(&self, partition: &Partition) -> bool {
-        (partition.standing.life(), partition.content.edition()) == (self.life, self.content)
+        (partition.standing.incarnation(), partition.content.epoch()) == (self.incarnation, self.content)
     }
 }
 
@@ -83,16 +87,15 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
     }
 
     /// Records that the replica's data differs from the majority's.
-    pub fn found_different(&self, id: PartitionId) {
-        self.found_damaged(id, Damage::Differs);
+    pub fn mark_diverged(&self, id: PartitionId) {
+        self.record_damage(id, Damage::Differs);
     }
 
     /// Records corruption in a partition's current data.
-    pub(super) fn found_damaged(&self, id: PartitionId, damage: Damage) {
-        let edition =
-            self.state.partitions.borrow().get(id).map(|partition| ContentVersion::of(id, partition));
-        if let Some(edition) = edition {
-            self.note_damage(edition, || damage);
+    pub(super) fn record_damage(&self, id: PartitionId, damage: Damage) {
+        let epoch = self.state.partitions.borrow().get(id).map(|partition| ContentVersion::of(id, partition));
+        if let Some(epoch) = epoch {
+            self.note_damage(epoch, || damage);
         }
     }
 
@@ -113,22 +116,22 @@ impl<D: Disk, R: Runtime> DamageTracker<D, R> {
     }
 
     /// Records an unreadable tree page.
-    pub(super) fn meet(&self, edition: ContentVersion, error: &TreeError) {
+    pub(super) fn on_error(&self, epoch: ContentVersion, error: &TreeError) {
         // A page file that rejects writes is not corrupt, nor is a page whose key is wrong.
         if let TreeError::Page(PageError::Disk(_) | PageError::Corrupt { .. }) | TreeError::Malformed { .. } =
             error
         {
-            self.note_damage(edition, || Fault::from(error.clone()).into());
+            self.note_damage(epoch, || Fault::from(error.clone()).into());
         }
     }
 
     /// Records corruption, unless the affected data has since been replaced.
-    pub(super) fn note_damage(&self, edition: ContentVersion, damage: impl FnOnce() -> Damage) {
+    pub(super) fn note_damage(&self, epoch: ContentVersion, damage: impl FnOnce() -> Damage) {
         let mut partitions = self.state.partitions.borrow_mut();
-        let present = partitions.get_mut(edition.id).filter(|partition| edition.is_in(partition));
+        let present = partitions.get_mut(epoch.id).filter(|partition| epoch.is_in(partition));
         let Some(partition) = present else { return };
         if partition.content.note_damage(damage) {
-            self.unreported.borrow_mut().partitions.push(edition.id);
+            self.unreported.borrow_mut().partitions.push(epoch.id);
             self.wake_repairer();
         }
     }

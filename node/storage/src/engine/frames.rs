@@ -29,7 +29,7 @@ pub(super) struct Records<'a>(pub(super) &'a [u8]);
 impl<'a, D: Disk, R: Runtime> Frames<'a, D, R> {
     /// Starts at the last indexed frame at or before `frame`; `None` if it is gone. Reads `read_bytes` at a time.
     pub(super) fn before(wal: &'a WalReader<D, R>, frame: u64, read_bytes: usize) -> Option<Self> {
-        let FrameLocation { frame: next, segment, offset } = wal.noted_place(frame)?;
+        let FrameLocation { frame: next, segment, offset } = wal.indexed_at(frame)?;
         let segment = wal.readable_segment(segment)?;
         let segment_bytes = wal.state.log.borrow().config().segment_bytes;
         let reader = Reader::new(wal.state.pages.disk().clone(), segment_bytes, read_bytes);
@@ -44,7 +44,7 @@ impl<'a, D: Disk, R: Runtime> Frames<'a, D, R> {
     /// Advances over the next frame, returning its length in bytes and its records. `None` if it is gone or corrupt.
     pub(super) async fn pass(&mut self) -> Option<(u64, Records<'_>)> {
         // The first frame of each segment is indexed.
-        let noted = self.wal.noted_place(self.next).filter(|place| place.frame == self.next);
+        let noted = self.wal.indexed_at(self.next).filter(|place| place.frame == self.next);
         if let Some(FrameLocation { segment, offset, .. }) = noted {
             (self.segment, self.offset) = (self.wal.readable_segment(segment)?, offset);
         }
@@ -93,7 +93,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     }
 
     /// The location of the last indexed frame at or before `frame`.
-    pub(super) fn noted_place(&self, frame: u64) -> Option<FrameLocation> {
+    pub(super) fn indexed_at(&self, frame: u64) -> Option<FrameLocation> {
         self.state.log.borrow().ring.index().before(frame)
     }
 

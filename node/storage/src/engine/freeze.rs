@@ -30,7 +30,7 @@ use std::rc::Rc;
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Pins the tree of each of a partition's future consistency points until the next one. Ends with
     /// `unpin_marks`.
-    pub fn keep_marks(&self, id: PartitionId) {
+    pub fn pin_marks(&self, id: PartitionId) {
         self.consistency_trees.borrow_mut().entry(id).or_default();
     }
 
@@ -45,12 +45,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     }
 
     /// Pins the tree just flushed at a consistency point, if requested.
-    pub(super) fn keep_if_wanted(
-        &self,
-        id: PartitionId,
-        mark: ConsistencyPoint,
-        root: Option<RootReference>,
-    ) {
+    pub(super) fn pin_if_wanted(&self, id: PartitionId, mark: ConsistencyPoint, root: Option<RootReference>) {
         if let Some(kept) = self.consistency_trees.borrow_mut().get_mut(&id) {
             let pages = self.state.pages.clone();
             *kept = Some(Rc::new(ConsistencyTree { mark, root, _pin: pages.pin_partition(id), pages }));
@@ -67,9 +62,9 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let marked = self.freeze_at_mark(id, state);
         match &marked {
             Ok(()) => self.schedule.add_marked(id),
-            Err(_) => self.pass_mark(),
+            Err(_) => self.skip_mark(),
         }
-        self.schedule.wake_upkeep();
+        self.schedule.wake_flusher();
         marked
     }
 
@@ -89,7 +84,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     }
 
     /// Counts a consistency point that the caller skipped.
-    pub fn pass_mark(&self) {
+    pub fn skip_mark(&self) {
         self.state.count(|counts| counts.marks_passed += 1);
     }
 
@@ -101,7 +96,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// Whether a flush that may end at a consistency point is due or in progress.
     pub fn may_reach_mark(&self, id: PartitionId) -> bool {
         let partitions = self.state.partitions.borrow();
-        let may = |content: &Content| content.is_marked() || content.is_merging();
+        let may = |content: &Content| content.is_marked() || content.is_flushing();
         partitions.get(id).is_some_and(|partition| may(&partition.content))
     }
 
@@ -145,7 +140,7 @@ pub(super) fn freeze<D: Disk>(
     move_pending(log, id, partition);
     Ok(Frozen {
         memtable,
-        table_bytes: partition.content.memtable().bytes(),
+        memtable_bytes: partition.content.memtable().bytes(),
         checkpoint: partition.row(id, log.ring.current(), log.newest_frame()),
         moved_frame: partition.tail.moved_frame(),
         logged_bytes: partition.tail.logged_bytes(),

@@ -237,8 +237,8 @@ async fn walk<D: Disk, R: Runtime>(
 ) -> VerifyTotals {
     let Some(root) = &checkpoint.root else { return VerifyTotals::default() };
     let mut walk = Walk::new(pages.clone(), root);
-    while let Some((page, looked)) = walk.step().await {
-        if let Err(fault) = looked {
+    while let Some((page, checked)) = walk.step().await {
+        if let Err(fault) = checked {
             let offset = page.extent.offset();
             faults.push(format!(
                 "{} at offset {offset}, of partition {}: {fault}",

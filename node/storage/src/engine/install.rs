@@ -54,7 +54,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         state: &[u8],
     ) -> Result<PreparedSnapshot<D, R>, CheckpointError> {
         let Content { mut batch, root } = content;
-        let (in_flight, replaced) = self.hold_merges(id).await?;
+        let (in_flight, replaced) = self.block_flushes(id).await?;
         // The partition may be dropped meanwhile.
         let _pin = self.state.pages.pin_partition(id);
         batch.set_owner(id);
@@ -70,20 +70,24 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     }
 
     /// Waits for a partition's running flush and blocks new ones. Returns the last flush's manifest row.
-    async fn hold_merges(
+    async fn block_flushes(
         self: &Rc<Self>,
         id: PartitionId,
     ) -> Result<(FlushGuard<D, R>, Option<ManifestRow>), CheckpointError> {
         loop {
             {
                 let mut partitions = self.state.partitions.borrow_mut();
-                if partitions.is_uncut(id) {
+                if partitions.is_split_pending(id) {
                     return Err(CheckpointError::InProgress { id });
                 }
                 let partition = partitions.get_mut(id).ok_or(CheckpointError::Gone { id })?;
-                if partition.may_be_merged() {
-                    partition.content.begin_merge();
-                    let in_flight = FlushGuard { writer: self.clone(), id, life: partition.standing.life() };
+                if partition.can_flush() {
+                    partition.content.begin_flush();
+                    let in_flight = FlushGuard {
+                        writer: self.clone(),
+                        id,
+                        incarnation: partition.standing.incarnation(),
+                    };
                     return Ok((in_flight, partition.content.checkpoint().cloned()));
                 }
             }
@@ -114,7 +118,8 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
         if let Some(reason) = log.stopped() {
             return Err(reason.into());
         }
-        let present = partitions.get(id).filter(|present| present.standing.life() == in_flight.life);
+        let present =
+            partitions.get(id).filter(|present| present.standing.incarnation() == in_flight.incarnation);
         let present = present.ok_or(CheckpointError::Gone { id })?;
         assert!(base.slot >= present.tail.applied().slot.max(Slot(1)), "content never goes back");
         let logged_bytes = present.tail.logged_bytes();
@@ -122,7 +127,7 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
         log.end_frame();
         let frame = log.newest_frame();
         let (mut segment, mut moved_frame) = (0, 0);
-        let life = partitions.renew(id, frame, |partition| {
+        let incarnation = partitions.renew(id, frame, |partition| {
             let memtable = partition.content.retire_memtable();
             partition.begin(base, timestamp, frame, root);
             writer.state.free_in_background(memtable);
@@ -132,10 +137,10 @@ impl<D: Disk, R: Runtime> PreparedSnapshot<D, R> {
             segment = row.log.segment;
             partition.content.set_checkpoint(row);
         });
-        in_flight.life = life;
+        in_flight.incarnation = incarnation;
         drop((partitions, log));
         writer.scrubber.forget_bad_pages(id);
-        writer.schedule.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
+        writer.schedule.add_trim(Trim { id, incarnation, segment, moved_frame, logged_bytes });
         writer.committer.add_finished(finished);
         Ok(InstalledSnapshot { in_flight })
     }
@@ -147,12 +152,12 @@ impl<D: Disk, R: Runtime> InstalledSnapshot<D, R> {
     /// # Errors
     /// The commit failed. The snapshot is in place and the partition stays sealed; the call may be retried.
     pub async fn until_durable(&self) -> Result<(), CheckpointError> {
-        let FlushGuard { writer, id, life } = &self.in_flight;
+        let FlushGuard { writer, id, incarnation } = &self.in_flight;
         if writer.state.runtime.mutant_enabled(mutants::INSTALLED_UNCOMMITTED) {
-            writer.state.partitions.borrow_mut().set_listed(&[*life]);
+            writer.state.partitions.borrow_mut().set_listed(&[*incarnation]);
             return Ok(());
         }
-        let is_sealed = || writer.state.partitions.borrow().is_sealed(*id, *life);
+        let is_sealed = || writer.state.partitions.borrow().is_sealed(*id, *incarnation);
         while is_sealed() {
             writer.committer.commit_unless(|| !is_sealed()).await?;
         }

@@ -144,7 +144,7 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
 
     fn check_absent(&self, id: PartitionId) -> Result<(), LoadError> {
         let partitions = self.state.partitions.borrow();
-        let is_here = partitions.get(id).is_some() || partitions.is_uncut(id);
+        let is_here = partitions.get(id).is_some() || partitions.is_split_pending(id);
         if is_here { Err(LoadError::Exists { id }) } else { Ok(()) }
     }
 }

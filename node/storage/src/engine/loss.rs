@@ -14,7 +14,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     }
 
     /// Sets that flag on an empty shard that succeeds a lost one. Durable with the next checkpoint commit.
-    pub fn mark_forgetful(&self) {
+    pub fn mark_incomplete(&self) {
         self.inner.state.partitions.borrow_mut().may_lack_replicas = true;
     }
 

@@ -21,14 +21,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
 
     /// Whether the WAL reaches a position that a peer [remembers](Self::log_end). If not, the disk was rolled back and
     /// everything acknowledged since is lost.
-    pub fn has_come_to(&self, known: LogEnd) -> bool {
+    pub fn has_reached(&self, known: LogEnd) -> bool {
         match known.run == self.run() {
             true => known.frame <= self.inner.state.log.borrow().commits.durable(),
             false => self.inner.state.partitions.borrow().history.holds(known),
         }
     }
 
-    /// The memo that was [written](Self::write_down) last.
+    /// The memo that was [written](Self::write_memo) last.
     pub fn memo(&self) -> Rc<[u8]> {
         self.inner.state.partitions.borrow().memo.clone()
     }
@@ -37,7 +37,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     ///
     /// # Panics
     /// If it is longer than [`MEMO_BYTES_MAX`].
-    pub fn write_down(&self, memo: &[u8]) {
+    pub fn write_memo(&self, memo: &[u8]) {
         assert!(memo.len() <= MEMO_BYTES_MAX, "a memo is small");
         self.inner.state.partitions.borrow_mut().memo = Rc::from(memo);
         self.inner.schedule.request_checkpoint();

@@ -93,16 +93,16 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let mut recovery = describe(&found, &mut partitions)?;
         partitions.history.pass(run, found.last + 1);
         if is_salvage {
-            checkpoint = write_down(&pages, manifest, checkpoint, &mut partitions).await?;
+            checkpoint = persist_damage(&pages, manifest, checkpoint, &mut partitions).await?;
         }
         let resumed = find_space(&disk, &wal, &mut found).await?;
         let mut ring = ring_after(&found, &partitions, &wal);
         if is_salvage {
             ring.stop_retaining(ring.current());
         }
-        if let Some(End { offset, life }) = resumed {
-            recovery.life = life;
-            ring.resume(offset, life);
+        if let Some(End { offset, incarnation }) = resumed {
+            recovery.incarnation = incarnation;
+            ring.resume(offset, incarnation);
         }
         if held_log_bytes > 0 {
             ring.hold(usize::try_from(held_log_bytes / segment_bytes).unwrap_or(usize::MAX));
@@ -145,7 +145,7 @@ pub(super) async fn checkpointed<D: Disk, R: Runtime>(
 }
 
 /// Persists which partitions are corrupt, unless the manifest already does. Returns the last checkpoint sequence.
-async fn write_down<D: Disk, R: Runtime>(
+async fn persist_damage<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     before: Manifest,
     checkpoint: u64,
@@ -185,7 +185,7 @@ pub(super) fn describe(found: &RecoveredWal, partitions: &mut Partitions) -> Res
         entries: partitions.entries_replayed,
         bytes: found.bytes,
         cut: found.cut.clone(),
-        life: found.segment_next,
+        incarnation: found.segment_next,
         gaps: found.gaps.clone(),
         may_lack_replicas: partitions.may_lack_replicas,
     })
@@ -233,7 +233,7 @@ fn ring_after(found: &RecoveredWal, partitions: &Partitions, wal: &WalConfig) ->
     for partition in partitions.iter() {
         partition.tail.kept_segments().for_each(|segment| ring.pin(segment));
     }
-    partitions.kept_for_ended().for_each(|segment| ring.pin(segment));
+    partitions.pinned_by_removed().for_each(|segment| ring.pin(segment));
     ring
 }
 

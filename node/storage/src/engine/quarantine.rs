@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             return;
         }
         self.inner.state.partitions.borrow_mut().counted(found.id, |partition| {
-            partition.forget_pending();
+            partition.clear_pending();
             if has_spill(partition) && partition.tail.oldest_segment().is_none() {
                 partition.content.replace(partition.content.tree());
                 partition.standing.isolation = Isolation::Spilled;
@@ -53,8 +53,8 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Stops even the spill of a quarantined partition, for when that panics too. The partition then pins the WAL.
     pub fn suspend_checkpoints(&self, id: PartitionId) {
         if let Some(partition) = self.inner.state.partitions.borrow_mut().get_mut(id) {
-            partition.content.hold_back(u64::MAX);
-            partition.content.begin_merge();
+            partition.content.back_off(u64::MAX);
+            partition.content.begin_flush();
         }
     }
 
@@ -70,7 +70,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         }
         let is_due = |partition: &Partition| match partition.standing.isolation {
             Isolation::InService => has_spill(partition),
-            Isolation::Unsaved(_) => partition.may_be_merged(),
+            Isolation::Unsaved(_) => partition.can_flush(),
             Isolation::Spilled => false,
         };
         let partitions = self.inner.state.partitions.borrow();

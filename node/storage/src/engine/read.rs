@@ -38,14 +38,14 @@ const FREE_SKIPS: u64 = 16;
 
 /// A tree with pinned pages.
 pub(super) struct PinnedTree<D: Disk, R: Runtime> {
-    pub(super) edition: ContentVersion,
+    pub(super) epoch: ContentVersion,
     pub(super) root: RootReference,
     pin: space::Pin<D, R>,
 }
 
 /// A cursor over a tree's leaves.
 struct Leaves<D: Disk, R: Runtime> {
-    edition: ContentVersion,
+    epoch: ContentVersion,
     root: RootReference,
     cursor: Cursor<D, R>,
 }
@@ -97,9 +97,9 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
     }
 
     pub(super) fn pin_tree(&self, id: PartitionId, partition: &Partition) -> Option<PinnedTree<D, R>> {
-        let edition = ContentVersion::of(id, partition);
+        let epoch = ContentVersion::of(id, partition);
         partition.content.tree().map(|root| PinnedTree {
-            edition,
+            epoch,
             root,
             pin: self.state.pin_pages(id, partition),
         })
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
     ) -> Result<Option<Rc<[u8]>>, ReadError> {
         let Some(tree) = tree else { return Ok(None) };
         let found = tree::get(&self.state.pages, &tree.root, key).await;
-        Ok(found.inspect_err(|error| self.damage.meet(tree.edition, error))?.map(unpacked_shared))
+        Ok(found.inspect_err(|error| self.damage.on_error(tree.epoch, error))?.map(unpacked_shared))
     }
 
     /// A page of the applied items of a range.
@@ -135,7 +135,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             if !self.state.runtime.mutant_enabled(mutants::CLIP_FORGOTTEN) {
-                rest.stay_within(partition.content.memtable().clip());
+                rest.clip_to(partition.content.memtable().clip());
             }
             Ok::<_, ReadError>(self.pin_tree(id, partition).map(|tree| self.leaves(&tree, is_scan)))
         };
@@ -178,13 +178,13 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             Step::PageFull => ControlFlow::Break(()),
             Step::LeafDone => {
                 if leaf.tombstones > leaf.items.len() as u64 {
-                    self.state.pages.disk().give_way().await;
+                    self.state.pages.disk().yield_now().await;
                 }
                 rest.leave(&leaf)
             }
             Step::YieldAt(tombstone) => {
                 rest.resume_after(&tombstone, leaf);
-                self.state.pages.disk().give_way().await;
+                self.state.pages.disk().yield_now().await;
                 ControlFlow::Continue(())
             }
         }
@@ -192,7 +192,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
 
     fn leaves(&self, tree: &PinnedTree<D, R>, is_scan: bool) -> Leaves<D, R> {
         let cursor = Cursor::new(&self.state.pages, tree.pin.clone(), tree.root, is_scan);
-        Leaves { edition: tree.edition, root: tree.root, cursor }
+        Leaves { epoch: tree.epoch, root: tree.root, cursor }
     }
 
     /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page, except
@@ -206,12 +206,12 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
         if let Some(leaf) = rest.leaf.take() {
             return Ok(leaf);
         }
-        let Some(Leaves { edition, cursor, .. }) = leaves else { return Ok(Leaf::default()) };
+        let Some(Leaves { epoch, cursor, .. }) = leaves else { return Ok(Leaf::default()) };
         let (items, bytes) = page.room();
         let RemainingRange { lower, upper, reverse, .. } = rest;
         let wanted = RangeHint { lower, upper: upper.as_deref(), reverse: *reverse, items, bytes };
         let found = cursor.next(wanted).await;
-        Ok(found.inspect_err(|error| self.damage.meet(*edition, error))?)
+        Ok(found.inspect_err(|error| self.damage.on_error(*epoch, error))?)
     }
 
     /// Takes a snapshot of the applied state.
@@ -262,7 +262,7 @@ impl<D: Disk, R: Runtime> Pinned<D, R> {
     /// A page could not be read.
     pub async fn items_from(&self, lower: &[u8], memory_bytes: usize) -> Result<Page, ReadError> {
         let mut rest = RemainingRange { lower: lower.to_vec(), upper: None, reverse: false, leaf: None };
-        rest.stay_within(self.memtable.clip());
+        rest.clip_to(self.memtable.clip());
         let mut page = PageBuilder::new(usize::MAX, u64::MAX, memory_bytes);
         let mut leaves = self.tree.as_deref().map(|tree| self.reader.leaves(tree, false));
         loop {
@@ -305,7 +305,7 @@ struct Part<'a> {
 
 impl RemainingRange {
     /// Restricts the range to this partition's keys.
-    fn stay_within(&mut self, clip: &KeyBounds) {
+    fn clip_to(&mut self, clip: &KeyBounds) {
         clip.narrow(&mut self.lower, &mut self.upper);
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The [record index](crate::wal::record_index) locates a partition's records, and only their sectors are read. Frame
 //! checksums cannot be checked that way. Instead, the entries' checksum chain is followed backwards from a chosen
-//! [waypoint](crate::partition::Tail::trail), which rejects corrupt entries and skips overwritten ones. An
+//! [waypoint](crate::partition::Tail::waypoints), which rejects corrupt entries and skips overwritten ones. An
 //! encrypted WAL is read in blocks, each of which decrypts alone.
 
 mod old_frames;
@@ -73,19 +73,19 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     pub fn may_read_back(&self, id: PartitionId, after: Slot, always_bytes: u64) -> bool {
         let partitions = self.state.partitions.borrow();
         let Some(partition) = partitions.get(id) else { return false };
-        let (trail, data) = (partition.tail.trail(), partition.content.counts());
+        let (waypoints, data) = (partition.tail.waypoints(), partition.content.counts());
         let entry_bytes =
-            record_bytes(0) as u64 + trail.mean_bytes(after).unwrap_or(data.bytes / data.items.max(1));
+            record_bytes(0) as u64 + waypoints.mean_bytes(after).unwrap_or(data.bytes / data.items.max(1));
         let log_bytes = partition.tail.applied().slot.0.saturating_sub(after.0).saturating_mul(entry_bytes);
         let may_be_found = self.indexed_range(id, after).is_some() || self.next_old_frames().is_some();
-        may_be_found && after < trail.end().slot && log_bytes <= data.bytes.max(always_bytes)
+        may_be_found && after < waypoints.end().slot && log_bytes <= data.bytes.max(always_bytes)
     }
 
     /// The partition's generation and the waypoints around the entries after a slot, if their records are indexed.
     fn indexed_range(&self, id: PartitionId, after: Slot) -> Option<(Generation, IndexPoint, IndexPoint)> {
         let (partitions, log) = (self.state.partitions.borrow(), self.state.log.borrow());
         let partition = partitions.get(id)?;
-        let (from, to) = partition.tail.trail().around(after)?;
+        let (from, to) = partition.tail.waypoints().around(after)?;
         let first_frame = log.records.first_frame().max(log.ring.index().first()?);
         (from.frame >= first_frame).then_some((partition.standing.generation(), from, to))
     }

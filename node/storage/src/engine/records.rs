@@ -20,7 +20,7 @@ pub(super) fn move_pending<D: Disk>(log: &mut Log<D>, id: PartitionId, partition
     let is_old = partition.tail.pending().next().is_some_and(|(_, _, at)| at.segment < current);
     let must_move = blocks_wal(log, partition);
     if must_move {
-        log.make_room(pending_record_bytes(partition));
+        log.make_space(pending_record_bytes(partition));
     }
     if is_old && (must_move || can_move(partition) || can_move_stalled(log, partition)) {
         // If not all fit, the original records stay valid.
@@ -57,7 +57,7 @@ pub(super) fn can_move(partition: &Partition) -> bool {
 /// waits for a snapshot or a quorum would let the WAL fill up, which stops all partitions of the shard.
 pub(super) fn can_move_stalled<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
     let (tail, config, current) = (&partition.tail, log.config(), log.ring.current());
-    tail.needed_behind_applied(current) + 1 < current
+    tail.segment_after_applied(current) + 1 < current
         && tail.pending_bytes() <= WAITING_BYTES_MAX.min(config.wal_bytes_max / STALLED_PART)
         && log.admit_together(Class::Entry, pending_record_bytes(partition) + config.frame_bytes).is_ok()
 }
@@ -65,7 +65,7 @@ pub(super) fn can_move_stalled<D: Disk>(log: &Log<D>, partition: &Partition) -> 
 /// Whether stalled entries pin the oldest segment of a nearly full WAL. They must move whatever their size: resolving them
 /// takes WAL space, so replicas with full WALs would wait for each other forever.
 pub(super) fn blocks_wal<D: Disk>(log: &Log<D>, partition: &Partition) -> bool {
-    let (ring, needed) = (&log.ring, partition.tail.needed_behind_applied(log.ring.current()));
+    let (ring, needed) = (&log.ring, partition.tail.segment_after_applied(log.ring.current()));
     ring.is_nearly_full()
         && !ring.is_starved()
         && ring.oldest() == Some(needed)

@@ -12,11 +12,11 @@ use evenkeel_model::{PartitionId, Slot};
 
 impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Retains a storage replica's log after `slot` while space allows; `None` keeps only what this shard needs.
-    pub fn hold_behind(&self, id: PartitionId, slot: Option<Slot>) {
+    pub fn retain_after(&self, id: PartitionId, slot: Option<Slot>) {
         if let Some(partition) = self.inner.state.partitions.borrow_mut().get_mut(id) {
-            partition.tail.hold_behind(slot);
+            partition.tail.retain_after(slot);
         }
-        self.inner.schedule.wake_upkeep();
+        self.inner.schedule.wake_flusher();
     }
 
     /// Memory used by a log replica's retained entries, and its soft limit. Small entries are charged far more than

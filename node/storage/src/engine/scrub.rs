@@ -18,8 +18,8 @@ use super::state::EngineState;
 use crate::{
     attribution::attributed,
     limits::{
-        SCRUB_PAUSED_POLL_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_SAVE_NS, SCRUB_SLEEP_NS_MIN,
-        SCRUB_STRETCH_NS,
+        SCRUB_PAUSED_POLL_NS, SCRUB_PIN_NS, SCRUB_READ_BYTES, SCRUB_ROUND_NS, SCRUB_SAVE_NS,
+        SCRUB_SLEEP_NS_MIN,
     },
     partition::Partition,
     space::{PageError, ScrubPosition},
@@ -303,28 +303,27 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 };
                 partitions.get(id).and_then(tree)
             };
-            let Some((pin, edition, root, clip)) = present else { return Some(()) };
+            let Some((pin, epoch, root, clip)) = present else { return Some(()) };
             let (mut from, mut end) = (from, None);
             clip.narrow(&mut from, &mut end);
             let began_ns = self.scrubber.state.runtime.now_ns();
             let mut walk = Walk::within(pages.clone(), &root, from.clone(), end);
-            while let Some((page, looked)) = walk.step().await {
+            while let Some((page, checked)) = walk.step().await {
                 self.scrubber.progress.borrow_mut().counts.pages += 1;
                 let is_leaf = page.is_leaf;
-                if let Err(fault) = looked {
+                if let Err(fault) = checked {
                     match &fault {
-                        Fault::Unreadable(error) => self.scrubber.damage.meet(edition, error),
+                        Fault::Unreadable(error) => self.scrubber.damage.on_error(epoch, error),
                         Fault::OutOfPlace { .. } => {
-                            self.scrubber.damage.note_damage(edition, || fault.clone().into())
+                            self.scrubber.damage.note_damage(epoch, || fault.clone().into())
                         }
                     }
                     self.note(ScrubFault::Page { partition: id, block: page.extent.first_block, fault });
                 }
-                self.pay(page.extent.bytes()).await?;
+                self.throttle(page.extent.bytes()).await?;
                 let spent_ns = self.scrubber.state.runtime.now_ns().saturating_sub(began_ns);
                 // Each layer has a leaf that begins before the stretch.
-                if is_leaf && spent_ns >= SCRUB_STRETCH_NS && walk.next_key().is_none_or(|next| *next > *from)
-                {
+                if is_leaf && spent_ns >= SCRUB_PIN_NS && walk.next_key().is_none_or(|next| *next > *from) {
                     lower = walk.next_key().map(<[u8]>::to_vec);
                     break;
                 }
@@ -344,7 +343,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
     }
 
     /// Applies the rate limit to bytes just read. A rate of 0 ends the walk, which would otherwise pin obsolete pages.
-    async fn pay(&mut self, bytes: usize) -> Option<()> {
+    async fn throttle(&mut self, bytes: usize) -> Option<()> {
         self.scrubber.progress.borrow_mut().counts.bytes += bytes as u64;
         let cost_ns = (bytes as u128 * 1_000_000_000).checked_div((self.bytes_per_second)().into())? as u64;
         self.owed_ns = self.owed_ns.saturating_add(cost_ns);
@@ -423,7 +422,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                     self.scrubber.progress.borrow_mut().counts.frames += 1;
                     let at = FrameLocation { frame: header.sequence, segment: segment.sequence, offset };
                     self.advance(ScrubPosition::Log(at));
-                    self.pay(header.frame_bytes as usize).await?;
+                    self.throttle(header.frame_bytes as usize).await?;
                     offset += u64::from(header.frame_bytes);
                     (next, previous) = (Some(header.sequence + 1), Some(checksum));
                     continue;
@@ -441,7 +440,7 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
                 self.scrubber.state.log.borrow_mut().ring.stop_retaining(segment.sequence);
             }
             (next, previous) = (None, None);
-            self.pay(BLOCK_BYTES).await?;
+            self.throttle(BLOCK_BYTES).await?;
             offset += BLOCK_BYTES as u64;
         }
         Some(previous)

@@ -29,7 +29,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
         };
         if let Some(tree) = tree.filter(|tree| tree.root.item_bytes >= bytes / 2) {
             let found = tree::middle(&self.state.pages, &tree.root, &clip).await;
-            let found = found.inspect_err(|error| self.damage.meet(tree.edition, error))?;
+            let found = found.inspect_err(|error| self.damage.on_error(tree.epoch, error))?;
             if found.is_some() || !tree.root.has_runs() {
                 return Ok(found);
             }
@@ -38,15 +38,15 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
     }
 
     /// The size in bytes of the items between two keys, ignoring the memtable.
-    pub async fn weigh(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
+    pub async fn measure(&self, id: PartitionId, lower: &[u8], upper: &[u8]) -> Result<u64, ReadError> {
         let tree = {
             let partitions = self.state.partitions.borrow();
             let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
             self.pin_tree(id, partition)
         };
         let Some(tree) = tree else { return Ok(0) };
-        let weighed = tree::weigh(&self.state.pages, &tree.root, lower, upper).await;
-        Ok(weighed.inspect_err(|error| self.damage.meet(tree.edition, error))?)
+        let measured = tree::measure(&self.state.pages, &tree.root, lower, upper).await;
+        Ok(measured.inspect_err(|error| self.damage.on_error(tree.epoch, error))?)
     }
 
     /// The key of the first item with at least `half` bytes before it; failing that, of the last one. This reads all

@@ -30,7 +30,7 @@ pub struct FlushCounts {
     /// Flushes whose tree was installed.
     pub merges: u64,
     /// Memtable bytes flushed.
-    pub table_bytes: u64,
+    pub memtable_bytes: u64,
     /// Checkpoints committed.
     pub checkpoints: u64,
     /// Failed flushes and commits; they are retried.
@@ -117,7 +117,7 @@ impl<D: Disk, R: Runtime> EngineState<D, R> {
     pub fn pressure(&self) -> f64 {
         let (partitions, log) = (self.partitions.borrow(), self.log.borrow());
         let of_log = pace::pressure(log.ring.live_count() as u64, log.ring.files_max() as u64);
-        let (bytes, budget) = partitions.mergeable_bytes();
+        let (bytes, budget) = partitions.flushable_bytes();
         of_log.max(pace::pressure(bytes, budget))
     }
 

@@ -51,7 +51,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let (frame, segment) = written.map_err(|refused| self.inner.state.refuse(refused))?;
         let taken = partitions.counted(id, |partition| {
             pin(&mut log, partition, segment, Slot(0));
-            partition.hand_on(meta);
+            partition.hand_over(meta);
         });
         taken.expect(HERE);
         Ok(log.commits.wait(frame))

@@ -19,7 +19,7 @@ use super::state::write_state;
 use crate::partition::frozen::Frozen;
 use crate::{
     attribution::attributed,
-    limits::STUCK_AGAIN_NS,
+    limits::FLUSH_RETRY_NS,
     memtable,
     space::{FinishedBatch, ManifestRow, Pin, RootReference},
     tree,
@@ -40,7 +40,7 @@ pub struct PendingTreeSplit {
 /// The starting state of a physical split in progress.
 struct ActiveTreeSplit<D: Disk, R: Runtime> {
     parent: PartitionId,
-    life: u64,
+    incarnation: u64,
     parts: Vec<Part>,
     /// Approximate number of items in their memtables.
     items: u64,
@@ -59,7 +59,7 @@ struct Part {
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     /// The partitions ready for a physical split ([cut](Self::cut)), oldest split first. While there are any,
     /// [checkpoints are due](crate::Schedule::checkpoints_due). One with unreadable pages is skipped for a few seconds.
-    pub fn uncut(&self) -> Vec<PendingTreeSplit> {
+    pub fn unsplit(&self) -> Vec<PendingTreeSplit> {
         self.state.partitions.borrow_mut().report_pending_splits(self.state.runtime.now_ns())
     }
 
@@ -78,27 +78,28 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         parent: PartitionId,
         states: &[Rc<[u8]>],
     ) -> impl Future<Output = Result<(), CheckpointError>> + use<D, R> {
-        let begun = self.begin_cut(parent, states).map(|cutting| {
-            let guard = |id, life| FlushGuard { writer: self.clone(), id, life };
-            let parts: Vec<_> = cutting.parts.iter().map(|part| guard(part.of.id, part.of.life)).collect();
-            let whole = guard(cutting.parent, cutting.life);
-            (cutting, whole, parts)
+        let begun = self.begin_split(parent, states).map(|splitting| {
+            let guard = |id, incarnation| FlushGuard { writer: self.clone(), id, incarnation };
+            let parts: Vec<_> =
+                splitting.parts.iter().map(|part| guard(part.of.id, part.of.incarnation)).collect();
+            let whole = guard(splitting.parent, splitting.incarnation);
+            (splitting, whole, parts)
         });
         async move {
-            let (cutting, whole, _parts) = begun?;
-            let (writer, life) = (&whole.writer, whole.life);
+            let (splitting, whole, _parts) = begun?;
+            let (writer, incarnation) = (&whole.writer, whole.incarnation);
             // The parent is gone, so work on the shared tree is attributed to its first child.
-            let cut = attributed(cutting.parts[0].of.id, writer.carry_out(cutting)).await;
+            let cut = attributed(splitting.parts[0].of.id, writer.run_split(splitting)).await;
             if cut.as_ref().is_err_and(|error| error.unreadable().is_some()) {
-                let until_ns = writer.state.runtime.now_ns().saturating_add(STUCK_AGAIN_NS);
-                writer.state.partitions.borrow_mut().hold_back_cut(life, until_ns);
+                let until_ns = writer.state.runtime.now_ns().saturating_add(FLUSH_RETRY_NS);
+                writer.state.partitions.borrow_mut().defer_split(incarnation, until_ns);
             }
-            writer.after_merge(&cut).await;
+            writer.after_flush(&cut).await;
             cut
         }
     }
 
-    fn begin_cut(
+    fn begin_split(
         &self,
         parent: PartitionId,
         states: &[Rc<[u8]>],
@@ -106,8 +107,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let now_ns = self.state.runtime.now_ns();
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
-        let Some((life, ids)) = partitions.take_reported(parent, now_ns) else {
-            return Err(match partitions.is_uncut(parent) {
+        let Some((incarnation, ids)) = partitions.take_reported(parent, now_ns) else {
+            return Err(match partitions.is_split_pending(parent) {
                 true => CheckpointError::InProgress { id: parent },
                 false => CheckpointError::Gone { id: parent },
             });
@@ -122,26 +123,27 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             });
             parts.push(part.expect("a part that has ended is on no list")?);
         }
-        let replaced = partitions.begin_cut(life);
-        Ok(ActiveTreeSplit { parent, life, parts, items, tree, replaced, pin: self.state.pages.pin() })
+        let replaced = partitions.begin_split(incarnation);
+        Ok(ActiveTreeSplit { parent, incarnation, parts, items, tree, replaced, pin: self.state.pages.pin() })
     }
 
-    async fn carry_out(&self, mut cutting: ActiveTreeSplit<D, R>) -> Result<(), CheckpointError> {
-        let (pages, limits) = (&self.state.pages, self.layout(cutting.parent).limits);
+    async fn run_split(&self, mut splitting: ActiveTreeSplit<D, R>) -> Result<(), CheckpointError> {
+        let (pages, limits) = (&self.state.pages, self.layout(splitting.parent).limits);
         let mut batch = pages.batch();
-        batch.set_owner(cutting.parent);
+        batch.set_owner(splitting.parent);
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure());
         let ranges: Vec<_> =
-            cutting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.clip().clone())).collect();
-        let cut = tree::cut(pages, &mut batch, limits, cutting.tree, &ranges).await;
-        let pieces =
-            cut.inspect_err(|error| cutting.parts.iter().for_each(|part| self.damage.meet(part.of, error)))?;
+            splitting.parts.iter().map(|part| (part.of.id, part.frozen.memtable.clip().clone())).collect();
+        let cut = tree::cut(pages, &mut batch, limits, splitting.tree, &ranges).await;
+        let pieces = cut.inspect_err(|error| {
+            splitting.parts.iter().for_each(|part| self.damage.on_error(part.of, error))
+        })?;
         for piece in pieces.unowned {
             self.state.release_tree(&mut batch, &piece).await;
         }
-        let room = ReclaimGuard::begin(&self.state.partitions, cutting.items);
-        for (part, piece) in cutting.parts.iter_mut().zip(pieces.of_parts) {
+        let room = ReclaimGuard::begin(&self.state.partitions, splitting.items);
+        for (part, piece) in splitting.parts.iter_mut().zip(pieces.of_parts) {
             if attributed(part.of.id, self.spill_if_quarantined(&mut batch, part.of, &mut part.frozen, &pace))
                 .await?
             {
@@ -151,14 +153,14 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let (of, Frozen { memtable, checkpoint, state, .. }) = (part.of, &mut part.frozen);
             let flush = self.tree_flush(of.id, &mut batch, &pace);
             let passed = || room.progress.pass();
-            let merged = attributed(of.id, flush.run(piece, memtable, &passed)).await;
-            checkpoint.root = merged.inspect_err(|error| self.damage.meet(of, error))?;
+            let flushed = attributed(of.id, flush.run(piece, memtable, &passed)).await;
+            checkpoint.root = flushed.inspect_err(|error| self.damage.on_error(of, error))?;
             checkpoint.state = write_state(&mut batch, state).await?;
         }
         drop(room);
-        if let Some(replaced) = &cutting.replaced {
+        if let Some(replaced) = &splitting.replaced {
             // All data may have been replaced since that row was written.
-            if let Some(old) = replaced.root.filter(|old| Some(*old) != cutting.tree) {
+            if let Some(old) = replaced.root.filter(|old| Some(*old) != splitting.tree) {
                 self.state.release_tree(&mut batch, &old).await;
             }
             if let Some(old) = replaced.state {
@@ -166,42 +168,42 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             }
         }
         let finished = batch.finish().await?;
-        let merged = self.end_cut(cutting, finished)?;
-        pace.free(merged.into_iter().flat_map(memtable::Pinned::free)).await;
+        let flushed = self.end_split(splitting, finished)?;
+        pace.free(flushed.into_iter().flat_map(memtable::Pinned::free)).await;
         Ok(())
     }
 
     /// Atomically installs the children's trees. Returns the flushed parts of their memtables.
-    fn end_cut(
+    fn end_split(
         &self,
-        cutting: ActiveTreeSplit<D, R>,
+        splitting: ActiveTreeSplit<D, R>,
         finished: FinishedBatch<D, R>,
     ) -> Result<Vec<memtable::Pinned>, CheckpointError> {
-        let ActiveTreeSplit { parent, life: whole, parts, tree, pin, .. } = cutting;
+        let ActiveTreeSplit { parent, incarnation: whole, parts, tree, pin, .. } = splitting;
         drop(pin);
         let mut partitions = self.state.partitions.borrow_mut();
-        if !partitions.is_made_of(whole, parts.iter().map(|part| part.of.id)) {
+        if !partitions.has_children(whole, parts.iter().map(|part| part.of.id)) {
             return Err(CheckpointError::Gone { id: parent });
         }
-        let mut merged = Vec::with_capacity(parts.len());
-        for Part { of: ContentVersion { id, life, .. }, frozen } in parts {
-            let Frozen { memtable, table_bytes, checkpoint, moved_frame, logged_bytes, .. } = frozen;
+        let mut flushed = Vec::with_capacity(parts.len());
+        for Part { of: ContentVersion { id, incarnation, .. }, frozen } in parts {
+            let Frozen { memtable, memtable_bytes, checkpoint, moved_frame, logged_bytes, .. } = frozen;
             let segment = checkpoint.log.segment;
-            self.schedule.add_trim(Trim { id, life, segment, moved_frame, logged_bytes });
-            if partitions.get(id).is_some_and(|partition| partition.standing.life() == life) {
+            self.schedule.add_trim(Trim { id, incarnation, segment, moved_frame, logged_bytes });
+            if partitions.get(id).is_some_and(|partition| partition.standing.incarnation() == incarnation) {
                 partitions.counted(id, |partition| partition.unshare(&memtable, checkpoint));
             } else {
-                let is_there = partitions.merged_before_split(life, tree, &memtable, checkpoint);
+                let is_there = partitions.flushed_before_split(incarnation, tree, &memtable, checkpoint);
                 assert!(is_there, "a part that was split meanwhile has children");
             }
             self.state.count(|counts| {
                 counts.merges += 1;
-                counts.table_bytes += table_bytes;
+                counts.memtable_bytes += memtable_bytes;
             });
-            merged.push(memtable);
+            flushed.push(memtable);
         }
-        partitions.end_cut(whole);
+        partitions.end_split(whole);
         self.committer.add_finished(finished);
-        Ok(merged)
+        Ok(flushed)
     }
 }

@@ -94,7 +94,7 @@ pub struct Recovery {
     /// The unacknowledged tail that was truncated, if any.
     pub cut: Option<TornTail>,
     /// The incarnation number, higher than that of any earlier start.
-    pub life: u32,
+    pub incarnation: u32,
     /// Lost ranges of acknowledged frames; empty unless the WAL was [salvaged](crate::Engine::salvage).
     pub gaps: Vec<Gap>,
     /// This shard may have lost entire partitions without a trace.
@@ -208,9 +208,9 @@ pub struct EngineStatistics {
     /// Segments recycled since startup.
     pub segments_recycled: u64,
     /// Memtable bytes once all pending entries are applied.
-    pub table_bytes: u64,
+    pub memtable_bytes: u64,
     /// Current memtable entries, including tombstones.
-    pub table_items: u64,
+    pub memtable_items: u64,
     /// Bytes of entries appended and not yet applied.
     pub pending_bytes: u64,
     /// The memtable budget.

@@ -10,7 +10,7 @@
 //! A reader that keeps up can be served from an in-memory buffer (`wal::tail_cache`) without disk reads.
 
 use super::frames::{Frames, Records, WalReader};
-use crate::limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES};
+use crate::limits::{SCRUB_READ_BYTES, TAIL_READ_BYTES};
 use crate::wal::record::RecordView;
 use crate::wal::tail_cache::{Batch, TailCache};
 use evenkeel_host::{Disk, Runtime};
@@ -38,12 +38,12 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     }
 
     /// Buffers up to `bytes_max` of the newest records in memory until read. The batch being read takes as much again.
-    pub fn keep_fresh(&self, bytes_max: usize) {
+    pub fn cache_tail(&self, bytes_max: usize) {
         self.state.log.borrow_mut().fresh = TailCache::new(bytes_max);
     }
 
-    /// Resolves when the records [kept in memory](Self::keep_fresh) should be read; never if buffering is off.
-    pub async fn until_fresh(&self) {
+    /// Resolves when the records [kept in memory](Self::cache_tail) should be read; never if buffering is off.
+    pub async fn wait_for_tail(&self) {
         poll_fn(|context| self.state.log.borrow_mut().fresh.poll_enough(context)).await;
     }
 
@@ -66,10 +66,10 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
         }
         let fresh = self.state.log.borrow_mut().fresh.take(from, next);
         if let Some(fresh) = fresh {
-            return self.read_fresh(fresh, from, visit).await;
+            return self.read_cached(fresh, from, visit).await;
         }
-        let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * FOLLOW_READ_BYTES as u64;
-        let read_bytes = if is_long { FOLLOW_READ_BYTES } else { SCRUB_READ_BYTES };
+        let is_long = self.log_bytes_from(from).min(bytes_max) >= 2 * TAIL_READ_BYTES as u64;
+        let read_bytes = if is_long { TAIL_READ_BYTES } else { SCRUB_READ_BYTES };
         let Some(mut frames) = Frames::before(self, from, read_bytes) else {
             return self.broken_at(from, next);
         };
@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
         LogRead::Upto(if frames.next() == end { next } else { frames.next() })
     }
 
-    async fn read_fresh(
+    async fn read_cached(
         &self,
         fresh: Batch,
         from: u64,
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             pace.yield_if_due().await;
         }
         let next = fresh.next();
-        self.state.log.borrow_mut().fresh.give_back(fresh);
+        self.state.log.borrow_mut().fresh.recycle(fresh);
         LogRead::Upto(next)
     }
 

@@ -75,13 +75,13 @@ impl Memtable {
     }
 
     /// Whether a delete leaves a tombstone.
-    pub(crate) fn keeps_marks(&self) -> bool {
+    pub(crate) fn keeps_tombstones(&self) -> bool {
         self.has_tree || !self.frozen.is_empty()
     }
 
     /// Makes `image` the entry of `key`.
     pub(crate) fn change(&mut self, key: Rc<[u8]>, image: MemtableEntry) {
-        let keeps = image.is_some() || self.keeps_marks();
+        let keeps = image.is_some() || self.keeps_tombstones();
         let before = match keeps {
             true => self.active.insert(Rc::clone(&key), image.clone()),
             false => self.active.remove(&key),
@@ -169,15 +169,15 @@ impl Memtable {
     }
 
     /// The unflushed part of an earlier snapshot.
-    pub(crate) fn unmerged(&self, mut pinned: Pinned) -> Pinned {
-        let is_ours =
+    pub(crate) fn unflushed(&self, mut pinned: Pinned) -> Pinned {
+        let is_own =
             |theirs: &Rc<Generation>| self.frozen.iter().any(|ours| Rc::ptr_eq(&ours.generation, theirs));
-        pinned.generations.retain(is_ours);
+        pinned.generations.retain(is_own);
         pinned
     }
 
     /// Removes the flushed generations of `pinned`, which still holds their memory.
-    pub(crate) fn merged(&mut self, pinned: &Pinned) {
+    pub(crate) fn flushed(&mut self, pinned: &Pinned) {
         assert!(self.holds(pinned), "what was merged is the bottom of the table");
         self.frozen.drain(..pinned.generations.len());
         self.has_tree = true;
@@ -195,7 +195,7 @@ impl Memtable {
     }
 
     /// Records that there is now a tree below.
-    pub(crate) fn put_over_tree(&mut self) {
+    pub(crate) fn set_has_tree(&mut self) {
         self.has_tree = true;
     }
 

@@ -59,7 +59,7 @@ fn frozen_generations_are_limited_and_shared_by_pins_of_the_same_state() {
 }
 
 #[test]
-fn released_generations_fold_into_one_without_marks() {
+fn released_generations_fold_into_one_without_tombstones() {
     let mut memtable = Memtable::default();
     for index in 0..100 {
         put(&mut memtable, &format!("{index:03}"), "x");
@@ -92,7 +92,7 @@ fn a_pinned_state_shows_only_what_belongs_to_the_memtable() {
 }
 
 #[test]
-fn the_children_of_a_split_share_what_there_was_and_change_apart() {
+fn split_children_share_old_data_and_change_independently() {
     let mut whole = Memtable::default();
     for index in 0..100 {
         put(&mut whole, &format!("{index:03}"), "old");
@@ -114,7 +114,7 @@ fn the_children_of_a_split_share_what_there_was_and_change_apart() {
     let pinned = [left.pin(Slot(150)).unwrap(), right.pin(Slot(150)).unwrap()];
     assert_eq!(pinned.each_ref().map(pinned_items), [new(0..50), new(50..100)]);
     // Each child is independent once the shared generations are flushed.
-    left.merged(&pinned[0]);
+    left.flushed(&pinned[0]);
     left.unshare();
     assert_eq!((left.len(), left.clip().clone()), (0, KeyBounds::default()));
     assert_eq!(right.get(b"070"), Some(&Some(bytes("new"))));
@@ -191,7 +191,7 @@ proptest! {
                                     None => drop(tree.remove(&key[..])),
                                 }
                             }
-                            memtable.merged(&pinned);
+                            memtable.flushed(&pinned);
                             // An earlier pin would need the earlier tree.
                             pins.clear();
                         }

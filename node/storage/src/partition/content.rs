@@ -19,13 +19,13 @@ pub(crate) struct Content {
     memtable: Memtable,
     pending: Pending,
     tree: Option<RootReference>,
-    edition: u64,
+    epoch: u64,
     checkpoint: Option<ManifestRow>,
     checkpoint_version: u64,
-    is_merging: bool,
+    is_flushing: bool,
     marked: Option<Frozen>,
     last_mark: Option<ConsistencyPoint>,
-    stuck_until_ns: u64,
+    retry_at_ns: u64,
     damage: Option<Damage>,
 }
 
@@ -38,7 +38,7 @@ impl Content {
     /// The content as a checkpoint has recorded it.
     pub(super) fn of(checkpoint: ManifestRow) -> Content {
         let mut memtable = Memtable::default();
-        memtable.put_over_tree();
+        memtable.set_has_tree();
         let (tree, kind) = (checkpoint.root, checkpoint.kind);
         Content { memtable, tree, checkpoint: Some(checkpoint), ..Content::new(kind) }
     }
@@ -63,8 +63,8 @@ impl Content {
     }
 
     /// Increases when all data is replaced, invalidating any flush started earlier.
-    pub(crate) fn edition(&self) -> u64 {
-        self.edition
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch
     }
 
     /// Memtable bytes once all pending entries are applied.
@@ -110,14 +110,14 @@ impl Content {
     }
 
     /// Forgets the pending changes, until their entries are charged again.
-    pub(super) fn forget_pending(&mut self) {
+    pub(super) fn clear_pending(&mut self) {
         self.pending = Pending::default();
     }
 
     /// Applies an operation that was pending.
     pub(crate) fn apply(&mut self, operation: Operation) {
         if self.is_absent {
-            self.pending.let_go(waiting_bytes(&operation));
+            self.pending.release(waiting_bytes(&operation));
             return;
         }
         let key = Rc::clone(parts(&operation).0);
@@ -139,11 +139,11 @@ impl Content {
     pub(crate) fn replace(&mut self, tree: Option<RootReference>) {
         (self.memtable, self.tree) = (Memtable::default(), tree);
         if tree.is_some() {
-            self.memtable.put_over_tree();
+            self.memtable.set_has_tree();
         }
-        self.edition += 1;
+        self.epoch += 1;
         (self.marked, self.last_mark) = (None, None);
-        (self.damage, self.stuck_until_ns) = (None, 0);
+        (self.damage, self.retry_at_ns) = (None, 0);
     }
 
     /// Shares all of a memtable that is about to be discarded, so that it can be freed gradually.
@@ -179,20 +179,20 @@ impl Content {
     }
 
     /// Whether a flush is running or blocked.
-    pub(crate) fn is_merging(&self) -> bool {
-        self.is_merging
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.is_flushing
     }
 
-    pub(crate) fn begin_merge(&mut self) {
-        self.is_merging = true;
+    pub(crate) fn begin_flush(&mut self) {
+        self.is_flushing = true;
     }
 
-    pub(crate) fn end_merge(&mut self) {
-        self.is_merging = false;
+    pub(crate) fn end_flush(&mut self) {
+        self.is_flushing = false;
     }
 
     /// Installs a flush's tree, which includes the frozen state.
-    pub(crate) fn merged(
+    pub(crate) fn flushed(
         &mut self,
         frozen: &Pinned,
         checkpoint: ManifestRow,
@@ -205,7 +205,7 @@ impl Content {
 
     /// Installs a tree that includes the frozen state.
     pub(crate) fn take_tree(&mut self, frozen: &Pinned, tree: Option<RootReference>) {
-        self.memtable.merged(frozen);
+        self.memtable.flushed(frozen);
         self.tree = tree;
     }
 
@@ -215,12 +215,12 @@ impl Content {
     }
 
     /// Defers flushes until `until_ns`, after an unreadable page.
-    pub(crate) fn hold_back(&mut self, until_ns: u64) {
-        self.stuck_until_ns = until_ns;
+    pub(crate) fn back_off(&mut self, until_ns: u64) {
+        self.retry_at_ns = until_ns;
     }
 
-    pub(crate) fn is_held_back(&self, now_ns: u64) -> bool {
-        now_ns < self.stuck_until_ns
+    pub(crate) fn is_backed_off(&self, now_ns: u64) -> bool {
+        now_ns < self.retry_at_ns
     }
 
     /// Whether a consistency point is pending.
@@ -235,7 +235,7 @@ impl Content {
     /// Takes the pending consistency point's state, minus what has been flushed since.
     pub(crate) fn take_marked(&mut self) -> Option<Frozen> {
         let mut marked = self.marked.take()?;
-        marked.memtable = self.memtable.unmerged(marked.memtable);
+        marked.memtable = self.memtable.unflushed(marked.memtable);
         Some(marked)
     }
 
@@ -251,9 +251,9 @@ impl Content {
 
     /// Records corruption; returns whether it is new.
     pub(crate) fn note_damage(&mut self, damage: impl FnOnce() -> Damage) -> bool {
-        let is_news = self.damage.is_none();
+        let is_new = self.damage.is_none();
         self.damage.get_or_insert_with(damage);
-        is_news
+        is_new
     }
 
     pub(super) fn rest(&mut self) {

@@ -19,7 +19,7 @@ pub struct ConsistencyPoint {
 #[derive(Debug)]
 pub(crate) struct Frozen {
     pub(crate) memtable: Pinned,
-    pub(crate) table_bytes: u64,
+    pub(crate) memtable_bytes: u64,
     /// The future manifest row, without tree and state.
     pub(crate) checkpoint: ManifestRow,
     /// The frame of the rewritten pending entries, which must be durable first.

@@ -54,7 +54,7 @@ impl Pending {
     pub(super) fn charge(&mut self, entry: &Entry, memtable: &Memtable) {
         for operation in &entry.operations {
             let (key, image) = parts(operation);
-            let keeps = image.is_some() || memtable.keeps_marks();
+            let keeps = image.is_some() || memtable.keeps_tombstones();
             let cost = if keeps { held_bytes(key, image.map(|image| &image[..])) } else { 0 };
             let newest =
                 PendingKey { image: image.cloned(), slot: entry.slot, entries: 1, cost, replaces: 0 };
@@ -80,7 +80,7 @@ impl Pending {
     }
 
     /// Releases such memory.
-    pub(super) fn let_go(&mut self, bytes: u64) {
+    pub(super) fn release(&mut self, bytes: u64) {
         self.growth -= bytes.cast_signed();
     }
 

@@ -19,7 +19,7 @@ pub struct Missing {
     /// The first and the last slot whose entries are known to be gone.
     pub slots: Option<(Slot, Slot)>,
     /// Whether entries after its last may be lost.
-    pub behind_end: bool,
+    pub after_end: bool,
     /// Whether its description or the caller's state is lost.
     pub description: bool,
 }
@@ -30,9 +30,9 @@ impl fmt::Display for Missing {
             true => format!("slot {first} of its log"),
             false => format!("slots {first} to {last} of its log"),
         });
-        let behind_end = self.behind_end.then(|| "any writes after its last intact entry".to_owned());
+        let after_end = self.after_end.then(|| "any writes after its last intact entry".to_owned());
         let description = self.description.then(|| "its metadata".to_owned());
-        let parts: Vec<String> = [slots, behind_end, description].into_iter().flatten().collect();
+        let parts: Vec<String> = [slots, after_end, description].into_iter().flatten().collect();
         if parts.is_empty() { f.write_str("a part of its log") } else { f.write_str(&parts.join(", and ")) }
     }
 }
@@ -53,7 +53,7 @@ pub(crate) struct RecoveredState {
 
 impl RecoveredState {
     /// The state before replay; `state` is the caller's at the checkpoint.
-    pub(super) fn behind_checkpoint(state: Option<Vec<u8>>, is_damaged: bool) -> RecoveredState {
+    pub(super) fn after_checkpoint(state: Option<Vec<u8>>, is_damaged: bool) -> RecoveredState {
         let missing = is_damaged.then(Missing::default);
         let was_damaged = is_damaged;
         RecoveredState {
@@ -82,7 +82,7 @@ impl RecoveredState {
 
     /// Retains an applied entry's metadata for the caller: the latest lasting one per kind, and others for `notes_ns`
     /// of log time.
-    pub(crate) fn keep_for_owner(&mut self, entry: &Entry, notes_ns: u64) {
+    pub(crate) fn keep_metadata(&mut self, entry: &Entry, notes_ns: u64) {
         let now_ns = self.time.advance(entry.timestamp);
         if entry.lasting {
             self.lasting.retain(|before| before.kind() != entry.kind());
@@ -97,7 +97,7 @@ impl RecoveredState {
     }
 
     /// Takes the base state, the lasting metadata and the other metadata.
-    pub(super) fn take_for_owner(&mut self) -> (Option<Vec<u8>>, Vec<Entry>, Vec<Entry>) {
+    pub(super) fn take_metadata(&mut self) -> (Option<Vec<u8>>, Vec<Entry>, Vec<Entry>) {
         let noted = std::mem::take(&mut self.noted).into_iter().map(|(_, entry)| entry).collect();
         (self.begun.take(), std::mem::take(&mut self.lasting), noted)
     }
@@ -118,7 +118,7 @@ impl RecoveredState {
 
     /// Records that entries after the last may be lost.
     pub(super) fn miss_end(&mut self) {
-        self.missing.get_or_insert_default().behind_end = true;
+        self.missing.get_or_insert_default().after_end = true;
     }
 
     /// Records that these slots are lost.
@@ -128,9 +128,9 @@ impl RecoveredState {
     }
 
     /// Records that the tail is complete. If nothing else is missing, the partition is intact.
-    pub(super) fn vouch(&mut self) {
+    pub(super) fn mark_intact(&mut self) {
         if let Some(missing) = &mut self.missing {
-            missing.behind_end = false;
+            missing.after_end = false;
         }
         let was_damaged = self.was_damaged;
         self.missing.take_if(|missing| !was_damaged && *missing == Missing::default());

@@ -18,7 +18,7 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 pub(crate) struct PartitionStatus {
     generation: Generation,
-    life: u64,
+    incarnation: u64,
     meta: Vec<u8>,
     promised: Ballot,
     last_timestamp: Timestamp,
@@ -33,7 +33,7 @@ impl PartitionStatus {
         let (stage, isolation) = (Stage::Recorded, Isolation::InService);
         PartitionStatus {
             generation,
-            life: 0,
+            incarnation: 0,
             meta,
             promised,
             last_timestamp,
@@ -49,12 +49,12 @@ impl PartitionStatus {
 
     /// The incarnation number, unique within this process. A dropped partition may be recreated in the same generation,
     /// which invalidates work started for the old one.
-    pub(crate) fn life(&self) -> u64 {
-        self.life
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
-    pub(crate) fn set_life(&mut self, life: u64) {
-        self.life = life;
+    pub(crate) fn set_incarnation(&mut self, incarnation: u64) {
+        self.incarnation = incarnation;
     }
 
     /// The description that it was created with.
@@ -68,7 +68,7 @@ impl PartitionStatus {
     }
 
     /// Hands it to a new replica with this description and no promises.
-    pub(super) fn hand_on(&mut self, meta: &[u8]) {
+    pub(super) fn hand_over(&mut self, meta: &[u8]) {
         self.describe(meta);
         self.promised = Ballot::default();
     }

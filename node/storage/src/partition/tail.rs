@@ -24,7 +24,7 @@ pub(crate) struct Tail {
     /// The entries up to `end`: all unapplied ones, and before them some applied ones.
     entries: VecDeque<TailEntry>,
     /// WAL index of the earlier, evicted entries.
-    trail: EntryIndex,
+    waypoints: EntryIndex,
     pending_bytes: u64,
     /// Bytes of the applied entries in memory, and the limit for them.
     kept_bytes: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Tail {
     /// The segments with its records, oldest first, each with the last slot of entries there.
     segments: VecDeque<(u32, Slot)>,
     /// Other replicas need the entries after this slot.
-    held_behind: Option<Slot>,
+    held_after: Option<Slot>,
 }
 
 #[derive(Debug)]
@@ -67,14 +67,14 @@ impl Tail {
             applied_frame,
             moved_frame: 0,
             entries: VecDeque::new(),
-            trail: EntryIndex::from(IndexPoint { at: applied, frame: applied_frame }),
+            waypoints: EntryIndex::from(IndexPoint { at: applied, frame: applied_frame }),
             pending_bytes: 0,
             kept_bytes: 0,
             kept_bytes_max: 0,
             logged_bytes: 0,
             created_in: None,
             segments: VecDeque::new(),
-            held_behind: None,
+            held_after: None,
         }
     }
 
@@ -101,11 +101,11 @@ impl Tail {
 
     /// Index of a slot's entry in memory; for the next entry, the index that it will get.
     fn index(&self, slot: Slot) -> usize {
-        usize::try_from(slot.0 - self.trail.end().slot.0 - 1).expect("the tail is in memory")
+        usize::try_from(slot.0 - self.waypoints.end().slot.0 - 1).expect("the tail is in memory")
     }
 
     fn held(&self, slot: Slot) -> Option<&TailEntry> {
-        let at = slot.0.checked_sub(self.trail.end().slot.0 + 1)?;
+        let at = slot.0.checked_sub(self.waypoints.end().slot.0 + 1)?;
         self.entries.get(usize::try_from(at).ok()?)
     }
 
@@ -116,7 +116,7 @@ impl Tail {
 
     /// The position of an entry that is still in memory, or of the entry before the first of these.
     pub(crate) fn position(&self, slot: Slot) -> Option<Position> {
-        let before = self.trail.end();
+        let before = self.waypoints.end();
         if slot == before.slot { Some(before) } else { self.held(slot).map(TailEntry::position) }
     }
 
@@ -160,7 +160,7 @@ impl Tail {
         visit: &mut impl FnMut(&Entry) -> ControlFlow<()>,
         change: impl FnMut(Operation),
     ) -> ControlFlow<()> {
-        let is_kept = self.kept_bytes_max > 0 || self.trail.end() != self.applied;
+        let is_kept = self.kept_bytes_max > 0 || self.waypoints.end() != self.applied;
         let index = self.index(self.applied.slot.next());
         let held = &self.entries[index];
         let (flow, bytes, frame) = (visit(&held.entry), entry_bytes(&held.entry), held.at.frame);
@@ -172,7 +172,7 @@ impl Tail {
             return flow;
         }
         let held = self.entries.pop_front().expect("it is the first one");
-        self.trail.pass(IndexPoint { at: self.applied, frame }, held.at.segment, bytes);
+        self.waypoints.pass(IndexPoint { at: self.applied, frame }, held.at.segment, bytes);
         held.entry.operations.into_iter().for_each(change);
         flow
     }
@@ -195,7 +195,7 @@ impl Tail {
             self.end = base;
         }
         (self.applied, self.kept_bytes) = (base, 0);
-        self.trail = EntryIndex::from(IndexPoint { at: base, frame: self.applied_frame });
+        self.waypoints = EntryIndex::from(IndexPoint { at: base, frame: self.applied_frame });
         self.count_pending();
     }
 
@@ -237,25 +237,25 @@ impl Tail {
     }
 
     /// Sets the slot after which other replicas need entries; `None` if they need none.
-    pub(crate) fn hold_behind(&mut self, slot: Option<Slot>) {
-        self.held_behind = slot;
+    pub(crate) fn retain_after(&mut self, slot: Option<Slot>) {
+        self.held_after = slot;
     }
 
     /// The oldest segment with entries that other replicas need.
     pub(crate) fn held_segment(&self) -> Option<u32> {
-        let behind = self.held_behind?;
+        let behind = self.held_after?;
         self.segments.iter().find(|(_, upto)| *upto > behind).map(|&(segment, _)| segment)
     }
 
     /// The oldest segment that is still needed once all applied entries are in the tree; `current` is the earliest
     /// segment that the next record can be in.
-    pub(crate) fn needed_behind_applied(&self, current: u32) -> u32 {
+    pub(crate) fn segment_after_applied(&self, current: u32) -> u32 {
         self.pending().next().map_or(current, |(_, _, at)| at.segment.min(current))
     }
 
     /// The first frame that is still needed once all applied entries are in the tree; `newest` is the frame of the
     /// newest record.
-    pub(super) fn frame_behind_applied(&self, newest: u64) -> u64 {
+    pub(super) fn frame_after_applied(&self, newest: u64) -> u64 {
         // With nothing pending, only future records are needed.
         self.pending().next().map_or(self.applied_frame.max(newest), |(_, _, at)| at.frame)
     }
@@ -270,7 +270,7 @@ impl Tail {
 
     /// Releases its records before `segment`, totalling `logged_bytes` of entries, after a checkpoint commit. Returns
     /// the previously pinned segments.
-    pub(crate) fn let_go(&mut self, segment: u32, logged_bytes: u64) -> impl Iterator<Item = u32> + use<> {
+    pub(crate) fn release(&mut self, segment: u32, logged_bytes: u64) -> impl Iterator<Item = u32> + use<> {
         let before = self.oldest_records_in();
         while self.segments.front().is_some_and(|&(oldest, _)| oldest < segment) {
             self.segments.pop_front();
@@ -280,24 +280,24 @@ impl Tail {
     }
 
     /// The WAL index of evicted entries.
-    pub(crate) fn trail(&self) -> &EntryIndex {
-        &self.trail
+    pub(crate) fn waypoints(&self) -> &EntryIndex {
+        &self.waypoints
     }
 
     /// See [`EntryIndex::prepend`].
-    pub(crate) fn extend_trail(&mut self, record: OldRecord) {
-        self.trail.prepend(record);
+    pub(crate) fn extend_index(&mut self, record: OldRecord) {
+        self.waypoints.prepend(record);
     }
 
     /// Drops index entries for WAL frames before this one.
-    pub(crate) fn forget_trail(&mut self, frame: u64) {
-        self.trail.forget(frame);
+    pub(crate) fn trim_index(&mut self, frame: u64) {
+        self.waypoints.forget(frame);
     }
 
     pub(super) fn rest(&mut self) {
         self.entries.shrink_to_fit();
         self.segments.shrink_to_fit();
-        self.trail.shrink();
+        self.waypoints.shrink();
     }
 }
 

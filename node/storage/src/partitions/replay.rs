@@ -18,7 +18,7 @@ use evenkeel_model::{Generation, MemberKind, PartitionId, Slot};
 impl Partitions {
     fn replay_created(&mut self, at: RecordLocation, record: &RecordView<'_>) -> Result<(), ReplayFault> {
         let RecordHeader { partition: id, generation, .. } = record.header;
-        if self.is_of_the_past(id, generation) && !(self.is_salvage && self.is_behind(id, at)) {
+        if self.is_superseded(id, generation) && !(self.is_salvage && self.is_newer(id, at)) {
             self.map.get_mut(&id).into_iter().for_each(|partition| partition.pass_creation(at));
             return Ok(());
         }
@@ -39,12 +39,12 @@ impl Partitions {
     }
 
     /// Whether a create record is newer than the partition's manifest row, and so starts a new incarnation.
-    fn is_behind(&self, id: PartitionId, at: RecordLocation) -> bool {
+    fn is_newer(&self, id: PartitionId, at: RecordLocation) -> bool {
         self.get(id).is_some_and(|partition| !partition.is_younger_than(at))
     }
 
     /// Whether the manifest has this or a later generation of the partition, and so covers its creation.
-    fn is_of_the_past(&self, id: PartitionId, generation: Generation) -> bool {
+    fn is_superseded(&self, id: PartitionId, generation: Generation) -> bool {
         let checkpoint = self.map.get(&id).and_then(|partition| partition.content.checkpoint());
         checkpoint.is_some_and(|checkpoint| generation <= checkpoint.generation)
     }
@@ -92,9 +92,9 @@ impl Partitions {
         if is_salvage && self.get(id).is_none_or(|present| present.standing.generation() < generation) {
             // Its create record and the previous incarnation's drop record are lost.
             self.remove(id, at);
-            let mut nameless = Partition::new(generation, MemberKind::Storage, Vec::new(), Some(at));
-            nameless.found.miss_description();
-            self.insert(id, nameless);
+            let mut unnamed = Partition::new(generation, MemberKind::Storage, Vec::new(), Some(at));
+            unnamed.found.miss_description();
+            self.insert(id, unnamed);
         }
         let Some(present) = self.map.get(&id).map(|partition| partition.standing.generation()) else {
             self.orphans.entry(id).or_insert_with(|| Orphan {
@@ -105,7 +105,7 @@ impl Partitions {
             });
             return Ok(());
         };
-        if generation < present && (is_salvage || self.is_of_the_past(id, generation)) {
+        if generation < present && (is_salvage || self.is_superseded(id, generation)) {
             return Ok(());
         }
         if present != generation {
@@ -155,7 +155,7 @@ impl Replay for Partitions {
 
     fn gap(&mut self, last: u64) {
         self.may_lack_replicas = true;
-        self.map.values_mut().for_each(|partition| partition.doubt(last));
+        self.map.values_mut().for_each(|partition| partition.note_gap(last));
     }
 }
 
@@ -223,7 +223,7 @@ fn replay(
             }
             partition.replay_chosen(header.slot, notes_ns);
             if header.kind == RecordKind::TakenOver {
-                partition.hand_on(record.payload);
+                partition.hand_over(record.payload);
             }
         }
         RecordKind::Created | RecordKind::CreatedLog | RecordKind::Dropped => {}
@@ -263,7 +263,7 @@ fn replay_entry(
     partition.accept(ballot, before.slot);
     partition.append(&mut entry, record.checksum, at);
     if !header.again {
-        partition.vouch();
+        partition.mark_intact();
     }
     Ok(())
 }

@@ -36,13 +36,13 @@ pub(crate) struct SplitParent {
     /// The children, in key order.
     parts: Vec<PartitionId>,
     /// The caller has the current list of children.
-    is_told: bool,
+    is_reported: bool,
     /// A physical split, or a flush started before the split, is in progress.
-    is_merging: bool,
-    is_being_cut: bool,
+    is_flushing: bool,
+    is_splitting: bool,
     /// The incarnation of its own parent, if that is being physically split.
     inside: Option<u64>,
-    stuck_until_ns: u64,
+    retry_at_ns: u64,
 }
 
 impl SplitParent {
@@ -51,10 +51,10 @@ impl SplitParent {
     }
 
     /// Replaces a child with other partitions.
-    fn put_in_place(&mut self, of: PartitionId, others: &[PartitionId]) {
+    fn replace_child(&mut self, of: PartitionId, others: &[PartitionId]) {
         let place = self.parts.iter().position(|part| *part == of).expect("it is a part, if not all of it");
         drop(self.parts.splice(place..=place, others.iter().copied()));
-        self.is_told = false;
+        self.is_reported = false;
     }
 }
 
@@ -71,45 +71,46 @@ impl Partitions {
     ) {
         let parent = self.take(id).expect("only a partition that is here is split");
         let whole = parent.standing.part_of();
-        let inside = whole.filter(|life| self.uncut.get(life).is_some_and(|whole| whole.is_being_cut));
-        let life = whole.filter(|_| inside.is_none()).unwrap_or(parent.standing.life());
+        let inside =
+            whole.filter(|incarnation| self.unsplit.get(incarnation).is_some_and(|whole| whole.is_splitting));
+        let incarnation = whole.filter(|_| inside.is_none()).unwrap_or(parent.standing.incarnation());
         let new = children.iter().map(|child| child.id).filter(|child| !self.map.contains_key(child));
         let new: Vec<PartitionId> = new.collect();
-        let whole = self.uncut.entry(life).or_insert_with(|| SplitParent {
+        let whole = self.unsplit.entry(incarnation).or_insert_with(|| SplitParent {
             id,
             checkpoint: parent.content.checkpoint().cloned(),
             segments: Vec::new(),
             split: Vec::new(),
             frame: at.frame,
             parts: vec![id],
-            is_told: false,
-            is_merging: parent.content.is_merging(),
-            is_being_cut: false,
+            is_reported: false,
+            is_flushing: parent.content.is_flushing(),
+            is_splitting: false,
             inside,
-            stuck_until_ns: 0,
+            retry_at_ns: 0,
         });
         whole.segments.extend(parent.tail.kept_segments().chain([at.segment]));
         whole.split.push(id);
         whole.frame = at.frame;
-        whole.put_in_place(id, &new);
-        let made = parent.split(life, end, at.frame, key, children);
-        for (child, partition) in children.iter().zip(made).filter(|(child, _)| new.contains(&child.id)) {
+        whole.replace_child(id, &new);
+        let created = parent.split(incarnation, end, at.frame, key, children);
+        for (child, partition) in children.iter().zip(created).filter(|(child, _)| new.contains(&child.id)) {
             self.insert(child.id, partition);
         }
-        self.give_up(life);
+        self.release_parent(incarnation);
     }
 
     /// Records that a child no longer depends on its parent, as of WAL frame `frame`.
-    pub(super) fn leave(&mut self, life: u64, part: PartitionId, frame: u64) {
-        let whole = self.uncut.get_mut(&life).expect("a parent exists while it has children");
-        whole.put_in_place(part, &[]);
+    pub(super) fn leave(&mut self, incarnation: u64, part: PartitionId, frame: u64) {
+        let whole = self.unsplit.get_mut(&incarnation).expect("a parent exists while it has children");
+        whole.replace_child(part, &[]);
         whole.frame = frame.max(whole.frame);
-        self.give_up(life);
+        self.release_parent(incarnation);
     }
 
     /// Releases a parent that no child depends on.
-    fn give_up(&mut self, life: u64) {
-        let Entry::Occupied(whole) = self.uncut.entry(life) else { return };
+    fn release_parent(&mut self, incarnation: u64) {
+        let Entry::Occupied(whole) = self.unsplit.entry(incarnation) else { return };
         if whole.get().parts.is_empty() {
             let SplitParent { id, checkpoint: unreleased, segments, frame, inside, .. } = whole.remove();
             self.gone.push(DroppedPartition { unreleased, frame, segments });
@@ -121,83 +122,85 @@ impl Partitions {
 
     /// Whether recovery would replay the split of an earlier partition with this id, because its descendants are not
     /// all physically split. If so, a later one must stay out of the manifest.
-    pub(crate) fn is_uncut(&self, id: PartitionId) -> bool {
-        self.uncut.values().any(|whole| whole.split.contains(&id))
+    pub(crate) fn is_split_pending(&self, id: PartitionId) -> bool {
+        self.unsplit.values().any(|whole| whole.split.contains(&id))
     }
 
-    fn may_be_cut_now(&self, whole: &SplitParent, now_ns: u64) -> bool {
+    fn can_split_now(&self, whole: &SplitParent, now_ns: u64) -> bool {
         // The children's rows replace their own parent's, so only other parents can conflict.
-        let others = || self.uncut.values().filter(|other| !std::ptr::eq(*other, whole));
+        let others = || self.unsplit.values().filter(|other| !std::ptr::eq(*other, whole));
         let is_free = |part: &PartitionId| {
-            self.get(*part).is_some_and(Partition::may_be_merged)
+            self.get(*part).is_some_and(Partition::can_flush)
                 && !others().any(|other| other.split.contains(part))
         };
-        let is_stuck = now_ns < whole.stuck_until_ns;
-        !whole.is_merging && whole.inside.is_none() && !is_stuck && whole.parts.iter().all(is_free)
+        let is_stuck = now_ns < whole.retry_at_ns;
+        !whole.is_flushing && whole.inside.is_none() && !is_stuck && whole.parts.iter().all(is_free)
     }
 
     /// Whether a physical split can start now.
-    pub(crate) fn may_cut(&self, now_ns: impl Fn() -> u64) -> bool {
-        self.uncut.values().any(|whole| self.may_be_cut_now(whole, now_ns()))
+    pub(crate) fn can_split(&self, now_ns: impl Fn() -> u64) -> bool {
+        self.unsplit.values().any(|whole| self.can_split_now(whole, now_ns()))
     }
 
     /// Reports the parents ready for a physical split, oldest first.
     pub(crate) fn report_pending_splits(&mut self, now_ns: u64) -> Vec<PendingTreeSplit> {
-        let may_be_cut = |(_, whole): &(&u64, &SplitParent)| self.may_be_cut_now(whole, now_ns);
-        let lives: Vec<u64> = self.uncut.iter().filter(may_be_cut).map(|(life, _)| *life).collect();
-        let tell = |life: u64| {
-            let whole = self.uncut.get_mut(&life).expect("it was found on the line above");
-            whole.is_told = true;
+        let may_be_cut = |(_, whole): &(&u64, &SplitParent)| self.can_split_now(whole, now_ns);
+        let lives: Vec<u64> =
+            self.unsplit.iter().filter(may_be_cut).map(|(incarnation, _)| *incarnation).collect();
+        let report = |incarnation: u64| {
+            let whole = self.unsplit.get_mut(&incarnation).expect("it was found on the line above");
+            whole.is_reported = true;
             PendingTreeSplit { parent: whole.id, parts: whole.parts.clone() }
         };
-        lives.into_iter().map(tell).collect()
+        lives.into_iter().map(report).collect()
     }
 
     /// The incarnation and children of a parent ready for a physical split, if they were reported to the caller. Each
     /// attempt needs a new report.
     pub(crate) fn take_reported(&mut self, id: PartitionId, now_ns: u64) -> Option<(u64, Vec<PartitionId>)> {
         let is_meant = |(_, whole): &(&u64, &SplitParent)| {
-            whole.id == id && whole.is_told && self.may_be_cut_now(whole, now_ns)
+            whole.id == id && whole.is_reported && self.can_split_now(whole, now_ns)
         };
-        let life = *self.uncut.iter().find(is_meant)?.0;
-        let whole = self.uncut.get_mut(&life)?;
-        whole.is_told = false;
-        Some((life, whole.parts.clone()))
+        let incarnation = *self.unsplit.iter().find(is_meant)?.0;
+        let whole = self.unsplit.get_mut(&incarnation)?;
+        whole.is_reported = false;
+        Some((incarnation, whole.parts.clone()))
     }
 
     /// Starts a physical split. Returns the row that it replaces.
-    pub(crate) fn begin_cut(&mut self, life: u64) -> Option<ManifestRow> {
-        let whole = self.uncut.get_mut(&life)?;
-        (whole.is_merging, whole.is_being_cut) = (true, true);
+    pub(crate) fn begin_split(&mut self, incarnation: u64) -> Option<ManifestRow> {
+        let whole = self.unsplit.get_mut(&incarnation)?;
+        (whole.is_flushing, whole.is_splitting) = (true, true);
         for part in &whole.parts {
-            self.map.get_mut(part).into_iter().for_each(|partition| partition.content.begin_merge());
+            self.map.get_mut(part).into_iter().for_each(|partition| partition.content.begin_flush());
         }
         whole.checkpoint.clone()
     }
 
     /// Records the end of a flush or physical split, successful or not.
-    pub(crate) fn end_merge(&mut self, id: PartitionId, life: u64) {
-        match self.get_mut(id).filter(|partition| partition.standing.life() == life) {
-            Some(partition) => partition.content.end_merge(),
-            None => self.end_merge_of_whole(life),
+    pub(crate) fn end_flush(&mut self, id: PartitionId, incarnation: u64) {
+        match self.get_mut(id).filter(|partition| partition.standing.incarnation() == incarnation) {
+            Some(partition) => partition.content.end_flush(),
+            None => self.end_parent_flush(incarnation),
         }
     }
 
-    fn end_merge_of_whole(&mut self, life: u64) {
-        let Some(whole) = self.uncut.get_mut(&life) else { return };
-        (whole.is_merging, whole.is_being_cut) = (false, false);
+    fn end_parent_flush(&mut self, incarnation: u64) {
+        let Some(whole) = self.unsplit.get_mut(&incarnation) else { return };
+        (whole.is_flushing, whole.is_splitting) = (false, false);
         // The physical split failed. Children that split meanwhile are replaced by their own children.
-        let is_inside = |(_, whole): &(&u64, &SplitParent)| whole.inside == Some(life);
-        let inside: Vec<u64> = self.uncut.iter().filter(is_inside).map(|(life, _)| *life).collect();
+        let is_inside = |(_, whole): &(&u64, &SplitParent)| whole.inside == Some(incarnation);
+        let inside: Vec<u64> =
+            self.unsplit.iter().filter(is_inside).map(|(incarnation, _)| *incarnation).collect();
         for inner in inside {
-            let inner = self.uncut.remove(&inner);
+            let inner = self.unsplit.remove(&inner);
             let SplitParent { id, segments, split, frame, parts, .. } = inner.expect("it was found above");
             for part in &parts {
                 let partition = self.map.get_mut(part).expect("a part that has ended is on no list");
-                partition.standing.set_stage(Stage::Part(life));
+                partition.standing.set_stage(Stage::Part(incarnation));
             }
-            let whole = self.uncut.get_mut(&life).expect("it was found above");
-            whole.put_in_place(id, &parts);
+            let whole = self.unsplit.get_mut(&incarnation).expect("it was found above");
+            whole.replace_child(id, &parts);
             whole.segments.extend(segments);
             whole.split.extend(split);
             whole.frame = frame.max(whole.frame);
@@ -205,32 +208,32 @@ impl Partitions {
     }
 
     /// Defers the physical split until `until_ns`, after an unreadable page.
-    pub(crate) fn hold_back_cut(&mut self, life: u64, until_ns: u64) {
-        self.uncut.get_mut(&life).into_iter().for_each(|whole| whole.stuck_until_ns = until_ns);
+    pub(crate) fn defer_split(&mut self, incarnation: u64, until_ns: u64) {
+        self.unsplit.get_mut(&incarnation).into_iter().for_each(|whole| whole.retry_at_ns = until_ns);
     }
 
     /// Whether a parent still has exactly these children.
-    pub(crate) fn is_made_of(&self, life: u64, parts: impl Iterator<Item = PartitionId>) -> bool {
-        self.uncut.get(&life).is_some_and(|whole| whole.parts.iter().copied().eq(parts))
+    pub(crate) fn has_children(&self, incarnation: u64, parts: impl Iterator<Item = PartitionId>) -> bool {
+        self.unsplit.get(&incarnation).is_some_and(|whole| whole.parts.iter().copied().eq(parts))
     }
 
     /// Finishes a physical split: every child has its own tree, and the parent's pages are released.
-    pub(crate) fn end_cut(&mut self, life: u64) {
+    pub(crate) fn end_split(&mut self, incarnation: u64) {
         let SplitParent { frame, segments, .. } =
-            self.uncut.remove(&life).expect("a parent exists until its tree is split");
+            self.unsplit.remove(&incarnation).expect("a parent exists until its tree is split");
         self.gone.push(DroppedPartition { unreleased: None, frame, segments });
     }
 
     /// Gives all children the tree from a flush or physical split that started from `from` before the split. Returns
     /// whether any took it.
-    pub(crate) fn merged_before_split(
+    pub(crate) fn flushed_before_split(
         &mut self,
-        life: u64,
+        incarnation: u64,
         from: Option<RootReference>,
         memtable: &Pinned,
         checkpoint: ManifestRow,
     ) -> bool {
-        let Some(whole) = self.uncut.get_mut(&life) else { return false };
+        let Some(whole) = self.unsplit.get_mut(&incarnation) else { return false };
         let fits = |part: &Partition| part.content.tree() == from && part.content.memtable().holds(memtable);
         if !whole.parts.iter().all(|part| self.map.get(part).is_some_and(|part| fits(part))) {
             return false;
@@ -244,18 +247,18 @@ impl Partitions {
     }
 
     /// The WAL segments pinned by dropped or split partitions.
-    pub(crate) fn kept_for_ended(&self) -> impl Iterator<Item = u32> {
-        let uncut = self.uncut.values().flat_map(|whole| &whole.segments);
-        uncut.chain(self.gone.iter().flat_map(|gone| &gone.segments)).copied()
+    pub(crate) fn pinned_by_removed(&self) -> impl Iterator<Item = u32> {
+        let unsplit = self.unsplit.values().flat_map(|whole| &whole.segments);
+        unsplit.chain(self.gone.iter().flat_map(|gone| &gone.segments)).copied()
     }
 
     /// Marks the row of a corrupt child's parent as corrupt, if `row` is still current.
-    pub(super) fn mark_uncut_damaged(&mut self, row: &ManifestRow) -> bool {
+    pub(super) fn mark_parent_damaged(&mut self, row: &ManifestRow) -> bool {
         let map = &self.map;
         let is_damaged =
             |part: &PartitionId| map.get(part).is_some_and(|partition| partition.found.missing().is_some());
         let same = |whole: &&mut SplitParent| whole.checkpoint.as_ref() == Some(row);
-        let whole = self.uncut.values_mut().find(same).filter(|whole| whole.parts.iter().any(is_damaged));
+        let whole = self.unsplit.values_mut().find(same).filter(|whole| whole.parts.iter().any(is_damaged));
         let checkpoint = whole.and_then(|whole| whole.checkpoint.as_mut());
         checkpoint.map(ManifestRow::mark_damaged).is_some()
     }

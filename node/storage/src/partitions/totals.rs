@@ -23,11 +23,11 @@ pub(super) struct Totals {
     /// Memory charged for the caller's per-partition state.
     pub(super) remembered_bytes: u64,
     /// Partitions with WAL waypoints, ordered by their first waypoint's frame.
-    pub(super) trails: BTreeSet<(u64, PartitionId)>,
+    pub(super) indexed: BTreeSet<(u64, PartitionId)>,
     /// Partitions that have unflushed data or pin WAL segments.
-    pub(super) mergeable: BTreeSet<PartitionId>,
+    pub(super) flushable: BTreeSet<PartitionId>,
     /// Partitions with a tree.
-    pub(super) planted: BTreeSet<PartitionId>,
+    pub(super) with_tree: BTreeSet<PartitionId>,
 }
 
 /// One partition's contribution to the totals.
@@ -39,8 +39,8 @@ pub(super) struct Account {
     items: u64,
     recent: RecentEntries,
     remembered_bytes: u64,
-    trail: Option<u64>,
-    is_mergeable: bool,
+    waypoints: Option<u64>,
+    is_flushable: bool,
     has_tree: bool,
 }
 
@@ -54,8 +54,8 @@ impl Account {
             items: content.memtable().len(),
             recent: tail.recent(),
             remembered_bytes: standing.remembered_bytes(),
-            trail: tail.trail().first_frame(),
-            is_mergeable: content.memtable().bytes() > 0 || tail.oldest_segment().is_some(),
+            waypoints: tail.waypoints().first_frame(),
+            is_flushable: content.memtable().bytes() > 0 || tail.oldest_segment().is_some(),
             has_tree: content.tree().is_some(),
         }
     }
@@ -72,14 +72,14 @@ impl Totals {
         self.recent_bytes = self.recent_bytes - before.recent.bytes + now.recent.bytes;
         self.remembered_bytes = self.remembered_bytes - before.remembered_bytes + now.remembered_bytes;
         reorder(&mut self.recent, id, before.recent.order, now.recent.order);
-        reorder(&mut self.trails, id, before.trail, now.trail);
-        enlist(&mut self.mergeable, id, before.is_mergeable, now.is_mergeable);
-        enlist(&mut self.planted, id, before.has_tree, now.has_tree);
+        reorder(&mut self.indexed, id, before.waypoints, now.waypoints);
+        set_member(&mut self.flushable, id, before.is_flushable, now.is_flushable);
+        set_member(&mut self.with_tree, id, before.has_tree, now.has_tree);
     }
 }
 
 /// Puts a partition on a list, or takes it off.
-fn enlist(list: &mut BTreeSet<PartitionId>, id: PartitionId, was_on: bool, is_on: bool) {
+fn set_member(list: &mut BTreeSet<PartitionId>, id: PartitionId, was_on: bool, is_on: bool) {
     if is_on && !was_on {
         list.insert(id);
     } else if was_on && !is_on {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     /// Recomputes the totals from scratch.
-    fn anew(partitions: &Partitions) -> Totals {
+    fn recount(partitions: &Partitions) -> Totals {
         let mut totals = Totals::default();
         for (&id, partition) in &partitions.map {
             totals.change(id, Account::default(), Account::of(partition));
@@ -154,17 +154,17 @@ mod tests {
         for slot in 1..=600 {
             for id in [ONE, OTHER] {
                 append(&mut partitions, id, slot);
-                assert_eq!(partitions.totals, anew(&partitions), "appended {slot}");
+                assert_eq!(partitions.totals, recount(&partitions), "appended {slot}");
                 apply(&mut partitions, id, slot);
-                assert_eq!(partitions.totals, anew(&partitions), "applied {slot}");
+                assert_eq!(partitions.totals, recount(&partitions), "applied {slot}");
             }
         }
-        assert_eq!((partitions.items(), partitions.totals.trails.len()), (2, 2));
-        partitions.forget_trails(601);
-        assert!(partitions.totals.trails.is_empty());
-        assert_eq!(partitions.totals, anew(&partitions));
+        assert_eq!((partitions.items(), partitions.totals.indexed.len()), (2, 2));
+        partitions.trim_indexes(601);
+        assert!(partitions.totals.indexed.is_empty());
+        assert_eq!(partitions.totals, recount(&partitions));
         partitions.take(ONE);
-        assert_eq!(partitions.totals, anew(&partitions));
+        assert_eq!(partitions.totals, recount(&partitions));
         partitions.take(OTHER);
         assert_eq!(partitions.totals, Totals::default());
     }
@@ -189,18 +189,18 @@ mod tests {
         drop(pinned);
         pin(&mut partitions, last);
         assert_eq!(partitions.items(), last - 1);
-        assert_eq!(partitions.totals, anew(&partitions));
+        assert_eq!(partitions.totals, recount(&partitions));
     }
 
     #[test]
-    fn a_partition_is_listed_while_a_merge_of_it_makes_room() {
+    fn a_partition_is_flushable_while_a_flush_would_free_space() {
         let mut partitions = partitions();
         let listed = |partitions: &Partitions| -> Vec<PartitionId> {
-            partitions.mergeable(None).map(|(id, _)| id).collect()
+            partitions.flushable(None).map(|(id, _)| id).collect()
         };
         assert_eq!(listed(&partitions), [OTHER, ONE], "the log keeps the records of their creation");
         for id in [ONE, OTHER] {
-            partitions.counted(id, |partition| partition.tail.let_go(2, 0).count());
+            partitions.counted(id, |partition| partition.tail.release(2, 0).count());
         }
         assert!(listed(&partitions).is_empty());
         append(&mut partitions, ONE, 1);

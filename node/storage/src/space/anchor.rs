@@ -37,7 +37,7 @@ pub async fn read<D: Disk>(disk: &D) -> Result<Option<SuperblockCopies>, OpenErr
             .push(disk.read(FileId::Pages, block * BLOCK_BYTES as u64, disk.page_buffer(BLOCK_BYTES)).await?);
     }
     let decoded: Vec<_> = copies.iter().map(|copy| Superblock::decode(copy)).collect();
-    refuse_unknown(&decoded)?;
+    reject_unknown(&decoded)?;
     let mut best: Option<&Superblock> = None;
     for (index, one) in decoded.iter().enumerate() {
         let Ok(one) = one else { continue };
@@ -54,7 +54,7 @@ pub async fn read<D: Disk>(disk: &D) -> Result<Option<SuperblockCopies>, OpenErr
     no_pair(&decoded)
 }
 
-fn refuse_unknown(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<(), OpenError> {
+fn reject_unknown(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<(), OpenError> {
     for (copy, block) in decoded.iter().zip(COPY_BLOCKS) {
         if let Err(SuperblockFault::Unsupported { what, found }) = *copy {
             let offset = block * BLOCK_BYTES as u64;
@@ -69,7 +69,7 @@ fn no_pair(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<Option<Sup
     if !flipped {
         return Ok(None);
     }
-    let said = |copy: &Result<Superblock, SuperblockFault>| match copy {
+    let summary = |copy: &Result<Superblock, SuperblockFault>| match copy {
         Ok(superblock) => format!("sequence {}", superblock.sequence),
         Err(SuperblockFault::Broken { expected, found }) => {
             format!("checksum {found:032x} instead of {expected:032x}")
@@ -80,7 +80,7 @@ fn no_pair(decoded: &[Result<Superblock, SuperblockFault>]) -> Result<Option<Sup
         file: FileId::Pages,
         offset: 0,
         expected: "two equal copies of the superblock".into(),
-        found: decoded.iter().map(said).collect::<Vec<_>>().join(", "),
+        found: decoded.iter().map(summary).collect::<Vec<_>>().join(", "),
     })
 }
 

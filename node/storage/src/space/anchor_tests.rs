@@ -37,7 +37,7 @@ fn corrupt(disk: &MemoryDisk, copy: usize) {
     disk.rot(FileId::Pages, COPY_BLOCKS[copy] * BLOCK_BYTES as u64 + 40 + copy as u64, 3);
 }
 
-fn heal(disk: &MemoryDisk) {
+fn repair(disk: &MemoryDisk) {
     let anchored = read_back(disk).unwrap().unwrap();
     let writing = write_copies(disk, &anchored.superblock, &anchored.stale);
     TestRuntime::new(3).block_on(disk, writing).unwrap();
@@ -56,7 +56,7 @@ fn any_single_or_double_damage_of_the_copies_is_survived() {
                 stale.sort_unstable();
             }
             assert_eq!(says(&disk), (5, stale));
-            heal(&disk);
+            repair(&disk);
             assert_eq!(says(&disk), (5, vec![]));
         }
     }
@@ -118,7 +118,7 @@ fn without_the_flush_between_the_pairs_a_cut_may_leave_no_superblock() {
 }
 
 #[test]
-fn a_checkpoint_cut_at_any_point_leaves_the_old_or_the_new_superblock_and_a_done_one_the_new() {
+fn a_superblock_commit_is_atomic_across_power_cuts() {
     let (mut old, mut new) = (0, 0);
     for steps in 0..=6 {
         for pattern in 0..256u32 {
@@ -132,7 +132,7 @@ fn a_checkpoint_cut_at_any_point_leaves_the_old_or_the_new_superblock_and_a_done
                 other => panic!("sequence {other}"),
             }
             assert!(steps < 3 || sequence == 6, "the first pair is durable after three steps");
-            heal(&cut);
+            repair(&cut);
             let again = cut.cut_power(|_, _, _| false);
             assert_eq!(says(&again), (sequence, vec![]), "healed, from {stale:?}");
         }
@@ -164,7 +164,7 @@ fn damage_to_one_copy_while_a_checkpoint_is_cut_is_survived_or_reported() {
 }
 
 #[test]
-fn a_file_without_any_superblock_is_new_and_so_is_one_whose_first_was_cut() {
+fn a_file_with_no_superblock_or_a_torn_first_one_is_new() {
     let disk = MemoryDisk::faulty(Faults::default());
     let runtime = TestRuntime::new(1);
     runtime.block_on(&disk, disk.create(FileId::Pages, HEAD_BYTES)).unwrap();
@@ -188,7 +188,7 @@ fn writing_one_pair_only_would_be_noticed_by_these_tests() {
 }
 
 #[test]
-fn a_copy_that_a_later_version_has_written_is_never_healed() {
+fn a_copy_from_a_newer_version_is_never_repaired() {
     for block in COPY_BLOCKS {
         let disk = anchored(5);
         let mut later = vec![0; BLOCK_BYTES];

@@ -65,7 +65,7 @@ impl Bookmarks {
             segments.push(LiveSegment { sequence, file, first_frame: reader.u64("first frame")? });
         }
         let (tail_segment, unreturned_blocks) = (reader.u32("segment")?, reader.u64("block count")?);
-        let scrub = match reader.variable("kind of scrub position")? {
+        let scrub = match reader.varint("kind of scrub position")? {
             0 => ScrubPosition::Start,
             1 => {
                 let (id, length) = (PartitionId(reader.u64("partition")?), reader.u32("key bytes")?);

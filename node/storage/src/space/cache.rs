@@ -61,21 +61,21 @@ enum Content<B> {
 #[derive(Debug)]
 struct Shared<B> {
     content: Content<B>,
-    sound: OnceCell<(PageKind, KeyPrefixes)>,
+    validated: OnceCell<(PageKind, KeyPrefixes)>,
 }
 
 impl<B> Page<B> {
     pub(super) fn new(buffer: B) -> Self {
-        Page(Rc::new(Shared { content: Content::Stored(buffer), sound: OnceCell::new() }))
+        Page(Rc::new(Shared { content: Content::Stored(buffer), validated: OnceCell::new() }))
     }
 
     fn derived(bytes: Box<[u8]>) -> Self {
-        Page(Rc::new(Shared { content: Content::Derived(bytes), sound: OnceCell::new() }))
+        Page(Rc::new(Shared { content: Content::Derived(bytes), validated: OnceCell::new() }))
     }
 
     /// The page's key heads, if it was already validated as this kind.
-    pub(crate) fn sound(&self, kind: PageKind) -> Option<&KeyPrefixes> {
-        self.0.sound.get().filter(|(of, _)| *of == kind).map(|(_, heads)| heads)
+    pub(crate) fn validated(&self, kind: PageKind) -> Option<&KeyPrefixes> {
+        self.0.validated.get().filter(|(of, _)| *of == kind).map(|(_, heads)| heads)
     }
 }
 
@@ -86,9 +86,9 @@ impl<B: Deref<Target = [u8]>> Page<B> {
     }
 
     /// Marks the page as validated, with `count` keys.
-    pub(crate) fn set_sound<'a>(&'a self, kind: PageKind, count: usize, key: impl Fn(usize) -> &'a [u8]) {
+    pub(crate) fn set_validated<'a>(&'a self, kind: PageKind, count: usize, key: impl Fn(usize) -> &'a [u8]) {
         let heads = || KeyPrefixes::of(count, key, self.len() / PAGE_TO_HEADS);
-        self.0.sound.get_or_init(|| (kind, heads()));
+        self.0.validated.get_or_init(|| (kind, heads()));
     }
 }
 
@@ -301,7 +301,7 @@ impl<B: Deref<Target = [u8]>> State<B> {
     }
 
     /// The cached page or its in-flight read.
-    fn find_begun(
+    fn find_pending(
         &mut self,
         reference: &PageReference,
         kind: PageKind,
@@ -378,7 +378,7 @@ impl<D: Disk> PageCache<D> {
     ) -> Result<Page<D::Buffer>, PageError> {
         let begun = {
             let state = &mut *self.state.borrow_mut();
-            state.find_begun(&reference, kind, false).unwrap_or_else(|| {
+            state.find_pending(&reference, kind, false).unwrap_or_else(|| {
                 let (cache, owned) = (self.clone(), runtime.clone());
                 let reading = detach(runtime, async move {
                     let read = cache.read_from_device(&owned, reference).await;

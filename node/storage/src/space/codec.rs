@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a variable integer, which must have its shortest form.
-    pub(super) fn variable(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+    pub(super) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let at = self.at;
         let mut value = 0u64;
         for shift in (0..u64::BITS).step_by(7) {
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a variable integer.
-pub(super) fn put_variable(bytes: &mut Vec<u8>, mut value: u64) {
+pub(super) fn put_varint(bytes: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         bytes.push(value as u8 | 0x80);
         value >>= 7;
@@ -111,7 +111,7 @@ pub(super) fn put_variable(bytes: &mut Vec<u8>, mut value: u64) {
 }
 
 /// Length of a variable integer in bytes.
-pub(super) fn variable_bytes(value: u64) -> usize {
+pub(super) fn varint_bytes(value: u64) -> usize {
     (u64::BITS - (value | 1).leading_zeros()).div_ceil(7) as usize
 }
 
@@ -125,17 +125,17 @@ mod tests {
         fn variable_integers_are_read_as_written_in_the_bytes_announced(value: u64, shift in 0u32..64) {
             let value = value >> shift;
             let mut bytes = Vec::new();
-            put_variable(&mut bytes, value);
-            prop_assert_eq!(bytes.len(), variable_bytes(value));
-            prop_assert_eq!(Reader::new(&bytes).variable("value"), Ok(value));
+            put_varint(&mut bytes, value);
+            prop_assert_eq!(bytes.len(), varint_bytes(value));
+            prop_assert_eq!(Reader::new(&bytes).varint("value"), Ok(value));
         }
 
         #[test]
         fn arbitrary_bytes_are_a_variable_integer_only_in_its_one_form(bytes: [u8; 12]) {
             let mut reader = Reader::new(&bytes);
-            if let Ok(value) = reader.variable("value") {
+            if let Ok(value) = reader.varint("value") {
                 let mut again = Vec::new();
-                put_variable(&mut again, value);
+                put_varint(&mut again, value);
                 prop_assert_eq!(&bytes[..reader.position()], &again[..]);
             }
         }

@@ -54,16 +54,16 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         finished: &mut Vec<FinishedBatch<D, R>>,
     ) -> Result<u64, SpaceError> {
         let (inner, slicer) = (&self.inner, self.slicer());
-        let room = loop {
+        let reserved = loop {
             inner.end_of_checkpoint().await;
             inner.check()?;
-            let room = Reservation::find(inner, &encoded, finished).await?;
+            let reserved = Reservation::find(inner, &encoded, finished).await?;
             if inner.space.borrow().committing.is_none() {
-                break room;
+                break reserved;
             }
         };
         // No await until `committing` is set. From then on only this commit changes the free map.
-        let (pieces, finished) = (room.use_up(), std::mem::take(finished));
+        let (pieces, finished) = (reserved.consume(), std::mem::take(finished));
         let (sequence, checkpoint) = (self.durable() + 1, Rc::clone(inner));
         let committing = detach(&inner.runtime, async move {
             checkpoint.runtime.set_task_name("checkpoint");
@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> Reservation<D, R> {
         encoded: &EncodedManifest,
         finished: &[FinishedBatch<D, R>],
     ) -> Result<Self, SpaceError> {
-        let mut room = Reservation { inner: Rc::clone(inner), pieces: Vec::new() };
+        let mut reserved = Reservation { inner: Rc::clone(inner), pieces: Vec::new() };
         let runs = |one: &FinishedBatch<D, R>| one.allocated.run_count() + one.released.run_count();
         let more = finished.iter().map(runs).sum::<usize>() + 4 * PIECES_MAX;
         let mut blocks_max = MANIFEST_PIECE_BLOCKS_MAX;
@@ -102,24 +102,24 @@ impl<D: Disk, R: Runtime> Reservation<D, R> {
                     if encoded.is_delta() { 0 } else { space.extents.encoded_free_bytes_max(more) };
                 (inner.layout().stored_bytes(encoded.bytes() + free_bytes_max) / BLOCK_BYTES) as u64
             };
-            let have: u64 = room.pieces.iter().map(|piece| u64::from(piece.blocks)).sum();
+            let have: u64 = reserved.pieces.iter().map(|piece| u64::from(piece.blocks)).sum();
             if have >= needed {
-                return Ok(room);
+                return Ok(reserved);
             }
             let blocks = (needed - have).min(blocks_max.into()) as u32;
-            let pieces = &mut room.pieces;
+            let pieces = &mut reserved.pieces;
             match inner.allocate(blocks, &mut |extent| pieces.push(extent)).await {
                 // The free blocks may be scattered, so smaller pieces are tried.
                 Err(SpaceError::Full { .. }) if blocks > 1 => blocks_max = blocks / 2,
                 allocated => drop(allocated?),
             }
-            if room.pieces.len() > PIECES_MAX {
+            if reserved.pieces.len() > PIECES_MAX {
                 return Err(inner.full());
             }
         }
     }
 
-    fn use_up(mut self) -> Vec<Extent> {
+    fn consume(mut self) -> Vec<Extent> {
         std::mem::take(&mut self.pieces)
     }
 }
@@ -193,7 +193,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
         let manifest_bytes = encoded.bytes() as u64;
         let (pieces, chunks) =
-            self.cut_manifest(encoded.finish(sequence, blocks_total), pieces, slicer).await;
+            self.split_manifest(encoded.finish(sequence, blocks_total), pieces, slicer).await;
         self.count(|counts| counts.manifest_bytes += manifest_bytes);
         let superblock = Superblock {
             key_id,
@@ -210,7 +210,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Splits the encoded manifest across its pieces, zero-padded.
-    async fn cut_manifest(
+    async fn split_manifest(
         &self,
         parts: Vec<Vec<u8>>,
         extents: &[Extent],

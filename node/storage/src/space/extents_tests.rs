@@ -323,7 +323,7 @@ proptest! {
     }
 
     #[test]
-    fn a_set_is_what_was_put_in_and_not_taken_out(ranges in prop::collection::vec((0u64..300, 1u64..20), 1..60)) {
+    fn an_extent_set_matches_its_model(ranges in prop::collection::vec((0u64..300, 1u64..20), 1..60)) {
         let mut set = ExtentSet::new();
         let mut model = BTreeMap::new();
         for (first, blocks) in ranges {

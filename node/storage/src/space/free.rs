@@ -4,7 +4,7 @@
 
 use super::{
     Extent,
-    codec::{DecodeError, Reader, put_variable, variable_bytes},
+    codec::{DecodeError, Reader, put_varint, varint_bytes},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -62,12 +62,12 @@ impl ExtentSet {
     /// One call encodes a few runs from block `from`, at first 0, and returns where to continue if there may be more.
     pub(super) fn encode_step(&self, from: u64, bytes: &mut Vec<u8>) -> Option<u64> {
         if from == 0 {
-            put_variable(bytes, self.runs.len() as u64);
+            put_varint(bytes, self.runs.len() as u64);
         }
         let mut end = from;
         for (&first, &blocks) in self.runs.range(from..).take(RUNS_PER_STEP) {
-            put_variable(bytes, first - end);
-            put_variable(bytes, blocks);
+            put_varint(bytes, first - end);
+            put_varint(bytes, blocks);
             end = first + blocks;
         }
         (end > from).then_some(end)
@@ -249,17 +249,17 @@ impl FreeMap {
 
 /// Upper bound on the encoding of `runs` runs in a file of `blocks_total`.
 pub(super) fn encoded_bytes_max(runs: usize, blocks_total: u64) -> usize {
-    variable_bytes(runs as u64) + runs * 2 * variable_bytes(blocks_total)
+    varint_bytes(runs as u64) + runs * 2 * varint_bytes(blocks_total)
 }
 
 /// Reads what [`ExtentSet::encode_step`] wrote; all runs must lie in `within`.
 pub(super) fn decode_set(reader: &mut Reader<'_>, within: Range<u64>) -> Result<ExtentSet, DecodeError> {
-    let count = reader.variable("number of free extents")?;
+    let count = reader.varint("number of free extents")?;
     let mut runs = Vec::new();
     let (mut blocks_of_all, mut end) = (0, 0u64);
     for index in 0..count {
-        let gap = reader.variable("distance of a free extent")?;
-        let blocks = reader.variable("length of a free extent")?;
+        let gap = reader.varint("distance of a free extent")?;
+        let blocks = reader.varint("length of a free extent")?;
         let first = end.checked_add(gap).filter(|first| *first >= within.start && (index == 0 || gap > 0));
         let first = first.ok_or_else(|| reader.fault("distance of a free extent", gap))?;
         let run_end = first.checked_add(blocks).filter(|end| blocks > 0 && *end <= within.end);

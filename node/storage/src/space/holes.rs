@@ -117,7 +117,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
             if !inner.space.borrow_mut().extents.reclaim() {
                 break;
             }
-            inner.forget_freed();
+            inner.evict_freed();
             inner.runtime.yield_if_due().await;
         }
         let (runs, began_ns) = (self.take_surplus(), inner.runtime.now_ns());

@@ -83,7 +83,7 @@ const MANIFEST_VERSION_OF_BOOKMARKS: u32 = 6;
 pub(super) const MANIFEST_VERSION_OF_DELTA: u32 = 7;
 
 /// Manifest flag: partitions may be missing.
-const FLAG_FORGETFUL: u32 = 1;
+const FLAG_INCOMPLETE: u32 = 1;
 /// Marks a corrupt partition; stored in the description length field.
 const FLAG_DAMAGED: u32 = 1 << 31;
 /// Marks a log replica; stored in the same field.
@@ -211,7 +211,7 @@ impl EncodedManifest {
         let mut header = MANIFEST_MAGIC.to_le_bytes().to_vec();
         header.resize(24, 0);
         header.extend(partition_count.to_le_bytes());
-        header.extend((if manifest.may_lack_replicas { FLAG_FORGETFUL } else { 0 }).to_le_bytes());
+        header.extend((if manifest.may_lack_replicas { FLAG_INCOMPLETE } else { 0 }).to_le_bytes());
         header.extend(manifest.log_frame.to_le_bytes());
         assert_eq!(header.len(), HEADER_BYTES);
         EncodedManifest { version: manifest.version_without_rows(), parts: vec![header] }
@@ -311,7 +311,7 @@ impl Manifest {
         if !(MANIFEST_VERSION..=MANIFEST_VERSION_OF_DELTA).contains(&version) {
             return Err(reader.fault("format version", version.into()));
         }
-        let tells_losses = version >= MANIFEST_VERSION_OF_LOSS;
+        let has_loss_flags = version >= MANIFEST_VERSION_OF_LOSS;
         for (what, expected) in [("sequence", sequence), ("blocks total", blocks_total)] {
             let found = reader.u64(what)?;
             if found != expected {
@@ -320,7 +320,7 @@ impl Manifest {
         }
         let partition_count = reader.u32("partition count")?;
         let flags = reader.u32("flags")?;
-        if flags & !FLAG_FORGETFUL != 0 || flags != 0 && !tells_losses {
+        if flags & !FLAG_INCOMPLETE != 0 || flags != 0 && !has_loss_flags {
             return Err(reader.fault("flags", flags.into()));
         }
         let log_frame = reader.u64("log frame")?;
@@ -338,7 +338,7 @@ impl Manifest {
         };
         let bookmarks =
             (version >= MANIFEST_VERSION_OF_BOOKMARKS).then(|| Bookmarks::decode(reader)).transpose()?;
-        let may_lack_replicas = flags & FLAG_FORGETFUL != 0;
+        let may_lack_replicas = flags & FLAG_INCOMPLETE != 0;
         Ok((Manifest { log_frame, may_lack_replicas, history, memo, bookmarks, partitions }, version))
     }
 

@@ -130,7 +130,7 @@ fn a_partition_that_keeps_only_its_log_makes_version_5_with_a_flag() {
 }
 
 #[test]
-fn runs_and_memo_stand_behind_the_partitions_of_version_4() {
+fn runs_and_memo_follow_the_partitions_in_version_4() {
     let before = manifest().encode(7, &extents());
     let runs = vec![Run { id: 0x0102_0304, first: 1, last: 8 }, Run { id: 0x0506_0708, first: 9, last: 9 }];
     let told = Manifest { history: History(runs), memo: Rc::from(*b"memo"), ..manifest() };
@@ -147,7 +147,7 @@ fn runs_and_memo_stand_behind_the_partitions_of_version_4() {
 }
 
 #[test]
-fn a_manifest_is_read_as_it_was_written_with_zeros_behind_it() {
+fn a_zero_padded_manifest_round_trips() {
     let mut bytes = manifest().encode(7, &extents());
     bytes.resize(bytes.len() + 5000, 0);
     let decoded = Manifest::decode(&bytes, 7, BLOCKS).unwrap();

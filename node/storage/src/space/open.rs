@@ -31,7 +31,7 @@ pub struct OpenedPages {
     /// Its sequence; 0 for a new file.
     pub sequence: u64,
     /// Superblock copies that were repaired.
-    pub copies_healed: usize,
+    pub copies_repaired: usize,
 }
 
 impl PagesConfig {
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         }
         let extents = Extents::new(superblock.blocks_total, free, superblock.sequence);
         let opened =
-            OpenedPages { manifest, sequence: superblock.sequence, copies_healed: anchored.stale.len() };
+            OpenedPages { manifest, sequence: superblock.sequence, copies_repaired: anchored.stale.len() };
         let pages = Pages::new(disk, runtime, config, cipher, extents, pieces);
         if !pages.inner.runtime.mutant_enabled(mutants::HOLES_FORGOTTEN) {
             pages.find_holes().await?;
@@ -141,7 +141,7 @@ async fn format<D: Disk, R: Runtime>(
         pieces: Vec::new(),
     };
     anchor::write(&disk, &superblock).await?;
-    let opened = OpenedPages { manifest: Manifest::default(), sequence: 0, copies_healed: 0 };
+    let opened = OpenedPages { manifest: Manifest::default(), sequence: 0, copies_repaired: 0 };
     let extents = Extents::new(superblock.blocks_total, all_free(&superblock), 0);
     Ok((Pages::new(disk, runtime, config, cipher, extents, Vec::new()), opened))
 }

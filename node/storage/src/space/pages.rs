@@ -190,13 +190,13 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
 
     /// Prefetches leaves. The reads hold `pin` even if the caller is cancelled. With `passes_through`, cache hits do
     /// not count as uses.
-    pub(crate) fn begin_leaves(
+    pub(crate) fn prefetch_leaves(
         &self,
         references: &[PageReference],
         pin: &Pin<D, R>,
         passes_through: bool,
     ) -> Vec<PageRead<D::Buffer>> {
-        self.inner.cache.begin_all(&self.inner.runtime, references, PageKind::Leaf, passes_through, pin)
+        self.inner.cache.prefetch_all(&self.inner.runtime, references, PageKind::Leaf, passes_through, pin)
     }
 
     /// The page as the device has it now, for scrubs.
@@ -378,7 +378,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             self.reclaim_for(blocks).await;
             self.check()?;
             let extent = self.space.borrow_mut().extents.allocate(blocks);
-            self.forget_freed();
+            self.evict_freed();
             if let Some(extent) = extent {
                 take(extent);
                 self.grow_ahead();
@@ -396,13 +396,13 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             if is_enough || !self.space.borrow_mut().extents.reclaim() {
                 return;
             }
-            self.forget_freed();
+            self.evict_freed();
             slicer.yield_if_due().await;
         }
     }
 
     /// Removes pages from the cache whose blocks are free.
-    pub(super) fn forget_freed(&self) {
+    pub(super) fn evict_freed(&self) {
         for run in self.space.borrow_mut().extents.take_freed() {
             self.cache.forget(run);
         }

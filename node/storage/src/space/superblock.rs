@@ -262,7 +262,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_whole_copy_of_another_format_is_unsupported_not_broken() {
+    fn an_intact_copy_of_another_format_is_unsupported_not_corrupt() {
         for (at, value, what) in [
             (4, 2, "format version or flag"),
             (6, 1, "format version or flag"),

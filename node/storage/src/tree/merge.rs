@@ -45,7 +45,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
     let mut announced = VecDeque::new();
     while let Some(subtree) = rest.pop() {
         let is_changed = announced.pop_front_if(|next| *next == subtree.child.page).is_some()
-            || held.peek().is_some_and(|(key, _)| subtree.ends_behind(key));
+            || held.peek().is_some_and(|(key, _)| subtree.ends_after(key));
         let is_rotated = claim_rewrite(&subtree, key_id, &mut builder.batch().rewrite_bytes);
         if !is_changed && !is_rotated && builder.can_take(subtree.level) {
             builder.take(subtree).await?;
@@ -77,7 +77,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
             rest.extend(below.into_iter().rev());
         } else {
             let page = ahead.leaf(reference).await?;
-            let changes = from_fn(|| held.next_if(|(key, _)| subtree.ends_behind(key)));
+            let changes = from_fn(|| held.next_if(|(key, _)| subtree.ends_after(key)));
             merge_leaf(&mut builder, &page.view()?, changes.inspect(|_| passed()), pace).await?;
         }
         pace.yield_if_due().await;

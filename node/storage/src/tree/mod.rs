@@ -45,7 +45,7 @@ pub(crate) use read::{RangeHint, release};
 pub use runs::RunLimits;
 pub(crate) use runs::{Flush, run_count};
 pub(crate) use split::cut;
-pub(crate) use split_key::{middle, weigh};
+pub(crate) use split_key::{measure, middle};
 
 use crate::{
     key_prefixes::KeyPrefixes,

@@ -61,12 +61,12 @@ pub(crate) async fn leaf_page<D: Disk, R: Runtime>(
 impl<D: Disk> TreePage<D> {
     /// A view of the page's content, which is only checked the first time.
     pub(crate) fn view<'a, V: View<'a>>(&'a self) -> Result<V, TreeError> {
-        if let Some(heads) = self.page.sound(V::KIND) {
+        if let Some(heads) = self.page.validated(V::KIND) {
             return Ok(V::reopen(&self.page, heads));
         }
         let (_, view) = V::open(&self.page).map_err(|fault| self.malformed(fault))?;
         let page = view.page();
-        self.page.set_sound(V::KIND, page.count(), |index| page.entry(index).0);
+        self.page.set_validated(V::KIND, page.count(), |index| page.entry(index).0);
         Ok(view)
     }
 

@@ -83,16 +83,16 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             return None;
         }
         let beyond = self.beyond.take()?;
-        self.begin_more();
+        self.prefetch_more();
         Some(beyond)
     }
 
     /// The next leaf, whether it was announced or not.
     pub(super) async fn leaf(&mut self, reference: PageReference) -> Result<LeafPage<D>, TreeError> {
         let is_first = self.begun.is_empty();
-        if self.begin_more() && !is_first {
+        if self.prefetch_more() && !is_first {
             // Yield, or a long, fully cached range would starve other tasks.
-            self.pages.disk().give_way().await;
+            self.pages.disk().yield_now().await;
         }
         let Some((_, begun)) = self.begun.pop_front_if(|(first, _)| *first == reference) else {
             return leaf_page(&self.pages, reference).await;
@@ -102,7 +102,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     }
 
     /// Starts more reads once half the window is consumed; returns whether it did.
-    fn begin_more(&mut self) -> bool {
+    fn prefetch_more(&mut self) -> bool {
         if self.wanted.is_empty() || self.begun_bytes > AHEAD_BYTES / 2 {
             return false;
         }
@@ -114,7 +114,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             self.begun_bytes += reference.extent.bytes();
             next.push(reference);
         }
-        let begun = self.pages.begin_leaves(&next, &self.pin, self.passes_through);
+        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.passes_through);
         self.begun.extend(next.into_iter().zip(begun));
         true
     }

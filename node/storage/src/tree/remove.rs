@@ -20,7 +20,7 @@ pub(super) async fn remove<D: Disk, R: Runtime>(
     let (mut builder, mut rest, slicer) =
         (Builder::new(batch, layout), vec![Subtree::of_root(root)], pages.slicer());
     while let Some(subtree) = rest.pop() {
-        if !subtree.ends_behind(&range.lower) || is_after(&subtree.lower) {
+        if !subtree.ends_after(&range.lower) || is_after(&subtree.lower) {
             builder.take(subtree).await?;
             continue;
         }
@@ -29,7 +29,7 @@ pub(super) async fn remove<D: Disk, R: Runtime>(
             let page = inner_page(pages, subtree.child.page).await?;
             rest.extend(subtree.below(&page.view()?).into_iter().rev());
         } else if subtree.lower < range.lower
-            || range.upper.as_ref().is_some_and(|end| subtree.ends_behind(end))
+            || range.upper.as_ref().is_some_and(|end| subtree.ends_after(end))
         {
             let page = leaf_page(pages, subtree.child.page).await?;
             let leaf = page.view()?;

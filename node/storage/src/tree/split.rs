@@ -33,13 +33,13 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
     parts: &[(PartitionId, KeyBounds)],
 ) -> Result<Pieces, TreeError> {
     let stack = Stack::read(pages, root).await?;
-    let mut pieces = cut_layer(pages, batch, limits, stack.base, false, parts).await?;
+    let mut pieces = split_layer(pages, batch, limits, stack.base, false, parts).await?;
     let Some(root) = root.filter(RootReference::has_runs) else { return Ok(pieces) };
     batch.release(root.page.extent);
     let mut stacks: Vec<_> = pieces.of_parts.drain(..).map(|base| Stack { base, runs: Vec::new() }).collect();
     for run in stack.runs {
         let Pieces { of_parts, unowned } =
-            cut_layer(pages, batch, limits, Some(run.root), true, parts).await?;
+            split_layer(pages, batch, limits, Some(run.root), true, parts).await?;
         let count = (of_parts.iter().flatten().count() + unowned.len()) as u64;
         for (stack, piece) in stacks.iter_mut().zip(of_parts) {
             stack.runs.extend(piece.map(|root| Run { root, weight: run.weight / count, ..run }));
@@ -54,7 +54,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(
 }
 
 /// The same for a base or one run.
-async fn cut_layer<D: Disk, R: Runtime>(
+async fn split_layer<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     batch: &mut Batch<D, R>,
     limits: Limits,

@@ -13,7 +13,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::item::stored_item_bytes;
 
 /// The bytes of items between two keys of a tree. This reads a path for each of them.
-pub(crate) async fn weigh<D: Disk, R: Runtime>(
+pub(crate) async fn measure<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     root: &RootReference,
     lower: &[u8],

@@ -36,7 +36,7 @@ impl Subtree {
     }
 
     /// Whether this subtree's range ends after `key`.
-    pub(super) fn ends_behind(&self, key: &[u8]) -> bool {
+    pub(super) fn ends_after(&self, key: &[u8]) -> bool {
         self.upper.as_deref().is_none_or(|upper| key < upper)
     }
 

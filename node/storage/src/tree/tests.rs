@@ -59,7 +59,7 @@ impl World {
 
     pub(super) fn merge(&mut self, changes: &[(Vec<u8>, Option<Vec<u8>>)]) {
         let mut memtable = Memtable::default();
-        memtable.put_over_tree();
+        memtable.set_has_tree();
         for (key, image) in changes {
             memtable.change(Rc::from(&key[..]), image.as_deref().map(Rc::from));
             match image {
@@ -96,8 +96,8 @@ impl World {
         };
         let mut walk = Walk::new(self.pages.clone(), &root);
         self.runtime.block_on(&self.disk, async {
-            while let Some((_, looked)) = walk.step().await {
-                looked.unwrap();
+            while let Some((_, checked)) = walk.step().await {
+                checked.unwrap();
             }
         });
         // Short keys are covered by the allowance per item below.
@@ -164,15 +164,15 @@ impl World {
     }
 
     pub(super) fn changes(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let manner = self.random.below(6);
+        let mode = self.random.below(6);
         let count = [1, 10, 300, 1500][self.random.below(4) as usize];
         let start = self.random.below(3000);
         (0..count)
             .map(|index| {
                 let key =
-                    if manner == 5 { format!("user-{:06}", start + index).into_bytes() } else { self.key() };
+                    if mode == 5 { format!("user-{:06}", start + index).into_bytes() } else { self.key() };
                 let bytes = if self.random.once_in(300) { 30_000 } else { self.random.below(300) };
-                let deleted = [0, 20, 50, 95, 100, 0][manner as usize];
+                let deleted = [0, 20, 50, 95, 100, 0][mode as usize];
                 let kept = self.random.below(100) >= deleted;
                 let mut image = vec![self.random.bits() as u8; bytes as usize];
                 // From constant to incompressible.
@@ -229,7 +229,7 @@ fn random_merges_keep_to_the_model_and_lose_no_page() {
 }
 
 #[test]
-fn a_cut_gives_each_part_its_items_and_loses_no_page() {
+fn a_split_gives_each_child_its_items_and_leaks_no_page() {
     for seed in evenkeel_host::memory::seeds(SEEDS) {
         println!("seed={seed}");
         let mut world = World::new(seed);
@@ -273,8 +273,8 @@ fn a_cut_gives_each_part_its_items_and_loses_no_page() {
             let Some(root) = root else { continue };
             let mut walk = Walk::new(pages.clone(), &root);
             world.runtime.block_on(&world.disk, async {
-                while let Some((_, looked)) = walk.step().await {
-                    looked.unwrap();
+                while let Some((_, checked)) = walk.step().await {
+                    checked.unwrap();
                 }
                 for (key, image) in items {
                     assert_eq!(get(pages, &root, key).await.unwrap().as_deref(), Some(&image[..]));

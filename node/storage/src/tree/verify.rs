@@ -83,8 +83,8 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
 
     fn is_wanted(&self, subtree: &Subtree) -> bool {
         let is_before = subtree.upper.as_deref().is_some_and(|upper| upper <= &self.lower[..]);
-        let is_behind = self.upper.as_deref().is_some_and(|upper| upper <= &subtree.lower[..]);
-        !is_before && !is_behind
+        let is_after = self.upper.as_deref().is_some_and(|upper| upper <= &subtree.lower[..]);
+        !is_before && !is_after
     }
 
     /// Totals of what was checked so far.
@@ -100,16 +100,16 @@ impl<D: Disk, R: Runtime> Walk<D, R> {
                 break next;
             }
         };
-        let looked = self.look(&subtree).await;
+        let checked = self.visit(&subtree).await;
         let extent = subtree.child.page.extent;
-        match &looked {
+        match &checked {
             Ok(()) => self.walked.bytes += extent.bytes() as u64,
             Err(_) => self.walked.faults += 1,
         }
-        Some((VerifiedPage { extent, is_leaf: subtree.level == 0 }, looked))
+        Some((VerifiedPage { extent, is_leaf: subtree.level == 0 }, checked))
     }
 
-    async fn look(&mut self, subtree: &Subtree) -> Result<(), Fault> {
+    async fn visit(&mut self, subtree: &Subtree) -> Result<(), Fault> {
         let page = self.pages.read_from_device(subtree.child.page).await.map_err(TreeError::from)?;
         if subtree.level == 0 {
             let items = Self::check_leaf(subtree, &page.decompressed())?;

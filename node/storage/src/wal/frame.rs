@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_frame_of_another_format_is_unsupported_not_broken() {
+    fn an_intact_frame_of_another_format_is_unsupported_not_corrupt() {
         for (at, value, what) in [(4, 1, "format version"), (6, 4, "flag"), (82, 1, "records length")] {
             let mut frame = vec![0; BLOCK_BYTES];
             seal(&header(4096), &mut frame);

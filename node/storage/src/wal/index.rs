@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_found_behind_a_place_that_is_near() {
+    fn a_frame_is_found_from_a_nearby_index_entry() {
         let mut index = FrameIndex::default();
         let place = |frame: u64| {
             let (segment, at) = (frame / 100, frame % 100);

@@ -218,12 +218,12 @@ impl<D: Disk> Log<D> {
         if class != Class::Control && !joins && self.queue.len() > self.config.frames_queued_max {
             return Err(Refused::Busy);
         }
-        let (reserve, kept) = self.left_by(class);
+        let (reserve, kept) = self.reserve_for(class);
         let last = self.queue.len().wrapping_sub(1);
         let queued = self.queue.iter().enumerate().map(|(index, frame)| {
             self.stored_bytes(frame.used + if joins && index == last { bytes } else { 0 })
         });
-        if !self.ring.has_room(queued.chain((!joins).then_some(alone)), reserve, kept) {
+        if !self.ring.has_space(queued.chain((!joins).then_some(alone)), reserve, kept) {
             return Err(self.full());
         }
         Ok(joins)
@@ -243,7 +243,7 @@ impl<D: Disk> Log<D> {
 
     /// The reserve that this class must leave: bytes in the last segment, and unused files, since the next start needs
     /// one on a full disk.
-    fn left_by(&self, class: Class) -> (usize, usize) {
+    fn reserve_for(&self, class: Class) -> (usize, usize) {
         let (starved, reserve) = (self.ring.is_starved(), self.config.reserve_bytes());
         match class {
             Class::Entry if starved => (reserve + self.config.segment_bytes as usize / 4, 1),
@@ -267,7 +267,7 @@ impl<D: Disk> Log<D> {
             return Err(Refused::Busy);
         }
         let bytes = self.config.layout().stored_offset(bytes);
-        if bytes <= self.config.frame_bytes || self.has_room(class, bytes) {
+        if bytes <= self.config.frame_bytes || self.has_space(class, bytes) {
             Ok(())
         } else {
             Err(self.full())
@@ -275,21 +275,21 @@ impl<D: Disk> Log<D> {
     }
 
     /// Raises the WAL budget until admitted records totalling `bytes` fit, unless the disk is full.
-    pub(crate) fn make_room(&mut self, bytes: usize) {
+    pub(crate) fn make_space(&mut self, bytes: usize) {
         let bytes = self.config.layout().stored_offset(bytes);
-        while !self.ring.is_starved() && !self.has_room(Class::Control, bytes) {
+        while !self.ring.is_starved() && !self.has_space(Class::Control, bytes) {
             self.ring.exceed();
         }
     }
 
     /// Whether records that take `bytes` on disk fit after the queued frames.
-    fn has_room(&self, class: Class, bytes: usize) -> bool {
+    fn has_space(&self, class: Class, bytes: usize) -> bool {
         // When a record does not fit into a frame, the space left empty there is at most its own size.
         let frames = (2 * bytes).div_ceil(self.config.frame_bytes);
         let queued = self.queue.iter().map(|frame| frame.buffer.len());
         let more = std::iter::repeat_n(self.config.frame_bytes, frames);
-        let (reserve, kept) = self.left_by(class);
-        self.ring.has_room(queued.chain(more), reserve, kept)
+        let (reserve, kept) = self.reserve_for(class);
+        self.ring.has_space(queued.chain(more), reserve, kept)
     }
 
     /// A buffer for a frame of `bytes`: one used before, unless the frame is larger than those.
@@ -539,7 +539,7 @@ impl<D: Disk> Log<D> {
     /// Whether nothing is left to do.
     pub(crate) fn ended(&self) -> bool {
         // If there is no file for one more frame, the last frame stays uncovered.
-        let one_more = self.ring.is_ready(BLOCK_BYTES) || self.ring.is_coming();
+        let one_more = self.ring.is_ready(BLOCK_BYTES) || self.ring.is_preparing();
         let covered = self.covered >= self.to_cover || !one_more;
         let idle = self.queue.is_empty() && self.in_flight() == 0 && covered;
         self.commits.failed().is_some() || (self.closing && idle && self.flights.iter().all(Option::is_none))

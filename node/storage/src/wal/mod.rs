@@ -23,7 +23,7 @@ pub(crate) mod writer;
 
 pub use commit::Durable;
 pub use evenkeel_model::log::record;
-pub use newer_version::refuse_later;
+pub use newer_version::reject_newer;
 pub use recovery::Gap;
 
 use crate::{

@@ -14,7 +14,7 @@ use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
 ///
 /// # Errors
 /// [`OpenError::Unsupported`], or the device fails.
-pub async fn refuse_later<D: Disk>(disk: &D) -> Result<(), OpenError> {
+pub async fn reject_newer<D: Disk>(disk: &D) -> Result<(), OpenError> {
     for (file, file_bytes) in disk.files().await? {
         if !matches!(file, FileId::Segment(_)) || file_bytes < BLOCK_BYTES as u64 {
             continue;
@@ -73,13 +73,13 @@ mod tests {
         let (disk, runtime) = (MemoryDisk::automatic(), TestRuntime::new(1));
         runtime.block_on(&disk, disk.create(FILE, FILE_BYTES as u64)).unwrap();
         disk.set_content(FILE, content.clone());
-        let result = runtime.block_on(&disk, refuse_later(&disk));
+        let result = runtime.block_on(&disk, reject_newer(&disk));
         assert!(disk.content(FILE) == content, "it was changed");
         result.err()
     }
 
     #[test]
-    fn only_a_whole_frame_of_a_later_version_is_refused() {
+    fn only_an_intact_frame_of_a_newer_version_is_rejected() {
         let later = FRAME_VERSION + 1;
         let expected =
             OpenError::Unsupported { file: FILE, offset: 0, what: "format version", found: later.into() };

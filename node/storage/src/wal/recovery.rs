@@ -87,7 +87,7 @@ pub(crate) struct RecoveredWal {
 pub(crate) struct End {
     pub(crate) offset: u64,
     /// The resuming run's incarnation: the segment sequence plus the runs that have resumed it, including this one.
-    pub(crate) life: u32,
+    pub(crate) incarnation: u32,
 }
 
 /// A range of lost acknowledged frames.
@@ -188,7 +188,7 @@ pub(super) struct Recovery<D: Disk, R: Runtime> {
     /// Index of the replayed frames.
     pub(super) index: FrameIndex,
     /// Upper bound on the incarnations in the replayed frames.
-    pub(super) life: u32,
+    pub(super) incarnation: u32,
     /// The segments before the bookmark, if replay starts at one.
     skipped: Option<Vec<LiveSegment>>,
 }
@@ -252,7 +252,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             file_next,
             heads,
             index,
-            life: 0,
+            incarnation: 0,
             skipped: None,
         })
     }
@@ -347,7 +347,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         };
         let Some(start) = start else {
             let files = self.files.clone();
-            self.look_for_evidence(1, None, &files).await?;
+            self.scan_past_end(1, None, &files).await?;
             found.free = files;
             return Ok((found, 0));
         };
@@ -384,9 +384,10 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         self.add_retained(oldest, &mut found.live);
         found.cut = self.check_end(&at, &found.live).await?;
         self.sort_files(oldest, &mut found);
-        found.segment_next = found.segment_next.max(self.life + 1);
+        found.segment_next = found.segment_next.max(self.incarnation + 1);
         found.void = self.heads.last().map(|newest| newest.file).filter(|&file| file != at.head.file);
-        found.end = found.void.is_none().then_some(End { offset: at.offset, life: self.life + 1 });
+        found.end =
+            found.void.is_none().then_some(End { offset: at.offset, incarnation: self.incarnation + 1 });
         Ok((found, oldest))
     }
 
@@ -401,16 +402,16 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             previous: newest.header.previous,
         };
         let mut oldest = newest.header.oldest_segment;
-        let mut said_at = 0;
+        let mut stated_at = 0;
         while let Some((header, checksum)) = self.next_frame(&at).await? {
             if header.oldest_segment > oldest {
-                (oldest, said_at) = (header.oldest_segment, at.offset);
+                (oldest, stated_at) = (header.oldest_segment, at.offset);
             }
             at.pass(&header, checksum);
         }
         let corrupt = |expected: String, found: &str| OpenError::Corrupt {
             file: newest.file,
-            offset: said_at,
+            offset: stated_at,
             expected,
             found: found.to_owned(),
         };
@@ -476,7 +477,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         replay: &mut impl Replay,
     ) -> Result<(), OpenError> {
         replay.frame(header.run, header.sequence);
-        self.life = self.life.max(header.segment) + u32::from(header.resumes);
+        self.incarnation = self.incarnation.max(header.segment) + u32::from(header.resumes);
         let offset = u64::from(header.offset);
         let bytes = self.reader.piece(file, offset, header.frame_bytes as usize).await?;
         let place = RecordLocation { segment: header.segment, frame: header.sequence };
@@ -538,21 +539,21 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             .filter(|file| live.iter().all(|segment| segment.file != *file))
             .collect();
         let unread = self.possibly_newer(at, unread).await?;
-        let behind = self.look_for_evidence(at.sequence, Some(at), &unread).await?;
-        if behind.whole > 0 && self.runtime.mutant_enabled(mutants::CUT_TAKEN_FOR_DAMAGE) {
+        let behind = self.scan_past_end(at.sequence, Some(at), &unread).await?;
+        if behind.intact > 0 && self.runtime.mutant_enabled(mutants::CUT_TAKEN_FOR_DAMAGE) {
             return Err(corrupt("a cut that is taken for damage".to_owned()));
         }
         let cut = TornTail {
             file: at.head.file,
             offset: at.offset,
             frame_sequence: at.sequence,
-            frames_whole: behind.whole,
+            frames_intact: behind.intact,
         };
-        Ok((behind.whole > 0 || behind.torn).then_some(cut))
+        Ok((behind.intact > 0 || behind.torn).then_some(cut))
     }
 
     /// Searches past the chain's end, and in files outside it, for intact frames that record `sequence` as durable.
-    async fn look_for_evidence(
+    async fn scan_past_end(
         &mut self,
         sequence: u64,
         end: Option<&Position>,
@@ -565,14 +566,14 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             while offset < self.segment_bytes {
                 let block = self.reader.piece(file, offset, BLOCK_BYTES).await?;
                 let claim = frame::claim(block, STORED_FRAME_BYTES_MAX);
-                offset += self.weigh(sequence, end, file, offset, claim, &mut behind).await?;
+                offset += self.examine(sequence, end, file, offset, claim, &mut behind).await?;
             }
         }
         Ok(behind)
     }
 
     /// Examines a candidate frame; returns how far to skip.
-    async fn weigh(
+    async fn examine(
         &mut self,
         sequence: u64,
         end: Option<&Position>,
@@ -609,7 +610,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 ),
             });
         }
-        behind.whole += u64::from(same && cut);
+        behind.intact += u64::from(same && cut);
         Ok(u64::from(header.frame_bytes))
     }
 
@@ -631,7 +632,7 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
 /// What was found past the end of the chain.
 #[derive(Clone, Copy, Debug, Default)]
 struct TrailingData {
-    whole: u64,
+    intact: u64,
     torn: bool,
 }
 
@@ -667,7 +668,7 @@ pub struct TornTail {
     /// Its sequence; the next run writes this sequence again.
     pub frame_sequence: u64,
     /// Intact frames after it, also unacknowledged.
-    pub frames_whole: u64,
+    pub frames_intact: u64,
 }
 
 /// The WAL writer's identity, stored in each frame, and its keys.

@@ -38,7 +38,7 @@ struct SegmentFrames {
 #[derive(Debug, Default)]
 struct Survey {
     /// Ordered by segment and file.
-    strands: BTreeMap<(u32, FileId), SegmentFrames>,
+    scanned: BTreeMap<(u32, FileId), SegmentFrames>,
     /// The oldest segment that is needed.
     oldest: u32,
     /// The highest frame that another records as durable.
@@ -49,11 +49,11 @@ impl Survey {
     /// The strands that make up the WAL, by segment.
     fn log(&self) -> Vec<SegmentFrames> {
         let mut log: Vec<SegmentFrames> = Vec::new();
-        for strand in self.strands.range((self.oldest, FileId::Segment(0))..).map(|(_, strand)| *strand) {
-            match log.last_mut().filter(|last| last.first.segment == strand.first.segment) {
-                Some(last) if last.frames >= strand.frames => {}
-                Some(last) => *last = strand,
-                None => log.push(strand),
+        for scan in self.scanned.range((self.oldest, FileId::Segment(0))..).map(|(_, scan)| *scan) {
+            match log.last_mut().filter(|last| last.first.segment == scan.first.segment) {
+                Some(last) if last.frames >= scan.frames => {}
+                Some(last) => *last = scan,
+                None => log.push(scan),
             }
         }
         log
@@ -63,7 +63,7 @@ impl Survey {
 /// Position of the walk.
 struct Walk<'a, P> {
     replay: &'a mut P,
-    passes_gaps_over: bool,
+    ignores_gaps: bool,
     found: RecoveredWal,
     /// The number of the next frame.
     next: u64,
@@ -78,7 +78,7 @@ impl<P: Replay> Walk<'_, P> {
     fn miss(&mut self, last: u64) {
         let ((file, offset), first) = (self.at, self.next);
         self.found.gaps.push(Gap { file, offset, first, last, had_records: true });
-        if !self.passes_gaps_over {
+        if !self.ignores_gaps {
             self.replay.gap(last);
         }
         (self.next, self.previous) = (last + 1, None);
@@ -124,8 +124,8 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 if u64::from(header.offset) == at {
                     offset = at + u64::from(header.frame_bytes);
                     survey.oldest = survey.oldest.max(header.oldest_segment);
-                    let strand = SegmentFrames { file, first: header, frames: 0 };
-                    survey.strands.entry((header.segment, file)).or_insert(strand).frames += 1;
+                    let scan = SegmentFrames { file, first: header, frames: 0 };
+                    survey.scanned.entry((header.segment, file)).or_insert(scan).frames += 1;
                 }
             }
         }
@@ -148,10 +148,10 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
                 found: "no frame in any file".to_owned(),
             });
         };
-        let newest = survey.strands.last_key_value().map_or(0, |((segment, _), _)| *segment);
+        let newest = survey.scanned.last_key_value().map_or(0, |((segment, _), _)| *segment);
         let mut walk = Walk {
             replay,
-            passes_gaps_over: self.runtime.mutant_enabled(mutants::GAP_IGNORED),
+            ignores_gaps: self.runtime.mutant_enabled(mutants::GAP_IGNORED),
             found: RecoveredWal {
                 last: 0,
                 previous: 0,
@@ -183,10 +183,10 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         if oldest.first.segment != survey.oldest || oldest.first.offset as usize > BLOCK_BYTES {
             walk.miss(oldest.first.sequence - 1);
         }
-        for (index, strand) in log.iter().enumerate() {
-            let later = log[index..].iter().filter(|later| later.first.run != strand.first.run);
+        for (index, scan) in log.iter().enumerate() {
+            let later = log[index..].iter().filter(|later| later.first.run != scan.first.run);
             let void = later.map(|later| later.first.sequence).min().unwrap_or(u64::MAX);
-            if !self.replay_frames(strand, void, durable, &mut walk).await? {
+            if !self.replay_frames(scan, void, durable, &mut walk).await? {
                 break;
             }
         }
@@ -194,18 +194,18 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             walk.miss(durable);
         }
         let mut found = walk.found;
-        found.segment_next += self.life.saturating_sub(newest);
+        found.segment_next += self.incarnation.saturating_sub(newest);
         let (last, offset) = walk.at;
         let is_intact = log.last().is_some_and(|newest| newest.file == last)
             && found.gaps.iter().all(|gap| gap.file != last);
-        found.end = is_intact.then_some(End { offset, life: self.life + 1 });
+        found.end = is_intact.then_some(End { offset, incarnation: self.incarnation + 1 });
         (found.last, found.previous) = (walk.next - 1, walk.previous.unwrap_or(0));
         for &file in self.files.iter().filter(|file| found.live.iter().all(|live| live.file != **file)) {
             let is_needed = |((segment, of), _): (&(u32, FileId), &SegmentFrames)| {
                 *of == file && *segment >= survey.oldest
             };
             let list =
-                if survey.strands.iter().any(is_needed) { &mut found.leaving } else { &mut found.free };
+                if survey.scanned.iter().any(is_needed) { &mut found.leaving } else { &mut found.free };
             list.push(file);
         }
         Ok(found)
@@ -214,12 +214,12 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
     /// Replays a segment's frames up to `void`; returns whether the WAL may continue after it.
     async fn replay_frames<P: Replay>(
         &mut self,
-        strand: &SegmentFrames,
+        scan: &SegmentFrames,
         void: u64,
         durable: u64,
         walk: &mut Walk<'_, P>,
     ) -> Result<bool, OpenError> {
-        let SegmentFrames { file, mut first, .. } = *strand;
+        let SegmentFrames { file, mut first, .. } = *scan;
         if first.sequence >= void {
             return Ok(true);
         }

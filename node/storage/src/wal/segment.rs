@@ -10,7 +10,7 @@
 //! A pure state machine, unaware of disks, time and frame contents.
 
 use super::index::{FrameIndex, FrameLocation};
-use crate::{limits::KEPT_PART, pace};
+use crate::{limits::RESERVED_PART, pace};
 use evenkeel_host::FileId;
 use std::collections::VecDeque;
 
@@ -122,10 +122,10 @@ impl SegmentRing {
         self.written += self.index.last_offset(segment.sequence) + self.segment_bytes / 32;
     }
 
-    /// Continues the last live segment at `offset`. The start uses up the sequence `life`, as if it had opened a segment.
-    pub(crate) fn resume(&mut self, offset: u64, life: u32) {
+    /// Continues the last live segment at `offset`. The start uses up the sequence `incarnation`, as if it had opened a segment.
+    pub(crate) fn resume(&mut self, offset: u64, incarnation: u32) {
         self.offset = offset;
-        self.sequence_next = self.sequence_next.max(life + 1);
+        self.sequence_next = self.sequence_next.max(incarnation + 1);
     }
 
     /// Sets the frame index built by recovery.
@@ -174,7 +174,7 @@ impl SegmentRing {
         if self.offset + frame_bytes > self.segment_bytes {
             let file = self.free.pop_front()?;
             self.recycled += u64::from(self.released.contains(&file));
-            self.write_over(file);
+            self.overwrite(file);
             let sequence = self.sequence_next;
             self.sequence_next = sequence.checked_add(1).expect("2^32 segments outlast the device");
             let segment = LiveSegment { sequence, file, first_frame: frame };
@@ -200,7 +200,7 @@ impl SegmentRing {
     }
 
     /// Forgets a recycled file's segment and all earlier ones, which are no longer contiguous with the WAL.
-    fn write_over(&mut self, file: FileId) {
+    fn overwrite(&mut self, file: FileId) {
         if let Some(at) = self.past.iter().position(|past| past.file == file) {
             self.past.drain(..=at).next_back().into_iter().for_each(|last| self.index.forget(last.sequence));
         }
@@ -212,7 +212,7 @@ impl SegmentRing {
     }
 
     /// Whether a file is being created without problems so far.
-    pub(crate) fn is_coming(&self) -> bool {
+    pub(crate) fn is_preparing(&self) -> bool {
         self.preparing.is_some() && !self.starved
     }
 
@@ -330,7 +330,7 @@ impl SegmentRing {
     /// Whether frames of these sizes fit in sequence, leaving `reserve` bytes in the last segment or a whole further
     /// segment. Files not yet created or freed count, since frames can wait for them. `kept` existing files are
     /// excluded.
-    pub(crate) fn has_room(&self, frames: impl Iterator<Item = usize>, reserve: usize, kept: usize) -> bool {
+    pub(crate) fn has_space(&self, frames: impl Iterator<Item = usize>, reserve: usize, kept: usize) -> bool {
         let to_make = self.files_max().saturating_sub(self.files() - usize::from(self.preparing.is_some()));
         let mut segments = self.free.len() + self.leaving.len() + to_make;
         let mut left = self.segment_bytes - self.offset;
@@ -371,7 +371,7 @@ impl SegmentRing {
     /// Whether only the reserve for partitions within their share is left.
     pub(crate) fn is_nearly_full(&self) -> bool {
         let used = (self.live.len() + self.leaving.len()) as u64;
-        used * KEPT_PART > (KEPT_PART - 1) * self.files_max as u64
+        used * RESERVED_PART > (RESERVED_PART - 1) * self.files_max as u64
     }
 
     /// Maximum number of segments; on a full disk, the number of those that exist.
@@ -468,9 +468,9 @@ mod tests {
     }
 
     #[test]
-    fn room_is_counted_over_segments_that_are_yet_to_be_made() {
+    fn free_space_includes_segments_not_yet_created() {
         let mut ring = ring(2);
-        let room = |ring: &SegmentRing, frames: &[usize]| ring.has_room(frames.iter().copied(), 8192, 0);
+        let room = |ring: &SegmentRing, frames: &[usize]| ring.has_space(frames.iter().copied(), 8192, 0);
         assert!(room(&ring, &[40_960, 32_768]));
         assert!(!room(&ring, &[40_960, 36_864]), "the reserve would be used");
         assert!(!room(&ring, &[36_864, 36_864]), "what does not fit behind a frame is lost");
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_holds_so_many_segments_and_none_that_it_has_read_or_on_a_full_disk() {
+    fn a_reader_retains_limited_unread_segments_and_none_on_a_full_disk() {
         let mut ring = ring(9);
         ring.hold(3);
         for (frame, oldest) in [(1, 1), (2, 1), (3, 1), (4, 2), (5, 3)] {
@@ -512,7 +512,7 @@ mod tests {
     #[test]
     fn on_a_full_disk_the_last_file_is_kept() {
         let mut ring = ring(9);
-        let room = |ring: &SegmentRing, kept| ring.has_room([4096].into_iter(), 4096, kept);
+        let room = |ring: &SegmentRing, kept| ring.has_space([4096].into_iter(), 4096, kept);
         let second = ring.wanted().unwrap();
         ring.prepared(second);
         assert_eq!(ring.wanted(), None, "two stand ready");
@@ -522,7 +522,7 @@ mod tests {
         ring.preparation_failed();
         assert!(!room(&ring, 1));
         assert!(room(&ring, 0));
-        assert!(ring.has_room([4096].into_iter(), 0, 1), "the last one that was begun is used up");
+        assert!(ring.has_space([4096].into_iter(), 0, 1), "the last one that was begun is used up");
         assert_eq!(ring.files_max(), 2);
     }
 }

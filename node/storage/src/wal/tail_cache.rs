@@ -28,12 +28,12 @@ pub(crate) struct TailCache {
     /// Replaces `kept` while the reader holds that.
     spare: Option<Batch>,
     /// Bytes added since the reader was last woken.
-    untold: usize,
+    unsignaled: usize,
     reader: Option<Waker>,
 }
 
 impl Batch {
-    fn with_room(bytes: usize) -> Batch {
+    fn with_capacity(bytes: usize) -> Batch {
         Batch {
             first: 0,
             ends: Vec::with_capacity(bytes / FRAME_BYTES_MIN),
@@ -74,7 +74,7 @@ impl Batch {
 impl TailCache {
     /// Buffers up to `bytes_max`. The reader may hold as much again.
     pub(crate) fn new(bytes_max: usize) -> TailCache {
-        let (kept, spare) = (Batch::with_room(bytes_max), Some(Batch::with_room(bytes_max)));
+        let (kept, spare) = (Batch::with_capacity(bytes_max), Some(Batch::with_capacity(bytes_max)));
         TailCache { bytes_max, kept, spare, ..TailCache::default() }
     }
 
@@ -88,27 +88,27 @@ impl TailCache {
             self.kept.begin(frame);
         }
         self.kept.push(records);
-        self.untold += bytes;
+        self.unsignaled += bytes;
         if self.is_worth_waking() {
             self.reader.take().into_iter().for_each(Waker::wake);
         }
     }
 
     fn is_worth_waking(&self) -> bool {
-        self.untold > self.bytes_max / WAKING_PART
+        self.unsignaled > self.bytes_max / WAKING_PART
     }
 
     /// Ready once each time enough records have accumulated.
     pub(crate) fn poll_enough(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.is_worth_waking() {
-            self.untold = 0;
+            self.unsignaled = 0;
             return Poll::Ready(());
         }
         self.reader = Some(context.waker().clone());
         Poll::Pending
     }
 
-    /// Takes the frames before `end`, if `from` is buffered. The batch must be [given back](Self::give_back) before
+    /// Takes the frames before `end`, if `from` is buffered. The batch must be [given back](Self::recycle) before
     /// another can be taken.
     pub(crate) fn take(&mut self, from: u64, end: u64) -> Option<Batch> {
         let end = end.min(self.kept.next());
@@ -121,7 +121,7 @@ impl TailCache {
     }
 
     /// Returns a batch's memory for reuse.
-    pub(crate) fn give_back(&mut self, batch: Batch) {
+    pub(crate) fn recycle(&mut self, batch: Batch) {
         self.spare = Some(batch);
     }
 }
@@ -134,7 +134,7 @@ mod tests {
     fn read(fresh: &mut TailCache, from: u64, end: u64) -> Option<Vec<(u64, usize)>> {
         let batch = fresh.take(from, end)?;
         let frames = batch.frames(from).map(|(frame, records)| (frame, records.len())).collect();
-        fresh.give_back(batch);
+        fresh.recycle(batch);
         Some(frames)
     }
 

@@ -17,7 +17,7 @@ use std::{
 };
 
 /// Pause before another attempt to create a segment file.
-const PREPARE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const PREPARE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Writes `log` until it is closed or fails.
 pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCell<Log<D>>>) {
@@ -29,13 +29,13 @@ pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCel
     let submit = |write: Write<D::Buffer>| {
         disk.append(write.place.file, write.place.offset, write.buffer, write.bytes)
     };
-    let passes_over = runtime.mutant_enabled(mutants::FAILED_APPEND_IGNORED);
-    let pass_over = || passes_over.then(|| disk.buffer(BLOCK_BYTES));
+    let ignores_errors = runtime.mutant_enabled(mutants::FAILED_APPEND_IGNORED);
+    let ignore_error = || ignores_errors.then(|| disk.buffer(BLOCK_BYTES));
     let sleep = |pause| runtime.sleep(pause);
     poll_fn(|context| {
         log.borrow_mut().set_writer(context.waker());
         loop {
-            drive(&mut lanes, &log, &mut woken, || runtime.now_ns(), submit, pass_over, context);
+            drive(&mut lanes, &log, &mut woken, || runtime.now_ns(), submit, ignore_error, context);
             prepare_segment(&disk, &runtime, &log);
             if log.borrow().ended() {
                 return Poll::Ready(());
@@ -62,7 +62,7 @@ fn drive<D: Disk, F: Future<Output = Result<D::Buffer, DiskError>>>(
     woken: &mut Vec<Waker>,
     now_ns: impl Fn() -> u64,
     submit: impl Fn(Write<D::Buffer>) -> F,
-    pass_over: impl Fn() -> Option<D::Buffer>,
+    ignore_error: impl Fn() -> Option<D::Buffer>,
     context: &mut Context<'_>,
 ) {
     loop {
@@ -73,7 +73,7 @@ fn drive<D: Disk, F: Future<Output = Result<D::Buffer, DiskError>>>(
             slot.set(None);
             progress = true;
             log.borrow().record_sync(lane, now_ns);
-            match result.or_else(|error| pass_over().ok_or(error)) {
+            match result.or_else(|error| ignore_error().ok_or(error)) {
                 Ok(buffer) => log.borrow_mut().written(lane, buffer, woken),
                 Err(error) => log.borrow_mut().fail(WalFailed::Disk(error), woken),
             }
@@ -118,7 +118,7 @@ fn poll_timer<F: Future<Output = ()>>(
 fn prepare_segment<D: Disk, R: Runtime>(disk: &D, runtime: &R, log: &Rc<RefCell<Log<D>>>) {
     let wanted = log.borrow_mut().wanted_file();
     if let Some(file) = wanted {
-        runtime.spawn(make_segment(disk.clone(), runtime.clone(), Rc::clone(log), file));
+        runtime.spawn(create_segment(disk.clone(), runtime.clone(), Rc::clone(log), file));
     }
     let awaited = log.borrow().awaited_file();
     if let Some(file) = awaited {
@@ -126,7 +126,7 @@ fn prepare_segment<D: Disk, R: Runtime>(disk: &D, runtime: &R, log: &Rc<RefCell<
     }
 }
 
-async fn make_segment<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCell<Log<D>>>, file: FileId) {
+async fn create_segment<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCell<Log<D>>>, file: FileId) {
     let bytes = log.borrow().config().segment_bytes;
     while let Err(error) = disk.create(file, bytes).await {
         let mut woken = Vec::new();
@@ -146,7 +146,7 @@ async fn make_segment<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCell<
         if log.borrow().ended() {
             return;
         }
-        runtime.sleep(PREPARE_AGAIN_AFTER).await;
+        runtime.sleep(PREPARE_RETRY_DELAY).await;
     }
     let mut log = log.borrow_mut();
     log.ring.prepared(file);

@@ -41,7 +41,7 @@ impl World {
         };
         self.coverage.splits += 1;
         self.coverage.splits_of_children +=
-            u64::from(engine.trees().uncut().iter().any(|uncut| uncut.parts.len() > 2));
+            u64::from(engine.trees().unsplit().iter().any(|unsplit| unsplit.parts.len() > 2));
         self.applied.remove(&parent);
         self.applied.extend(children.each_ref().map(|(id, child)| (*id, child.last_slot)));
         // Until the physical split, their counts are estimates.
@@ -51,13 +51,13 @@ impl World {
     }
 
     /// Starts all pending physical splits in the background.
-    pub fn cut_wholes(&mut self) {
-        for PendingTreeSplit { parent, parts } in self.engine().trees().uncut() {
+    pub fn split_trees(&mut self) {
+        for PendingTreeSplit { parent, parts } in self.engine().trees().unsplit() {
             let states: Vec<Rc<[u8]>> = parts.into_iter().map(|part| Rc::from(self.state(part))).collect();
-            let cutting = self.engine().trees().cut(parent, &states);
+            let splitting = self.engine().trees().cut(parent, &states);
             let (cuts, fault_profile) = (Rc::clone(&self.cuts), self.fault_profile);
             self.runtime.spawn(async move {
-                match cutting.await {
+                match splitting.await {
                     Ok(()) => cuts.set(cuts.get() + 1),
                     Err(
                         CheckpointError::Gone { .. }

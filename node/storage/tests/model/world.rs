@@ -188,8 +188,8 @@ impl World {
         };
         self.coverage.cuts += u64::from(recovery.cut.is_some());
         self.coverage.cuts_with_whole_frames +=
-            u64::from(recovery.cut.as_ref().is_some_and(|cut| cut.frames_whole > 0));
-        self.coverage.splits_found += u64::from(!engine.trees().uncut().is_empty());
+            u64::from(recovery.cut.as_ref().is_some_and(|cut| cut.frames_intact > 0));
+        self.coverage.splits_found += u64::from(!engine.trees().unsplit().is_empty());
         let found = match found(&self.runtime, &self.disk, &engine, &recovery) {
             Ok(found) => found,
             Err(ReadError::Tree(error)) => {
@@ -394,7 +394,7 @@ impl World {
 
     /// Starts a background checkpoint, after any pending physical splits.
     pub fn checkpoint(&mut self, id: PartitionId) {
-        self.cut_wholes();
+        self.split_trees();
         if !self.newest.contains_key(&id) {
             return;
         }
@@ -449,18 +449,18 @@ impl World {
     }
 
     fn complete_one(&mut self) {
-        let flying = self.disk.in_flight();
-        if !flying.is_empty() {
-            self.disk.complete(flying[self.random.below(flying.len() as u64) as usize]);
+        let inflight = self.disk.in_flight();
+        if !inflight.is_empty() {
+            self.disk.complete(inflight[self.random.below(inflight.len() as u64) as usize]);
         }
     }
 
     pub fn crash(&mut self) -> Result<(), End> {
         self.before_the_end();
-        let manner = self.random.below(5);
+        let mode = self.random.below(5);
         let mut random = self.random.clone();
         self.random.bits();
-        let mut lands = |append: &Append, index: usize, count: usize| match manner {
+        let mut lands = |append: &Append, index: usize, count: usize| match mode {
             0 => false,
             1 => random.once_in(2),
             2 => index < append.submitted as usize * 7 % (count + 1),
@@ -469,7 +469,7 @@ impl World {
         let is_killed = self.random.once_in(4);
         self.coverage.kills += u64::from(is_killed);
         self.coverage.crashes += 1;
-        self.disk = match manner {
+        self.disk = match mode {
             _ if is_killed => self.disk.kill_process(&mut lands),
             4 => self.disk.power_off(),
             _ => self.disk.cut_power(&mut lands),

@@ -23,7 +23,7 @@ fn table(id: u64, status: TableStatus) -> Vec<u8> {
 }
 
 /// A partition of a table, led by a node under a ballot of this round.
-fn told(
+fn location(
     table: u64,
     partition: u64,
     range: (&str, Option<&str>),
@@ -45,12 +45,12 @@ fn told(
 }
 
 /// Applies a look-up response for the table "berths" with this row.
-fn ask(cache: &mut RouteCache, row: Option<&[u8]>, route: Option<PartitionLocation>) -> LookupOutcome {
+fn apply(cache: &mut RouteCache, row: Option<&[u8]>, route: Option<PartitionLocation>) -> LookupOutcome {
     let nodes = (1..=3).map(|id| node(id, "db")).collect();
-    ask_in(cache, row, route, nodes)
+    apply_in(cache, row, route, nodes)
 }
 
-fn ask_in(
+fn apply_in(
     cache: &mut RouteCache,
     row: Option<&[u8]>,
     route: Option<PartitionLocation>,
@@ -73,14 +73,14 @@ fn owner(cache: &mut RouteCache, key: &str) -> Option<(u64, u32)> {
 fn cache(routes: impl IntoIterator<Item = PartitionLocation>) -> RouteCache {
     let (mut cache, row) = (RouteCache::new(100), table(5, TableStatus::Active));
     for route in routes {
-        ask(&mut cache, Some(&row), Some(route));
+        apply(&mut cache, Some(&row), Some(route));
     }
     cache
 }
 
 #[test]
 fn the_digest_matches_until_the_table_the_route_or_an_address_changes() {
-    let route = |round| told(5, 8, ("c", Some("m")), round, 2);
+    let route = |round| location(5, 8, ("c", Some("m")), round, 2);
     let of_server = |status, round, host| {
         let (row, nodes) = (table(5, status), (1..=3).map(|id| Cow::Owned(node(id, host))).collect());
         let answers = vec![LookupResult { table: Some(0), route: Some(route(round)) }; 2];
@@ -98,8 +98,8 @@ fn the_digest_matches_until_the_table_the_route_or_an_address_changes() {
 }
 
 #[test]
-fn what_was_looked_up_is_found_again_and_nothing_else() {
-    let mut cache = cache([told(5, 8, ("c", Some("m")), 1, 2)]);
+fn only_looked_up_routes_are_cached() {
+    let mut cache = cache([location(5, 8, ("c", Some("m")), 1, 2)]);
     assert_eq!(
         ["b", "c", "l", "m"].map(|key| owner(&mut cache, key)),
         [None, Some((8, 2)), Some((8, 2)), None]
@@ -114,50 +114,50 @@ fn what_was_looked_up_is_found_again_and_nothing_else() {
 
 #[test]
 fn the_greatest_route_version_wins_and_an_equal_one_changes_nothing() {
-    let whole = |round, leader| told(5, 8, ("", None), round, leader);
+    let whole = |round, leader| location(5, 8, ("", None), round, leader);
     let mut cache = cache([whole(2, 1)]);
-    let learnt = cache.find(TableId(5), LookupTarget::Owner, b"").unwrap();
-    learnt.replicas.prefer(&cache.target(place(3)).unwrap());
+    let cached = cache.find(TableId(5), LookupTarget::Owner, b"").unwrap();
+    cached.replicas.prefer(&cache.target(place(3)).unwrap());
     let row = table(5, TableStatus::Active);
     for (round, leader, expected) in [(2, 1, 3), (1, 2, 3), (3, 2, 2)] {
-        let answered = ask(&mut cache, Some(&row), Some(whole(round, leader)));
+        let answered = apply(&mut cache, Some(&row), Some(whole(round, leader)));
         assert_eq!(owner(&mut cache, "k"), Some((8, expected)), "round {round}");
         assert!(answered.route.is_some(), "the caller may have nothing better");
     }
 }
 
 #[test]
-fn halves_take_their_range_out_of_the_partition_that_was_split() {
-    let mut cache = cache([told(5, 8, ("b", Some("x")), 9, 1), told(5, 20, ("f", Some("m")), 1, 2)]);
+fn children_take_over_the_range_of_their_parent() {
+    let mut cache = cache([location(5, 8, ("b", Some("x")), 9, 1), location(5, 20, ("f", Some("m")), 1, 2)]);
     let owners = |cache: &mut RouteCache| ["a", "b", "f", "m", "x"].map(|key| Some(owner(cache, key)?.0));
     assert_eq!(owners(&mut cache), [None, Some(8), Some(20), Some(8), None]);
     let row = table(5, TableStatus::Active);
-    ask(&mut cache, Some(&row), Some(told(5, 8, ("b", Some("x")), 9, 1)));
+    apply(&mut cache, Some(&row), Some(location(5, 8, ("b", Some("x")), 9, 1)));
     assert_eq!(owners(&mut cache), [None, Some(8), Some(20), Some(8), None], "a server has not heard of it");
-    ask(&mut cache, Some(&row), Some(told(5, 30, ("", None), 1, 2)));
+    apply(&mut cache, Some(&row), Some(location(5, 30, ("", None), 1, 2)));
     assert_eq!(owners(&mut cache), [Some(30); 5]);
 }
 
 #[test]
-fn what_was_not_used_lately_makes_room() {
+fn least_recently_used_routes_are_evicted() {
     let parts = [("", Some("b")), ("b", Some("c")), ("c", Some("d"))];
-    let mut cache = cache((10..).zip(parts).map(|(id, range)| told(5, id, range, 1, 1)));
+    let mut cache = cache((10..).zip(parts).map(|(id, range)| location(5, id, range, 1, 1)));
     cache.set_max(3);
     let used = [owner(&mut cache, "a"), owner(&mut cache, "b")];
     assert_eq!(used, [Some((10, 1)), Some((11, 1))], "all of them have room");
-    ask(&mut cache, Some(&table(5, TableStatus::Active)), Some(told(5, 13, ("d", None), 1, 1)));
+    apply(&mut cache, Some(&table(5, TableStatus::Active)), Some(location(5, 13, ("d", None), 1, 1)));
     assert_eq!([owner(&mut cache, "a"), owner(&mut cache, "b")], used);
     assert_eq!([owner(&mut cache, "c"), owner(&mut cache, "d")], [None, Some((13, 1))]);
 }
 
 #[test]
-fn a_cache_that_keeps_nothing_does_no_more_for_having_been_full() {
-    let mut cache = cache([told(5, 10, ("", Some("m")), 1, 1), told(5, 11, ("m", None), 1, 1)]);
+fn a_disabled_cache_costs_no_more_after_being_full() {
+    let mut cache = cache([location(5, 10, ("", Some("m")), 1, 1), location(5, 11, ("m", None), 1, 1)]);
     cache.set_max(0);
     assert_eq!((owner(&mut cache, "a"), cache.table("berths")), (None, None));
     let row = table(5, TableStatus::Active);
     for _ in 0..3 {
-        let answered = ask(&mut cache, Some(&row), Some(told(5, 10, ("", Some("m")), 1, 1)));
+        let answered = apply(&mut cache, Some(&row), Some(location(5, 10, ("", Some("m")), 1, 1)));
         assert!(answered.table.is_some() && answered.route.is_some(), "a request can go by the answer alone");
         assert_eq!((owner(&mut cache, "a"), cache.table("berths")), (None, None));
         assert_eq!(cache.routes.capacity(), 1, "a miss has no free places to search through");
@@ -165,42 +165,42 @@ fn a_cache_that_keeps_nothing_does_no_more_for_having_been_full() {
 }
 
 #[test]
-fn a_table_is_what_the_newest_answer_says() {
-    let whole = |table| told(table, table + 1, ("", None), 1, 1);
+fn the_newest_table_row_wins() {
+    let whole = |table| location(table, table + 1, ("", None), 1, 1);
     let id = |row: Option<Arc<TableRow>>| row.map(|row| row.id.0);
     let mut cache = cache([whole(5)]);
-    let mut say = |id, status| {
-        let answered = ask(&mut cache, Some(&table(id, status)), Some(whole(id)));
+    let mut report = |id, status| {
+        let answered = apply(&mut cache, Some(&table(id, status)), Some(whole(id)));
         (answered.table.map(|row| row.id.0), cache.table("berths").map(|row| row.id.0))
     };
-    assert_eq!(say(5, TableStatus::Creating), (Some(5), Some(5)), "it is ACTIVE by now");
-    assert_eq!(say(9, TableStatus::Active), (Some(9), Some(9)), "it was made anew");
-    assert_eq!(say(5, TableStatus::Active), (Some(9), Some(9)), "a server has not heard of it");
-    assert_eq!(say(9, TableStatus::Deleting), (Some(9), None));
-    assert_eq!(say(12, TableStatus::Creating), (Some(12), None));
-    assert_eq!(say(12, TableStatus::Active), (Some(12), Some(12)));
-    assert_eq!((owner(&mut cache, "a"), id(ask(&mut cache, None, None).table)), (None, None));
+    assert_eq!(report(5, TableStatus::Creating), (Some(5), Some(5)), "it is ACTIVE by now");
+    assert_eq!(report(9, TableStatus::Active), (Some(9), Some(9)), "it was made anew");
+    assert_eq!(report(5, TableStatus::Active), (Some(9), Some(9)), "a server has not heard of it");
+    assert_eq!(report(9, TableStatus::Deleting), (Some(9), None));
+    assert_eq!(report(12, TableStatus::Creating), (Some(12), None));
+    assert_eq!(report(12, TableStatus::Active), (Some(12), Some(12)));
+    assert_eq!((owner(&mut cache, "a"), id(apply(&mut cache, None, None).table)), (None, None));
     assert_eq!(cache.table("berths"), None, "it is gone");
 }
 
 #[test]
-fn forgotten_tables_are_known_again_once_an_answer_has_a_route() {
-    let whole = || told(5, 8, ("", None), 1, 1);
+fn cleared_tables_are_cached_again_with_their_next_route() {
+    let whole = || location(5, 8, ("", None), 1, 1);
     let mut cache = cache([whole()]);
-    cache.forget_tables();
+    cache.clear_tables();
     assert_eq!((cache.table("berths"), owner(&mut cache, "a")), (None, None));
-    ask(&mut cache, Some(&table(5, TableStatus::Active)), Some(whole()));
+    apply(&mut cache, Some(&table(5, TableStatus::Active)), Some(whole()));
     assert!(cache.table("berths").is_some() && owner(&mut cache, "a") == Some((8, 1)));
 }
 
 #[test]
 fn no_request_goes_to_a_former_node_address() {
-    let mut cache = cache([told(5, 8, ("", Some("m")), 1, 1)]);
-    let elsewhere = PartitionLocation { copies: vec![place(2)], ..told(5, 9, ("m", None), 1, 2) };
+    let mut cache = cache([location(5, 8, ("", Some("m")), 1, 1)]);
+    let elsewhere = PartitionLocation { copies: vec![place(2)], ..location(5, 9, ("m", None), 1, 2) };
     let row = table(5, TableStatus::Active);
-    ask(&mut cache, Some(&row), Some(elsewhere));
-    let again = told(5, 8, ("", Some("m")), 1, 1);
-    let answered = ask_in(&mut cache, Some(&row), Some(again), vec![node(1, "new")]);
+    apply(&mut cache, Some(&row), Some(elsewhere));
+    let again = location(5, 8, ("", Some("m")), 1, 1);
+    let answered = apply_in(&mut cache, Some(&row), Some(again), vec![node(1, "new")]);
     assert_eq!(&*answered.route.unwrap().replicas.first().address, "new:7101");
     assert_eq!([owner(&mut cache, "a"), owner(&mut cache, "z")], [Some((8, 1)), Some((9, 2))]);
     assert_eq!(&*cache.target(place(1)).unwrap().address, "new:7101");
@@ -209,35 +209,35 @@ fn no_request_goes_to_a_former_node_address() {
 
 #[test]
 fn a_node_that_gains_shards_keeps_its_routes() {
-    let mut cache = cache([told(5, 8, ("", None), 2, 1)]);
+    let mut cache = cache([location(5, 8, ("", None), 2, 1)]);
     let added = cache.target(ShardAddr { shard: ShardId(1), ..place(1) });
     assert_eq!(&*added.unwrap().address, "db:7102");
-    let (stale, grown) = (told(5, 8, ("", None), 1, 2), NodeAddress { shards: 2, ..node(1, "db") });
-    ask_in(&mut cache, Some(&table(5, TableStatus::Active)), Some(stale), vec![grown]);
+    let (stale, grown) = (location(5, 8, ("", None), 1, 2), NodeAddress { shards: 2, ..node(1, "db") });
+    apply_in(&mut cache, Some(&table(5, TableStatus::Active)), Some(stale), vec![grown]);
     assert_eq!(owner(&mut cache, "a"), Some((8, 1)));
 }
 
 #[test]
-fn an_owner_that_a_node_names_counts_unless_a_newer_one_is_known() {
-    let mut cache = cache([told(5, 8, ("", None), 5, 1)]);
+fn a_redirects_owner_is_cached_unless_stale() {
+    let mut cache = cache([location(5, 8, ("", None), 5, 1)]);
     let mut name = |route: Option<PartitionLocation>| {
         let (tables, nodes) = (Vec::new(), vec![Cow::<NodeAddress>::Owned(node(3, "db"))]);
         let answers = vec![LookupResult { table: None, route }];
         let frame = frame::open(encode(&LookupResponse { tables, nodes, answers }, 1, 0)).unwrap();
-        let route = cache.take_owner(decode::<LookupResponse>(&frame).unwrap())?;
+        let route = cache.apply_owner(decode::<LookupResponse>(&frame).unwrap())?;
         Some((route.partition.0, route.replicas.first().place.node.0))
     };
     assert_eq!(name(None), None);
-    assert_eq!(name(Some(told(5, 8, ("", None), 4, 2))), None, "the node is behind");
-    assert_eq!(name(Some(told(5, 8, ("", None), 5, 3))), Some((8, 3)), "a better guess of who leads");
-    assert_eq!(name(Some(told(5, 20, ("m", None), 1, 2))), Some((20, 2)));
-    assert_eq!(name(Some(told(6, 30, ("", None), 1, 2))), Some((30, 2)), "even of an unknown table");
+    assert_eq!(name(Some(location(5, 8, ("", None), 4, 2))), None, "the node is behind");
+    assert_eq!(name(Some(location(5, 8, ("", None), 5, 3))), Some((8, 3)), "a better guess of who leads");
+    assert_eq!(name(Some(location(5, 20, ("m", None), 1, 2))), Some((20, 2)));
+    assert_eq!(name(Some(location(6, 30, ("", None), 1, 2))), Some((30, 2)), "even of an unknown table");
     assert_eq!([owner(&mut cache, "a"), owner(&mut cache, "z")], [Some((8, 3)), Some((20, 2))]);
 }
 
 proptest! {
     #[test]
-    fn a_key_leads_to_the_newest_owner_that_an_answer_has_named(
+    fn a_key_resolves_to_its_newest_reported_owner(
         answers in proptest::collection::vec((0u8..9, 1u8..9, 1u64..30), 1..40),
     ) {
         let (mut cache, row) = (RouteCache::new(100), table(5, TableStatus::Active));
@@ -247,7 +247,7 @@ proptest! {
             let upper = lower + length;
             let key = |at: u8| char::from(b'a' + at).to_string();
             let range = (key(lower), key(upper));
-            ask(&mut cache, Some(&row), Some(told(5, partition, (&range.0, Some(&range.1)), 1, 1)));
+            apply(&mut cache, Some(&row), Some(location(5, partition, (&range.0, Some(&range.1)), 1, 1)));
             let keys = usize::from(lower)..usize::from(upper);
             if newest[keys.clone()].iter().all(|known| *known < partition) {
                 newest[keys].fill(partition);

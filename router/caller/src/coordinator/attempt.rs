@@ -82,8 +82,8 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             let doing: Vec<_> = steps.iter().map(|step| self.run_step(*step)).collect();
             let ended = join_all(doing).await;
             for (step, ended) in steps.into_iter().zip(ended) {
-                let heard = self.note(step, ended);
-                self.transaction.hear(step, heard);
+                let outcome = self.record(step, ended);
+                self.transaction.on_outcome(step, outcome);
             }
         }
     }
@@ -93,10 +93,10 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
             self.finish(0, true).await?;
         }
         self.host.before_step(step).await;
-        let heard = match step {
+        let outcome = match step {
             Step::Open => ledger::open(self).await?,
             Step::Prepare(group) => {
-                let part = PreparePart { attempt: self, places: &self.groups[group] };
+                let part = PreparePart { attempt: self, indexes: &self.groups[group] };
                 let answer = self.host.caller().call(&part, self.options).await?;
                 return Ok((StepOutcome::Prepared(answer.state), Some(answer)));
             }
@@ -107,7 +107,7 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
                 StepOutcome::Done
             }
         };
-        Ok((heard, None))
+        Ok((outcome, None))
     }
 
     /// Sends the decision to a group. A commit is retried until the deadline.
@@ -129,16 +129,16 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
     }
 
     /// Records a step's result.
-    fn note(&mut self, step: Step, ended: StepResult) -> StepOutcome {
+    fn record(&mut self, step: Step, ended: StepResult) -> StepOutcome {
         match ended {
-            Ok((heard, answer)) => {
+            Ok((outcome, answer)) => {
                 if let Step::Prepare(group) = step {
                     self.answers[group] = answer;
                 }
-                heard
+                outcome
             }
             Err(error) => {
-                let heard = match error {
+                let outcome = match error {
                     Error::OutcomeUnknown { .. } => StepOutcome::Lost,
                     _ => StepOutcome::Refused,
                 };
@@ -146,14 +146,14 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
                 if !matches!(step, Step::Finish(_, false)) {
                     self.error.get_or_insert(error);
                 }
-                heard
+                outcome
             }
         }
     }
 
     /// The timestamp with which these actions are prepared.
-    pub(super) fn time_of(&self, places: &[usize]) -> u64 {
-        places.iter().filter_map(|place| self.times.get(*place).copied()).max().unwrap_or(self.time)
+    pub(super) fn time_of(&self, indexes: &[usize]) -> u64 {
+        indexes.iter().filter_map(|place| self.times.get(*place).copied()).max().unwrap_or(self.time)
     }
 
     /// The latest time that a group has reported or accepted.
@@ -170,9 +170,9 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
     /// single time suits them all.
     pub(super) fn next_times(&self, margin_ns: u64) -> Vec<u64> {
         let mut times = vec![0; self.actions.len()];
-        for (group, places) in self.groups.iter().enumerate() {
+        for (group, indexes) in self.groups.iter().enumerate() {
             let time = self.clock_of(group) + margin_ns;
-            places.iter().for_each(|place| times[*place] = time);
+            indexes.iter().for_each(|place| times[*place] = time);
         }
         times
     }
@@ -183,16 +183,16 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
     }
 
     /// The reason reported for each action.
-    fn said(&self) -> Vec<TransactReason> {
+    fn reported(&self) -> Vec<TransactReason> {
         let nothing = TransactReason { code: ReasonCode::None, message: String::new(), old: None, bytes: 0 };
-        let mut said = vec![nothing; self.actions.len()];
-        for (places, answer) in self.groups.iter().zip(&self.answers) {
+        let mut reported = vec![nothing; self.actions.len()];
+        for (indexes, answer) in self.groups.iter().zip(&self.answers) {
             let reasons = answer.iter().flat_map(|answer| &answer.reasons);
-            for (place, reason) in places.iter().zip(reasons) {
-                said[*place] = reason.clone();
+            for (place, reason) in indexes.iter().zip(reasons) {
+                reported[*place] = reason.clone();
             }
         }
-        said
+        reported
     }
 
     /// The cancellation reason of each action.
@@ -200,13 +200,14 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
     /// # Errors
     /// If a step failed, so that some reasons are unknown.
     pub(super) fn reasons(&mut self) -> Result<Vec<TransactReason>, Error> {
-        self.error.take().map_or_else(|| Ok(self.said()), Err)
+        self.error.take().map_or_else(|| Ok(self.reported()), Err)
     }
 
     /// The committed outcome, with any known old items.
     pub(super) fn done(&self) -> TransactOutcome {
-        let each = self.actions.iter().zip(self.said());
-        let (bytes, old) = each.map(|(action, said)| (action.new_bytes().max(said.bytes), said.old)).unzip();
+        let each = self.actions.iter().zip(self.reported());
+        let (bytes, old) =
+            each.map(|(action, reported)| (action.new_bytes().max(reported.bytes), reported.old)).unzip();
         TransactOutcome::Done { bytes, old }
     }
 

@@ -19,12 +19,12 @@ pub(crate) struct Part<'a> {
 struct Group {
     partition: PartitionId,
     bytes: usize,
-    places: Vec<usize>,
+    indexes: Vec<usize>,
 }
 
 impl Group {
     fn has_room(&self, part: &Part<'_>, items_max: usize) -> bool {
-        self.places.len() < items_max && self.bytes + part.bytes <= TRANSACTION_ALONE_BYTES_MAX
+        self.indexes.len() < items_max && self.bytes + part.bytes <= TRANSACTION_ALONE_BYTES_MAX
     }
 }
 
@@ -54,12 +54,12 @@ impl<T: Transport> Caller<'_, T> {
             let has_room = |group: &Group| group.partition == partition && group.has_room(part, items_max);
             match groups.iter().position(has_room) {
                 Some(at) => {
-                    groups[at].places.push(place);
+                    groups[at].indexes.push(place);
                     groups[at].bytes += part.bytes;
                 }
-                None => groups.push(Group { partition, bytes: part.bytes, places: vec![place] }),
+                None => groups.push(Group { partition, bytes: part.bytes, indexes: vec![place] }),
             }
         }
-        Ok(groups.into_iter().map(|group| group.places).collect())
+        Ok(groups.into_iter().map(|group| group.indexes).collect())
     }
 }

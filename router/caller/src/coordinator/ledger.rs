@@ -24,8 +24,8 @@ pub(super) fn pending_row(id: u128, groups: Vec<(String, Vec<u8>)>, time: u64) -
 }
 
 fn row_of(attempt: &Attempt<'_, impl TransactionHost>) -> LedgerRow {
-    let group = |places: &Vec<usize>| {
-        let first = &attempt.actions[places[0]];
+    let group = |indexes: &Vec<usize>| {
+        let first = &attempt.actions[indexes[0]];
         (first.table.name.clone(), first.key.clone())
     };
     pending_row(attempt.number, attempt.groups.iter().map(group).collect(), attempt.time)
@@ -113,8 +113,8 @@ pub(super) async fn decide(
         };
         may_be_done = true;
         let row = state(attempt).await;
-        if let Some(heard) = row.ok().and_then(StepOutcome::of_row) {
-            return Ok(heard);
+        if let Some(outcome) = row.ok().and_then(StepOutcome::of_row) {
+            return Ok(outcome);
         }
         if !backoff.wait(attempt.host.caller(), attempt.options.deadline).await {
             return Err(error);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(super) struct PreparePart<'a, H: TransactionHost> {
     pub(super) attempt: &'a Attempt<'a, H>,
     /// The indexes of its actions.
-    pub(super) places: &'a [usize],
+    pub(super) indexes: &'a [usize],
 }
 
 /// The partition's response.
@@ -50,7 +50,7 @@ impl Transact {
 
 impl<H: TransactionHost> PreparePart<'_, H> {
     fn actions(&self) -> impl Iterator<Item = &Transact> {
-        self.places.iter().map(|place| &self.attempt.actions[*place])
+        self.indexes.iter().map(|place| &self.attempt.actions[*place])
     }
 }
 
@@ -63,7 +63,7 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
     }
 
     fn destination(&self) -> Destination<'_> {
-        self.attempt.actions[self.places[0]].part().destination()
+        self.attempt.actions[self.indexes[0]].part().destination()
     }
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
@@ -72,10 +72,10 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
             partition,
             generation,
             transaction: self.attempt.number,
-            time: self.attempt.time_of(self.places),
+            time: self.attempt.time_of(self.indexes),
             is_alone: self.attempt.groups.len() == 1,
             request: self.attempt.request,
-            has_first: self.places[0] == 0,
+            has_first: self.indexes[0] == 0,
             actions: self.actions().map(Transact::to_message).collect(),
         };
         out.write(&prepare);
@@ -133,7 +133,7 @@ impl Request for FinishPart<'_> {
 pub(super) struct ReadPart<'a> {
     pub(super) keys: &'a [(Arc<TableRow>, Vec<u8>)],
     /// The indexes of its keys.
-    pub(super) places: &'a [usize],
+    pub(super) indexes: &'a [usize],
 }
 
 /// The items read from one partition.
@@ -152,13 +152,13 @@ impl Request for ReadPart<'_> {
     }
 
     fn destination(&self) -> Destination<'_> {
-        let (table, key) = &self.keys[self.places[0]];
+        let (table, key) = &self.keys[self.indexes[0]];
         Destination::owner(table, key)
     }
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
-        let keys = self.places.iter().map(|place| self.keys[*place].1.clone()).collect();
+        let keys = self.indexes.iter().map(|place| self.keys[*place].1.clone()).collect();
         out.write(&GetTogether { partition, generation, keys });
     }
 

@@ -84,19 +84,19 @@ impl<T: Transport> Caller<'_, T> {
         groups: &[Vec<usize>],
         options: Options<'_, T>,
     ) -> Result<Round, Error> {
-        let reading: Vec<_> = groups.iter().map(|places| self.read_part(keys, places, options)).collect();
+        let reading: Vec<_> = groups.iter().map(|indexes| self.read_part(keys, indexes, options)).collect();
         let answers = join_all(reading).await;
         let mut are_steady = groups.len() == 1;
         let (mut items, mut conflicts) = (vec![(0, None); keys.len()], vec![false; keys.len()]);
-        for (places, answer) in groups.iter().zip(answers) {
+        for (indexes, answer) in groups.iter().zip(answers) {
             match answer {
                 Ok(found) => {
                     are_steady &= found.is_steady;
-                    places.iter().zip(found.items).for_each(|(place, item)| items[*place] = item);
+                    indexes.iter().zip(found.items).for_each(|(place, item)| items[*place] = item);
                 }
-                Err(Error::Conflict { .. }) => places.iter().for_each(|place| conflicts[*place] = true),
-                Err(Error::Unavailable { .. }) if places.len() > 1 => return Ok(Round::Apart),
-                Err(error @ Error::Invalid { .. }) if places.len() > 1 => return Ok(Round::TooLarge(error)),
+                Err(Error::Conflict { .. }) => indexes.iter().for_each(|place| conflicts[*place] = true),
+                Err(Error::Unavailable { .. }) if indexes.len() > 1 => return Ok(Round::Apart),
+                Err(error @ Error::Invalid { .. }) if indexes.len() > 1 => return Ok(Round::TooLarge(error)),
                 Err(error) => return Err(error),
             }
         }
@@ -109,9 +109,9 @@ impl<T: Transport> Caller<'_, T> {
     async fn read_part(
         self,
         keys: &Keys,
-        places: &[usize],
+        indexes: &[usize],
         options: Options<'_, T>,
     ) -> Result<FoundPart, Error> {
-        self.call(&ReadPart { keys, places }, options).await
+        self.call(&ReadPart { keys, indexes }, options).await
     }
 }

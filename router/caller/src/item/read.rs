@@ -88,11 +88,11 @@ where
     E: ExactSizeIterator<Item = Read<'de>>,
 {
     let length = elements.len();
-    let mut elements = Elements { elements, place: 0 };
+    let mut elements = Elements { elements, index: 0 };
     let value = visitor.visit_seq(&mut elements)?;
     match elements.elements.len() {
         0 => Ok(value),
-        _ => Err(ItemFault::new(format!("{length} elements, where {} are expected", elements.place))),
+        _ => Err(ItemFault::new(format!("{length} elements, where {} are expected", elements.index))),
     }
 }
 
@@ -185,7 +185,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
 struct Elements<E> {
     elements: E,
     /// Elements consumed so far.
-    place: usize,
+    index: usize,
 }
 
 impl<'de, E: ExactSizeIterator<Item = Read<'de>>> SeqAccess<'de> for Elements<E> {
@@ -193,9 +193,9 @@ impl<'de, E: ExactSizeIterator<Item = Read<'de>>> SeqAccess<'de> for Elements<E>
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, ItemFault> {
         let Some(element) = self.elements.next() else { return Ok(None) };
-        let place = self.place;
-        self.place += 1;
-        element.and_then(|value| seed.deserialize(value)).map(Some).map_err(|fault| fault.at(place))
+        let index = self.index;
+        self.index += 1;
+        element.and_then(|value| seed.deserialize(value)).map(Some).map_err(|fault| fault.at(index))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -220,7 +220,7 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, ItemFault> {
-        inside(self.entry.take().expect("serde takes a name before each value"), |value| {
+        read_value(self.entry.take().expect("serde takes a name before each value"), |value| {
             seed.deserialize(value)
         })
     }
@@ -231,7 +231,7 @@ impl<'de> MapAccess<'de> for Entries<'de> {
 }
 
 /// Reads the value of an entry.
-fn inside<'de, T>(
+fn read_value<'de, T>(
     entry: &'de ArchivedAttribute,
     read: impl FnOnce(Value<'de>) -> Result<T, ItemFault>,
 ) -> Result<T, ItemFault> {
@@ -307,15 +307,15 @@ impl<'de> VariantAccess<'de> for Variant<'de> {
     type Error = ItemFault;
 
     fn unit_variant(self) -> Result<(), ItemFault> {
-        inside(self.0, <()>::deserialize)
+        read_value(self.0, <()>::deserialize)
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, ItemFault> {
-        inside(self.0, |value| seed.deserialize(value))
+        read_value(self.0, |value| seed.deserialize(value))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, ItemFault> {
-        inside(self.0, |value| value.deserialize_any(visitor))
+        read_value(self.0, |value| value.deserialize_any(visitor))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -323,6 +323,6 @@ impl<'de> VariantAccess<'de> for Variant<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, ItemFault> {
-        inside(self.0, |value| value.deserialize_any(visitor))
+        read_value(self.0, |value| value.deserialize_any(visitor))
     }
 }

@@ -42,7 +42,7 @@ pub fn get<'py>(
     let answer = PyDict::new(py);
     if let Some(item) = found {
         let item = values::read(&item)?.into_vec();
-        answer.set_item("Item", values::dictionary(py, &told(item, wanted.as_ref()))?)?;
+        answer.set_item("Item", values::dictionary(py, &projected(item, wanted.as_ref()))?)?;
     }
     Ok(answer)
 }
@@ -51,7 +51,7 @@ fn projection(text: Option<&str>, placeholders: &Placeholders) -> PyResult<Optio
     text.map(|text| parse_projection(text, placeholders).map_err(api_failure)).transpose()
 }
 
-fn told(item: Vec<Attribute>, wanted: Option<&Projection>) -> Vec<Attribute> {
+fn projected(item: Vec<Attribute>, wanted: Option<&Projection>) -> Vec<Attribute> {
     match wanted {
         Some(wanted) => project(&item, wanted),
         None => item,
@@ -197,7 +197,7 @@ fn read<'py>(
         let items = PyList::empty(py);
         for (_, item) in found.rows() {
             let view = ItemView::parse(item).map_err(|error| refused(error.to_string()))?;
-            let item = told(view.to_attributes().into_vec(), page.projection.as_ref());
+            let item = projected(view.to_attributes().into_vec(), page.projection.as_ref());
             items.append(values::dictionary(py, &item)?)?;
         }
         answer.set_item("Items", items)?;

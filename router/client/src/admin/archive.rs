@@ -1,7 +1,7 @@
 //! Archive operations: point-in-time recovery settings, restore points and restores.
 
 use crate::admin::control::{Control, control_requests};
-use crate::admin::tables::{CreateTable, answered_row, table_row};
+use crate::admin::tables::{CreateTable, response_row, table_row};
 use crate::api::indexes::{IndexCapacity, billings};
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
@@ -19,7 +19,7 @@ pub use evenkeel_wire::message::{
 };
 
 /// Retry interval while a table is not fully archived.
-const CUT_AGAIN_AFTER: Duration = Duration::from_millis(200);
+const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A restore point: where the archive holds a table as of one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,8 +87,8 @@ impl Client {
         let cut = loop {
             match self.inner().call(&Control(&request), deadline).await {
                 // The next attempt resumes the work.
-                Err(Error::Overloaded { .. }) if Instant::now() + CUT_AGAIN_AFTER < deadline => {
-                    sleep(CUT_AGAIN_AFTER).await;
+                Err(Error::Overloaded { .. }) if Instant::now() + ARCHIVE_POLL_INTERVAL < deadline => {
+                    sleep(ARCHIVE_POLL_INTERVAL).await;
                 }
                 cut => break cut?,
             }
@@ -138,16 +138,16 @@ impl Client {
                 CoreArchive { core: core.place, state }
             })
         };
-        let asked: Vec<_> = self.cores().await?.into_iter().map(ask).collect();
-        let mut states = Vec::with_capacity(asked.len());
-        for state in asked {
+        let calls: Vec<_> = self.cores().await?.into_iter().map(ask).collect();
+        let mut states = Vec::with_capacity(calls.len());
+        for state in calls {
             states.push(state.await.map_err(Error::internal)?);
         }
         Ok(states)
     }
 
     async fn archive_state(&self, core: &Target) -> Result<ArchiveState, String> {
-        let frame = self.inner().ask_replica(core, &AskArchive {}, Kind::ArchiveState).await?;
+        let frame = self.inner().call_replica(core, &AskArchive {}, Kind::ArchiveState).await?;
         decode::<ArchiveState>(&frame).map(ArchiveState::from).map_err(|error| error.to_string())
     }
 
@@ -161,8 +161,8 @@ impl Client {
         begin: bool,
     ) -> Result<ReferenceCompared, Error> {
         let route = self.route_of(partition).await?;
-        let question = CompareReference { partition, generation: route.generation, begin };
-        let answer = self.ask_leader(&route, &question, Kind::ReferenceCompared).await;
+        let request = CompareReference { partition, generation: route.generation, begin };
+        let answer = self.call_leader(&route, &request, Kind::ReferenceCompared).await;
         let frame = answer.map_err(|message| Error::Unavailable { message })?;
         decode::<ReferenceCompared>(&frame).map(ReferenceCompared::from).map_err(Error::internal)
     }
@@ -175,4 +175,4 @@ control_requests!(as RepeatableWrite:
     message::ChangeRecovery => Recovery, |frame| decode::<Recovery>(frame).map(Recovery::from);
     message::CutTable => message::TableRestorePoint, |frame| decode::<message::TableRestorePoint>(frame).map(message::TableRestorePoint::from);
 );
-control_requests!(message::RestoreTable => Bytes, answered_row;);
+control_requests!(message::RestoreTable => Bytes, response_row;);

@@ -13,11 +13,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::sleep;
 
 /// Polling interval for ended windows.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Retry delay after a failed report.
-pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Maximum days read concurrently.
-const DAYS_AT_ONCE: usize = 64;
+const DAY_CONCURRENCY: usize = 64;
 /// Timeout for writing one row.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -82,10 +82,10 @@ impl Client {
     /// Reports ended windows periodically, for as long as it is polled.
     pub async fn tell_windows(&self, windows: &Mutex<Windows>, teller: &Reporter) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             if let Err(error) = self.tell_ended(windows, teller, now_s()).await {
                 tracing::debug!(%error, "cannot send the availability report yet");
-                sleep(AGAIN_AFTER).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -99,13 +99,13 @@ impl Client {
         while let Some(row) = rows.next().await {
             let row = row?;
             let RowTag { at } = row.to()?;
-            let told = match at.as_bytes().first() {
+            let record = match at.as_bytes().first() {
                 Some(b'w') => row.to().map(|row| AvailabilityRecord::Window(Box::new(row))),
                 Some(b'e') => row.to().map(AvailabilityRecord::Event),
                 _ => continue,
             };
-            match told {
-                Ok(told) => take(told),
+            match record {
+                Ok(record) => take(record),
                 Err(fault) => {
                     tracing::warn!(%fault, at, "cannot decode an availability record")
                 }
@@ -120,7 +120,7 @@ impl Client {
     /// Read errors; [`Error::TableNotFound`] if availability is not being recorded.
     pub async fn events_of(&self, days: impl Iterator<Item = u64>) -> Result<Vec<EventRow>, Error> {
         let (days, mut found) = (days.collect::<Vec<u64>>(), Vec::new());
-        for some in days.chunks(DAYS_AT_ONCE) {
+        for some in days.chunks(DAY_CONCURRENCY) {
             let read =
                 |day: &u64| self.items(TABLE).query(*day).sort(SortCondition::begins_with("e")).into_future();
             for rows in join_all(some.iter().map(read).collect()).await {
@@ -185,14 +185,14 @@ mod tests {
     use evenkeel_wire::message::Range;
     use evenkeel_wire::{Kind, decode};
 
-    async fn told_on_the_first_day(client: &Client) -> Vec<AvailabilityRecord> {
+    async fn first_day_reports(client: &Client) -> Vec<AvailabilityRecord> {
         let mut all = Vec::new();
-        client.told_of(0, |told| all.push(told)).await.unwrap();
+        client.told_of(0, |record| all.push(record)).await.unwrap();
         all
     }
 
     #[tokio::test]
-    async fn windows_wait_until_the_cluster_keeps_them() {
+    async fn windows_are_buffered_until_stored() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         let teller =
@@ -205,23 +205,23 @@ mod tests {
         client.keep_availability().await.unwrap();
         client.tell_ended(&windows, &teller, DAY_S).await.unwrap();
         assert!(lock(&windows).ended(u64::MAX).is_none(), "it was reported");
-        let told = told_on_the_first_day(&client).await;
-        let [AvailabilityRecord::Window(row)] = &told[..] else { panic!("{told:?}") };
+        let record = first_day_reports(&client).await;
+        let [AvailabilityRecord::Window(row)] = &record[..] else { panic!("{record:?}") };
         assert_eq!((row.began_s, row.all, row.tables["orders"], &row.teller), (300, done, done, &teller));
         client.forget_day(0).await.unwrap();
-        assert!(told_on_the_first_day(&client).await.is_empty());
+        assert!(first_day_reports(&client).await.is_empty());
     }
 
     #[tokio::test]
-    async fn an_event_that_ends_takes_the_place_of_its_beginning() {
+    async fn a_finished_event_replaces_its_start_row() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
         client.keep_availability().await.unwrap();
         let event = |until_s| EventRow::new(EventKind::Node, 60, until_s, "node 3 was down");
         client.tell_event(&event(None)).await.unwrap();
-        assert_eq!(told_on_the_first_day(&client).await, [AvailabilityRecord::Event(event(None))]);
+        assert_eq!(first_day_reports(&client).await, [AvailabilityRecord::Event(event(None))]);
         client.tell_event(&event(Some(90))).await.unwrap();
-        assert_eq!(told_on_the_first_day(&client).await, [AvailabilityRecord::Event(event(Some(90)))]);
+        assert_eq!(first_day_reports(&client).await, [AvailabilityRecord::Event(event(Some(90)))]);
     }
 
     #[tokio::test]
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_events_of_several_days_are_read_side_by_side_and_come_in_order() {
+    async fn events_of_several_days_are_read_concurrently_in_order() {
         let (cluster, client) = with_events(3).await;
         answer_together(&cluster, |request| {
             let range = decode::<Range>(request.frame()).ok();
@@ -291,6 +291,6 @@ mod tests {
         let (cluster, client) = with_events(1).await;
         answer_together(&cluster, |request| request.kind() == Some(Kind::Delete));
         client.forget_day(0).await.unwrap();
-        assert!(told_on_the_first_day(&client).await.is_empty());
+        assert!(first_day_reports(&client).await.is_empty());
     }
 }

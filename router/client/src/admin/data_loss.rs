@@ -41,7 +41,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
     let mut answer = Err(Error::invalid(format!("no replica of partition {partition} has lost data")));
     let mut has_reason = false;
     for target in shards.flatten() {
-        match ask(&dialer, &target, partition).await {
+        match call_shard(&dialer, &target, partition).await {
             Ok(None) => {}
             Ok(Some(lost)) => return Ok(lost),
             // Every shard without the last replica says that there are others. Any other reason tells more.
@@ -53,7 +53,11 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
 }
 
 /// Sends the request to one shard. Returns `None` if it has no replica with lost data.
-async fn ask(dialer: &Dialer, target: &Target, partition: PartitionId) -> Result<Option<String>, Error> {
+async fn call_shard(
+    dialer: &Dialer,
+    target: &Target,
+    partition: PartitionId,
+) -> Result<Option<String>, Error> {
     let Target { place: ShardAddr { node, shard }, address, .. } = target;
     let unavailable = |reason: String| Error::Unavailable {
         message: format!("node {node}, shard {shard} at {address}: {reason}"),

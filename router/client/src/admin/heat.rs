@@ -37,25 +37,25 @@ impl Client {
         if routes.is_empty() {
             return Err(Error::TableInUse { message: format!("table {table} has no partitions") });
         }
-        let (mut asked, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
+        let (mut calls, mut found) = (JoinSet::new(), Vec::with_capacity(routes.len()));
         for route in routes {
-            if asked.len() >= PARTITIONS_ASKED_MAX {
-                found.extend(asked.join_next().await.transpose().map_err(Error::internal)?);
+            if calls.len() >= PARTITIONS_ASKED_MAX {
+                found.extend(calls.join_next().await.transpose().map_err(Error::internal)?);
             }
             let client = self.clone();
-            asked.spawn(async move { client.heat_of(route).await });
+            calls.spawn(async move { client.heat_of(route).await });
         }
-        found.extend(asked.join_all().await);
+        found.extend(calls.join_all().await);
         found.sort_by(|one: &PartitionHeat, other| one.lower.cmp(&other.lower));
         Ok(found)
     }
 
     /// Tries a partition's replicas in turn until the leader responds.
     async fn heat_of(&self, route: Route) -> PartitionHeat {
-        let question = AskHeat { partition: route.partition, generation: route.generation };
+        let request = AskHeat { partition: route.partition, generation: route.generation };
         let mut heat = Err("it has no replicas".to_owned());
         for target in route.replicas.targets() {
-            let answer = self.inner().ask_replica(target, &question, Kind::Heat).await;
+            let answer = self.inner().call_replica(target, &request, Kind::Heat).await;
             heat = answer
                 .and_then(|frame| decode::<Heat>(&frame).map(Heat::from).map_err(|error| error.to_string()));
             if heat.is_ok() {

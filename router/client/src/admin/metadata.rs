@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::erased::{AnyMessage, BoxFuture};
-use crate::transport::exchange::ask_once;
+use crate::transport::exchange::call_once;
 use evenkeel_caller::{Error, Target, Transport};
 use evenkeel_model::ShardId;
 use evenkeel_wire::message::{
@@ -62,9 +62,10 @@ impl Client {
         key: &[u8],
     ) -> Result<Option<PartitionLocation>, String> {
         let asked = vec![Lookup { table, sought: LookupTarget::Owner, key }];
-        let frame = self.ask_server(server, &LookUps { is_sure: false, asked }, Kind::LookupResponse).await?;
-        let told = decode::<LookupResponse>(&frame).map_err(|error| error.to_string())?;
-        Ok(told.answers.first().and_then(|answer| answer.route.as_ref()).map(PartitionLocation::from))
+        let frame =
+            self.query_server(server, &LookUps { is_sure: false, asked }, Kind::LookupResponse).await?;
+        let reply = decode::<LookupResponse>(&frame).map_err(|error| error.to_string())?;
+        Ok(reply.answers.first().and_then(|answer| answer.route.as_ref()).map(PartitionLocation::from))
     }
 
     /// Queries the servers concurrently and returns the reports in order.
@@ -90,25 +91,25 @@ impl Client {
     }
 
     async fn metadata_state(&self, server: &MetadataServer) -> Result<MetadataState, String> {
-        let frame = self.ask_server(server, &AskMetadata {}, Kind::MetadataState).await?;
+        let frame = self.query_server(server, &AskMetadata {}, Kind::MetadataState).await?;
         decode::<MetadataState>(&frame).map(MetadataState::from).map_err(|error| error.to_string())
     }
 
-    async fn ask_server(
+    async fn query_server(
         &self,
         server: &MetadataServer,
-        question: &dyn AnyMessage,
+        request: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Frame, String> {
         let links = &self.inner().links;
         let link = match server.place {
             Some(place) => {
-                let unheard = || Target { place, address: server.address.as_str().into(), zone: "".into() };
-                links.link(&links.dialer().target(place).unwrap_or_else(unheard))
+                let fallback = || Target { place, address: server.address.as_str().into(), zone: "".into() };
+                links.link(&links.dialer().target(place).unwrap_or_else(fallback))
             }
-            None => links.apart(&server.address),
+            None => links.standalone(&server.address),
         };
-        ask_once(&link, question, wanted).await
+        call_once(&link, request, wanted).await
     }
 }
 
@@ -124,7 +125,7 @@ mod tests {
     use evenkeel_model::{KeyType, NodeId};
 
     #[tokio::test]
-    async fn every_server_and_every_core_says_how_it_is() {
+    async fn every_server_and_shard_reports_its_state() {
         let cluster = Cluster::with_nodes(2);
         let client = cluster.client().await;
         client.create_table(CreateTable::with_keys("berths", ("port", KeyType::S), None)).await.unwrap();
@@ -138,8 +139,8 @@ mod tests {
         assert_eq!(nodes, [NodeId(1), NodeId(2)]);
         assert!(cores.iter().all(|core| core.state.is_ok()), "{cores:?}");
 
-        let told = client.whereabouts(&servers[0].server, "berths", b"").await.unwrap().unwrap();
-        assert!(told.lower.is_empty() && told.copies.len() == 1, "{told:?}");
+        let reply = client.whereabouts(&servers[0].server, "berths", b"").await.unwrap().unwrap();
+        assert!(reply.lower.is_empty() && reply.copies.len() == 1, "{reply:?}");
         assert_eq!(client.whereabouts(&servers[0].server, "piers", b"").await, Ok(None));
         let refused = client.whereabouts(&cores[1].server, "berths", b"").await.unwrap_err();
         assert!(refused.contains("serves no metadata"), "{refused}");

@@ -191,32 +191,32 @@ impl Client {
     async fn describe(&self, table: String, route: Route) -> PartitionDescription {
         let Route { partition, generation, lower, upper, replicas, .. } = route;
         let mut members = listed(&replicas);
-        let mut asking = JoinSet::new();
+        let mut calls = JoinSet::new();
         // `None` until the replica responds.
-        let mut said: HashMap<ShardAddr, Option<Result<ReplicaReport, String>>> = HashMap::new();
+        let mut reports: HashMap<ShardAddr, Option<Result<ReplicaReport, String>>> = HashMap::new();
         loop {
             for (target, _) in &members {
-                said.entry(target.place).or_insert_with(|| {
+                reports.entry(target.place).or_insert_with(|| {
                     let (client, target) = (self.clone(), target.clone());
-                    let question = PartitionState { partition, generation };
-                    let ask = async move { (target.place, client.replica_state(&target, &question).await) };
-                    asking.spawn(ask);
+                    let request = PartitionState { partition, generation };
+                    let ask = async move { (target.place, client.replica_state(&target, &request).await) };
+                    calls.spawn(ask);
                     None
                 });
             }
-            if members.iter().all(|(target, _)| said[&target.place].is_some()) {
+            if members.iter().all(|(target, _)| reports[&target.place].is_some()) {
                 break;
             }
-            let Some(Ok((place, answer))) = asking.join_next().await else { break };
+            let Some(Ok((place, answer))) = calls.join_next().await else { break };
             if let Ok((_, descriptors)) = &answer
                 && let Some(located) = self.locate(descriptors, &members)
             {
                 members = located;
             }
-            said.insert(place, Some(answer.map(|(report, _)| report)));
+            reports.insert(place, Some(answer.map(|(report, _)| report)));
         }
         let replica = |(Target { place, zone, .. }, kind): ReplicaLocation| {
-            let state = said.remove(&place).flatten();
+            let state = reports.remove(&place).flatten();
             let state = state.unwrap_or_else(|| Err("the client's runtime has shut down".to_owned()));
             ReplicaDescription { node: place.node, shard: place.shard, zone: zone.to_string(), kind, state }
         };
@@ -264,7 +264,7 @@ impl Client {
         partition: PartitionId,
         mut progress: impl FnMut(&ReplicaComparison),
     ) -> Result<ReplicaComparison, Error> {
-        let (mut begun, mut number, mut heard) = (0, None, Instant::now());
+        let (mut begun, mut number, mut replied) = (0, None, Instant::now());
         loop {
             let comparing = match self.route_of(partition).await {
                 Ok(route) => self.comparison(&route, number.is_none()).await,
@@ -274,7 +274,7 @@ impl Client {
             match comparing {
                 Ok((asked, _)) if number.is_some_and(|number| number != asked) => number = None,
                 Ok((asked, comparison)) => {
-                    heard = Instant::now();
+                    replied = Instant::now();
                     begun += u32::from(number.replace(asked).is_none());
                     progress(&comparison);
                     if comparison.is_over && (comparison.failure.is_none() || begun >= COMPARISONS_MAX) {
@@ -284,7 +284,7 @@ impl Client {
                         number = None;
                     }
                 }
-                Err(message) if heard.elapsed() > COMPARISON_TIMEOUT => {
+                Err(message) if replied.elapsed() > COMPARISON_TIMEOUT => {
                     return Err(Error::Unavailable { message });
                 }
                 Err(_) => number = None,
@@ -299,8 +299,8 @@ impl Client {
     /// If the partition does not exist or no leader responds.
     pub async fn partition_settings(&self, partition: PartitionId) -> Result<PartitionSettings, Error> {
         let route = self.route_of(partition).await?;
-        let question = AskSettings { partition, generation: route.generation };
-        let answer = self.ask_leader(&route, &question, Kind::KnownSettings).await;
+        let request = AskSettings { partition, generation: route.generation };
+        let answer = self.call_leader(&route, &request, Kind::KnownSettings).await;
         let frame = answer.map_err(|message| Error::Unavailable { message })?;
         let known = decode::<KnownSettings>(&frame).map_err(Error::internal)?;
         Ok((&known.settings).into())
@@ -329,22 +329,22 @@ impl Client {
 
     /// The last comparison of a partition's leader, with its number.
     async fn comparison(&self, route: &Route, begin: bool) -> Result<(u64, ReplicaComparison), String> {
-        let question = ComparePartition { partition: route.partition, generation: route.generation, begin };
-        let frame = self.ask_leader(route, &question, Kind::CompareResponse).await?;
+        let request = ComparePartition { partition: route.partition, generation: route.generation, begin };
+        let frame = self.call_leader(route, &request, Kind::CompareResponse).await?;
         let compared = decode::<CompareResponse>(&frame).map_err(|error| error.to_string())?;
         Ok((compared.number.into(), read_comparison(compared)))
     }
 
     /// Tries a partition's replicas in turn until the leader responds.
-    pub(crate) async fn ask_leader(
+    pub(crate) async fn call_leader(
         &self,
         route: &Route,
-        question: &dyn AnyMessage,
+        request: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Frame, String> {
         let mut reason = "it has no replicas".to_owned();
         for target in route.replicas.targets() {
-            match self.inner().ask_replica(target, question, wanted).await {
+            match self.inner().call_replica(target, request, wanted).await {
                 Ok(frame) => return Ok(frame),
                 Err(refused) => reason = refused,
             }
@@ -356,9 +356,9 @@ impl Client {
     async fn replica_state(
         &self,
         target: &Target,
-        question: &PartitionState,
+        request: &PartitionState,
     ) -> Result<(ReplicaReport, Vec<ReplicaDescriptor>), String> {
-        let frame = self.inner().ask_replica(target, question, Kind::ReplicaState).await?;
+        let frame = self.inner().call_replica(target, request, Kind::ReplicaState).await?;
         let state = decode::<ReplicaState>(&frame).map_err(|error| error.to_string())?;
         let named = state.redirect.members.descriptors.iter().filter(|_| state.leased);
         let report = ReplicaReport {

@@ -4,7 +4,7 @@ use crate::admin::control::{Control, control_requests};
 use crate::client::{Client, Inner, random};
 use crate::erased::AnyMessage;
 use crate::now_s;
-use crate::transport::exchange::ask_once;
+use crate::transport::exchange::call_once;
 use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_trust::{Credentials, Fingerprint};
@@ -47,7 +47,7 @@ async fn poll(inner: &Inner, request: &ReadRevocations) -> Option<Revocations> {
         let holders = route.replicas.targets();
         Some(inner.links.link(&holders[(random() as usize).checked_rem(holders.len())?]))
     })?;
-    let frame = ask_once(&link, request, Kind::Revocations).await.ok()?;
+    let frame = call_once(&link, request, Kind::Revocations).await.ok()?;
     decode::<Revocations>(&frame).ok().map(Revocations::from)
 }
 
@@ -55,7 +55,7 @@ impl Client {
     /// The revocation list of each node, or why it does not respond.
     #[doc(hidden)]
     pub async fn revocation_lists(&self) -> Result<Vec<(NodeId, Result<Revocations, String>)>, Error> {
-        let responses = self.ask_each_node(&ReadRevocations::default(), Kind::Revocations).await?;
+        let responses = self.call_each_node(&ReadRevocations::default(), Kind::Revocations).await?;
         let read = |frame: Frame| {
             decode::<Revocations>(&frame).map(Revocations::from).map_err(|error| error.to_string())
         };
@@ -66,7 +66,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn loaded_credentials(&self) -> Result<Vec<Credentials>, Error> {
         let (mut reports, mut reason) = (Vec::new(), String::new());
-        for (_, response) in self.ask_each_node(&ListCredentials {}, Kind::CredentialReports).await? {
+        for (_, response) in self.call_each_node(&ListCredentials {}, Kind::CredentialReports).await? {
             let Ok(frame) = response.map_err(|error| reason = error) else { continue };
             for entry in decode::<CredentialReports>(&frame).map_err(Error::internal)?.reports.iter() {
                 let (process, age_ms) = (entry.0.to_native(), entry.1.to_native());
@@ -88,14 +88,14 @@ impl Client {
         self.inner().call(&Control(&ResealSecret { name: user.to_owned(), key }), self.deadline()).await
     }
 
-    async fn ask_each_node(
+    async fn call_each_node(
         &self,
         request: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Vec<(NodeId, Result<Frame, String>)>, Error> {
         let nodes = self.cores().await?.into_iter().filter(|core| core.place.shard == ShardId(0));
         let ask = |node: Target| async move {
-            (node.place.node, self.inner().ask_replica(&node, request, wanted).await)
+            (node.place.node, self.inner().call_replica(&node, request, wanted).await)
         };
         Ok(join_all(nodes.map(ask).collect::<Vec<_>>()).await)
     }

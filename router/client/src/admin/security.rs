@@ -56,17 +56,17 @@ impl Client {
 
     /// The cached settings.
     pub fn known_security(&self) -> Arc<SecurityRows> {
-        self.inner().mirror.security.load_full()
+        self.inner().user_cache.security.load_full()
     }
 
     /// Subscribes to the cached settings.
     pub fn watch_security(&self) -> watch::Receiver<Arc<SecurityRows>> {
-        self.inner().mirror.security_changes.subscribe()
+        self.inner().user_cache.security_changes.subscribe()
     }
 
     /// The time since a catalogue replica last confirmed the cache.
     pub fn security_age(&self) -> Option<Duration> {
-        self.inner().mirror.age()
+        self.inner().user_cache.age()
     }
 }
 

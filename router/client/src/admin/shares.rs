@@ -15,7 +15,7 @@ impl Client {
     /// If the catalogue has no leader, or one of an earlier version. The previous shares then stay in effect.
     pub async fn take_shares(&self, used: &TakeShares) -> Result<Shares, Error> {
         let deadline = Instant::now() + SHARES_TIMEOUT;
-        let frame = self.inner().ask_catalogue(LaneChoice::BySize, used, deadline).await?;
+        let frame = self.inner().call_catalogue(LaneChoice::BySize, used, deadline).await?;
         Ok(decode::<Shares>(&frame).map_err(Error::internal)?.into())
     }
 }

@@ -8,7 +8,7 @@ use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::{HEARD_LATELY, PARTITIONS_COUNTED_MAX};
 use crate::routing::catalogue::catalogue_table;
-use crate::routing::fan_out::ask_each;
+use crate::routing::fan_out::call_each;
 use bytes::Bytes;
 use evenkeel_caller::{Consistency, Destination, Effect, Error, Request, RequestWriter, Route};
 use evenkeel_model::catalogue::{
@@ -70,10 +70,10 @@ pub struct TableChange {
 }
 
 /// Polling interval while a table is being created or deleted.
-const TABLE_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Formats a key schema for error messages.
-fn shown(schema: &KeySchema) -> String {
+fn format_schema(schema: &KeySchema) -> String {
     let one = |key: &KeyAttribute| format!("{} ({})", key.name, key.key_type.name());
     match &schema.sort {
         None => format!("the key {}", one(&schema.partition)),
@@ -152,7 +152,7 @@ impl Client {
             let state = match client.describe_table(&table.name).await {
                 Ok(row) if row.status == TableStatus::Deleting => "deleted",
                 Ok(row) if row.schema != table.schema => {
-                    let [found, wanted] = [&row.schema, &table.schema].map(shown);
+                    let [found, wanted] = [&row.schema, &table.schema].map(format_schema);
                     let message = format!("{} has {found}, not {wanted}", table.name);
                     return Err(Error::TableExists { message });
                 }
@@ -166,10 +166,10 @@ impl Client {
                 },
                 Err(error) => return Err(error),
             };
-            if Instant::now() + TABLE_PAUSE >= deadline {
+            if Instant::now() + POLL_INTERVAL >= deadline {
                 return Err(Error::TableInUse { message: format!("{} is still being {state}", table.name) });
             }
-            sleep(TABLE_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -316,8 +316,8 @@ impl Client {
     /// counts may be a few seconds old.
     pub async fn table_counts(&self, table: &TableRow) -> Result<(u64, u64), Error> {
         let deadline = self.deadline();
-        let suffices = |asked: Instant, counts: &[(u64, u64)]| {
-            counts.len() > PARTITIONS_COUNTED_MAX && asked.elapsed() < HEARD_LATELY
+        let suffices = |as_of: Instant, counts: &[(u64, u64)]| {
+            counts.len() > PARTITIONS_COUNTED_MAX && as_of.elapsed() < HEARD_LATELY
         };
         let ask = self.count_partitions(table, deadline);
         let counts = self.inner().counts.get(table.id, deadline, suffices, ask).await?;
@@ -334,7 +334,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Vec<(u64, u64)>, Error>> {
         Box::pin(async move {
             let table = Arc::new(table.clone());
-            ask_each(|key| {
+            call_each(|key| {
             let (client, table) = (self.clone(), table.clone());
             async move { client.inner().call(&CountPartition { table: &table, key: &key }, deadline).await }
         })
@@ -355,16 +355,16 @@ fn table_name(key: &[u8]) -> Result<String, Error> {
     }
 }
 
-pub(crate) fn answered_row(frame: &Frame) -> Result<Bytes, DecodeError> {
+pub(crate) fn response_row(frame: &Frame) -> Result<Bytes, DecodeError> {
     Ok(frame.body.slice_ref(&decode::<message::Table>(frame)?.row))
 }
 
 control_requests!(
-    message::CreateTable => Bytes, answered_row;
-    message::UpdateTable => Bytes, answered_row;
-    message::CreateTableWith => Bytes, answered_row;
-    message::UpdateTableWith => Bytes, answered_row;
-    message::DeleteTable => Bytes, answered_row;
+    message::CreateTable => Bytes, response_row;
+    message::UpdateTable => Bytes, response_row;
+    message::CreateTableWith => Bytes, response_row;
+    message::UpdateTableWith => Bytes, response_row;
+    message::DeleteTable => Bytes, response_row;
 );
 
 /// Requests the item count, size and key range of the partition that owns a key.

@@ -26,11 +26,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The cached users and their refresh state.
 pub(crate) struct UserCache {
-    kept: Mutex<UserRows>,
+    cached: Mutex<UserRows>,
     users: ArcSwap<Users>,
     pub(super) security: ArcSwap<SecurityRows>,
     pub(super) security_changes: watch::Sender<Arc<SecurityRows>>,
-    wanted: Notify,
+    requested: Notify,
     begun: AtomicU64,
     ended: watch::Sender<RefreshOutcome>,
 }
@@ -62,11 +62,11 @@ fn of_users() -> Comparison {
 impl UserCache {
     pub(crate) fn new() -> UserCache {
         UserCache {
-            kept: Mutex::default(),
+            cached: Mutex::default(),
             users: ArcSwap::default(),
             security: ArcSwap::default(),
             security_changes: watch::Sender::default(),
-            wanted: Notify::new(),
+            requested: Notify::new(),
             begun: AtomicU64::new(0),
             ended: watch::Sender::new(RefreshOutcome::default()),
         }
@@ -78,14 +78,14 @@ impl UserCache {
     }
 
     pub(super) fn age(&self) -> Option<Duration> {
-        lock(&self.kept).confirmed.map(|confirmed| confirmed.elapsed())
+        lock(&self.cached).confirmed.map(|confirmed| confirmed.elapsed())
     }
 
     /// Waits for a comparison that begins after this call.
     async fn refresh(&self) -> Result<(), Error> {
         let number = self.begun.load(Ordering::SeqCst).saturating_add(1);
         let mut ended = self.ended.subscribe();
-        self.wanted.notify_one();
+        self.requested.notify_one();
         match ended.wait_for(|ended| ended.number >= number).await {
             Ok(ended) => ended.error.clone().map_or(Ok(()), Err),
             Err(_) => Err(Error::Closed),
@@ -99,28 +99,29 @@ impl UserCache {
 
     /// The next comparison request, if any, and the cache's slot.
     fn question(&self, comparison: &Comparison, waits: bool) -> Option<(CompareMaps, Slot)> {
-        let kept = lock(&self.kept);
-        Some((comparison.question(&kept.map, waits)?, kept.slot))
+        let cached = lock(&self.cached);
+        Some((comparison.question(&cached.map, waits)?, cached.slot))
     }
 
     /// Applies the response to a request sent when the cache was at slot `known`. If the cache has advanced since, the
     /// response is ignored and the request repeated.
     fn take(&self, comparison: &mut Comparison, answer: &MapsCompared, known: Slot) {
-        let mut kept = lock(&self.kept);
-        if answer.slot < kept.slot && known != kept.slot {
+        let mut cached = lock(&self.cached);
+        if answer.slot < cached.slot && known != cached.slot {
             return;
         }
-        kept.slot = answer.slot;
-        kept.confirmed = Some(Instant::now());
-        kept.has_changed |= comparison.take(&mut kept.map, answer) > 0;
+        cached.slot = answer.slot;
+        cached.confirmed = Some(Instant::now());
+        cached.has_changed |= comparison.take(&mut cached.map, answer) > 0;
     }
 
     /// Makes the rows visible after a complete comparison. Midway, a deleted user may have a key but no Deny policy.
     fn publish(&self) {
-        let mut kept = lock(&self.kept);
-        if std::mem::take(&mut kept.has_changed) {
+        let mut cached = lock(&self.cached);
+        if std::mem::take(&mut cached.has_changed) {
             let security: Arc<SecurityRows> = Arc::new(
-                kept.map
+                cached
+                    .map
                     .rows(&security_prefix())
                     .filter_map(|(_, row)| SecurityRow::from_item(row))
                     .collect(),
@@ -129,7 +130,7 @@ impl UserCache {
                 self.security.store(security.clone());
                 self.security_changes.send_replace(security);
             }
-            self.users.store(Arc::new(Users::read(kept.map.rows(&users_prefix()))));
+            self.users.store(Arc::new(Users::read(cached.map.rows(&users_prefix()))));
         }
     }
 }
@@ -141,14 +142,14 @@ impl Inner {
             return Ok(());
         }
         let late = |_| Error::Expired { message: "timed out loading the user list".to_owned() };
-        timeout_at(deadline, self.mirror.refresh()).await.map_err(late)?
+        timeout_at(deadline, self.user_cache.refresh()).await.map_err(late)?
     }
 
     /// Loads all users initially. Catalogue replicas may still be loading their maps.
-    pub(crate) async fn first_users(&self) -> Result<(), Error> {
+    pub(crate) async fn load_users(&self) -> Result<(), Error> {
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         loop {
-            match self.compare_users(false).await {
+            match self.sync_users(false).await {
                 Err(Error::Unavailable { .. }) if Instant::now() < deadline => {
                     sleep(CATALOGUE_PAUSE_FIRST).await
                 }
@@ -159,14 +160,14 @@ impl Inner {
 
     /// Synchronizes the cache with the catalogue. With `waits`, long-polls for a change; otherwise returns once the
     /// cache is current.
-    async fn compare_users(&self, waits: bool) -> Result<(), Error> {
+    async fn sync_users(&self, waits: bool) -> Result<(), Error> {
         if waits {
-            return self.compare_once(true).await.map(drop);
+            return self.sync_once(true).await.map(drop);
         }
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         let latest = self.find_leader(deadline).await?.applied;
         // Metadata maps lag slightly behind the catalogue.
-        while self.compare_once(false).await? < latest {
+        while self.sync_once(false).await? < latest {
             if Instant::now() >= deadline {
                 let message = "no catalogue node has caught up with the catalogue leader".to_owned();
                 return Err(Error::Unavailable { message });
@@ -177,24 +178,24 @@ impl Inner {
     }
 
     /// Compares all users and returns the catalogue slot that the cache now reflects.
-    async fn compare_once(&self, mut waits: bool) -> Result<Slot, Error> {
+    async fn sync_once(&self, mut waits: bool) -> Result<Slot, Error> {
         let (mut comparison, mut as_of) = (of_users(), Slot(u64::MAX));
-        while let Some((question, known)) = self.mirror.question(&comparison, waits) {
+        while let Some((question, known)) = self.user_cache.question(&comparison, waits) {
             let answer = match self.lookups.servers.are_missing() {
-                false => self.compare_at_holders(&question, known).await?,
-                true => self.compare_users_formerly(waits, known).await?,
+                false => self.sync_from_replicas(&question, known).await?,
+                true => self.sync_users_legacy(waits, known).await?,
             };
             as_of = as_of.min(answer.slot);
-            self.mirror.take(&mut comparison, &answer, known);
+            self.user_cache.take(&mut comparison, &answer, known);
             waits = false;
         }
-        self.mirror.publish();
+        self.user_cache.publish();
         Ok(as_of)
     }
 
     /// Tries the catalogue replicas, leader first, until one is at least as current as this client. Otherwise uses the
     /// most current one.
-    async fn compare_at_holders(&self, question: &CompareMaps, known: Slot) -> Result<MapsCompared, Error> {
+    async fn sync_from_replicas(&self, question: &CompareMaps, known: Slot) -> Result<MapsCompared, Error> {
         let route = self.catalogue(None).await?;
         let first = route.replicas.first();
         let others = route.replicas.targets().iter().filter(|holder| holder.place != first.place);
@@ -202,7 +203,7 @@ impl Inner {
         holders.sort_by_key(|holder| !self.is_usable(holder));
         let (mut newest, mut reason) = (None::<MapsCompared>, String::new());
         for holder in holders {
-            match self.compare_at(holder, question).await {
+            match self.sync_from(holder, question).await {
                 Ok(answer) if answer.slot >= known => return Ok(answer),
                 Ok(answer) => newest = newest.into_iter().chain([answer]).max_by_key(|answer| answer.slot),
                 Err(message) => reason = message,
@@ -217,7 +218,7 @@ impl Inner {
         Err(Error::Unavailable { message })
     }
 
-    async fn compare_at(&self, holder: &Target, question: &CompareMaps) -> Result<MapsCompared, String> {
+    async fn sync_from(&self, holder: &Target, question: &CompareMaps) -> Result<MapsCompared, String> {
         let max_wait = if question.waits { WATCH_TIMEOUT } else { CATALOGUE_READ_TIMEOUT };
         let (link, deadline) = (self.links.link(holder), Instant::now() + max_wait);
         let deadline = Deadline { at: deadline, left_us: max_wait.as_micros() as u64 };
@@ -236,13 +237,13 @@ impl Inner {
 }
 
 /// Refreshes the cache on misses.
-pub(crate) async fn run_asker(inner: Arc<Inner>) {
-    let mirror = &inner.mirror;
+pub(crate) async fn run_refresher(inner: Arc<Inner>) {
+    let user_cache = &inner.user_cache;
     loop {
-        mirror.wanted.notified().await;
-        let number = mirror.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        let error = inner.compare_users(false).await.err();
-        mirror.ended.send_modify(|ended| {
+        user_cache.requested.notified().await;
+        let number = user_cache.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let error = inner.sync_users(false).await.err();
+        user_cache.ended.send_modify(|ended| {
             if ended.number != u64::MAX {
                 *ended = RefreshOutcome { number, error };
             }
@@ -251,11 +252,11 @@ pub(crate) async fn run_asker(inner: Arc<Inner>) {
 }
 
 /// Long-polls for changes to users.
-pub(crate) async fn run_follower(inner: Arc<Inner>) {
+pub(crate) async fn run_watcher(inner: Arc<Inner>) {
     let mut failures = 0u32;
     loop {
         let begun = Instant::now();
-        match inner.compare_users(true).await {
+        match inner.sync_users(true).await {
             Ok(()) => {
                 failures = 0;
                 sleep_until(begun + CATALOGUE_READ_INTERVAL).await;
@@ -309,22 +310,22 @@ mod tests {
 
     #[test]
     fn an_older_response_counts_only_if_nothing_newer_arrived_since_the_request() {
-        let mirror = UserCache::new();
-        let count = || lock(&mirror.kept).map.rows(&users_prefix()).count();
+        let user_cache = UserCache::new();
+        let count = || lock(&user_cache.cached).map.rows(&users_prefix()).count();
         let (mut one, mut other) = (of_users(), of_users());
-        let (_, known) = mirror.question(&one, false).unwrap();
-        mirror.take(&mut one, &told(9, &["ann", "bob"]), known);
-        assert_eq!((count(), mirror.question(&one, false).is_none()), (2, true));
-        mirror.take(&mut other, &told(5, &["ann"]), known);
+        let (_, known) = user_cache.question(&one, false).unwrap();
+        user_cache.take(&mut one, &told(9, &["ann", "bob"]), known);
+        assert_eq!((count(), user_cache.question(&one, false).is_none()), (2, true));
+        user_cache.take(&mut other, &told(5, &["ann"]), known);
         assert_eq!(count(), 2);
-        let (_, known) = mirror.question(&other, false).expect("it is asked again");
+        let (_, known) = user_cache.question(&other, false).expect("it is asked again");
         // All others are gone.
-        mirror.take(&mut other, &told(5, &["ann"]), known);
+        user_cache.take(&mut other, &told(5, &["ann"]), known);
         assert_eq!(count(), 1);
     }
 
     #[test]
-    fn pauses_double_up_to_their_limit_and_half_is_jitter() {
+    fn backoff_doubles_up_to_its_limit_and_half_is_jitter() {
         let cases = [(1, 0, 10), (1, 10_000, 20), (3, 0, 40), (9, 0, 500), (99, 500_000, 1000)];
         for (failures, random, expected_ms) in cases {
             assert_eq!(pause(failures, random), Duration::from_millis(expected_ms), "{failures} {random}");

@@ -120,7 +120,7 @@ impl Client {
 
     /// Any of the access keys that are known, with its id.
     pub fn some_access_key(&self) -> Option<(String, Arc<KnownKey>)> {
-        let users = self.inner().mirror.users();
+        let users = self.inner().user_cache.users();
         users.by_key.iter().next().map(|(id, key)| (id.clone(), key.clone()))
     }
 
@@ -146,11 +146,11 @@ impl Client {
 
     /// The cached user of this name, if the client follows users.
     pub fn known_user(&self, name: &str) -> Option<KnownUser> {
-        self.inner().mirror.users().by_name.get(name).cloned()
+        self.inner().user_cache.users().by_name.get(name).cloned()
     }
 
     fn known_access_key(&self, id: &str) -> Option<Arc<KnownKey>> {
-        self.inner().mirror.users().by_key.get(id).cloned()
+        self.inner().user_cache.users().by_key.get(id).cloned()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Node versions, for rolling upgrades.
 
 use crate::client::Client;
-use crate::transport::exchange::ask_within;
+use crate::transport::exchange::call_within;
 use evenkeel_caller::{Error, Target, join_all};
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId};
 use evenkeel_wire::frame::POLICIES_SINCE_VERSION;
@@ -38,8 +38,8 @@ impl Client {
     pub async fn node_versions(&self) -> Result<Vec<NodeVersions>, Error> {
         let nodes = self.cluster_state().await?.nodes;
         let present = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
-        let asking: Vec<_> = present.map(|node| self.versions_on(&node.address)).collect();
-        Ok(join_all(asking).await)
+        let calls: Vec<_> = present.map(|node| self.versions_on(&node.address)).collect();
+        Ok(join_all(calls).await)
     }
 
     /// Switches every shard of every current node to the latest WAL format, one at a time. Idempotent but irreversible:
@@ -68,7 +68,7 @@ impl Client {
         let mut adoptions = Vec::new();
         for core in self.cores().await? {
             let link = self.inner().links.link(&core);
-            let answer = ask_within(&link, &AdoptFormats {}, Kind::Done, ADOPT_TIMEOUT).await;
+            let answer = call_within(&link, &AdoptFormats {}, Kind::Done, ADOPT_TIMEOUT).await;
             adoptions.push(Adoption { core: core.place, result: answer.map(drop) });
         }
         Ok(adoptions)
@@ -92,7 +92,7 @@ impl Client {
     }
 
     async fn versions_of(&self, target: &Target) -> Result<Versions, String> {
-        let frame = self.inner().ask_replica(target, &AskVersions {}, Kind::Versions).await?;
+        let frame = self.inner().call_replica(target, &AskVersions {}, Kind::Versions).await?;
         decode::<Versions>(&frame).map(Versions::from).map_err(|error| error.to_string())
     }
 }

@@ -219,10 +219,10 @@ pub(crate) fn encode_checked(item: &Attributes) -> Result<Vec<u8>, Error> {
 }
 
 pub(crate) fn item_key(schema: &KeySchema, item: &Attributes) -> Result<Vec<u8>, Error> {
-    schema.key_of(item).map_err(misfit)
+    schema.key_of(item).map_err(key_mismatch)
 }
 
-pub(crate) fn misfit(fault: KeyFault<'_>) -> Error {
+pub(crate) fn key_mismatch(fault: KeyFault<'_>) -> Error {
     Error::invalid(match fault {
         KeyFault::Missing(attribute) => format!("key attribute {} is missing", attribute.name),
         KeyFault::Type(KeyAttribute { name, key_type }, found) => {
@@ -252,7 +252,7 @@ pub(crate) fn check_key_value(
     bytes_max: usize,
 ) -> Result<(), Error> {
     check_type(wanted, value)?;
-    wanted.check_length(value, bytes_max).map_err(misfit)
+    wanted.check_length(value, bytes_max).map_err(key_mismatch)
 }
 
 fn check_type(wanted: &KeyAttribute, value: &KeyValue) -> Result<(), Error> {
@@ -261,7 +261,7 @@ fn check_type(wanted: &KeyAttribute, value: &KeyValue) -> Result<(), Error> {
         KeyValue::N(_) => KeyType::N,
         KeyValue::B(_) => KeyType::B,
     };
-    if found == wanted.key_type { Ok(()) } else { Err(misfit(KeyFault::Type(wanted, found.name()))) }
+    if found == wanted.key_type { Ok(()) } else { Err(key_mismatch(KeyFault::Type(wanted, found.name()))) }
 }
 
 /// An encoded key range: inclusive lower and exclusive upper bound.
@@ -309,7 +309,9 @@ pub(crate) fn check_query(schema: &KeySchema, Query { partition, sort, .. }: &Qu
             check_type(attribute, start)?;
             match start.size_bytes() {
                 0..=SORT_KEY_BYTES_MAX => Ok(()),
-                bytes => Err(misfit(KeyFault::Long { attribute, bytes, bytes_max: SORT_KEY_BYTES_MAX })),
+                bytes => {
+                    Err(key_mismatch(KeyFault::Long { attribute, bytes, bytes_max: SORT_KEY_BYTES_MAX }))
+                }
             }
         }
     }
@@ -459,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_goes_on_behind_its_key_and_never_outside_its_range() {
+    fn a_page_resumes_after_its_key_within_its_range() {
         let range = |reverse| RangeRequest {
             lower: b"d".to_vec(),
             upper: Some(b"m".to_vec()),

@@ -6,7 +6,7 @@
 use crate::api::attributes::Bounds;
 use crate::api::streams::ListShards;
 use crate::client::Client;
-use crate::routing::fan_out::ask_each;
+use crate::routing::fan_out::call_each;
 use evenkeel_caller::{Backoff, Error};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{Slot, TableId};
@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The first and the longest pause between two polls of a partition.
-const PAUSE_FIRST: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 impl Client {
     /// Waits until the leaders of a global index have every write to the table that was acknowledged before this call.
@@ -29,7 +29,7 @@ impl Client {
         let missing = || Error::invalid(format!("table {} has no global index {index}", table.name));
         let (index, deadline) = (found.ok_or_else(missing)?.table, self.deadline());
         let table = Arc::new(table.clone());
-        let waits = ask_each(|key| {
+        let waits = call_each(|key| {
             let (client, table) = (self.clone(), table.clone());
             async move { Ok((client.wait_for_feed(&table, &key, index, deadline).await?, ())) }
         });
@@ -44,7 +44,7 @@ impl Client {
         index: TableId,
         deadline: Instant,
     ) -> Result<Bounds, Error> {
-        let mut backoff = Backoff { next: PAUSE_FIRST, max: PAUSE_MAX };
+        let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
         let mut target = Slot(u64::MAX);
         loop {
             match self.inner().call(&ListShards { table, key }, deadline).await {

@@ -1,7 +1,7 @@
 //! Tables with indexes, streams and TTL, and requests specific to local indexes.
 
 use crate::admin::control::control_requests;
-use crate::admin::tables::{CreateTable, TableChange, answered_row, billing, table_row};
+use crate::admin::tables::{CreateTable, TableChange, billing, response_row, table_row};
 use crate::api::encoded::RangeRequest;
 use crate::api::page::ItemPage;
 use crate::client::Client;
@@ -63,11 +63,11 @@ impl Client {
         &self,
         table: CreateTable,
         settings: SettingsChange,
-        duties: &TableFeatures,
+        features: &TableFeatures,
         throughputs: Vec<(String, Option<Throughput>)>,
     ) -> Result<TableRow, Error> {
-        let (table, duties, billings) = (table.into_message(), duties.encode(), billings(throughputs));
-        let asked = message::CreateFullTable { table, settings, duties: &duties, billings };
+        let (table, features, billings) = (table.into_message(), features.encode(), billings(throughputs));
+        let asked = message::CreateFullTable { table, settings, duties: &features, billings };
         table_row(&self.submit(&asked).await?)
     }
 
@@ -104,9 +104,9 @@ impl Client {
         name: &str,
         change: TableChange,
         settings: SettingsChange,
-        duties: FeaturesChange,
+        features: FeaturesChange,
     ) -> Result<TableRow, Error> {
-        self.update_table_and_indexes(name, change, settings, duties, Vec::new()).await
+        self.update_table_and_indexes(name, change, settings, features, Vec::new()).await
     }
 
     /// Like [`Client::update_full_table`], and changes the [settings of global indexes](IndexCapacity::settings).
@@ -118,16 +118,16 @@ impl Client {
         name: &str,
         change: TableChange,
         settings: SettingsChange,
-        duties: FeaturesChange,
+        features: FeaturesChange,
         indexes: Vec<(String, SettingsChange)>,
     ) -> Result<TableRow, Error> {
         let asked = message::UpdateFullTable {
             change: change.into_message(name),
             settings,
-            index: duties.index,
-            billings: billings(duties.throughputs),
-            stream: duties.stream,
-            expiry: duties.expiry,
+            index: features.index,
+            billings: billings(features.throughputs),
+            stream: features.stream,
+            expiry: features.expiry,
         };
         if indexes.is_empty() {
             return self.change(name, &asked).await;
@@ -220,8 +220,8 @@ impl Request for GetCollectionSize<'_> {
 }
 
 control_requests!(
-    WithIndexSettings<'_> => Bytes, answered_row;
-    message::CreateTableWithPolicy<'_> => Bytes, answered_row;
-    message::CreateFullTable<'_> => Bytes, answered_row;
-    message::UpdateFullTable => Bytes, answered_row;
+    WithIndexSettings<'_> => Bytes, response_row;
+    message::CreateTableWithPolicy<'_> => Bytes, response_row;
+    message::CreateFullTable<'_> => Bytes, response_row;
+    message::UpdateFullTable => Bytes, response_row;
 );

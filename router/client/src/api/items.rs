@@ -59,7 +59,7 @@ impl Items {
     /// Reads the items with these keys.
     pub fn get_many<K: ToKey>(&self, keys: impl IntoIterator<Item = K>) -> GetItems {
         let keys = keys.into_iter().map(K::into_key).collect();
-        GetItems { items: self.clone(), keys, consistency: Consistency::Strong, are_together: false }
+        GetItems { items: self.clone(), keys, consistency: Consistency::Strong, is_atomic: false }
     }
 
     /// Puts an item, replacing any with the same key.
@@ -74,8 +74,8 @@ impl Items {
 
     /// Updates or creates the item with this key.
     pub fn update(&self, key: impl ToKey) -> UpdateItem {
-        let (changes, demands) = (Changes::default(), WriteRequirements::default());
-        UpdateItem { items: self.clone(), key: key.into_key(), changes, demands }
+        let (changes, requires) = (Changes::default(), WriteRequirements::default());
+        UpdateItem { items: self.clone(), key: key.into_key(), changes, requires }
     }
 
     /// Reads the items with this partition key.
@@ -94,7 +94,7 @@ impl Items {
     }
 
     fn order(&self, action: Result<WriteAction, ItemFault>) -> WriteItem {
-        WriteItem { items: self.clone(), action, demands: WriteRequirements::default() }
+        WriteItem { items: self.clone(), action, requires: WriteRequirements::default() }
     }
 }
 
@@ -108,7 +108,7 @@ macro_rules! awaited {
             type IntoFuture = RequestFuture<$output>;
 
             fn into_future(self) -> RequestFuture<$output> {
-                Box::pin(self.carry_out())
+                Box::pin(self.execute())
             }
         }
     )*};

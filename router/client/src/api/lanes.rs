@@ -14,15 +14,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 /// How long to retry an item while the cluster is overloaded or full.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A write without a response fails once no write has been acknowledged for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
-const PAUSE_FIRST: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(4);
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Items that wait in each lane behind the one being written.
 const LANE_ITEMS_MAX: usize = 4;
 /// Maximum size of in-flight encoded items, in KiB.
 const MEMORY_KIB_MAX: usize = 64 * 1024;
 
-const _: () = assert!(SILENCE_MAX.as_millis() < TIMEOUT_DEFAULT.as_millis(), "the first timeout tells");
+const _: () = assert!(STALL_TIMEOUT.as_millis() < TIMEOUT_DEFAULT.as_millis(), "the first timeout tells");
 const _: () = assert!(MEMORY_KIB_MAX * 1024 > evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX);
 
 /// Writes items concurrently, preserving per-key order. `T` is the caller's item identifier. Submitted items are still
@@ -107,7 +107,7 @@ impl Writer {
 
     async fn write(&self, key: &[u8], item: Option<&[u8]>) -> Result<(), Error> {
         let deadline = Instant::now() + RETRY_MAX;
-        let mut pause = PAUSE_FIRST;
+        let mut pause = BACKOFF_MIN;
         loop {
             let written = match item {
                 Some(item) => self.client.put_encoded(&self.table, key, item, false).await,
@@ -118,12 +118,12 @@ impl Writer {
                     self.last_acknowledged_ms.store(self.now_ms(), Ordering::Relaxed);
                     return Ok(());
                 }
-                Err(error) if !self.is_passing(&error) || Instant::now() + pause > deadline => {
+                Err(error) if !self.is_transient(&error) || Instant::now() + pause > deadline => {
                     return Err(error);
                 }
                 Err(_) => tokio::time::sleep(pause).await,
             }
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(BACKOFF_MAX);
         }
     }
 
@@ -133,7 +133,7 @@ impl Writer {
 
     /// Whether an error is transient. Unknown outcomes are retried, since the write is idempotent, unless no lane has
     /// had a response for so long that the cluster seems down.
-    fn is_passing(&self, error: &Error) -> bool {
+    fn is_transient(&self, error: &Error) -> bool {
         match error {
             Error::Overloaded { .. }
             | Error::Throttled { .. }
@@ -141,7 +141,7 @@ impl Writer {
             | Error::TableInUse { .. } => true,
             Error::OutcomeUnknown { .. } | Error::Expired { .. } | Error::Unavailable { .. } => {
                 let silent_ms = self.now_ms() - self.last_acknowledged_ms.load(Ordering::Relaxed);
-                Duration::from_millis(silent_ms) < SILENCE_MAX
+                Duration::from_millis(silent_ms) < STALL_TIMEOUT
             }
             _ => false,
         }

@@ -22,7 +22,7 @@ macro_rules! with_table {
         loop {
             let ($opened, $table) = client.open_table($name, $hint).await?;
             let result = async { $work }.await;
-            let is_settled = !$crate::api::named_table::is_by_table(&result)
+            let is_settled = !$crate::api::named_table::may_be_stale(&result)
                 || $opened.are_current(std::slice::from_ref(&$table)).await;
             if is_settled {
                 break result;
@@ -34,7 +34,7 @@ macro_rules! with_table {
 pub(crate) use with_table;
 
 /// Whether the error may be due to a stale table definition.
-pub(crate) fn is_by_table<T>(result: &Result<T, Error>) -> bool {
+pub(crate) fn may_be_stale<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::TableNotFound { .. } | Error::TableInUse { .. } | Error::Invalid { .. }))
 }
 
@@ -43,7 +43,7 @@ impl Client {
     /// its keys, since a table may have been recreated. Returns true if there is no prompt response.
     pub async fn are_current(&self, tables: &[Arc<TableRow>]) -> bool {
         let client = self.surely();
-        let asking = async {
+        let future = async {
             for table in tables {
                 match client.open_table(&table.name, || KeyHint::Nothing).await {
                     Ok((_, newest)) if (newest.id, newest.version) != (table.id, table.version) => {
@@ -55,7 +55,7 @@ impl Client {
             }
             true
         };
-        timeout(CONFIRM_TIMEOUT, asking).await.unwrap_or(true)
+        timeout(CONFIRM_TIMEOUT, future).await.unwrap_or(true)
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_key_is_not_taken_along_and_nothing_if_it_is_too_much() {
+    fn key_hints_omit_non_key_attributes_and_are_bounded() {
         let long = "n".repeat(KEY_ATTRIBUTE_NAME_BYTES_MAX + 1);
         let item = [
             ("blob", AttributeValue::B(vec![0])),

@@ -93,14 +93,16 @@ impl Part {
                 .map(|counted| (&counted.page, u32::from(counted.count) as usize))?,
             false => decode::<Page>(frame).map(|page| (page, page.rows.len()))?,
         };
-        let row =
-            |key: &[u8], item: &[u8]| Row { key: place(&frame.body, key), item: place(&frame.body, item) };
+        let row = |key: &[u8], item: &[u8]| Row {
+            key: range_in(&frame.body, key),
+            item: range_in(&frame.body, item),
+        };
         let rows = page.rows.iter().map(|read| row(&read.key, &read.item)).collect();
         let part = Part {
             body: frame.body.clone(),
             count,
             rows,
-            last: page.last.as_ref().map(|last| place(&frame.body, last)),
+            last: page.last.as_ref().map(|last| range_in(&frame.body, last)),
             scanned: page.scanned.into(),
             scanned_bytes: page.scanned_bytes.into(),
         };
@@ -118,7 +120,7 @@ impl Part {
 }
 
 /// Where a slice of `body` begins and ends in it.
-fn place(body: &[u8], slice: &[u8]) -> Range<usize> {
+fn range_in(body: &[u8], slice: &[u8]) -> Range<usize> {
     if slice.is_empty() {
         return 0..0;
     }
@@ -134,7 +136,7 @@ mod tests {
     use evenkeel_wire::{encode, frame};
 
     #[test]
-    fn rows_are_read_where_they_arrived() {
+    fn rows_are_read_in_place() {
         let rows = vec![WireRow { key: b"a", item: b"first" }, WireRow { key: b"", item: b"" }];
         let page =
             Page { applied: Slot(1), more: true, scanned: 3, scanned_bytes: 9, last: Some(b"c"), rows };

@@ -4,7 +4,7 @@ use crate::api::attributes::Bounds;
 use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::HEARD_LATELY;
-use crate::routing::fan_out::ask_each;
+use crate::routing::fan_out::call_each;
 use evenkeel_caller::{
     Destination, Effect, Error, LaneChoice, Request, RequestWriter, Route, StoredItem, stored,
 };
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Bytes of a [`FeedPosition`] in a key.
-const TURN_BYTES: usize = 10;
+const POSITION_BYTES: usize = 10;
 
 /// A table, and the version of its row that enabled a stream.
 pub(crate) type StreamId = (TableId, u64);
@@ -69,7 +69,7 @@ impl Client {
     /// The readable shards of a table's stream, parents before children.
     pub async fn feed_shards(&self, table: &TableRow) -> Result<Vec<FeedShard>, Error> {
         let deadline = self.deadline();
-        let ask = self.ask_shards(table, deadline);
+        let ask = self.fetch_shards(table, deadline);
         Ok(self.inner().shards.get(stream_id(table), deadline, |_, _| false, ask).await?.to_vec())
     }
 
@@ -80,8 +80,8 @@ impl Client {
         suffices: impl Fn(&[FeedShard]) -> bool,
     ) -> Result<Vec<FeedShard>, Error> {
         let deadline = self.deadline();
-        let ask = self.ask_shards(table, deadline);
-        let suffices = |asked: Instant, all: &[FeedShard]| asked.elapsed() < HEARD_LATELY && suffices(all);
+        let ask = self.fetch_shards(table, deadline);
+        let suffices = |as_of: Instant, all: &[FeedShard]| as_of.elapsed() < HEARD_LATELY && suffices(all);
         Ok(self.inner().shards.get(stream_id(table), deadline, suffices, ask).await?.to_vec())
     }
 
@@ -93,7 +93,7 @@ impl Client {
         partition: PartitionId,
     ) -> Result<Option<FeedShard>, Error> {
         let deadline = self.deadline();
-        let ask = self.ask_shards(table, deadline);
+        let ask = self.fetch_shards(table, deadline);
         let is_it = |shard: &FeedShard| shard.partition == partition;
         let known =
             self.inner().shards.get(stream_id(table), deadline, |_, all| all.iter().any(is_it), ask).await?;
@@ -134,14 +134,14 @@ impl Client {
         self.inner().call(&request.0, deadline).await
     }
 
-    fn ask_shards<'a>(
+    fn fetch_shards<'a>(
         &'a self,
         table: &'a TableRow,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<FeedShard>, Error>> {
         Box::pin(async move {
             let table = Arc::new(table.clone());
-            let feeds = ask_each(|key| {
+            let feeds = call_each(|key| {
                 let (client, table) = (self.clone(), table.clone());
                 async move { client.shards_at(&table, &key, deadline).await }
             });
@@ -316,7 +316,7 @@ impl Request for ReadShard<'_> {
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<FeedPage, DecodeError> {
         let page = decode::<Changes>(frame)?;
-        let change = |row: &ArchivedRow<'_>| Some((turn_of(&row.key)?, stored(frame, Some(&*row.item))?));
+        let change = |row: &ArchivedRow<'_>| Some((position_of(&row.key)?, stored(frame, Some(&*row.item))?));
         let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();
         Ok(FeedPage {
             next: page.next.as_ref().map(FeedPosition::from),
@@ -327,8 +327,8 @@ impl Request for ReadShard<'_> {
 }
 
 /// The feed position at the end of a change's key.
-fn turn_of(key: &[u8]) -> Option<FeedPosition> {
-    FeedPosition::from_bytes(key.last_chunk::<TURN_BYTES>()?)
+fn position_of(key: &[u8]) -> Option<FeedPosition> {
+    FeedPosition::from_bytes(key.last_chunk::<POSITION_BYTES>()?)
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl Client {
             // That name is the catalogue's, which is not accessible.
             return Err(absent());
         }
-        if let Some(table) = self.known_table(name) {
+        if let Some(table) = self.cached_table(name) {
             return Ok((self.clone(), table));
         }
         self.fetch_table(name, hint()).await
@@ -64,7 +64,7 @@ impl Client {
                 KeyHint::Item(item) => (LookupTarget::Item, item.as_slice()),
             };
             let look_up = Lookup { table: name, sought, key };
-            let (table, route) = self.caller().find_table(look_up, self.is_sure, self.deadline()).await?;
+            let (table, route) = self.caller().find_table(look_up, self.is_strong, self.deadline()).await?;
             let mut client = self.clone();
             client.prefetched = route.map(Arc::new);
             Ok((client, table))
@@ -76,20 +76,20 @@ impl Client {
     /// # Errors
     /// Those of [`Client::open_table`].
     pub async fn table(&self, name: &str) -> Result<Arc<TableRow>, Error> {
-        match self.known_table(name) {
+        match self.cached_table(name) {
             Some(table) => Ok(table),
             None => Ok(self.open_table(name, || KeyHint::Nothing).await?.1),
         }
     }
 
-    fn known_table(&self, name: &str) -> Option<Arc<TableRow>> {
-        if self.is_sure { None } else { lock(&self.inner().lookups.cache).table(name) }
+    fn cached_table(&self, name: &str) -> Option<Arc<TableRow>> {
+        if self.is_strong { None } else { lock(&self.inner().lookups.cache).table(name) }
     }
 
     /// A clone that bypasses cached tables, for retrying a request whose table may have been recreated.
     pub fn surely(&self) -> Client {
         let mut client = self.clone();
-        (client.is_sure, client.prefetched) = (true, None);
+        (client.is_strong, client.prefetched) = (true, None);
         client
     }
 
@@ -108,11 +108,11 @@ impl Client {
     /// [`Client::are_current`] checks single tables more cheaply. Returns false if there is no prompt response.
     pub async fn has_changed_since(&self, version: u64) -> bool {
         let soon = self.deadline().min(Instant::now() + CONFIRM_TIMEOUT);
-        timeout_at(soon, self.renew_tables(version, soon)).await.unwrap_or(false)
+        timeout_at(soon, self.refresh_tables(version, soon)).await.unwrap_or(false)
     }
 
     /// Clears the table cache if the catalogue has changed since `version`, once the metadata server has caught up.
-    fn renew_tables(&self, version: u64, deadline: Instant) -> BoxFuture<'_, bool> {
+    fn refresh_tables(&self, version: u64, deadline: Instant) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let (inner, lookups) = (self.inner(), &self.inner().lookups);
             let latest = match inner.find_leader(deadline).await {
@@ -127,7 +127,7 @@ impl Client {
                     return false;
                 }
             }
-            lock(&lookups.cache).forget_tables();
+            lock(&lookups.cache).clear_tables();
             inner.tables_as_of.fetch_max(latest, Ordering::Relaxed);
             true
         })

@@ -1,7 +1,7 @@
 //! Transactions. The client is their coordinator: see [`evenkeel_caller::transact`].
 
 use crate::admin::control::{Control, control_requests};
-use crate::admin::tables::{answered_row, table_row};
+use crate::admin::tables::{response_row, table_row};
 use crate::api::table_lookup::KeyHint;
 use crate::client::{Client, Inner};
 use crate::erased::BoxFuture;
@@ -72,7 +72,7 @@ impl Client {
 }
 
 /// The error for persistent transaction conflicts.
-pub(crate) fn in_conflict() -> Error {
+pub(crate) fn conflict_error() -> Error {
     Error::Conflict { message: "other transactions are in progress on the items".to_owned() }
 }
 
@@ -110,9 +110,9 @@ impl TransactionHost for Host {
                 Err(error) => return Err(error),
             };
             if !is_made {
-                let made = table_row(&self.caller().call(&Control(&MakeLedger {}), options).await?)?;
-                if made.status == TableStatus::Active {
-                    return Ok(Arc::new(made));
+                let created = table_row(&self.caller().call(&Control(&MakeLedger {}), options).await?)?;
+                if created.status == TableStatus::Active {
+                    return Ok(Arc::new(created));
                 }
             }
             if !backoff.wait(self.caller(), options.deadline).await {
@@ -124,4 +124,4 @@ impl TransactionHost for Host {
     }
 }
 
-control_requests!(as RepeatableWrite: MakeLedger => Bytes, answered_row);
+control_requests!(as RepeatableWrite: MakeLedger => Bytes, response_row);

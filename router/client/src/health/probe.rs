@@ -43,7 +43,7 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
         let results = join_all(pending.iter().map(|address| dialer.dial(address)).collect()).await;
         for (address, result) in pending.into_iter().zip(results) {
             match result {
-                Ok(connection) => drop(greetings.insert(address, connection.greeting().clone())),
+                Ok(connection) => drop(greetings.insert(address, connection.handshake().clone())),
                 Err(failure) => drop(errors.insert(address, failure.to_string())),
             }
         }
@@ -55,14 +55,14 @@ pub async fn probe(config: &ClientConfig) -> Result<Vec<ProbedNode>, Error> {
     let mut nodes = BTreeMap::new();
     for node in dialer.nodes() {
         let address = address_of(&node).unwrap_or_default();
-        let responds = greetings.values().any(|greeting| greeting.place.node == node.id);
+        let responds = greetings.values().any(|handshake| handshake.place.node == node.id);
         let error = errors.remove(&address).unwrap_or_else(|| "another node uses its address".to_owned());
         let (id, zone, error) = (node.id, node.zone, (!responds).then_some(error));
         nodes.insert(id, ProbedNode { node: Some(id), zone, address, holds_catalogue: false, error });
     }
     // A replica knows the current members. Another node that has restarted knows only those in its configuration.
     let best = greetings.values().max_by_key(|one| (one.catalogue.contains(&one.place), one.catalogue.len()));
-    for member in best.iter().flat_map(|greeting| &greeting.catalogue) {
+    for member in best.iter().flat_map(|handshake| &handshake.catalogue) {
         let error = Some("its address is unknown".to_owned());
         let unknown = ProbedNode { node: Some(member.node), error, ..ProbedNode::default() };
         nodes.entry(member.node).or_insert(unknown).holds_catalogue = true;

@@ -3,7 +3,7 @@
 use crate::client::{Client, dialer, random};
 use crate::config::ClientConfig;
 use crate::routing::router_seed;
-use crate::transport::exchange::ask_once;
+use crate::transport::exchange::call_once;
 use crate::transport::links::Links;
 use evenkeel_caller::{Error, Target, join_all, lock};
 use evenkeel_model::{NodeId, ShardId};
@@ -33,7 +33,7 @@ impl SampleWriter {
             let (link, sample, failures) = (links.link(&target), sample.clone(), self.failures.clone());
             let stored = stored.clone();
             links.spawn(async move {
-                if ask_once(&link, &*sample, Kind::Done).await.is_ok() {
+                if call_once(&link, &*sample, Kind::Done).await.is_ok() {
                     lock(&failures).remove(&target.place.node);
                     let _ = stored.try_send(());
                 } else {
@@ -97,7 +97,7 @@ impl SampleReader {
     /// The node is unreachable, or its release keeps no samples.
     pub async fn read(&self, node: &NodeAddress, request: ReadSamples) -> Result<Samples, String> {
         let target = Target::of(node, ShardId(0)).ok_or("the node has no shards")?;
-        let frame = ask_once(&self.links.link(&target), &request, Kind::Samples).await?;
+        let frame = call_once(&self.links.link(&target), &request, Kind::Samples).await?;
         decode::<Samples>(&frame).map(Samples::from).map_err(|error| error.to_string())
     }
 }

@@ -51,7 +51,7 @@ pub(crate) struct Leader {
 pub(crate) struct CatalogueReplicas {
     route: ArcSwapOption<Route>,
     /// Held during discovery, so that concurrent callers share one attempt.
-    looking: Mutex<()>,
+    discovery: Mutex<()>,
 }
 
 impl CatalogueReplicas {
@@ -99,7 +99,7 @@ impl Inner {
             if let Some(known) = known() {
                 return Ok(known);
             }
-            let _looking = self.holders.looking.lock().await;
+            let _looking = self.holders.discovery.lock().await;
             match known() {
                 Some(known) => Ok(known),
                 None => Ok(self.holders.keep(self.locate(&self.links.dialer().nodes()).await?)),
@@ -108,7 +108,7 @@ impl Inner {
     }
 
     /// Sends a request to the catalogue's leader, retrying while there is none.
-    pub(crate) fn ask_catalogue<'a>(
+    pub(crate) fn call_catalogue<'a>(
         &'a self,
         lane: LaneChoice,
         message: &'a dyn AnyMessage,
@@ -162,7 +162,7 @@ impl Inner {
     /// at which a page was read.
     ///
     /// # Errors
-    /// Those of [`ask_catalogue`](Inner::ask_catalogue).
+    /// Those of [`call_catalogue`](Inner::call_catalogue).
     pub(crate) async fn read_pages(
         &self,
         prefix: Vec<u8>,
@@ -185,7 +185,7 @@ impl Inner {
                 upper: upper.as_deref(),
                 filter,
             };
-            let frame = self.ask_catalogue(LaneChoice::Bulk, &range, deadline).await?;
+            let frame = self.call_catalogue(LaneChoice::Bulk, &range, deadline).await?;
             applied = applied.min((&decode::<Page>(&frame).map_err(Error::internal)?.applied).into());
             let (part, more) = Part::read(&frame).map_err(Error::internal)?;
             part.rows().for_each(|(key, item)| take(key, item));
@@ -223,7 +223,7 @@ impl Inner {
     /// Finds the catalogue's leader with a consistent read.
     ///
     /// # Errors
-    /// Those of [`ask_catalogue`](Inner::ask_catalogue).
+    /// Those of [`call_catalogue`](Inner::call_catalogue).
     pub(crate) async fn find_leader(&self, deadline: Instant) -> Result<Leader, Error> {
         let row = Range {
             partition: PartitionId::CATALOGUE,
@@ -236,10 +236,10 @@ impl Inner {
             upper: None,
             filter: None,
         };
-        let frame = self.ask_catalogue(LaneChoice::Bulk, &row, deadline).await?;
+        let frame = self.call_catalogue(LaneChoice::Bulk, &row, deadline).await?;
         let applied = (&decode::<Page>(&frame).map_err(Error::internal)?.applied).into();
         let route = self.catalogue(None).await?;
         let connection = self.links.link(route.replicas.first()).up();
-        Ok(Leader { applied, version: connection.map(|connection| connection.greeting().version) })
+        Ok(Leader { applied, version: connection.map(|connection| connection.handshake().version) })
     }
 }

@@ -10,12 +10,12 @@ use evenkeel_caller::Error;
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
-/// Queries each partition of a table once, with bounded concurrency. `ask` queries the owner of a key and returns its
+/// Queries each partition of a table once, with bounded concurrency. `call` queries the owner of a key and returns its
 /// range and result. Results are in key order.
 ///
 /// # Errors
 /// The first error; in-flight requests are then dropped.
-pub(crate) async fn ask_each<T, F>(ask: impl Fn(Vec<u8>) -> F) -> Result<Vec<T>, Error>
+pub(crate) async fn call_each<T, F>(call: impl Fn(Vec<u8>) -> F) -> Result<Vec<T>, Error>
 where
     T: Send + 'static,
     F: Future<Output = Result<(Bounds, T), Error>> + Send + 'static,
@@ -26,8 +26,8 @@ where
         while in_flight.len() < PARTITIONS_ASKED_MAX
             && let Some((lower, upper)) = left.pop()
         {
-            let asking = ask(middle(&lower, upper.as_deref()));
-            in_flight.spawn(async move { ((lower, upper), asking.await) });
+            let future = call(middle(&lower, upper.as_deref()));
+            in_flight.spawn(async move { ((lower, upper), future.await) });
         }
         let Some(ended) = in_flight.join_next().await else { return Ok(answers.into_values().collect()) };
         let ((lower, upper), answer) = ended.map_err(Error::internal)?;
@@ -77,10 +77,10 @@ mod tests {
     const PARTITIONS: usize = 4 * PARTITIONS_ASKED_MAX - 1;
 
     #[tokio::test]
-    async fn each_partition_is_asked_once_and_no_more_than_allowed_at_the_same_time() {
+    async fn each_partition_is_called_once_with_bounded_concurrency() {
         let bounds = even_bounds(PARTITIONS);
         let (waiting, gate) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
-        let ask = |key: Vec<u8>| {
+        let call = |key: Vec<u8>| {
             let place = bounds.partition_point(|lower| *lower <= key) - 1;
             let owned = (bounds[place].clone(), bounds.get(place + 1).cloned());
             let (waiting, gate) = (waiting.clone(), gate.clone());
@@ -106,7 +106,7 @@ mod tests {
             assert_eq!(waiting.load(Ordering::Relaxed), PARTITIONS_ASKED_MAX);
             gate.close();
         };
-        let (places, ()) = tokio::join!(ask_each(ask), look);
+        let (places, ()) = tokio::join!(call_each(call), look);
         assert!(places.unwrap().into_iter().eq(0..PARTITIONS), "in the order of keys");
     }
 

@@ -25,32 +25,32 @@ impl<T, K> Default for FanOutCache<T, K> {
 }
 
 impl<T, K: Eq + Hash> FanOutCache<T, K> {
-    /// Returns the results from all partitions. Runs `ask`, unless another fan-out started after this call or the
+    /// Returns the results from all partitions. Runs `fetch_all`, unless another fan-out started after this call or the
     /// cached result `suffices`.
     ///
     /// # Errors
-    /// Those of `ask`; [`Error::Expired`] if the deadline passes while waiting for other callers.
+    /// Those of `fetch_all`; [`Error::Expired`] if the deadline passes while waiting for other callers.
     pub(crate) async fn get(
         &self,
         table: K,
         deadline: Instant,
         suffices: impl Fn(Instant, &[T]) -> bool,
-        ask: impl Future<Output = Result<Vec<T>, Error>>,
+        fetch_all: impl Future<Output = Result<Vec<T>, Error>>,
     ) -> Result<Arc<[T]>, Error> {
         let (came, of_table) = (Instant::now(), self.of(table));
         let late = |_| Error::Expired {
             message: "waiting for a concurrent poll of the table's partitions".to_owned(),
         };
         let mut last = timeout_at(deadline, of_table.lock()).await.map_err(late)?;
-        if let Some((asked, said)) = &*last
-            && (*asked > came || suffices(*asked, said))
+        if let Some((as_of, results)) = &*last
+            && (*as_of > came || suffices(*as_of, results))
         {
-            return Ok(said.clone());
+            return Ok(results.clone());
         }
-        let asked = Instant::now();
-        let said: Arc<[T]> = ask.await?.into();
-        *last = Some((asked, said.clone()));
-        Ok(said)
+        let as_of = Instant::now();
+        let results: Arc<[T]> = fetch_all.await?.into();
+        *last = Some((as_of, results.clone()));
+        Ok(results)
     }
 
     fn of(&self, table: K) -> Arc<CachedResponses<T>> {
@@ -74,47 +74,47 @@ mod tests {
     /// Fake partitions with a different result for each fan-out.
     #[derive(Default)]
     struct Partitions {
-        heard: FanOutCache<usize>,
-        asked: AtomicUsize,
+        cache: FanOutCache<usize>,
+        calls: AtomicUsize,
     }
 
     impl Partitions {
-        async fn say(&self, table: TableId, suffices: bool) -> usize {
-            let ask = async {
+        async fn fetch(&self, table: TableId, suffices: bool) -> usize {
+            let fetch_all = async {
                 yield_now().await;
-                Ok(vec![self.asked.fetch_add(1, Ordering::Relaxed) + 1])
+                Ok(vec![self.calls.fetch_add(1, Ordering::Relaxed) + 1])
             };
             let deadline = Instant::now() + Duration::from_secs(30);
-            self.heard.get(table, deadline, |_, _| suffices, ask).await.unwrap()[0]
+            self.cache.get(table, deadline, |_, _| suffices, fetch_all).await.unwrap()[0]
         }
     }
 
     #[tokio::test]
-    async fn those_who_wait_get_the_next_answer_together() {
+    async fn waiters_share_the_next_result() {
         let partitions = Partitions::default();
-        let say = || partitions.say(TABLE, false);
-        assert_eq!(tokio::join!(say(), say(), say(), say()), (1, 2, 2, 2));
-        assert_eq!(say().await, 3, "it may be another one by now");
+        let fetch = || partitions.fetch(TABLE, false);
+        assert_eq!(tokio::join!(fetch(), fetch(), fetch(), fetch()), (1, 2, 2, 2));
+        assert_eq!(fetch().await, 3, "it may be another one by now");
     }
 
     #[tokio::test]
-    async fn an_earlier_answer_is_for_whom_it_suffices_and_is_kept_of_so_many_tables() {
+    async fn fresh_results_are_reused_and_the_cache_is_bounded() {
         let partitions = Partitions::default();
-        assert_eq!((partitions.say(TABLE, true).await, partitions.say(TABLE, true).await), (1, 1));
+        assert_eq!((partitions.fetch(TABLE, true).await, partitions.fetch(TABLE, true).await), (1, 1));
         for table in 1..TABLES_HEARD_MAX {
-            partitions.say(TableId(1000 + table as u64), true).await;
+            partitions.fetch(TableId(1000 + table as u64), true).await;
         }
-        assert_eq!(partitions.say(TABLE, true).await, 1);
-        partitions.say(TableId(1000), true).await;
-        assert_eq!(partitions.say(TABLE, true).await, TABLES_HEARD_MAX + 2);
+        assert_eq!(partitions.fetch(TABLE, true).await, 1);
+        partitions.fetch(TableId(1000), true).await;
+        assert_eq!(partitions.fetch(TABLE, true).await, TABLES_HEARD_MAX + 2);
     }
 
     #[tokio::test]
     async fn no_caller_waits_for_others_beyond_the_deadline() {
-        let (heard, soon) = (FanOutCache::<usize>::default(), Instant::now() + Duration::from_millis(1));
-        let of_table = heard.of(TABLE);
+        let (cache, soon) = (FanOutCache::<usize>::default(), Instant::now() + Duration::from_millis(1));
+        let of_table = cache.of(TABLE);
         let _asking = of_table.lock().await;
-        let late = heard.get(TABLE, soon, |_, _| true, async { Ok(Vec::new()) }).await;
+        let late = cache.get(TABLE, soon, |_, _| true, async { Ok(Vec::new()) }).await;
         assert!(matches!(late, Err(Error::Expired { .. })), "{late:?}");
     }
 }

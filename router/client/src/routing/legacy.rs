@@ -58,17 +58,13 @@ impl Inner {
 
     /// Emulates a metadata server's user comparison, for a cache at this slot. With `waits`, long-polls for a catalogue
     /// change.
-    pub(crate) async fn compare_users_formerly(
-        &self,
-        waits: bool,
-        known: Slot,
-    ) -> Result<MapsCompared, Error> {
+    pub(crate) async fn sync_users_legacy(&self, waits: bool, known: Slot) -> Result<MapsCompared, Error> {
         let now = Instant::now();
         let slot = match waits {
             true => {
                 let (partition, generation) = (PartitionId::CATALOGUE, CATALOGUE_GENERATION);
                 let watch = Watch { partition, generation, after: known };
-                let frame = self.ask_catalogue(LaneChoice::BySize, &watch, now + WATCH_TIMEOUT).await?;
+                let frame = self.call_catalogue(LaneChoice::BySize, &watch, now + WATCH_TIMEOUT).await?;
                 Slot::from(&decode::<Changed>(&frame).map_err(Error::internal)?.applied)
             }
             false => self.find_leader(now + CATALOGUE_READ_TIMEOUT).await?.applied,

@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use evenkeel_caller::{
     Counters, Effect, Failure, LookupMode, LookupOutcome, Outcome, RequestWriter, RouteCache, lock, refusal,
 };
-use evenkeel_wire::message::{LOOKUPS_UNAWAITED_US, LookUps, Lookup, LookupResponse, LookupTarget};
+use evenkeel_wire::message::{LOOKUPS_BACKGROUND_US, LookUps, Lookup, LookupResponse, LookupTarget};
 use evenkeel_wire::{Frame, RefusalCode, decode};
 use std::fmt::Display;
 use std::pin::pin;
@@ -37,7 +37,7 @@ pub(crate) struct Lookups {
     links: Arc<Links>,
     counters: Arc<Counters>,
     /// Unsent batches and their queries.
-    gathering: Mutex<Vec<(Arc<Batch>, LookupQueries)>>,
+    unsent: Mutex<Vec<(Arc<Batch>, LookupQueries)>>,
     /// The buffers of finished batches.
     spare: Mutex<Vec<LookupQueries>>,
     /// The number of pending queries.
@@ -73,9 +73,9 @@ struct Batch {
     server: Option<Arc<Link>>,
     is_sure: bool,
     /// Set when the batch is closed to new queries.
-    questions: OnceLock<LookupQueries>,
+    queries: OnceLock<LookupQueries>,
     answers: OnceLock<Result<Vec<LookupOutcome>, Failure>>,
-    are_there: Notify,
+    ready: Notify,
 }
 
 /// A handle to a submitted query.
@@ -96,7 +96,7 @@ impl Lookups {
             servers: Servers::new(links.clone(), random),
             links,
             counters,
-            gathering: Default::default(),
+            unsent: Default::default(),
             spare: Default::default(),
             waiting: AtomicUsize::new(0),
         }
@@ -121,19 +121,19 @@ impl Lookups {
             LookupMode::Usual | LookupMode::Consistent | LookupMode::OtherThan(_) => true,
         };
         self.waiting.fetch_add(1, Ordering::Relaxed);
-        let mut gathering = lock(&self.gathering);
-        let open = gathering.iter().rposition(|(batch, questions)| {
-            batch.is_for(server.as_ref(), is_sure) && questions.each.len() < LOOKUPS_AT_ONCE_MAX
+        let mut unsent = lock(&self.unsent);
+        let open = unsent.iter().rposition(|(batch, queries)| {
+            batch.is_for(server.as_ref(), is_sure) && queries.each.len() < LOOKUPS_AT_ONCE_MAX
         });
         let at = open.unwrap_or_else(|| {
-            gathering.push((self.batch(server, is_sure), self.empty_queries(deadline)));
-            gathering.len() - 1
+            unsent.push((self.batch(server, is_sure), self.empty_queries(deadline)));
+            unsent.len() - 1
         });
-        let (batch, questions) = &mut gathering[at];
-        let asked = PendingLookup { batch: batch.clone(), place: questions.add(look_up, deadline) };
-        questions.is_urgent |= is_urgent;
-        questions.needs_results |= !matches!(mode, LookupMode::Piggyback(..));
-        drop(gathering);
+        let (batch, queries) = &mut unsent[at];
+        let asked = PendingLookup { batch: batch.clone(), place: queries.add(look_up, deadline) };
+        queries.is_urgent |= is_urgent;
+        queries.needs_results |= !matches!(mode, LookupMode::Piggyback(..));
+        drop(unsent);
         if open.is_none() {
             self.send(asked.batch.clone());
         }
@@ -149,22 +149,22 @@ impl Lookups {
     }
 
     fn batch(self: &Arc<Self>, server: Option<Arc<Link>>, is_sure: bool) -> Arc<Batch> {
-        let (questions, answers, are_there) = Default::default();
-        Arc::new(Batch { lookups: self.clone(), server, is_sure, questions, answers, are_there })
+        let (queries, answers, ready) = Default::default();
+        Arc::new(Batch { lookups: self.clone(), server, is_sure, queries, answers, ready })
     }
 
     /// A query that fails without being sent.
     fn refused(self: &Arc<Self>) -> PendingLookup {
         let message = format!("{LOOKUPS_WAITING_MAX} metadata lookups are already pending");
         let batch = self.batch(None, false);
-        batch.tell(Err(Failure { outcome: Outcome::Refusal(RefusalCode::Overloaded), message }));
+        batch.publish(Err(Failure { outcome: Outcome::Refusal(RefusalCode::Overloaded), message }));
         PendingLookup { batch, place: 0 }
     }
 
     /// Sends a batch on the endpoint's next turn, or once connected.
     fn send(&self, batch: Arc<Batch>) {
         let Some(server) = &batch.server else {
-            self.servers.want();
+            self.servers.request_refresh();
             return batch.end(Err(unanswered("no metadata server address is known yet")));
         };
         if let Some(connection) = server.up() {
@@ -173,7 +173,7 @@ impl Lookups {
         let server = server.clone();
         self.links.spawn(async move {
             // Close the batch, so that later queries get a full connect timeout.
-            batch.questions();
+            batch.queries();
             match connected(&server).await {
                 Ok(connection) => connection.run(batch),
                 Err(reason) => batch.fail(unanswered(reason)),
@@ -202,7 +202,7 @@ impl Lookups {
     }
 }
 
-fn late() -> Failure {
+fn timed_out() -> Failure {
     let message = "the metadata server did not respond".to_owned();
     Failure { outcome: Outcome::Timeout { sent: false }, message }
 }
@@ -214,11 +214,11 @@ impl Batch {
     }
 
     /// Closes the batch and returns its queries.
-    fn questions(&self) -> &LookupQueries {
-        self.questions.get_or_init(|| {
-            let mut gathering = lock(&self.lookups.gathering);
-            let at = gathering.iter().position(|(batch, _)| ptr::eq(&**batch, self));
-            gathering.swap_remove(at.expect("only this task removes the batch")).1
+    fn queries(&self) -> &LookupQueries {
+        self.queries.get_or_init(|| {
+            let mut unsent = lock(&self.lookups.unsent);
+            let at = unsent.iter().position(|(batch, _)| ptr::eq(&**batch, self));
+            unsent.swap_remove(at.expect("only this task removes the batch")).1
         })
     }
 
@@ -231,19 +231,19 @@ impl Batch {
     }
 
     fn end(&self, answers: Result<Vec<LookupOutcome>, Failure>) {
-        self.lookups.waiting.fetch_sub(self.questions().each.len(), Ordering::Relaxed);
-        self.tell(answers);
+        self.lookups.waiting.fetch_sub(self.queries().each.len(), Ordering::Relaxed);
+        self.publish(answers);
     }
 
-    fn tell(&self, answers: Result<Vec<LookupOutcome>, Failure>) {
+    fn publish(&self, answers: Result<Vec<LookupOutcome>, Failure>) {
         assert!(self.answers.set(answers).is_ok(), "a message ends once");
-        self.are_there.notify_waiters();
+        self.ready.notify_waiters();
     }
 }
 
 impl Drop for Batch {
     fn drop(&mut self) {
-        let queries = self.questions.take().filter(|queries| queries.keys.capacity() <= SPARE_KEY_BYTES_MAX);
+        let queries = self.queries.take().filter(|queries| queries.keys.capacity() <= SPARE_KEY_BYTES_MAX);
         let mut spare = lock(&self.lookups.spare);
         if spare.len() < SPARE_BUFFERS_MAX {
             spare.extend(queries);
@@ -253,7 +253,7 @@ impl Drop for Batch {
 
 impl InlineRequest for Batch {
     fn encode(&self, buffer: &mut BytesMut, request_id: u64, now: Instant) {
-        let queries = self.questions();
+        let queries = self.queries();
         let out = RequestWriter { buffer, request_id, timeout_us: queries.left_us(now) };
         let digest =
             if queries.needs_results { None } else { lock(&self.lookups.cache).digest(queries.look_ups()) };
@@ -265,16 +265,16 @@ impl InlineRequest for Batch {
     }
 
     fn deadline(&self) -> Instant {
-        self.questions().deadline
+        self.queries().deadline
     }
 
     fn settle(&self, outcome: Result<Frame, NoResponse>) {
-        match outcome.map(|frame| self.lookups.read(&frame, self.questions())) {
+        match outcome.map(|frame| self.lookups.read(&frame, self.queries())) {
             Ok(Ok(answers)) => self.end(Ok(answers)),
             Ok(Err(failure)) => self.fail(failure),
             Err(NoResponse::Lost(lost)) => self.fail(unanswered(lost)),
             // The liveness check closes connections to unresponsive servers. A timeout never causes a resend.
-            Err(NoResponse::Late) => self.end(Err(late())),
+            Err(NoResponse::Late) => self.end(Err(timed_out())),
         }
     }
 }
@@ -293,7 +293,7 @@ impl LookupQueries {
 
     /// The remaining time, as sent to the server.
     fn left_us(&self, now: Instant) -> u64 {
-        if self.is_urgent { microseconds_until(self.deadline, now) } else { LOOKUPS_UNAWAITED_US }
+        if self.is_urgent { microseconds_until(self.deadline, now) } else { LOOKUPS_BACKGROUND_US }
     }
 
     /// Adds a query and returns its index.
@@ -324,20 +324,20 @@ impl PendingLookup {
 
     /// Waits for the result until the deadline.
     pub(crate) async fn answer(&self, deadline: Instant) -> Result<LookupOutcome, Failure> {
-        timeout_at(deadline, self.settled()).await.unwrap_or_else(|_| Err(late()))
+        timeout_at(deadline, self.settled()).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
     async fn settled(&self) -> Result<LookupOutcome, Failure> {
         loop {
-            let mut are_there = pin!(self.batch.are_there.notified());
-            are_there.as_mut().enable();
+            let mut ready = pin!(self.batch.ready.notified());
+            ready.as_mut().enable();
             if let Some(answers) = self.batch.answers.get() {
-                let Batch { lookups, questions, .. } = &*self.batch;
-                let cached = || lock(&lookups.cache).outcome(questions.get()?.look_ups().nth(self.place)?);
+                let Batch { lookups, queries, .. } = &*self.batch;
+                let cached = || lock(&lookups.cache).outcome(queries.get()?.look_ups().nth(self.place)?);
                 let received = answers.as_ref().map_err(Failure::clone)?.get(self.place).cloned();
                 return received.or_else(cached).ok_or_else(|| unanswered("the confirmed route was evicted"));
             }
-            are_there.await;
+            ready.await;
         }
     }
 }
@@ -362,7 +362,7 @@ mod tests {
             .map(|(seconds, look_up)| gathered.add(look_up, now + Duration::from_secs(seconds)));
         assert_eq!(places.collect::<Vec<_>>(), [0, 1, 2]);
         assert_eq!(gathered.deadline, now + Duration::from_secs(9));
-        assert_eq!(gathered.left_us(now), LOOKUPS_UNAWAITED_US);
+        assert_eq!(gathered.left_us(now), LOOKUPS_BACKGROUND_US);
         gathered.is_urgent = true;
         assert_eq!(gathered.left_us(now), 9_000_000);
         let parts = |look_up: &Lookup<'_>| (look_up.table.to_owned(), look_up.sought, look_up.key.to_vec());

@@ -9,7 +9,7 @@
 use crate::client::Inner;
 use crate::limits::{CONNECT_TIMEOUT, NODES_ASKED_MAX, SERVERS_ASKED_EVERY, SERVERS_PAUSE};
 use crate::routing::balancer::Balancer;
-use crate::transport::exchange::ask_once;
+use crate::transport::exchange::call_once;
 use crate::transport::links::{Link, Links};
 use arc_swap::ArcSwap;
 use evenkeel_caller::{LookupMode, Target};
@@ -38,7 +38,7 @@ pub(crate) struct Servers {
     known: ArcSwap<KnownServers>,
     /// Whether the leader of the catalogue is of a version without metadata servers.
     are_missing: AtomicBool,
-    wanted: Notify,
+    refresh: Notify,
     /// By the dialer's clock.
     pinned_until_us: AtomicU64,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Servers {
 /// The servers in this client's order.
 #[derive(Default)]
 struct KnownServers {
-    told: Vec<MetadataServer>,
+    reported: Vec<MetadataServer>,
     servers: Vec<Server>,
     /// How many of the first servers are near enough to share the load.
     near_count: usize,
@@ -58,7 +58,7 @@ struct Server {
     place: Option<ShardAddr>,
     link: Arc<Link>,
     /// Set after a timeout or rejection. The server is avoided until it recovers.
-    is_left: AtomicBool,
+    is_failed: AtomicBool,
 }
 
 impl Server {
@@ -67,23 +67,23 @@ impl Server {
         Arc::ptr_eq(&self.link, link) || self.place == Some(link.target().place)
     }
 
-    fn is_left(&self) -> bool {
-        self.is_left.load(Ordering::Relaxed)
+    fn is_failed(&self) -> bool {
+        self.is_failed.load(Ordering::Relaxed)
     }
 }
 
 impl KnownServers {
     /// The first matching healthy server, or else the first matching one.
-    fn first(&self, wanted: impl Fn(&Server) -> bool) -> Option<&Server> {
-        let mut all = self.servers.iter().filter(|server| wanted(server));
-        all.clone().find(|server| !server.is_left()).or_else(|| all.next())
+    fn first(&self, refresh: impl Fn(&Server) -> bool) -> Option<&Server> {
+        let mut all = self.servers.iter().filter(|server| refresh(server));
+        all.clone().find(|server| !server.is_failed()).or_else(|| all.next())
     }
 }
 
 impl Servers {
     pub(crate) fn new(links: Arc<Links>, random: u64) -> Servers {
-        let (known, are_missing, wanted) = (ArcSwap::default(), AtomicBool::new(false), Notify::new());
-        Servers { links, random, known, are_missing, wanted, pinned_until_us: AtomicU64::new(0) }
+        let (known, are_missing, refresh) = (ArcSwap::default(), AtomicBool::new(false), Notify::new());
+        Servers { links, random, known, are_missing, refresh, pinned_until_us: AtomicU64::new(0) }
     }
 
     /// Whether the cluster's version predates metadata servers.
@@ -98,12 +98,12 @@ impl Servers {
         let balanced = |preferred: Option<usize>| {
             known
                 .balancer
-                .pick(preferred.filter(|at| *at < known.near_count), |at| !known.servers[at].is_left())
+                .pick(preferred.filter(|at| *at < known.near_count), |at| !known.servers[at].is_failed())
         };
         let server = match mode {
             LookupMode::Usual | LookupMode::Consistent if self.is_pinned() => own,
             LookupMode::Usual | LookupMode::Consistent => {
-                let first = known.servers.iter().position(|server| !server.is_left());
+                let first = known.servers.iter().position(|server| !server.is_failed());
                 balanced(first).map_or(own, |at| &known.servers[at])
             }
             LookupMode::Piggyback(link, _) => {
@@ -139,64 +139,64 @@ impl Servers {
     /// Marks this link's server as failed, so that others are used.
     pub(crate) fn leave(&self, link: &Arc<Link>) {
         let known = self.known.load();
-        let set = |server: &Server, is_left| server.is_left.store(is_left, Ordering::Relaxed);
+        let set = |server: &Server, is_failed| server.is_failed.store(is_failed, Ordering::Relaxed);
         known.servers.iter().filter(|server| server.is_at(link)).for_each(|server| set(server, true));
-        if known.servers.iter().all(Server::is_left) {
+        if known.servers.iter().all(Server::is_failed) {
             // All have failed. Try them all again, and refresh the list.
             known.servers.iter().for_each(|server| set(server, false));
-            self.want();
+            self.request_refresh();
         }
     }
 
     /// Requests an early refresh, because no known server is usable.
-    pub(crate) fn want(&self) {
-        self.wanted.notify_one();
+    pub(crate) fn request_refresh(&self) {
+        self.refresh.notify_one();
     }
 
     /// Replaces the server list.
-    fn take(&self, mut told: Vec<MetadataServer>, region: Option<&str>) {
+    fn take(&self, mut reported: Vec<MetadataServer>, region: Option<&str>) {
         let is_local = |server: &MetadataServer| {
             let target = region.and(server.place).and_then(|place| self.links.dialer().target(place));
             target.is_some_and(|target| Some(&*target.zone) == region)
         };
-        told.sort_by_cached_key(|server| (!is_local(server), rank(self.random, server)));
+        reported.sort_by_cached_key(|server| (!is_local(server), rank(self.random, server)));
         let near_count =
-            Some(told.partition_point(is_local)).filter(|count| *count > 0).unwrap_or(told.len());
+            Some(reported.partition_point(is_local)).filter(|count| *count > 0).unwrap_or(reported.len());
         let before = self.known.load();
-        if before.told == told && before.near_count == near_count {
+        if before.reported == reported && before.near_count == near_count {
             return;
         }
-        let link = |server: &MetadataServer| match before.told.iter().position(|known| known == server) {
+        let link = |server: &MetadataServer| match before.reported.iter().position(|known| known == server) {
             Some(at) => before.servers[at].link.clone(),
             None => self.link(server),
         };
         let server = |server: &MetadataServer| Server {
             place: server.place,
             link: link(server),
-            is_left: AtomicBool::new(false),
+            is_failed: AtomicBool::new(false),
         };
-        let servers = told.iter().map(server).collect();
+        let servers = reported.iter().map(server).collect();
         self.known.store(Arc::new(KnownServers {
             balancer: Balancer::new(near_count),
             near_count,
-            told,
+            reported,
             servers,
         }));
     }
 
     fn link(&self, server: &MetadataServer) -> Arc<Link> {
         let address = &server.address;
-        let Some(place) = server.place else { return self.links.apart(address) };
-        let unheard = || Target { place, address: address.as_str().into(), zone: "".into() };
-        self.links.link(&self.links.dialer().target(place).unwrap_or_else(unheard))
+        let Some(place) = server.place else { return self.links.standalone(address) };
+        let fallback = || Target { place, address: address.as_str().into(), zone: "".into() };
+        self.links.link(&self.links.dialer().target(place).unwrap_or_else(fallback))
     }
 
     /// Restores failed servers that have recovered.
-    async fn go_back(&self) {
+    async fn restore(&self) {
         let known = self.known.load_full();
         for server in &known.servers {
-            if server.is_left() && state_of(&server.link).await.is_some_and(|(state, _)| state.is_whole) {
-                server.is_left.store(false, Ordering::Relaxed);
+            if server.is_failed() && state_of(&server.link).await.is_some_and(|(state, _)| state.is_whole) {
+                server.is_failed.store(false, Ordering::Relaxed);
             }
         }
     }
@@ -211,7 +211,7 @@ fn rank(random: u64, server: &MetadataServer) -> u64 {
 
 /// Fetches the state and server list of a shard or standalone server, and whether the cluster is stretched.
 async fn state_of(link: &Arc<Link>) -> Option<(MetadataState, bool)> {
-    let frame = ask_once(link, &AskMetadata {}, Kind::MetadataState).await.ok()?;
+    let frame = call_once(link, &AskMetadata {}, Kind::MetadataState).await.ok()?;
     Some((decode::<MetadataState>(&frame).ok()?.into(), frame.body.starts_with(MetadataState::STRETCHED)))
 }
 
@@ -247,18 +247,18 @@ impl Inner {
                 break;
             }
         }
-        servers.go_back().await;
+        servers.restore().await;
     }
 }
 
 /// Refreshes the server list periodically, and sooner if no server responds. Stops with the client.
-pub(crate) async fn run_finder(inner: Arc<Inner>) {
+pub(crate) async fn run_discovery(inner: Arc<Inner>) {
     let (servers, mut early) = (&inner.lookups.servers, 0..EARLY_REFRESHES);
     loop {
         sleep(SERVERS_PAUSE).await;
         if early.next().is_none() || !servers.may_grow() {
             // A timeout means that the regular refresh is due.
-            let _ = timeout(SERVERS_ASKED_EVERY - SERVERS_PAUSE, servers.wanted.notified()).await;
+            let _ = timeout(SERVERS_ASKED_EVERY - SERVERS_PAUSE, servers.refresh.notified()).await;
         }
         // The cluster may be upgraded or rolled back at any time.
         let leader = inner.find_leader(Instant::now() + CONNECT_TIMEOUT).await;
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_share_all_clients_evenly_and_also_those_of_one_that_ends() {
+    fn clients_spread_evenly_even_after_a_server_stops() {
         let server = |id| MetadataServer { address: format!("db{id}:7101"), place: None };
         let servers: Vec<MetadataServer> = (0..4).map(server).collect();
         let (before, after) = (clients(&servers), clients(&servers[..3]));

@@ -44,20 +44,20 @@ pub(crate) async fn nodes(seed: &str, tls: &ClientTls) -> Result<Vec<String>, Se
     };
     let router = Router { address: address.trim_end_matches('/'), credentials };
     let late = |_| Err(format!("no response within {CONNECT_TIMEOUT:?}"));
-    let told = match scheme {
+    let reply = match scheme {
         "http" | "https" => {
-            timeout(CONNECT_TIMEOUT, Box::pin(router.ask((scheme == "https").then_some(tls))))
+            timeout(CONNECT_TIMEOUT, Box::pin(router.fetch((scheme == "https").then_some(tls))))
                 .await
                 .unwrap_or_else(late)
         }
         _ => Err(FORM.to_owned()),
     };
     // Keep the password out of logs.
-    told.map_err(|reason| SeedFailure { address: format!("{scheme}://{}", router.address), reason })
+    reply.map_err(|reason| SeedFailure { address: format!("{scheme}://{}", router.address), reason })
 }
 
 impl Router<'_> {
-    async fn ask(&self, tls: Option<&ClientTls>) -> Result<Vec<String>, String> {
+    async fn fetch(&self, tls: Option<&ClientTls>) -> Result<Vec<String>, String> {
         if self.address.contains('/') || !self.address.contains(':') {
             return Err(FORM.to_owned());
         }
@@ -74,13 +74,13 @@ impl Router<'_> {
 
     async fn exchange(&self, mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Result<Vec<String>, String> {
         // HTTP/1.0 responses are never chunked, and end when the connection closes.
-        let mut question = format!("GET /status HTTP/1.0\r\nHost: {}\r\n", self.address);
+        let mut request = format!("GET /status HTTP/1.0\r\nHost: {}\r\n", self.address);
         if let Some(credentials) = self.credentials {
-            question += &format!("Authorization: Basic {}\r\n", BASE64.encode(credentials));
+            request += &format!("Authorization: Basic {}\r\n", BASE64.encode(credentials));
         }
-        question += "\r\n";
+        request += "\r\n";
         let broken = |error| format!("the connection to the router broke: {error}");
-        stream.write_all(question.as_bytes()).await.map_err(broken)?;
+        stream.write_all(request.as_bytes()).await.map_err(broken)?;
         stream.flush().await.map_err(broken)?;
         let mut answer = Vec::new();
         // Read one extra byte to detect an oversized response.
@@ -104,7 +104,7 @@ fn read(answer: &[u8]) -> Result<Vec<String>, String> {
         Some(status) if status.starts_with('3') => {
             return Err(format!("it returned {status} with a redirect, which is not followed"));
         }
-        Some(status) => return Err(format!("it returned {status}: {}", shown(body))),
+        Some(status) => return Err(format!("it returned {status}: {}", excerpt(body))),
         None => return Err("its response is not HTTP; is this a router's admin endpoint?".to_owned()),
     }
     let silent = "its response lists no nodes; is this the admin endpoint of a router of this version?";
@@ -115,7 +115,7 @@ fn read(answer: &[u8]) -> Result<Vec<String>, String> {
 }
 
 /// The first line of untrusted text, without control characters.
-fn shown(text: &[u8]) -> String {
+fn excerpt(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let line = text.lines().next().unwrap_or_default();
     line.chars().filter(|character| !character.is_control()).take(SHOWN_CHARACTERS_MAX).collect()
@@ -129,35 +129,35 @@ mod tests {
     use tokio::task::JoinHandle;
 
     async fn nodes(seed: &str) -> Result<Vec<String>, SeedFailure> {
-        let made = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
-        let (pem, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+        let issued = rcgen::generate_simple_self_signed(Vec::new()).unwrap();
+        let (pem, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
         let tls = crate::tls::client_config(pem.as_bytes(), pem.as_bytes(), key.as_bytes()).unwrap();
         super::nodes(seed, &tls.into()).await
     }
 
     /// A server that sends one response and returns the request it received.
-    async fn answering(answer: String) -> (SocketAddr, JoinHandle<String>) {
+    async fn serve_once(answer: String) -> (SocketAddr, JoinHandle<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let asked = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut question = Vec::new();
-            while !question.ends_with(b"\r\n\r\n") {
-                assert!(stream.read_buf(&mut question).await.unwrap() > 0, "the question has an end");
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                assert!(stream.read_buf(&mut request).await.unwrap() > 0, "the question has an end");
             }
             // The client may disconnect early.
             let _ = stream.write_all(answer.as_bytes()).await;
-            String::from_utf8(question).unwrap()
+            String::from_utf8(request).unwrap()
         });
         (address, asked)
     }
 
     #[tokio::test]
-    async fn a_router_tells_where_nodes_are_to_whom_it_knows() {
+    async fn a_router_lists_nodes_to_authenticated_clients() {
         let body = r#"{ "ready": true, "seeds": ["db1:7101", "http://other:9100", "[fd00::1]:7101"] }"#;
-        let (address, asked) = answering(format!("HTTP/1.0 200 OK\r\nServer: x\r\n\r\n{body}")).await;
-        let told = nodes(&format!("http://ann@example.com:open:sesame@{address}/")).await;
-        assert_eq!(told, Ok(vec!["db1:7101".to_owned(), "[fd00::1]:7101".to_owned()]));
+        let (address, asked) = serve_once(format!("HTTP/1.0 200 OK\r\nServer: x\r\n\r\n{body}")).await;
+        let reply = nodes(&format!("http://ann@example.com:open:sesame@{address}/")).await;
+        assert_eq!(reply, Ok(vec!["db1:7101".to_owned(), "[fd00::1]:7101".to_owned()]));
         let asked = asked.await.unwrap();
         assert!(asked.starts_with("GET /status HTTP/1.0\r\n"), "{asked}");
         let credentials = BASE64.encode("ann@example.com:open:sesame");
@@ -178,7 +178,7 @@ mod tests {
             (long.as_str(), "exceeds 65536 bytes"),
         ];
         for (answer, expected) in cases {
-            let (address, _asked) = answering(answer.to_owned()).await;
+            let (address, _asked) = serve_once(answer.to_owned()).await;
             let failure = nodes(&format!("http://ann:sesame@{address}")).await.unwrap_err();
             assert_eq!(failure.address, format!("http://{address}"));
             assert!(failure.reason.contains(expected), "{failure}");

@@ -19,36 +19,37 @@ impl Inner {
             let saved =
                 self.config.tls.addresses.seeds.iter().filter(|seed| !self.config.seeds.contains(seed));
             let seeds = self.config.seeds.iter().cloned().chain(known).chain(saved.cloned());
-            let asked = seeds.map(|seed| self.ask_seed(seed)).collect();
-            let found = first(asked, CONNECT_HEAD_START).await;
+            let calls = seeds.map(|seed| self.query_seed(seed)).collect();
+            let found = first(calls, CONNECT_HEAD_START).await;
             found.map_err(|failures| Error::Seeds { seeds: failures.into_iter().flatten().collect() })
         })
     }
 
     /// Tries the nodes that a seed resolves to.
-    async fn ask_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
+    async fn query_seed(&self, seed: String) -> Result<Replicas, Vec<SeedFailure>> {
         let nodes = router_seed::nodes(&seed, &self.config.tls).await.map_err(|failure| vec![failure])?;
-        let asked = nodes.into_iter().map(|address| self.ask_node(address)).collect();
-        first(asked, CONNECT_HEAD_START).await
+        let calls = nodes.into_iter().map(|address| self.query_node(address)).collect();
+        first(calls, CONNECT_HEAD_START).await
     }
 
-    async fn ask_node(&self, address: String) -> Result<Replicas, SeedFailure> {
-        match self.greeted(&address).await {
+    async fn query_node(&self, address: String) -> Result<Replicas, SeedFailure> {
+        match self.handshake_replicas(&address).await {
             Ok(catalogue) => Ok(catalogue),
             Err(reason) => Err(SeedFailure { address, reason }),
         }
     }
 
     /// The catalogue's replicas, from this node's handshake.
-    async fn greeted(&self, address: &str) -> Result<Replicas, String> {
+    async fn handshake_replicas(&self, address: &str) -> Result<Replicas, String> {
         let connection = self.links.dialer().dial(address).await.map_err(|failure| failure.to_string())?;
-        let greeting = connection.greeting().clone();
-        let places = greeting.catalogue.iter();
-        let holders: Vec<Target> = places.filter_map(|&place| Target::find(&greeting.nodes, place)).collect();
+        let handshake = connection.handshake().clone();
+        let places = handshake.catalogue.iter();
+        let holders: Vec<Target> =
+            places.filter_map(|&place| Target::find(&handshake.nodes, place)).collect();
         if holders.is_empty() {
             return Err("it knows no catalogue node".to_owned());
         }
-        if let Some(own) = Target::find(&greeting.nodes, greeting.place) {
+        if let Some(own) = Target::find(&handshake.nodes, handshake.place) {
             self.links.adopt(&own, connection);
         }
         Ok(Replicas::new(holders))

@@ -3,7 +3,7 @@
 //!
 //! An operation includes its retries, so every failure is visible to the application.
 
-use crate::admin::availability::{AGAIN_AFTER, LOOK_EVERY, now_s};
+use crate::admin::availability::{POLL_INTERVAL, RETRY_DELAY, now_s};
 use crate::client::{Client, Inner, random};
 use crate::config::ClientConfig;
 use arc_swap::ArcSwap;
@@ -98,7 +98,7 @@ impl AvailabilityRecorder {
     }
 
     /// Moves the counts into the window containing this Unix time.
-    fn gather(&self, now_s: u64) {
+    fn flush(&self, now_s: u64) {
         let tables = self.tables.load();
         // Skip internal tables, or an idle client would report its own reports forever.
         let told = |of: &&TableAvailability| !of.name.as_deref().is_some_and(is_own);
@@ -136,7 +136,7 @@ impl Client {
     /// Reports the remaining counts, with a short timeout.
     pub(crate) async fn report_remaining(&self) {
         if let Some(observed) = &self.inner().observed {
-            observed.gather(now_s());
+            observed.flush(now_s());
             // Best effort during shutdown.
             let _ =
                 timeout(FINAL_REPORT_TIMEOUT, self.tell_ended(&observed.windows, &observed.teller, u64::MAX))
@@ -146,20 +146,20 @@ impl Client {
 }
 
 /// Reports each ended window, until the client is dropped.
-pub(crate) async fn run_teller(find: impl Fn() -> Option<Client>) {
-    let mut tell_at = Instant::now();
+pub(crate) async fn run_reporter(find: impl Fn() -> Option<Client>) {
+    let mut report_at = Instant::now();
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let Some(client) = find() else { return };
         let Some(observed) = &client.inner().observed else { return };
         let now_s = now_s();
-        observed.gather(now_s);
-        if Instant::now() < tell_at {
+        observed.flush(now_s);
+        if Instant::now() < report_at {
             continue;
         }
         if let Err(error) = client.tell_ended(&observed.windows, &observed.teller, now_s).await {
             tracing::debug!(%error, "cannot send the availability report yet");
-            tell_at = Instant::now() + AGAIN_AFTER;
+            report_at = Instant::now() + RETRY_DELAY;
         }
     }
 }
@@ -172,7 +172,7 @@ mod tests {
     use evenkeel_availability::{DAY_S, READS, WRITES};
 
     /// A client of an application, which makes one attempt, and the table `ships`.
-    async fn telling(cluster: &Cluster) -> Client {
+    async fn reporting(cluster: &Cluster) -> Client {
         let mut config = cluster.config();
         (config.tells_as, config.retry.attempts_max) = (Some("harbour".to_owned()), 1);
         let client = Client::connect(config).await.unwrap();
@@ -183,9 +183,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn operations_count_by_what_became_of_them() {
+    async fn operations_are_counted_by_outcome() {
         let cluster = Cluster::start().await;
-        let client = telling(&cluster).await;
+        let client = reporting(&cluster).await;
         let ships = client.items("ships");
         let change = || ships.update("Meteor").set("voyages", 2);
         assert!(change().when(attribute("voyages").equals(7)).await.is_err(), "an answer all the same");
@@ -197,7 +197,7 @@ mod tests {
         assert!(matches!(ships.get("Meteor").await, Err(Error::Overloaded { .. })));
 
         let observed = client.inner().observed.as_ref().unwrap();
-        observed.gather(0);
+        observed.flush(0);
         let mut windows = lock(&observed.windows);
         let became = windows.at(0).tables["ships"];
         assert_eq!(became[READS], Tally { failed: 1, lost: 1, ..Tally::default() });
@@ -205,9 +205,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_ends_tells_the_rest() {
+    async fn a_closing_client_reports_remaining_counts() {
         let cluster = Cluster::start().await;
-        let (reader, client) = (cluster.client().await, telling(&cluster).await);
+        let (reader, client) = (cluster.client().await, reporting(&cluster).await);
         reader.keep_availability().await.unwrap();
         let day = now_s() / DAY_S;
         client.finish().await;
@@ -220,10 +220,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_client_that_tells_counts_and_it_ends_with_its_last_clone() {
+    async fn only_reporting_clients_count_until_their_last_clone_drops() {
         let cluster = Cluster::start().await;
         assert!(cluster.client().await.inner().observed.is_none());
-        let client = telling(&cluster).await;
+        let client = reporting(&cluster).await;
         let find = client.weak();
         assert!(find().is_some());
         drop(client);

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_operation_has_its_place() {
+    fn each_operation_has_its_index() {
         use Operation::{Delete, Get, Put, Range, Together, Transact, Update};
         let all = [Get, Put, Update, Delete, Range, Transact, Together];
         let names = all.map(|operation| format!("{operation:?}").to_lowercase());
@@ -111,8 +111,8 @@ mod tests {
         timing.begin(Update, TableId(7)).end();
         timing.begin(Get, TableId::CATALOGUE).end();
         let _dropped = timing.begin(Put, TableId(7));
-        let told: Vec<_> = timing.latencies().iter().map(|told| (told.operation, told.count)).collect();
-        assert_eq!(told, [("update", 1)]);
+        let stats: Vec<_> = timing.latencies().iter().map(|stats| (stats.operation, stats.count)).collect();
+        assert_eq!(stats, [("update", 1)]);
     }
 
     #[test]
@@ -121,11 +121,11 @@ mod tests {
         for took_us in 1..=10_000 {
             latencies_us.record(took_us).unwrap();
         }
-        let told = summary("get", &latencies_us).unwrap();
-        let expected = [(told.mean, 5_000), (told.p50, 5_000), (told.p99, 9_900), (told.p999, 9_990)];
-        for (found, expected) in expected.into_iter().chain([(told.max, 10_000)]) {
-            assert!(found.as_micros().abs_diff(expected) <= 10, "{told:?}");
+        let stats = summary("get", &latencies_us).unwrap();
+        let expected = [(stats.mean, 5_000), (stats.p50, 5_000), (stats.p99, 9_900), (stats.p999, 9_990)];
+        for (found, expected) in expected.into_iter().chain([(stats.max, 10_000)]) {
+            assert!(found.as_micros().abs_diff(expected) <= 10, "{stats:?}");
         }
-        assert_eq!(told.count, 10_000);
+        assert_eq!(stats.count, 10_000);
     }
 }

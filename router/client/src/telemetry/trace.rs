@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 const STEPS_MAX: usize = 64;
 
 /// Each node's response or error.
-type Answers = Vec<(NodeId, Result<Frame, String>)>;
+type Responses = Vec<(NodeId, Result<Frame, String>)>;
 
 /// The client-side trace of a request. Nodes record their own parts.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct Trace {
     began_us: u64,
     steps: Mutex<Vec<TraceStep>>,
     /// The last shard contacted.
-    asked: Mutex<Option<Target>>,
+    last_shard: Mutex<Option<Target>>,
 }
 
 /// A trace collected from the nodes.
@@ -43,7 +43,7 @@ impl Trace {
     pub fn new(id: impl Into<String>, began: Instant) -> Trace {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let began_us = since_epoch.saturating_sub(began.elapsed()).as_micros() as u64;
-        Trace { id: id.into(), began, began_us, steps: Mutex::default(), asked: Mutex::default() }
+        Trace { id: id.into(), began, began_us, steps: Mutex::default(), last_shard: Mutex::default() }
     }
 
     /// Records a step at the current time.
@@ -57,11 +57,11 @@ impl Trace {
 pub(crate) fn record_attempt(trace: &Trace, target: &Target) {
     let Target { place, address, .. } = target;
     trace.note(format_args!("node {}, shard {} at {address} is asked", place.node, place.shard));
-    *lock(&trace.asked) = Some(target.clone());
+    *lock(&trace.last_shard) = Some(target.clone());
 }
 
 /// Records the attempt's result.
-pub(crate) fn note_answer(trace: &Trace, answer: &Result<Frame, Failure>) {
+pub(crate) fn record_result(trace: &Trace, answer: &Result<Frame, Failure>) {
     match answer {
         Ok(_) => trace.note("it has answered"),
         Err(Failure { outcome: Outcome::Redirect { known: true }, .. }) => trace.note("another node leads"),
@@ -94,14 +94,14 @@ impl Client {
     /// # Errors
     /// If no node takes it.
     pub async fn keep_trace(&self, trace: &Trace, place: &str) -> Result<(), Error> {
-        let asked = lock(&trace.asked).clone();
+        let last_shard = lock(&trace.last_shard).clone();
         let holders = self.inner().holders.route().map(|route| route.replicas.targets().to_vec());
         let steps = shortened(lock(&trace.steps).clone());
         let part = TracePart { place: place.to_owned(), is_origin: true, began_us: trace.began_us, steps };
         let keep = KeepTrace { id: trace.id.clone(), part };
         let mut message = "no node is known".to_owned();
-        for target in asked.into_iter().chain(holders.into_iter().flatten()) {
-            match self.inner().ask_replica(&target, &keep, Kind::Done).await {
+        for target in last_shard.into_iter().chain(holders.into_iter().flatten()) {
+            match self.inner().call_replica(&target, &keep, Kind::Done).await {
                 Ok(_) => return Ok(()),
                 Err(reason) => message = reason,
             }
@@ -115,7 +115,7 @@ impl Client {
     /// [`Error::Internal`] for an invalid response. Unreachable nodes are listed in the result.
     pub async fn find_trace(&self, id: &str) -> Result<FoundTrace, Error> {
         let mut found = FoundTrace::default();
-        for (node, answer) in self.ask_nodes(FindTrace { id: id.to_owned() }, Kind::TraceParts).await? {
+        for (node, answer) in self.call_nodes(FindTrace { id: id.to_owned() }, Kind::TraceParts).await? {
             match answer {
                 Ok(frame) => {
                     let kept = decode::<TraceParts>(&frame).map_err(Error::internal)?;
@@ -136,8 +136,8 @@ impl Client {
     /// [`Error::Unavailable`] if no node answers.
     pub async fn slowest(&self, count: u32) -> Result<Vec<SlowRequest>, Error> {
         let (mut found, mut silent) = (Vec::new(), Vec::new());
-        let answers = self.ask_nodes(AskSlowest { count }, Kind::Slowest).await?;
-        let asked = answers.len();
+        let answers = self.call_nodes(AskSlowest { count }, Kind::Slowest).await?;
+        let last_shard = answers.len();
         for (node, answer) in answers {
             match answer {
                 Ok(frame) => {
@@ -147,7 +147,7 @@ impl Client {
                 Err(reason) => silent.push(format!("node {node}: {reason}")),
             }
         }
-        if silent.len() == asked {
+        if silent.len() == last_shard {
             return Err(Error::Unavailable { message: silent.join("; ") });
         }
         found.sort_by(|one, other| (other.took_ns, &one.id).cmp(&(one.took_ns, &other.id)));
@@ -158,23 +158,23 @@ impl Client {
     }
 
     /// Sends a request to all nodes concurrently; to the known nodes if the catalogue is unavailable.
-    async fn ask_nodes<M: Message + Clone + Send + Sync + 'static>(
+    async fn call_nodes<M: Message + Clone + Send + Sync + 'static>(
         &self,
-        question: M,
+        request: M,
         wanted: Kind,
-    ) -> Result<Answers, Error> {
-        let (inner, mut asked) = (self.inner(), JoinSet::new());
+    ) -> Result<Responses, Error> {
+        let (inner, mut last_shard) = (self.inner(), JoinSet::new());
         let listed = inner.listed_nodes(self.deadline()).await;
         for node in listed.unwrap_or_else(|_| inner.links.dialer().nodes()) {
             let Some(target) = Target::of(&node, ShardId(0)) else { continue };
-            let (client, question) = (self.clone(), question.clone());
-            asked.spawn(async move {
-                let answer = client.inner().ask_replica(&target, &question, wanted).await;
+            let (client, request) = (self.clone(), request.clone());
+            last_shard.spawn(async move {
+                let answer = client.inner().call_replica(&target, &request, wanted).await;
                 (target.place.node, answer)
             });
         }
-        let mut answers = Vec::with_capacity(asked.len());
-        while let Some(answered) = asked.join_next().await {
+        let mut answers = Vec::with_capacity(last_shard.len());
+        while let Some(answered) = last_shard.join_next().await {
             answers.push(answered.map_err(Error::internal)?);
         }
         Ok(answers)
@@ -186,16 +186,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_many_steps_the_first_and_the_last_ones_are_handed_over() {
+    fn long_traces_keep_their_first_and_last_steps() {
         let steps = |count: u64| -> Vec<TraceStep> {
             (0..count).map(|after_ns| TraceStep { after_ns, what: after_ns.to_string() }).collect()
         };
         let most = steps(STEPS_MAX as u64);
         assert_eq!(shortened(most.clone()), most);
         let short = shortened(steps(200));
-        let said: Vec<&str> = short.iter().map(|step| step.what.as_str()).collect();
-        assert_eq!((said[31], said[32], said[33]), ("31", "136 steps omitted", "168"));
-        assert_eq!((said[0], said.last(), said.len()), ("0", Some(&"199"), STEPS_MAX + 1));
+        let names: Vec<&str> = short.iter().map(|step| step.what.as_str()).collect();
+        assert_eq!((names[31], names[32], names[33]), ("31", "136 steps omitted", "168"));
+        assert_eq!((names[0], names.last(), names.len()), ("0", Some(&"199"), STEPS_MAX + 1));
         assert!(short.is_sorted_by_key(|step| step.after_ns));
     }
 }

@@ -36,7 +36,7 @@ pub struct Data {
     /// The route map, according to the catalogue.
     pub(super) map: Map,
     /// The number of tables created by clients.
-    tables_made: u64,
+    tables_created: u64,
 }
 
 /// A node's request counts.
@@ -206,9 +206,9 @@ impl Data {
 
     /// Allocates an ID for a table created by a client.
     pub(super) fn next_table(&mut self) -> TableId {
-        self.tables_made += 1;
+        self.tables_created += 1;
         // The client's own tests use lower IDs.
-        TableId(1000 + self.tables_made)
+        TableId(1000 + self.tables_created)
     }
 }
 
@@ -216,7 +216,7 @@ impl Partition {
     /// Its route, as its leader would report it.
     pub(super) fn whereabouts(&self) -> PartitionLocation {
         let PartitionRow { table, id: partition, generation, .. } = self.row;
-        let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+        let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
             self.row
                 .replicas
                 .iter()
@@ -230,8 +230,8 @@ impl Partition {
             lower: self.row.lower.clone(),
             upper: self.row.upper.clone(),
             word: RouteVersion { partition, generation, version: 1, ballot },
-            copies: that_keep(MemberKind::Storage),
-            logs: that_keep(MemberKind::Log),
+            copies: of_kind(MemberKind::Storage),
+            logs: of_kind(MemberKind::Log),
         }
     }
 

@@ -22,16 +22,16 @@ use std::collections::BTreeMap;
 
 impl IncomingRequest {
     pub(super) fn create_full_table(&self) -> Answer {
-        let asked = decode::<CreateFullTable>(self.frame()).map_err(invalid)?;
-        let duties = TableFeatures::decode(&asked.duties).map_err(invalid)?;
-        self.create_table(&asked.table, (&asked.settings).into(), duties)
+        let request = decode::<CreateFullTable>(self.frame()).map_err(invalid)?;
+        let features = TableFeatures::decode(&request.duties).map_err(invalid)?;
+        self.create_table(&request.table, (&request.settings).into(), features)
     }
 
     pub(super) fn update_full_table(&self) -> Answer {
-        let asked = decode::<UpdateFullTable>(self.frame()).map_err(invalid)?;
-        self.update_table(&asked.change, (&asked.settings).into())?;
-        self.change_table(&asked.change.name, |data, mut table| {
-            match asked.index.as_ref() {
+        let request = decode::<UpdateFullTable>(self.frame()).map_err(invalid)?;
+        self.update_table(&request.change, (&request.settings).into())?;
+        self.change_table(&request.change.name, |data, mut table| {
+            match request.index.as_ref() {
                 None => {}
                 Some(ArchivedIndexChange::Create(index)) => {
                     table.duties.global.push(GlobalIndex::decode(index).map_err(invalid)?);
@@ -43,14 +43,14 @@ impl IncomingRequest {
                     }
                 }
             }
-            match asked.expiry.as_ref() {
+            match request.expiry.as_ref() {
                 None => {}
                 Some(ArchivedExpiryChange::Off) => table.duties.expiry = None,
                 Some(ArchivedExpiryChange::On(attribute)) => {
                     table.duties.expiry = Some(Expiry { attribute: attribute.as_str().to_owned() });
                 }
             }
-            match (asked.stream.as_ref(), &mut table.duties.stream) {
+            match (request.stream.as_ref(), &mut table.duties.stream) {
                 (Some(ArchivedStreamChange::Off), Some(stream)) => stream.is_on = false,
                 (Some(ArchivedStreamChange::On(view)), stream) => {
                     let view = StreamView::from(view);
@@ -59,13 +59,13 @@ impl IncomingRequest {
                 _ => {}
             }
             table.version += 1;
-            data.begin_features(&mut table);
+            data.init_features(&mut table);
             data.write_table(&table);
             Ok(table)
         })
     }
 
-    pub(super) fn make_ledger(&self) -> Answer {
+    pub(super) fn create_ledger(&self) -> Answer {
         let table = self.state().change(|data| match data.table(LEDGER) {
             Some(table) => table,
             None => data.add_hidden_table(LEDGER.to_owned(), ledger::schema(), Role::Ledger),
@@ -74,17 +74,17 @@ impl IncomingRequest {
     }
 
     pub(super) fn range_of_index(&self) -> Answer {
-        let asked = decode::<RangeOfIndex>(self.frame()).map_err(invalid)?;
-        let named = ((&asked.range.partition).into(), (&asked.range.generation).into());
-        self.on_partition(named, asked.range.consistent, |partition| {
-            self.page(&asked.range, &partition.rows_of_index(asked.index, asked.whole)?)
+        let request = decode::<RangeOfIndex>(self.frame()).map_err(invalid)?;
+        let named = ((&request.range.partition).into(), (&request.range.generation).into());
+        self.on_partition(named, request.range.consistent, |partition| {
+            self.page(&request.range, &partition.rows_of_index(request.index, request.whole)?)
         })
     }
 
     pub(super) fn weigh_collection(&self) -> Answer {
-        let asked = decode::<WeighCollection>(self.frame()).map_err(invalid)?;
-        let collection = collection_of(&asked.key).ok_or_else(|| invalid("invalid item key"))?;
-        let named = ((&asked.partition).into(), (&asked.generation).into());
+        let request = decode::<WeighCollection>(self.frame()).map_err(invalid)?;
+        let collection = collection_of(&request.key).ok_or_else(|| invalid("invalid item key"))?;
+        let named = ((&request.partition).into(), (&request.generation).into());
         self.on_partition(named, true, |partition| {
             let own = partition.items.iter().filter(|(key, _)| key.starts_with(collection));
             Ok(self.reply(&CollectionWeight { bytes: own.map(|(_, item)| stored_item_bytes(item)).sum() }))
@@ -92,10 +92,10 @@ impl IncomingRequest {
     }
 
     pub(super) fn feed_state(&self) -> Answer {
-        let asked = AskFeed::from(decode::<AskFeed>(self.frame()).map_err(invalid)?);
-        self.on_partition((asked.partition, asked.generation), true, |partition| {
+        let request = AskFeed::from(decode::<AskFeed>(self.frame()).map_err(invalid)?);
+        self.on_partition((request.partition, request.generation), true, |partition| {
             Ok(self.reply(&FeedState {
-                feed: asked.partition.0,
+                feed: request.partition.0,
                 lower: partition.row.lower.clone(),
                 end: partition.written,
                 sent: Vec::new(),
@@ -105,16 +105,17 @@ impl IncomingRequest {
     }
 
     pub(super) fn read_changes(&self) -> Answer {
-        let asked = ReadChanges::from(decode::<ReadChanges>(self.frame()).map_err(invalid)?);
-        self.on_partition((asked.partition, asked.generation), true, |partition| {
+        let request = ReadChanges::from(decode::<ReadChanges>(self.frame()).map_err(invalid)?);
+        self.on_partition((request.partition, request.generation), true, |partition| {
             let margin = SystemRange::of(&partition.row.lower);
-            let wanted = partition.records.iter().filter(|(turn, _)| *turn >= asked.from);
-            let wanted: Vec<_> = wanted.take(asked.records_max as usize).collect();
+            let wanted = partition.records.iter().filter(|(turn, _)| *turn >= request.from);
+            let wanted: Vec<_> = wanted.take(request.records_max as usize).collect();
             let key = |turn: FeedPosition| margin.key(SystemRow::Change, &turn.to_bytes());
             let keys: Vec<Vec<u8>> = wanted.iter().map(|(turn, _)| key(*turn)).collect();
             let rows = keys.iter().zip(&wanted).map(|(key, (_, image))| Row { key, item: image });
-            let next = wanted.last().map_or(asked.from, |(turn, _)| FeedPosition::first_of(turn.slot.next()));
-            let next = Some(next).filter(|next| asked.before.is_none_or(|end| next.slot < end));
+            let next =
+                wanted.last().map_or(request.from, |(turn, _)| FeedPosition::first_of(turn.slot.next()));
+            let next = Some(next).filter(|next| request.before.is_none_or(|end| next.slot < end));
             Ok(self.reply(&Changes { next, oldest: FeedPosition::default(), rows: rows.collect() }))
         })
     }
@@ -122,7 +123,7 @@ impl IncomingRequest {
 
 impl Data {
     /// Fills in the feature fields that the control plane would add.
-    pub(super) fn begin_features(&mut self, table: &mut TableRow) {
+    pub(super) fn init_features(&mut self, table: &mut TableRow) {
         if table.duties == TableFeatures::default() {
             return;
         }

@@ -59,8 +59,8 @@ impl IncomingRequest {
                 .map_err(invalid)
                 .and_then(|table| self.create_table(table, unchanged, TableFeatures::default())),
             Some(Kind::CreateTableWith) => {
-                decode::<CreateTableWith>(frame).map_err(invalid).and_then(|asked| {
-                    self.create_table(&asked.table, (&asked.settings).into(), TableFeatures::default())
+                decode::<CreateTableWith>(frame).map_err(invalid).and_then(|request| {
+                    self.create_table(&request.table, (&request.settings).into(), TableFeatures::default())
                 })
             }
             Some(Kind::UpdateTable) => decode::<UpdateTable>(frame)
@@ -68,13 +68,13 @@ impl IncomingRequest {
                 .and_then(|change| self.update_table(change, unchanged)),
             Some(Kind::UpdateTableWith) => decode::<UpdateTableWith>(frame)
                 .map_err(invalid)
-                .and_then(|asked| self.update_table(&asked.change, (&asked.settings).into())),
-            Some(Kind::DeleteTable) => {
-                decode::<DeleteTable>(frame).map_err(invalid).and_then(|asked| self.delete_table(&asked.name))
-            }
+                .and_then(|request| self.update_table(&request.change, (&request.settings).into())),
+            Some(Kind::DeleteTable) => decode::<DeleteTable>(frame)
+                .map_err(invalid)
+                .and_then(|request| self.delete_table(&request.name)),
             Some(Kind::CreateFullTable) => self.create_full_table(),
             Some(Kind::UpdateFullTable) => self.update_full_table(),
-            Some(Kind::MakeLedger) => self.make_ledger(),
+            Some(Kind::MakeLedger) => self.create_ledger(),
             Some(Kind::RangeOfIndex) => self.range_of_index(),
             Some(Kind::WeighCollection) => self.weigh_collection(),
             Some(Kind::AskFeed) => self.feed_state(),
@@ -205,15 +205,15 @@ impl IncomingRequest {
             let before = partition.items.get(key);
             let view = before.map(|item| ItemView::parse(item)).transpose().map_err(invalid)?;
             if condition.is_some_and(|condition| !condition.holds(view.as_ref())) {
-                let old = told(before.map(Vec::as_slice), terms.return_old_on_failure.into(), true);
+                let old = returned(before.map(Vec::as_slice), terms.return_old_on_failure.into(), true);
                 return Ok(self.reply(&ConditionFailed { old: old.as_deref() }));
             }
             let after = changed(change, view.as_ref())?;
             partition.check_indexes(after.as_deref())?;
             let before = partition.store(key, after.clone());
             let done = |tells_sizes| WriteResult {
-                old: told(before.as_deref(), terms.return_old.into(), tells_sizes),
-                new: told(after.as_deref(), terms.return_new.into(), tells_sizes),
+                old: returned(before.as_deref(), terms.return_old.into(), tells_sizes),
+                new: returned(after.as_deref(), terms.return_new.into(), tells_sizes),
             };
             if let Some(token) = token {
                 // As on real nodes, a deduplicated retry returns no sizes.
@@ -279,8 +279,8 @@ impl IncomingRequest {
     }
 
     fn statistics(&self) -> Answer {
-        let asked = decode::<PartitionStatistics>(self.frame()).map_err(invalid)?;
-        let named = ((&asked.partition).into(), (&asked.generation).into());
+        let request = decode::<PartitionStatistics>(self.frame()).map_err(invalid)?;
+        let named = ((&request.partition).into(), (&request.generation).into());
         self.on_partition(named, true, |partition| {
             let bytes = partition.items.values().map(|item| stored_item_bytes(item)).sum();
             Ok(self.reply(&PartitionCounts { items: partition.items.len() as u64, bytes }))
@@ -303,7 +303,7 @@ pub(super) fn changed(change: Change<'_>, before: Option<&ItemView<'_>>) -> Resu
 
 /// The part of an item returned by a write. If none is requested, the response may carry its size, 0 for a missing
 /// item.
-fn told(item: Option<&[u8]>, wanted: ReturnContent, tells_sizes: bool) -> Option<Vec<u8>> {
+fn returned(item: Option<&[u8]>, wanted: ReturnContent, tells_sizes: bool) -> Option<Vec<u8>> {
     let size = || outline(item.map_or(0, stored_item_bytes) as u32).to_vec();
     match wanted {
         ReturnContent::Nothing => tells_sizes.then(size),

@@ -96,13 +96,13 @@ mod tests {
     use evenkeel_wire::message::{AskMetadata, MapPart, MapsCompared};
     use evenkeel_wire::{Frame, Kind, Message};
 
-    async fn ask<M: Message + Sync>(
+    async fn call<M: Message + Sync>(
         client: &Client,
         node: &NodeAddress,
         question: &M,
         answer: Kind,
     ) -> Frame {
-        client.inner().ask_replica(&Target::of(node, ShardId(0)).unwrap(), question, answer).await.unwrap()
+        client.inner().call_replica(&Target::of(node, ShardId(0)).unwrap(), question, answer).await.unwrap()
     }
 
     fn berths(name: &str) -> CreateTable {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_map_follows_that_of_the_cluster_and_hears_who_leads() {
+    async fn a_map_syncs_with_the_cluster_and_learns_leaders() {
         let cluster = Cluster::with_nodes(2);
         let (client, nodes) = (cluster.client().await, cluster.data().nodes.clone());
         client.create_table(berths("north")).await.unwrap();
@@ -118,33 +118,33 @@ mod tests {
         for part in [MapPart::Rows, MapPart::Routes, MapPart::Words] {
             let mut comparison = Comparison::new(part);
             while let Some(question) = comparison.question(&map, false) {
-                let frame = ask(&client, &nodes[0], &question, Kind::MapsCompared).await;
+                let frame = call(&client, &nodes[0], &question, Kind::MapsCompared).await;
                 comparison.take(&mut map, &MapsCompared::from(decode::<MapsCompared>(&frame).unwrap()));
             }
         }
         assert_eq!((map.table_count(), map.partition_count(), map.nodes().count()), (1, 4, 2));
 
         for node in &nodes {
-            let frame = ask(&client, node, &AskLed::default(), Kind::LedResponse).await;
+            let frame = call(&client, node, &AskLed::default(), Kind::LedResponse).await;
             let LedResponse { groups, turn, .. } = decode::<LedResponse>(&frame).unwrap().into();
             assert_eq!((groups.len(), turn), (2, PartitionId::CATALOGUE));
-            assert!(groups.iter().all(|group| group.copies[0].node == node.id && map.hear(group)));
+            assert!(groups.iter().all(|group| group.copies[0].node == node.id && map.merge_route(group)));
         }
         let question = Comparison::new(MapPart::Rows).question(&map, true).unwrap();
-        let (frame, made) = tokio::join!(
-            ask(&client, &nodes[0], &question, Kind::MapsCompared),
+        let (frame, created) = tokio::join!(
+            call(&client, &nodes[0], &question, Kind::MapsCompared),
             client.create_table(berths("south"))
         );
         let compared = MapsCompared::from(decode::<MapsCompared>(&frame).unwrap());
-        assert_eq!((made.is_ok(), compared.told.len()), (true, 1), "it waited for the second table");
+        assert_eq!((created.is_ok(), compared.told.len()), (true, 1), "it waited for the second table");
     }
 
     #[tokio::test]
-    async fn nodes_say_where_to_look_up_and_what_they_were_asked() {
+    async fn nodes_report_metadata_servers_and_lookup_counts() {
         let cluster = Cluster::with_nodes(2);
         let (client, nodes) = (cluster.client().await, cluster.data().nodes.clone());
         client.create_table(berths("north")).await.unwrap();
-        let frame = ask(&client, &nodes[1], &AskMetadata {}, Kind::MetadataState).await;
+        let frame = call(&client, &nodes[1], &AskMetadata {}, Kind::MetadataState).await;
         let state = MetadataState::from(decode::<MetadataState>(&frame).unwrap());
         let place = Some(ShardAddr { node: NodeId(1), shard: ShardId(0) });
         assert_eq!(state.servers, [MetadataServer { address: cluster.seed(0), place }]);

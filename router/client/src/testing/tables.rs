@@ -20,13 +20,13 @@ pub(super) const PARTITIONS: usize = 4;
 impl IncomingRequest {
     pub(super) fn create_table(
         &self,
-        asked: &ArchivedCreateTable,
+        request: &ArchivedCreateTable,
         settings: SettingsChange,
         duties: TableFeatures,
     ) -> Answer {
-        let (name, schema) = (table_name(&asked.name)?, schema(asked)?);
-        let (throughput, now_ms) = (throughput(&asked.billing), now_ms());
-        let made = self.state().change(|data| {
+        let (name, schema) = (table_name(&request.name)?, schema(request)?);
+        let (throughput, now_ms) = (throughput(&request.billing), now_ms());
+        let created = self.state().change(|data| {
             if data.table(&name).is_some() {
                 let message = format!("table {name} already exists");
                 return Err(Refusal::new(RefusalCode::TableExists, message));
@@ -40,33 +40,33 @@ impl IncomingRequest {
                 created_ms: now_ms,
                 throughput,
                 on_demand_since_ms: throughput.is_none().then_some(now_ms),
-                deletion_protection: asked.deletion_protection,
-                tags: asked.tags().collect(),
+                deletion_protection: request.deletion_protection,
+                tags: request.tags().collect(),
                 settings: TableSettings::new(settings),
                 is_split: false,
                 duties,
             };
-            data.begin_features(&mut table);
+            data.init_features(&mut table);
             data.add_table(&table, PARTITIONS);
             Ok(table)
         });
-        self.told(&made?)
+        self.told(&created?)
     }
 
-    pub(super) fn update_table(&self, asked: &ArchivedUpdateTable, settings: SettingsChange) -> Answer {
-        self.change_table(&asked.name, |data, mut table| {
+    pub(super) fn update_table(&self, request: &ArchivedUpdateTable, settings: SettingsChange) -> Answer {
+        self.change_table(&request.name, |data, mut table| {
             let now_ms = now_ms();
-            if let Some(billing) = asked.billing.as_ref() {
+            if let Some(billing) = request.billing.as_ref() {
                 table.pay_by(throughput(billing), now_ms);
             }
             table.settings.change(settings, now_ms);
-            if let Some(protection) = asked.deletion_protection.as_ref() {
+            if let Some(protection) = request.deletion_protection.as_ref() {
                 table.deletion_protection = *protection;
             }
-            for key in asked.tags_removed.iter() {
+            for key in request.tags_removed.iter() {
                 table.tags.remove(key.as_str());
             }
-            table.tags.extend(asked.tags_set());
+            table.tags.extend(request.tags_set());
             data.write_table(&table);
             Ok(table)
         })
@@ -118,7 +118,7 @@ fn table_name(name: &str) -> Result<String, Refusal> {
     )))
 }
 
-fn schema(asked: &ArchivedCreateTable) -> Result<KeySchema, Refusal> {
+fn schema(request: &ArchivedCreateTable) -> Result<KeySchema, Refusal> {
     let attribute = |archived: &ArchivedKeyAttribute| {
         let name = archived.name.as_str().to_owned();
         match name.len() {
@@ -130,8 +130,8 @@ fn schema(asked: &ArchivedCreateTable) -> Result<KeySchema, Refusal> {
             ))),
         }
     };
-    let partition = attribute(&asked.schema.partition)?;
-    let sort = asked.schema.sort.as_ref().map(attribute).transpose()?;
+    let partition = attribute(&request.schema.partition)?;
+    let sort = request.schema.sort.as_ref().map(attribute).transpose()?;
     if sort.as_ref().is_some_and(|sort| sort.name == partition.name) {
         return Err(invalid("partition key and sort key have the same name"));
     }

@@ -33,30 +33,30 @@ impl IncomingRequest {
         let named = ((&asked.partition).into(), (&asked.generation).into());
         let (number, request) = (u128::from(asked.transaction), RequestName::from(&asked.request));
         self.on_partition(named, true, |partition| {
-            let told = |state| Ok(self.reply(&Prepared { state, latest: 0, reasons: Vec::new() }));
+            let reply = |state| Ok(self.reply(&Prepared { state, latest: 0, reasons: Vec::new() }));
             let first = asked.actions.first().map(|action| &*action.key).unwrap_or_default();
             if let Some(state) = partition.known(number, first, request, asked.has_first) {
-                return told(state);
+                return reply(state);
             }
             if !asked.actions.iter().all(|action| partition.owns(&action.key)) {
-                return told(PreparedState::Apart);
+                return reply(PreparedState::Apart);
             }
-            let judged: Vec<Result<Option<NewItem>, Fault>> =
-                asked.actions.iter().map(|action| partition.judge(action)).collect();
-            if judged.iter().any(Result::is_err) {
-                let actions = asked.actions.iter().zip(&judged);
-                let reasons = actions.map(|(action, judged)| partition.reason(action, judged)).collect();
+            let checked: Vec<Result<Option<NewItem>, Fault>> =
+                asked.actions.iter().map(|action| partition.evaluate(action)).collect();
+            if checked.iter().any(Result::is_err) {
+                let actions = asked.actions.iter().zip(&checked);
+                let reasons = actions.map(|(action, checked)| partition.reason(action, checked)).collect();
                 return Ok(self.reply(&Prepared { state: PreparedState::Refused, latest: 0, reasons }));
             }
             let keys = asked.actions.iter().map(|action| action.key.to_vec());
-            let actions = keys.zip(judged.into_iter().flatten()).collect();
+            let actions = keys.zip(checked.into_iter().flatten()).collect();
             let part = Part { actions, request, has_first: asked.has_first };
             if asked.is_alone {
                 partition.write_part(part);
-                return told(PreparedState::Done);
+                return reply(PreparedState::Done);
             }
             partition.prepare_part(number, part);
-            told(PreparedState::Ready)
+            reply(PreparedState::Ready)
         })
     }
 
@@ -117,7 +117,7 @@ impl Partition {
     }
 
     /// Evaluates an action and returns the new item; `None` for a condition check.
-    fn judge(&self, action: &ArchivedTransactAction<'_>) -> Result<Option<NewItem>, Fault> {
+    fn evaluate(&self, action: &ArchivedTransactAction<'_>) -> Result<Option<NewItem>, Fault> {
         let refused = |refusal: Refusal| (ReasonCode::Invalid, refusal.message);
         if self.is_locked(&action.key) {
             return Err((ReasonCode::Conflict, String::new()));
@@ -148,9 +148,9 @@ impl Partition {
     fn reason(
         &self,
         action: &ArchivedTransactAction<'_>,
-        judged: &Result<Option<NewItem>, Fault>,
+        checked: &Result<Option<NewItem>, Fault>,
     ) -> Reason<'_> {
-        let (code, message) = judged.as_ref().err().cloned().unwrap_or((ReasonCode::None, String::new()));
+        let (code, message) = checked.as_ref().err().cloned().unwrap_or((ReasonCode::None, String::new()));
         let shows_old = code == ReasonCode::ConditionFailed && action.return_old_on_failure;
         let old = self.items.get(&*action.key).filter(|_| shows_old).map(Vec::as_slice);
         Reason { code, message, bytes: 0, old }

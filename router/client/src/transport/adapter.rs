@@ -2,7 +2,7 @@
 
 use crate::client::{Inner, random};
 use crate::routing::lookups::PendingLookup;
-use crate::telemetry::trace::{Trace, note_answer, record_attempt};
+use crate::telemetry::trace::{Trace, record_attempt, record_result};
 use crate::transport::exchange::exchange;
 use crate::transport::links::Link;
 use bytes::BytesMut;
@@ -158,6 +158,6 @@ impl Transport for Inner {
     }
 
     fn trace_result(trace: &Trace, result: &Result<Frame, Failure>) {
-        note_answer(trace, result);
+        record_result(trace, result);
     }
 }

@@ -66,7 +66,7 @@ impl Deref for OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.0.lose("the connection is no longer needed");
+        self.0.fail("the connection is no longer needed");
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Connection {
     line: OpenConnection,
     address: SocketAddr,
     in_flight: Semaphore,
-    greeting: Handshake,
+    handshake: Handshake,
 }
 
 /// A request that has a slot on a connection. Dropping it discards the response.
@@ -148,9 +148,9 @@ impl Dialer {
     }
 
     /// Records the addresses reported by a node; the newest win.
-    fn learn(&self, said: &[NodeAddress]) {
+    fn learn(&self, latest: &[NodeAddress]) {
         let mut nodes = lock(&self.nodes);
-        for node in said {
+        for node in latest {
             match nodes.iter_mut().find(|known| known.id == node.id) {
                 Some(known) => known.clone_from(node),
                 None => nodes.push(node.clone()),
@@ -178,7 +178,7 @@ impl Dialer {
             let result = self.dial_any(address, link).await;
             match &result {
                 Ok(connection) => {
-                    self.learn(&connection.greeting().nodes);
+                    self.learn(&connection.handshake().nodes);
                     self.counters.connections.add(1);
                 }
                 Err(_) => self.counters.connections_failed.add(1),
@@ -194,7 +194,7 @@ impl Dialer {
         let (host, port) =
             host_and_port(address).ok_or_else(|| unresolved("an address must be HOST:PORT"))?;
         if let Ok(address) = address.parse() {
-            return self.dial_in_time(address, link).await;
+            return self.dial_with_timeout(address, link).await;
         }
         let last_good = self.tls.addresses.last_good(host);
         let dial_from = |source: AddressSource| async move {
@@ -229,14 +229,14 @@ impl Dialer {
         addresses: Vec<SocketAddr>,
         link: Option<&Link>,
     ) -> Result<Connection, ConnectFailure> {
-        let dialed = addresses.into_iter().map(|address| self.dial_in_time(address, link)).collect();
+        let dialed = addresses.into_iter().map(|address| self.dial_with_timeout(address, link)).collect();
         let connected = first(dialed, CONNECT_HEAD_START).await;
         connected.map_err(|mut failures| {
             failures.pop().unwrap_or_else(|| ConnectFailure::new("the name has no address"))
         })
     }
 
-    async fn dial_in_time(
+    async fn dial_with_timeout(
         &self,
         address: SocketAddr,
         link: Option<&Link>,
@@ -245,7 +245,7 @@ impl Dialer {
             |_| Err(ConnectFailure::new(format_args!("{address} did not answer in {CONNECT_TIMEOUT:?}")));
         let name = link.map_or(SERVER_NAME, |link| link.name);
         let connection = timeout(CONNECT_TIMEOUT, self.dial_one(address, name)).await.unwrap_or_else(late)?;
-        let found @ ShardAddr { node, shard } = connection.greeting.place;
+        let found @ ShardAddr { node, shard } = connection.handshake.place;
         match link.is_none_or(|link| link.target().place == found) {
             true => Ok(connection),
             false => {
@@ -261,7 +261,7 @@ impl Dialer {
         let mut config = quic_config(self.tls.get()).map_err(ConnectFailure::new)?;
         self.tls.class.declare(&mut config);
         let line = OpenConnection(self.endpoint.connect(config, address, name));
-        let greeting = self.greet(&line).await?;
+        let handshake = self.send_hello(&line).await?;
         check_revocation(&trust, &line)?;
         let (watched, started) = (line.clone(), self.started);
         tokio::spawn(async move {
@@ -273,13 +273,13 @@ impl Dialer {
             };
             tokio::select! {
                 () = watch(watched.clone(), started) => {}
-                Err(reason) = distrusted => watched.lose(&reason),
+                Err(reason) = distrusted => watched.fail(&reason),
             }
         });
-        Ok(Connection { line, address, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), greeting })
+        Ok(Connection { line, address, in_flight: Semaphore::new(REQUESTS_IN_FLIGHT_MAX), handshake })
     }
 
-    async fn greet(&self, line: &Arc<SharedConnection>) -> Result<Handshake, ConnectFailure> {
+    async fn send_hello(&self, line: &Arc<SharedConnection>) -> Result<Handshake, ConnectFailure> {
         let hello = Hello {
             cluster: self.cluster,
             version_min: PROTOCOL_VERSION_MIN,
@@ -300,13 +300,13 @@ impl Dialer {
             let text = format_args!("the node chose protocol version {version}, which was not offered");
             return Err(ConnectFailure::new(text));
         }
-        let greeting = Handshake::from(welcome);
+        let handshake = Handshake::from(welcome);
         match self.cluster {
-            Some(wanted) if wanted != greeting.cluster => {
-                let found = greeting.cluster;
+            Some(wanted) if wanted != handshake.cluster => {
+                let found = handshake.cluster;
                 Err(ConnectFailure::new(format_args!("the node belongs to cluster {found}, not {wanted}")))
             }
-            _ => Ok(greeting),
+            _ => Ok(handshake),
         }
     }
 }
@@ -323,11 +323,11 @@ fn check_revocation(trust: &Trust, line: &SharedConnection) -> Result<(), Connec
 async fn watch(line: Arc<SharedConnection>, started: Instant) {
     // A live node acknowledges this, however slow its responses are.
     let ping = || line.send(Lane::Small, encode(&Ping {}, 0, 0));
-    let (mut heard, mut silent) = (line.heard(), 0);
+    let (mut received, mut silent) = (line.received(), 0);
     while !line.pending.is_lost() {
         if !line.pending.is_waiting() {
             tokio::select! {
-                () = line.pending.until_waiting() => (heard, silent) = (line.heard(), 0),
+                () = line.pending.until_waiting() => (received, silent) = (line.received(), 0),
                 () = sleep_until(next_keep_alive(started, Instant::now()).into()) => {
                     ping();
                     continue;
@@ -336,14 +336,14 @@ async fn watch(line: Arc<SharedConnection>, started: Instant) {
         }
         sleep(WATCH_TICK).await;
         line.pending.tick(tokio::time::Instant::now());
-        let now = line.heard();
-        if now != heard || !line.pending.is_waiting() {
-            (heard, silent) = (now, 0);
+        let now = line.received();
+        if now != received || !line.pending.is_waiting() {
+            (received, silent) = (now, 0);
             continue;
         }
         silent += 1;
         if silent >= SILENT_TICKS_MAX {
-            return line.lose("the node stopped responding");
+            return line.fail("the node stopped responding");
         }
         ping();
     }
@@ -356,8 +356,8 @@ fn next_keep_alive(started: Instant, now: Instant) -> Instant {
 }
 
 impl Connection {
-    pub(crate) fn greeting(&self) -> &Handshake {
-        &self.greeting
+    pub(crate) fn handshake(&self) -> &Handshake {
+        &self.handshake
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -472,14 +472,14 @@ mod tests {
     use std::net::UdpSocket;
 
     #[test]
-    fn connections_that_fell_idle_at_different_moments_are_kept_alive_at_the_same() {
+    fn keep_alives_are_aligned_across_connections() {
         let started = Instant::now();
         let next = |periods: f64| next_keep_alive(started, started + KEEP_ALIVE.mul_f64(periods)) - started;
         assert_eq!([0.0, 7.1, 7.9, 8.0].map(next), [1, 8, 8, 9].map(|periods| periods * KEEP_ALIVE));
     }
 
     #[tokio::test]
-    async fn a_name_may_have_addresses_of_machines_that_are_away() {
+    async fn a_name_may_resolve_to_unreachable_addresses() {
         let cluster = Cluster::start().await;
         let dialer = dialer(&cluster.config(), Arc::default()).unwrap();
         let away = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());

@@ -37,7 +37,7 @@ use tokio::sync::watch;
 
 /// Owns a client's connections. Dropping it closes them.
 pub(crate) struct Endpoint {
-    orders: Arc<CommandQueue>,
+    commands: Arc<CommandQueue>,
     counters: Arc<Counters>,
     is_ipv6: bool,
     /// Its sender lives as long as the task.
@@ -61,14 +61,14 @@ impl Endpoint {
         counters: Arc<Counters>,
     ) -> io::Result<Endpoint> {
         let is_ipv6 = socket.local_addr()?.is_ipv6();
-        let orders = Arc::new(CommandQueue::default());
-        let mut turns = Driver::new(socket, batches, orders.clone());
+        let commands = Arc::new(CommandQueue::default());
+        let mut turns = Driver::new(socket, batches, commands.clone());
         let (is_running, task) = watch::channel(());
         tokio::spawn(async move {
             poll_fn(|context| turns.take(context)).await;
             drop((turns, is_running));
         });
-        Ok(Endpoint { orders, counters, is_ipv6, task })
+        Ok(Endpoint { commands, counters, is_ipv6, task })
     }
 
     /// Starts connecting to a peer with this certificate name. Frames are queued until the handshake completes. If it
@@ -79,7 +79,7 @@ impl Endpoint {
         address: SocketAddr,
         name: &str,
     ) -> Arc<SharedConnection> {
-        let line = Arc::new(SharedConnection::new(self.orders.clone(), self.counters.clone()));
+        let line = Arc::new(SharedConnection::new(self.commands.clone(), self.counters.clone()));
         let address = match (address, self.is_ipv6) {
             (SocketAddr::V4(address), true) => (address.ip().to_ipv6_mapped(), address.port()).into(),
             (SocketAddr::V6(_), false) => {
@@ -89,7 +89,7 @@ impl Endpoint {
             _ => address,
         };
         let dial = Box::new(Dial { config, address, name: name.to_owned() });
-        if !self.orders.give(Command::Connect(line.clone(), dial)) {
+        if !self.commands.push(Command::Connect(line.clone(), dial)) {
             line.end(CLOSED);
         }
         line
@@ -97,7 +97,7 @@ impl Endpoint {
 
     /// Closes all connections. No more are made.
     pub(crate) fn close(&self) {
-        self.orders.give(Command::End);
+        self.commands.push(Command::End);
     }
 
     /// Waits until the endpoint is closed and peers are notified.

@@ -81,29 +81,29 @@ pub(crate) fn connected(link: &Arc<Link>) -> BoxFuture<'_, Result<Arc<Connection
 }
 
 /// Sends one request, ignoring leadership. Returns a response of the expected kind or an error.
-pub(crate) async fn ask_once(
+pub(crate) async fn call_once(
     link: &Arc<Link>,
-    question: &dyn AnyMessage,
+    request: &dyn AnyMessage,
     wanted: Kind,
 ) -> Result<Frame, String> {
-    ask_within(link, question, wanted, CONNECT_TIMEOUT).await
+    call_within(link, request, wanted, CONNECT_TIMEOUT).await
 }
 
-/// Like [`ask_once`], with another time limit.
-pub(crate) fn ask_within<'a>(
+/// Like [`call_once`], with another time limit.
+pub(crate) fn call_within<'a>(
     link: &'a Arc<Link>,
-    question: &'a dyn AnyMessage,
+    request: &'a dyn AnyMessage,
     wanted: Kind,
     limit: Duration,
 ) -> BoxFuture<'a, Result<Frame, String>> {
     Box::pin(async move {
         let timeout_us = limit.as_micros() as u64;
-        let asking = async {
+        let future = async {
             let connection = link.connection().await.map_err(|failure| failure.to_string())?;
-            connection.request(question, timeout_us).await.map_err(|lost| lost.to_string())
+            connection.request(request, timeout_us).await.map_err(|lost| lost.to_string())
         };
         let late = |_| format!("no answer within {limit:?}");
-        let frame = timeout(limit, asking).await.map_err(late)??;
+        let frame = timeout(limit, future).await.map_err(late)??;
         if frame.header.kind == wanted as u16 {
             return Ok(frame);
         }
@@ -117,12 +117,12 @@ pub(crate) fn ask_within<'a>(
 
 impl Inner {
     /// Sends one request to a replica, ignoring leadership.
-    pub(crate) async fn ask_replica(
+    pub(crate) async fn call_replica(
         &self,
         target: &Target,
-        question: &dyn AnyMessage,
+        request: &dyn AnyMessage,
         wanted: Kind,
     ) -> Result<Frame, String> {
-        ask_once(&self.links.link(target), question, wanted).await
+        call_once(&self.links.link(target), request, wanted).await
     }
 }

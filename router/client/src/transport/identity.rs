@@ -116,7 +116,7 @@ impl ClientTls {
     pub(crate) fn get(&self) -> Arc<rustls::ClientConfig> {
         if let Some(watched) = &self.source.watched {
             // Reading three small files is much faster than the handshake that follows.
-            watched.look(&self.source);
+            watched.reload(&self.source);
         }
         self.source.newest.load_full()
     }
@@ -124,7 +124,7 @@ impl ClientTls {
 
 impl WatchedFiles {
     /// Reloads the files if they have changed and are valid.
-    fn look(&self, source: &Source) {
+    fn reload(&self, source: &Source) {
         // Lock first, or an earlier reader could overwrite newer contents.
         let mut seen = lock(&self.seen);
         // A file that is being replaced may be missing for a moment.
@@ -159,16 +159,16 @@ mod tests {
     use std::path::PathBuf;
 
     #[test]
-    fn renewed_files_count_for_the_next_connection_and_those_that_do_not_fit_never() {
+    fn renewed_files_apply_to_new_connections_only_if_valid() {
         let directory = tempfile::tempdir().unwrap();
         let of = |name| directory.path().join(name);
         let files = TlsFiles { ca: of("ca.pem"), certificate: of("client.pem"), key: of("client.key") };
         let write = |file: &PathBuf, text: String| std::fs::write(file, text).unwrap();
         let renew = || {
-            let made = rcgen::generate_simple_self_signed(vec!["client.evenkeel".to_owned()]).unwrap();
-            write(&files.ca, made.cert.pem());
-            write(&files.certificate, made.cert.pem());
-            made.signing_key.serialize_pem()
+            let issued = rcgen::generate_simple_self_signed(vec!["client.evenkeel".to_owned()]).unwrap();
+            write(&files.ca, issued.cert.pem());
+            write(&files.certificate, issued.cert.pem());
+            issued.signing_key.serialize_pem()
         };
         write(&files.key, renew());
         let tls = ClientTls::from_files(files.clone(), Path::new("client.toml")).unwrap();

@@ -3,7 +3,7 @@
 //!
 //! Concurrent callers share one connection attempt. It runs as its own task, so it continues if they give up.
 
-use crate::limits::{CONNECT_MAX_WAIT, READS_AVOIDED, SUSPICION};
+use crate::limits::{CONNECT_MAX_WAIT, READ_AVOID_TIME, SUSPICION};
 use crate::tls::{METADATA_SERVER_NAME, SERVER_NAME};
 use crate::transport::connection::{ConnectFailure, Connection, Dialer};
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -40,7 +40,7 @@ pub(crate) struct Link {
     /// While the shard is suspected, when to reconnect; else 0. Times are microseconds of the dialer's clock.
     reconnect_at_us: AtomicU64,
     reads_avoided_until_us: AtomicU64,
-    making: Mutex<Option<watch::Receiver<ConnectResult>>>,
+    connecting: Mutex<Option<watch::Receiver<ConnectResult>>>,
 }
 
 impl Links {
@@ -90,7 +90,7 @@ impl Links {
     }
 
     /// A link to a standalone metadata server, which identifies itself as shard 0 of the nonexistent node 0.
-    pub(crate) fn apart(&self, address: &str) -> Arc<Link> {
+    pub(crate) fn standalone(&self, address: &str) -> Arc<Link> {
         let target = Target { place: ShardAddr::default(), address: address.into(), zone: "".into() };
         self.unlisted(target, METADATA_SERVER_NAME, None)
     }
@@ -105,7 +105,7 @@ impl Links {
             siblings: Arc::downgrade(&self.table),
             reconnect_at_us: AtomicU64::new(0),
             reads_avoided_until_us: AtomicU64::new(0),
-            making: Mutex::default(),
+            connecting: Mutex::default(),
         })
     }
 
@@ -175,7 +175,7 @@ impl Link {
             return false;
         }
         let now_us = self.dialer.clock_us();
-        if now_us >= due_us && lock(&self.making).is_none() {
+        if now_us >= due_us && lock(&self.connecting).is_none() {
             self.reconnect_at_us.store(now_us + SUSPICION.as_micros() as u64, Ordering::Relaxed);
             let link = self.clone();
             self.runtime.spawn(Box::pin(async move { drop(link.connection().await) }));
@@ -186,7 +186,7 @@ impl Link {
     /// Sends eventually consistent reads elsewhere for a while.
     pub(crate) fn avoid_for_reads(&self) {
         self.reads_avoided_until_us
-            .store(self.dialer.clock_us() + READS_AVOIDED.as_micros() as u64, Ordering::Relaxed);
+            .store(self.dialer.clock_us() + READ_AVOID_TIME.as_micros() as u64, Ordering::Relaxed);
     }
 
     /// Asks another shard where it reaches this link's node.
@@ -210,16 +210,16 @@ impl Link {
             return Ok(connection);
         }
         let mut made = {
-            let mut making = lock(&self.making);
+            let mut connecting = lock(&self.connecting);
             if let Some(connection) = self.up() {
                 return Ok(connection);
             }
-            match &*making {
+            match &*connecting {
                 Some(made) => made.clone(),
                 None => {
                     let (sender, made) = watch::channel(None);
-                    *making = Some(made.clone());
-                    self.runtime.spawn(self.clone().make(sender));
+                    *connecting = Some(made.clone());
+                    self.runtime.spawn(self.clone().dial(sender));
                     made
                 }
             }
@@ -230,7 +230,7 @@ impl Link {
         }
     }
 
-    async fn make(self: Arc<Link>, result: watch::Sender<ConnectResult>) {
+    async fn dial(self: Arc<Link>, result: watch::Sender<ConnectResult>) {
         let dialed = self.dialer.dial_for(&self.target.address, Some(&self)).await.map(Arc::new);
         let described = dialed.map_err(|failure| {
             let Target { place: ShardAddr { node, shard }, address, .. } = &self.target;
@@ -243,7 +243,7 @@ impl Link {
             self.connection.store(Some(connection.clone()));
             self.reconnect_at_us.store(0, Ordering::Relaxed);
         }
-        *lock(&self.making) = None;
+        *lock(&self.connecting) = None;
         result.send_replace(Some(described));
     }
 }

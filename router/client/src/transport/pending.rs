@@ -46,7 +46,7 @@ pub(crate) struct WakeList {
 }
 
 impl WakeList {
-    fn tell(&mut self) {
+    fn notify(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
         self.inline_requests.drain(..).for_each(|(inline_request, outcome)| inline_request.settle(outcome));
     }
@@ -146,7 +146,7 @@ impl Pending {
     }
 
     /// Delivers responses. Returns how many had no waiter.
-    pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, told: &mut WakeList) -> u64 {
+    pub(crate) fn answer(&self, frames: impl Iterator<Item = Frame>, wakes: &mut WakeList) -> u64 {
         let mut late = 0;
         let mut table = lock(&self.table);
         for frame in frames {
@@ -154,39 +154,39 @@ impl Pending {
             match table.slot(id).map(|slot| &mut slot.state) {
                 Some(state @ State::Waiting(_)) => {
                     if let State::Waiting(waker) = mem::replace(state, State::Answered(frame)) {
-                        told.wakers.extend(waker);
+                        wakes.wakers.extend(waker);
                     }
                 }
-                Some(State::Inline(_)) => table.end_inline_request(id as u32, Ok(frame), told),
+                Some(State::Inline(_)) => table.end_inline_request(id as u32, Ok(frame), wakes),
                 Some(State::Free | State::Answered(_)) | None => late += 1,
             }
         }
         drop(table);
-        told.tell();
+        wakes.notify();
         late
     }
 
     /// Times out overdue inline requests. Wakes each other request once, so that it sets its own timer.
     pub(crate) fn tick(&self, now: Instant) {
-        let (mut table, mut told) = (lock(&self.table), WakeList::default());
+        let (mut table, mut wakes) = (lock(&self.table), WakeList::default());
         for index in 0..table.slots.len() {
             let slot = &mut table.slots[index];
             let is_first = !mem::replace(&mut slot.has_ticked, true);
             match &mut slot.state {
-                State::Waiting(waker) if is_first => told.wakers.extend(waker.take()),
+                State::Waiting(waker) if is_first => wakes.wakers.extend(waker.take()),
                 State::Inline(request) if request.deadline() <= now => {
-                    table.end_inline_request(index as u32, Err(NoResponse::Late), &mut told);
+                    table.end_inline_request(index as u32, Err(NoResponse::Late), &mut wakes);
                 }
                 _ => {}
             }
         }
         drop(table);
-        told.tell();
+        wakes.notify();
     }
 
     /// Fails all pending and future requests. Returns whether this was the first call.
-    pub(crate) fn lose(&self, reason: &str) -> bool {
-        let (mut table, mut told) = (lock(&self.table), WakeList::default());
+    pub(crate) fn fail(&self, reason: &str) -> bool {
+        let (mut table, mut wakes) = (lock(&self.table), WakeList::default());
         if table.lost.is_some() {
             return false;
         }
@@ -195,15 +195,15 @@ impl Pending {
         self.is_lost.store(true, Ordering::Release);
         for index in 0..table.slots.len() {
             match &mut table.slots[index].state {
-                State::Waiting(waker) => told.wakers.extend(waker.take()),
+                State::Waiting(waker) => wakes.wakers.extend(waker.take()),
                 State::Inline(_) => {
-                    table.end_inline_request(index as u32, Err(NoResponse::Lost(lost.clone())), &mut told)
+                    table.end_inline_request(index as u32, Err(NoResponse::Lost(lost.clone())), &mut wakes)
                 }
                 State::Free | State::Answered(_) => {}
             }
         }
         drop(table);
-        told.tell();
+        wakes.notify();
         true
     }
 
@@ -232,11 +232,11 @@ impl Table {
         mem::replace(&mut slot.state, State::Free)
     }
 
-    fn end_inline_request(&mut self, index: u32, outcome: Result<Frame, NoResponse>, told: &mut WakeList) {
+    fn end_inline_request(&mut self, index: u32, outcome: Result<Frame, NoResponse>, wakes: &mut WakeList) {
         let State::Inline(inline_request) = self.release(index) else {
             unreachable!("checked under the lock")
         };
-        told.inline_requests.push((inline_request, outcome));
+        wakes.inline_requests.push((inline_request, outcome));
     }
 }
 
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_in_any_order_reach_those_that_asked() {
+    fn out_of_order_responses_reach_their_callers() {
         let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
         let mut waiters: Vec<_> = (0..10).map(|_| pending.wait().unwrap()).collect();
         assert!(waiters.iter_mut().all(|waiter| poll(waiter, &woken).is_pending()));
@@ -407,7 +407,7 @@ mod tests {
         assert_eq!([answered, answered].map(answer), [0, 1]);
         pending.tick(now + Duration::from_secs(1));
         assert_eq!(answer(late), 1);
-        pending.lose("gone");
+        pending.fail("gone");
         let (refused, fourth) = run(3);
         assert!(refused.is_none() && !pending.is_waiting());
         let lost = Err(NoResponse::Lost(ConnectionLost("gone".into())));
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_wakes_who_has_nothing_to_watch() {
+    fn a_request_wakes_the_idle_watchdog() {
         let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
         let waker = Waker::from(woken.clone());
         let mut context = Context::from_waker(&waker);
@@ -431,12 +431,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_fails_those_that_wait_and_those_to_come_but_not_the_answered() {
+    fn a_lost_connection_fails_only_pending_and_future_requests() {
         let (pending, woken) = (Pending::default(), Arc::new(Woken::default()));
         let (mut answered, mut waiting) = (pending.wait().unwrap(), pending.wait().unwrap());
         assert!(poll(&mut waiting, &woken).is_pending());
         pending.answer([answer_to(answered.id())].into_iter(), &mut WakeList::default());
-        assert!(pending.lose("gone") && !pending.lose("again"));
+        assert!(pending.fail("gone") && !pending.fail("again"));
         assert_eq!(woken.0.load(Ordering::SeqCst), 1);
         let lost = ConnectionLost("gone".into());
         assert!(matches!(poll(&mut answered, &woken), Poll::Ready(Ok(_))));

@@ -52,7 +52,7 @@ mod tests {
     const NEVER: Duration = Duration::MAX;
 
     /// Succeeds or fails with its number, or hangs.
-    async fn ask(number: u8, succeeds: Option<bool>) -> Result<u8, u8> {
+    async fn call(number: u8, succeeds: Option<bool>) -> Result<u8, u8> {
         match succeeds {
             Some(true) => Ok(number),
             Some(false) => Err(number),
@@ -62,9 +62,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_peer_does_not_block_and_a_failure_starts_the_next_attempt() {
-        let silent = vec![ask(1, None), ask(2, None), ask(3, Some(true))];
+        let silent = vec![call(1, None), call(2, None), call(3, Some(true))];
         assert_eq!(first(silent, SOON).await, Ok(3));
-        let failing = vec![ask(1, Some(false)), ask(2, Some(true)), ask(3, None)];
+        let failing = vec![call(1, Some(false)), call(2, Some(true)), call(3, None)];
         assert_eq!(first(failing, NEVER).await, Ok(2));
     }
 

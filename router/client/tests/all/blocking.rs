@@ -57,7 +57,7 @@ fn time_passes_for_waiting_tasks() {
 }
 
 #[test]
-fn what_cannot_be_used_is_named() {
+fn unusable_input_is_reported() {
     let error = Client::from_file("/nowhere/client.toml").err().expect("there is no such file");
     assert!(error.to_string().contains("/nowhere/client.toml"), "{error}");
 }

@@ -44,7 +44,7 @@ async fn tables_made_by_others_are_found_at_once() {
 }
 
 #[tokio::test]
-async fn a_table_made_anew_under_its_name_is_used_as_it_is_now() {
+async fn a_recreated_table_uses_its_new_definition() {
     let (cluster, client) = plain().await;
     for (id, sort) in [(7, Some(KeyType::N)), (8, None), (9, Some(KeyType::S))] {
         cluster.remove_table("plain");
@@ -64,7 +64,7 @@ async fn a_table_made_anew_under_its_name_is_used_as_it_is_now() {
 }
 
 #[tokio::test]
-async fn a_client_says_whether_tables_have_changed_and_then_knows_them_anew() {
+async fn a_client_detects_table_changes_and_refreshes() {
     let (cluster, client) = plain().await;
     assert!(client.has_changed_since(0).await);
     let version = client.catalogue_version();
@@ -78,7 +78,7 @@ async fn a_client_says_whether_tables_have_changed_and_then_knows_them_anew() {
 }
 
 #[tokio::test]
-async fn a_table_that_is_not_ready_is_said_to_be_so() {
+async fn a_table_that_is_not_ready_is_reported() {
     let cluster = Cluster::start(1);
     let row = TableRow { status: TableStatus::Creating, ..table_row(5, "young", None) };
     cluster.add_table(&row, 1);
@@ -139,7 +139,7 @@ async fn operators_see_the_partitions_that_the_catalogue_lists() {
 }
 
 #[tokio::test]
-async fn only_who_follows_users_hears_of_them_and_the_catalogue_is_not_read() {
+async fn only_subscribers_get_users_without_reading_the_catalogue() {
     let cluster = Cluster::start(1);
     for id in 5..50 {
         cluster.add_table(&table_row(id, &format!("table {id}"), None), 1);

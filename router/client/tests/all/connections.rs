@@ -35,7 +35,7 @@ async fn an_idle_connection_is_kept_alive_again_and_again() {
 }
 
 #[tokio::test]
-async fn requests_that_come_together_make_one_connection() {
+async fn concurrent_requests_share_one_connection() {
     let cluster = Cluster::start(2).with_table("spread", 2);
     let client = cluster.client().await;
     let before = client.statistics().connections;

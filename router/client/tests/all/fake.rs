@@ -107,7 +107,7 @@ impl Cluster {
             let row = &mut data.partitions.get_mut(&id).unwrap().row;
             row.replicas = vec![replica(1, node)];
             row.generation.0 += 1;
-            tell(data, id);
+            publish(data, id);
         });
     }
 
@@ -116,7 +116,7 @@ impl Cluster {
         self.change(|data| {
             let row = &mut data.partitions.get_mut(&id).unwrap().row;
             row.replicas.push(replica(row.replicas.len() + 1, node));
-            tell(data, id);
+            publish(data, id);
         });
     }
 
@@ -184,7 +184,7 @@ impl Cluster {
 }
 
 /// Writes a partition's location to the catalogue.
-fn tell(data: &mut Data, id: PartitionId) {
+fn publish(data: &mut Data, id: PartitionId) {
     let row = data.partitions[&id].row.to_attributes();
     data.write_row(partition_key(id), &row);
 }
@@ -193,11 +193,11 @@ fn tell(data: &mut Data, id: PartitionId) {
 fn act(script: &Mutex<Script>, request: IncomingRequest) -> Option<IncomingRequest> {
     let mut script = script.lock().unwrap();
     let kind = request.kind().unwrap();
-    script.see(kind, &request);
+    script.record(kind, &request);
     let at = script.actions.iter().position(|(wanted, _)| *wanted == kind);
     match at.and_then(|at| script.actions.remove(at)).map(|(_, action)| action) {
         None if kind == Kind::TakeShares => request.send(shares(&request)),
-        None => return script.follow(kind, request),
+        None => return script.handle_trace(kind, request),
         Some(Action::Refuse(code)) => {
             request.send(request.reply(&Refusal::new(code, format!("{code:?} by the fake"))));
         }
@@ -218,9 +218,9 @@ fn act(script: &Mutex<Script>, request: IncomingRequest) -> Option<IncomingReque
 /// Grants every caller the remaining write limit.
 fn shares(request: &IncomingRequest) -> Bytes {
     let asked = TakeShares::from(decode::<TakeShares>(request.frame()).unwrap());
-    let share = |told: &TableUse| {
-        let writes = Units::whole(told.limit.write_units.unwrap()) - told.used.writes;
-        TableShare { table: told.table, share: Usage { writes, ..Usage::default() } }
+    let share = |usage: &TableUse| {
+        let writes = Units::whole(usage.limit.write_units.unwrap()) - usage.used.writes;
+        TableShare { table: usage.table, share: Usage { writes, ..Usage::default() } }
     };
     let shares = Shares { tables: asked.tables.iter().map(share).collect() };
     let catalogue = (PartitionId::CATALOGUE, Generation(1));
@@ -228,7 +228,7 @@ fn shares(request: &IncomingRequest) -> Bytes {
 }
 
 impl Script {
-    fn see(&mut self, kind: Kind, request: &IncomingRequest) {
+    fn record(&mut self, kind: Kind, request: &IncomingRequest) {
         self.seen.push((kind, request.lane()));
         if kind == Kind::Put {
             let put = decode::<Put>(request.frame()).unwrap();
@@ -241,11 +241,11 @@ impl Script {
     }
 
     /// Handles tracing messages, and returns any request still to be served.
-    fn follow(&mut self, kind: Kind, request: IncomingRequest) -> Option<IncomingRequest> {
+    fn handle_trace(&mut self, kind: Kind, request: IncomingRequest) -> Option<IncomingRequest> {
         match kind {
             Kind::Traced => {
                 let traced = decode::<Traced>(request.frame()).unwrap();
-                let inner = frame::open_whole(request.frame().body.slice_ref(&traced.frame)).unwrap();
+                let inner = frame::open_exact(request.frame().body.slice_ref(&traced.frame)).unwrap();
                 return Some(request.with_frame(inner));
             }
             Kind::KeepTrace => {

@@ -21,7 +21,7 @@ async fn spread() -> (Cluster, Client, TableRow) {
 }
 
 /// Runs a fan-out and checks that it reaches the middle partition, then two, then four, concurrently within each round.
-async fn asked_concurrently<T>(cluster: &Cluster, kind: Kind, question: impl Future<Output = T>) -> T {
+async fn check_concurrent<T>(cluster: &Cluster, kind: Kind, question: impl Future<Output = T>) -> T {
     let mut held = cluster.hold(kind, 7);
     let answer = async {
         for at_once in [1, 2, 4] {
@@ -39,16 +39,16 @@ async fn asked_concurrently<T>(cluster: &Cluster, kind: Kind, question: impl Fut
 }
 
 #[tokio::test]
-async fn the_partitions_of_a_stream_are_asked_side_by_side_and_its_shards_come_in_order() {
+async fn stream_shards_are_listed_concurrently_in_order() {
     let (cluster, client, row) = spread().await;
-    let shards = asked_concurrently(&cluster, Kind::AskFeed, client.feed_shards(&row)).await.unwrap();
+    let shards = check_concurrent(&cluster, Kind::AskFeed, client.feed_shards(&row)).await.unwrap();
     let partitions: Vec<u64> = shards.iter().map(|shard| shard.partition.0).collect();
     assert_eq!(partitions, (500..507).collect::<Vec<_>>());
     assert_eq!(cluster.seen(Kind::AskFeed), 7);
 }
 
 #[tokio::test]
-async fn a_shard_is_asked_for_where_it_is_known_to_be_also_after_a_split() {
+async fn shard_requests_use_the_known_location_even_after_a_split() {
     let (cluster, client, row) = spread().await;
     // Without a cache, no request uses a stale route.
     client.cache_routes(0);
@@ -72,16 +72,16 @@ async fn a_shard_is_asked_for_where_it_is_known_to_be_also_after_a_split() {
 }
 
 #[tokio::test]
-async fn the_partitions_of_a_table_are_counted_side_by_side() {
+async fn partitions_are_counted_concurrently() {
     let (cluster, client, row) = spread().await;
     fill(&client, "spread", 40).await;
-    let counted = asked_concurrently(&cluster, Kind::PartitionStatistics, client.table_counts(&row)).await;
+    let counted = check_concurrent(&cluster, Kind::PartitionStatistics, client.table_counts(&row)).await;
     assert_eq!(counted.unwrap().0, 40);
     assert_eq!(cluster.seen(Kind::PartitionStatistics), 7);
 }
 
 #[tokio::test]
-async fn the_items_of_a_table_with_many_partitions_are_not_counted_for_each_who_asks() {
+async fn item_counts_of_tables_with_many_partitions_are_cached() {
     let cluster = Cluster::start(1);
     let client = cluster.client().await;
     for (id, partitions, asked) in [(5, PARTITIONS_COUNTED_MAX, 3 * PARTITIONS_COUNTED_MAX), (6, 70, 70)] {

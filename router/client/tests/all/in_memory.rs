@@ -123,7 +123,7 @@ async fn a_filter_leaves_out_items_but_not_what_they_cost() {
 }
 
 #[tokio::test]
-async fn the_client_makes_good_what_fails_unless_it_may_try_only_once() {
+async fn failures_are_retried_unless_limited_to_one_attempt() {
     let (cluster, client, table) = ports().await;
     cluster.fail_next(Request::Update, Failure::LoseAnswer);
     cluster.fail_next(Request::Update, Failure::Overloaded);

@@ -58,13 +58,13 @@ async fn operations_are_timed_by_kind_with_their_retries() {
     client.scan("plain", None, None).await.unwrap();
     cluster.next(Kind::Delete, Action::Refuse(RefusalCode::Forbidden));
     client.delete("plain", key("a")).await.unwrap_err();
-    let told: Vec<_> = client.latencies().iter().map(|told| (told.operation, told.count)).collect();
-    assert_eq!(told, [("get", 2), ("put", 1), ("delete", 1), ("range", 1)]);
-    assert!(client.latencies().iter().all(|told| told.p50 <= told.p999 && told.p999 <= told.max));
+    let stats: Vec<_> = client.latencies().iter().map(|stats| (stats.operation, stats.count)).collect();
+    assert_eq!(stats, [("get", 2), ("put", 1), ("delete", 1), ("range", 1)]);
+    assert!(client.latencies().iter().all(|stats| stats.p50 <= stats.p999 && stats.p999 <= stats.max));
 }
 
 #[tokio::test]
-async fn what_is_invalid_is_refused_before_it_is_sent() {
+async fn invalid_requests_are_rejected_before_sending() {
     let (cluster, client) = plain().await;
     let nameless = Attributes::from_iter([("v", number(1))]);
     assert!(matches!(client.put("plain", nameless.clone()).await, Err(Error::Invalid { .. })));

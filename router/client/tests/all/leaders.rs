@@ -41,7 +41,7 @@ async fn leader_hints_are_followed_for_items_and_for_the_catalogue() {
 }
 
 #[tokio::test]
-async fn a_leader_that_has_moved_is_asked_where_another_member_says_that_it_is() {
+async fn a_moved_leader_is_reached_at_the_redirects_address() {
     let cluster = Cluster::start(2).with_table("plain", 1);
     cluster.copy_partition(PartitionId(500), NodeId(2));
     // An unresponsive address, like that of a node that has moved.
@@ -61,19 +61,19 @@ async fn throughput_quotas_come_from_the_current_catalogue_leader() {
     let limit = Rates { read_units: None, write_units: Some(100) };
     let used = Usage { reads: Units::ZERO, writes: Units::whole(30) };
     let (refused, share) = (Usage::default(), used);
-    let told = TableUse { table: TableId(5), version: 1, limit, used, refused, share };
-    let asked = TakeShares { asker: 1, tables: vec![told] };
+    let usage = TableUse { table: TableId(5), version: 1, limit, used, refused, share };
+    let request = TakeShares { asker: 1, tables: vec![usage] };
     for leader in [1, 2, 1] {
         cluster.lead(PartitionId::CATALOGUE, NodeId(leader));
-        let shares = client.take_shares(&asked).await.unwrap();
+        let shares = client.take_shares(&request).await.unwrap();
         assert_eq!(shares.tables[0].share.writes, Units::whole(70), "node {leader}");
     }
     cluster.next(Kind::TakeShares, Action::Refuse(RefusalCode::Unsupported));
-    assert!(client.take_shares(&asked).await.is_err(), "a node of an earlier version");
+    assert!(client.take_shares(&request).await.is_err(), "a node of an earlier version");
 }
 
 #[tokio::test]
-async fn a_get_that_takes_longer_than_usual_is_answered_by_a_second_replica() {
+async fn a_slow_get_is_hedged_to_a_second_replica() {
     let cluster = Cluster::start(2).with_table("plain", 1);
     cluster.copy_partition(PartitionId(500), NodeId(2));
     let client = client_with(&cluster, |config| config.hedge = Some(HedgePolicy::default())).await;

@@ -26,7 +26,7 @@ async fn each_seed_that_fails_is_named_and_one_that_works_is_enough() {
 }
 
 #[tokio::test]
-async fn a_client_that_starts_while_seeds_are_away_does_not_wait_for_each_of_them() {
+async fn startup_does_not_wait_for_each_unreachable_seed() {
     let cluster = Cluster::start(1);
     let away = [(); 3].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
     let mut config = cluster.config();
@@ -66,7 +66,7 @@ async fn the_last_clone_takes_the_connections_with_it() {
 }
 
 #[tokio::test]
-async fn who_gives_up_while_a_node_is_greeted_leaves_no_connection() {
+async fn a_cancelled_handshake_leaves_no_connection() {
     let cluster = Cluster::start(1);
     let mut held = cluster.hold(Kind::Hello, 1);
     let _held = tokio::select! {
@@ -100,7 +100,7 @@ async fn a_write_that_was_sent_before_the_client_was_closed_may_have_happened() 
 }
 
 #[tokio::test]
-async fn a_client_that_finishes_lets_nothing_begin_and_waits_for_what_is_in_flight() {
+async fn finish_rejects_new_operations_and_drains_the_rest() {
     let (cluster, client) = plain().await;
     let mut held = cluster.hold(Kind::Put, 1);
     let (writer, finisher) = (client.clone(), client.clone());

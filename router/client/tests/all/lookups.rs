@@ -40,7 +40,7 @@ async fn tables_that_come_and_go_cost_a_client_nothing() {
 }
 
 #[tokio::test]
-async fn servers_are_asked_once_a_request_whatever_the_cache_holds() {
+async fn each_request_sends_one_lookup_regardless_of_the_cache() {
     let cluster = Cluster::start(2).with_table("spread", 4);
     let client = cluster.client().await;
     let table = client.table("spread").await.unwrap();
@@ -77,7 +77,7 @@ async fn servers_are_asked_once_a_request_whatever_the_cache_holds() {
 }
 
 #[tokio::test]
-async fn who_knows_the_way_does_not_wait_for_the_look_up_and_who_does_not_waits() {
+async fn only_cache_misses_wait_for_the_lookup() {
     let (cluster, client) = plain().await;
     let mut held = cluster.hold(Kind::LookUps, 1);
     let table = table_row(5, "plain", None);
@@ -203,7 +203,7 @@ async fn a_miss_goes_to_the_next_server_if_one_does_not_answer_or_refuses() {
 }
 
 #[tokio::test]
-async fn tables_in_use_go_on_without_metadata_servers_and_others_when_one_is_back() {
+async fn cached_tables_survive_a_metadata_outage_and_others_recover() {
     let cluster = Cluster::start(1).with_table("used", 1);
     cluster.add_table(&table_row(6, "unused", None), 1);
     let client = client_with(&cluster, |config| config.retry.attempts_max = 3).await;
@@ -238,7 +238,7 @@ async fn an_unresponsive_server_does_not_delay_cached_routes() {
 }
 
 #[tokio::test]
-async fn a_cluster_of_an_earlier_version_is_looked_up_in_its_catalogue_and_only_by_those_who_miss() {
+async fn legacy_clusters_use_catalogue_lookups_on_misses_only() {
     let cluster = Cluster::start(2).with_table("spread", 4);
     {
         let mut data = cluster.data();

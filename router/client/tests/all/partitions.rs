@@ -37,7 +37,7 @@ fn state(member: u32, leads: bool, descriptors: Vec<ReplicaDescriptor>) -> Repli
 }
 
 /// Each replica's node and kind, and whether it responded.
-fn told(partition: &PartitionDescription) -> Vec<(u32, MemberKind, bool)> {
+fn summary(partition: &PartitionDescription) -> Vec<(u32, MemberKind, bool)> {
     partition.replicas.iter().map(|one| (one.node.0, one.kind, one.state.is_ok())).collect()
 }
 
@@ -80,6 +80,6 @@ async fn replicas_are_those_that_the_leader_names_or_else_those_that_the_catalog
         let partitions = client.partitions().await.expect("the catalogue can be read");
         let of_table: Vec<_> = partitions.iter().filter(|partition| partition.table == "ships").collect();
         assert!(!of_table.is_empty());
-        of_table.iter().for_each(|partition| assert_eq!(told(partition), expected));
+        of_table.iter().for_each(|partition| assert_eq!(summary(partition), expected));
     }
 }

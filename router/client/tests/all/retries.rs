@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::runtime::Builder;
 
 #[tokio::test]
-async fn a_busy_node_is_asked_again() {
+async fn a_busy_node_is_retried() {
     let (cluster, client) = plain().await;
     for code in [RefusalCode::Overloaded, RefusalCode::TableFull, RefusalCode::LogFull] {
         cluster.next(Kind::Put, Action::Refuse(code));
@@ -20,7 +20,7 @@ async fn a_busy_node_is_asked_again() {
 }
 
 #[tokio::test]
-async fn a_node_that_stays_busy_is_not_asked_for_ever() {
+async fn retries_of_a_busy_node_are_bounded() {
     let cluster = Cluster::start(1).with_table("plain", 1);
     let client = client_with(&cluster, |config| config.retry.attempts_max = 3).await;
     for _ in 0..10 {
@@ -57,7 +57,7 @@ async fn permanent_rejections_are_reported_as_such() {
 }
 
 #[tokio::test]
-async fn an_attempt_that_says_nothing_of_what_it_did_is_repeated_and_writes_under_one_token() {
+async fn ambiguous_attempts_are_retried_with_the_same_token() {
     let actions: [fn() -> Action; 5] = [
         || Action::CloseConnection,
         || Action::Refuse(RefusalCode::Failed),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 #[tokio::test]
-async fn a_followed_request_leaves_its_steps_where_they_are_found() {
+async fn a_traced_request_stores_its_steps() {
     let cluster = Cluster::start(2).with_table("plain", 1);
     let client = cluster.client().await;
     cluster.lead(PartitionId(500), NodeId(2));
@@ -23,16 +23,16 @@ async fn a_followed_request_leaves_its_steps_where_they_are_found() {
     let found = client.find_trace("REQUEST").await.unwrap();
     let [part] = &found.parts[..] else { panic!("{found:?}") };
     assert_eq!((part.place.as_str(), part.is_origin, found.silent.len()), ("this test", true, 0));
-    let said: Vec<&str> = part.steps.iter().map(|step| step.what.as_str()).collect();
-    assert!(said.len() == 4 && said[0].starts_with("node 1, shard 0 at 127.0.0.1:"), "{said:?}");
-    assert_eq!((said[1], said[3]), ("another node leads", "it has answered"));
-    assert!(said[2].starts_with("node 2, shard 0 at 127.0.0.1:"), "{said:?}");
+    let names: Vec<&str> = part.steps.iter().map(|step| step.what.as_str()).collect();
+    assert!(names.len() == 4 && names[0].starts_with("node 1, shard 0 at 127.0.0.1:"), "{names:?}");
+    assert_eq!((names[1], names[3]), ("another node leads", "it has answered"));
+    assert!(names[2].starts_with("node 2, shard 0 at 127.0.0.1:"), "{names:?}");
     assert!(part.steps.is_sorted_by_key(|step| step.after_ns));
     assert_eq!(client.find_trace("ANOTHER").await, Ok(FoundTrace::default()));
 }
 
 #[tokio::test]
-async fn what_the_node_asked_last_does_not_keep_is_kept_by_another() {
+async fn another_node_stores_a_trace_if_the_last_one_does_not() {
     let (cluster, client) = plain().await;
     let trace = Arc::new(Trace::new("REQUEST", Instant::now()));
     client.traced(trace.clone()).put("plain", item("a", 1)).await.unwrap();

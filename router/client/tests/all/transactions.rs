@@ -159,7 +159,7 @@ async fn a_transaction_whose_decision_was_sent_before_the_client_was_closed_may_
 }
 
 #[tokio::test]
-async fn a_transaction_with_a_name_has_an_effect_once() {
+async fn a_transaction_with_a_token_is_idempotent() {
     let (_cluster, client) = spread().await;
     let count = |key: &str| client.transaction().update("spread", key, |item| item.add("v", 1)).named(7);
     for _ in 0..3 {
@@ -172,7 +172,7 @@ async fn a_transaction_with_a_name_has_an_effect_once() {
 }
 
 #[tokio::test]
-async fn what_no_transaction_may_be_is_refused_before_anything_is_sent() {
+async fn invalid_transactions_are_rejected_before_sending() {
     let (_cluster, client) = spread().await;
     let many = (0..=100).fold(client.transaction(), |all, at| all.delete("spread", at.to_string()));
     let large = (0..11).fold(client.transaction(), |all, at| {

@@ -77,15 +77,15 @@ async fn requests_do_nothing_before_they_are_awaited() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_when_it_is_awaited() {
+async fn builder_errors_surface_on_await() {
     let (_cluster, berths) = berths().await;
-    let said = |error: Error| error.to_string();
+    let text = |error: Error| error.to_string();
     let refused = [
-        berths.put("Meteor").await.map_err(said),
-        berths.put(&HashMap::from([("port", "Hull")])).await.map_err(said),
-        berths.delete("Hull").await.map_err(said),
-        berths.update(("Hull", 1)).set("number", 2).await.map_err(said),
-        berths.update(("Hull", 1)).set("tons", f64::NAN).set("ship", Set([0; 0])).await.map_err(said),
+        berths.put("Meteor").await.map_err(text),
+        berths.put(&HashMap::from([("port", "Hull")])).await.map_err(text),
+        berths.delete("Hull").await.map_err(text),
+        berths.update(("Hull", 1)).set("number", 2).await.map_err(text),
+        berths.update(("Hull", 1)).set("tons", f64::NAN).set("ship", Set([0; 0])).await.map_err(text),
     ];
     let expected = [
         "an item must be a struct or a map, not a value of type S",
@@ -267,13 +267,16 @@ async fn full_berths() -> (Cluster, Items) {
         projection: Projection::All,
     };
     let (name, sort, projection) = ("ships".to_owned(), key("ship", KeyType::S), Projection::All);
-    let duties = TableFeatures {
+    let features = TableFeatures {
         local: vec![LocalIndex { id: 0, name, sort, projection }],
         global: vec![by_ship],
         stream: Some(Stream { view: StreamView::NewAndOldImages, since: 0, made_ms: 0, is_on: true }),
         ..TableFeatures::default()
     };
-    client.create_full_table(table("berths"), SettingsChange::default(), &duties, Vec::new()).await.unwrap();
+    client
+        .create_full_table(table("berths"), SettingsChange::default(), &features, Vec::new())
+        .await
+        .unwrap();
     (cluster, client.items("berths"))
 }
 

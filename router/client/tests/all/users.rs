@@ -49,7 +49,7 @@ async fn users_are_followed_in_clusters_of_this_version_and_of_the_one_before() 
 }
 
 #[tokio::test]
-async fn all_who_miss_a_user_at_the_same_time_share_a_question() {
+async fn concurrent_user_misses_share_one_request() {
     let (cluster, asked) = (Cluster::with_nodes(1), Arc::new(AtomicUsize::new(0)));
     let count = asked.clone();
     cluster.intercept(move |request| {
@@ -86,7 +86,7 @@ async fn a_client_that_follows_users_waits_for_a_complete_list() {
 }
 
 #[tokio::test]
-async fn a_user_who_was_made_just_now_is_known_even_if_all_maps_are_behind() {
+async fn a_new_user_is_found_even_if_all_maps_lag() {
     let (cluster, behind) = (Cluster::with_nodes(1), Arc::new(AtomicUsize::new(0)));
     let left = behind.clone();
     cluster.intercept(move |request| {

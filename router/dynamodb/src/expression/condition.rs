@@ -27,11 +27,11 @@ pub fn parse_condition(
     source: &str,
     placeholders: &Placeholders,
 ) -> Result<Condition, ApiError> {
-    parse(parameter, source, placeholders, whole)
+    parse(parameter, source, placeholders, parse_all)
 }
 
 /// Parses a complete condition.
-pub(super) fn whole(parser: &mut Parser<'_>) -> Result<Condition, Fault> {
+pub(super) fn parse_all(parser: &mut Parser<'_>) -> Result<Condition, Fault> {
     let mut condition = Condition::default();
     or(parser, &mut condition)?;
     Ok(condition)
@@ -69,13 +69,13 @@ fn not(parser: &mut Parser<'_>, out: &mut Condition) -> Result<(), Fault> {
 }
 
 fn primary(parser: &mut Parser<'_>, out: &mut Condition) -> Result<(), Fault> {
-    let compared = parser.behind_brackets().is_some_and(|token| compares(&token));
+    let compared = parser.after_brackets().is_some_and(|token| compares(&token));
     if parser.is_symbol("(") && !compared {
         let count = parser.open()?;
         or(parser, out)?;
         return parser.close(count);
     }
-    let test = match parser.called() {
+    let test = match parser.peek_call() {
         Some(name) if name != "size" && !compared => function(parser, name)?,
         _ => comparison(parser)?,
     };
@@ -113,7 +113,7 @@ fn arguments(parser: &mut Parser<'_>, name: &str, wanted: usize) -> Result<Argum
     }
     parser.expect(")")?;
     if count != wanted {
-        parser.note_in_clause(InClause::Operands, operators::operand_count(name, count));
+        parser.defer_in_clause(InClause::Operands, operators::operand_count(name, count));
     }
     Ok(Arguments { first, second: second.unwrap_or(Operand::Value(AttributeValue::Null)) })
 }
@@ -122,7 +122,7 @@ fn function(parser: &mut Parser<'_>, name: &str) -> Result<Test, Fault> {
     if !TESTS.contains(&name) {
         return misplaced(parser, name).map(|()| constant(false));
     }
-    let Arguments { first, second } = arguments(parser, name, operators::operands_of(name))?;
+    let Arguments { first, second } = arguments(parser, name, operators::arity(name))?;
     Ok(operators::function(parser, name, first, second))
 }
 
@@ -137,7 +137,7 @@ fn misplaced(parser: &mut Parser<'_>, name: &str) -> Result<(), Fault> {
         }
         _ => (Rank::UnknownFunction, "Invalid function name"),
     };
-    parser.note(rank, format!("{what}; function: {name}"));
+    parser.defer(rank, format!("{what}; function: {name}"));
     arguments(parser, name, 0).map(drop)
 }
 
@@ -151,7 +151,7 @@ fn operand(parser: &mut Parser<'_>) -> Result<Operand, Fault> {
         parser.close(count)?;
         return Ok(inner);
     }
-    match parser.called() {
+    match parser.peek_call() {
         Some("size") => size(parser),
         Some(name) => misplaced(parser, name).map(|()| Operand::Value(AttributeValue::Null)),
         None => parser.path().map(Operand::Path),

@@ -45,13 +45,13 @@ pub struct KeyCondition {
 /// DynamoDB's messages.
 pub fn parse_key_condition(source: &str, placeholders: &Placeholders) -> Result<Vec<KeyCondition>, ApiError> {
     parse("KeyConditionExpression", source, placeholders, |parser| {
-        let condition = super::condition::whole(parser)?;
+        let condition = super::condition::parse_all(parser)?;
         let conditions = match parser.size_of_constant {
             true => Err(unsupported("size")),
             false => key_conditions(condition),
         };
         Ok(conditions.unwrap_or_else(|fault| {
-            parser.note_in_clause(InClause::Other, fault);
+            parser.defer_in_clause(InClause::Other, fault);
             Vec::new()
         }))
     })
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_condition_is_refused_with_its_reason() {
+    fn invalid_key_conditions_are_rejected() {
         let cases = [
             ("", "The expression can not be empty;"),
             ("pk", "Syntax error; token: \"<EOF>\", near: \"pk\""),

@@ -89,7 +89,7 @@ impl<'a> Lexed<'a> {
     }
 
     /// The token after the brackets that open at this index, if they are closed.
-    pub fn behind_brackets(&self, at: usize) -> Option<&Token<'a>> {
+    pub fn after_brackets(&self, at: usize) -> Option<&Token<'a>> {
         self.tokens.get(self.tokens.get(at)?.closed_by? as usize + 1)
     }
 
@@ -173,11 +173,11 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_behind_brackets_is_found() {
+    fn token_after_brackets_is_found() {
         let cases = [("((a) b) c", Some("c")), ("(a)", None), ("(a c", None)];
         for (source, expected) in cases {
             let lexed = Lexed::new(source);
-            assert_eq!(lexed.behind_brackets(0).map(|token| token.text), expected, "{source}");
+            assert_eq!(lexed.after_brackets(0).map(|token| token.text), expected, "{source}");
         }
     }
 }

@@ -15,20 +15,20 @@ const IN_OPERANDS_MAX: usize = 100;
 /// Collects semantic errors, which are reported only if the syntax is valid.
 pub trait Faults {
     /// Records an error in the current clause.
-    fn note_fault(&mut self, kind: InClause, fault: Fault);
+    fn defer_error(&mut self, kind: InClause, fault: Fault);
 
     /// Records an operand type error.
-    fn note_type(&mut self, operator: &str, operand: &AttributeValue) {
+    fn type_error(&mut self, operator: &str, operand: &AttributeValue) {
         let fault = format!(
             "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {}",
             operand.type_name()
         );
-        self.note_fault(InClause::Other, fault);
+        self.defer_error(InClause::Other, fault);
     }
 }
 
 /// How many operands one of [`TESTS`] takes.
-pub fn operands_of(test: &str) -> usize {
+pub fn arity(test: &str) -> usize {
     if test.ends_with("exists") { 1 } else { 2 }
 }
 
@@ -71,7 +71,7 @@ pub fn function(faults: &mut impl Faults, name: &str, first: Operand, second: Op
         ("begins_with", value) => begins_with(faults, value, second),
         ("contains", value) => contains(faults, value, second),
         _ => {
-            faults.note_fault(InClause::Other, requires_path(name));
+            faults.defer_error(InClause::Other, requires_path(name));
             constant(false)
         }
     }
@@ -81,8 +81,8 @@ fn begins_with(faults: &mut impl Faults, value: Operand, prefix: Operand) -> Tes
     for operand in [&value, &prefix] {
         match operand {
             Operand::Value(AttributeValue::S(_) | AttributeValue::B(_)) | Operand::Path(_) => {}
-            Operand::Value(value) => faults.note_type("begins_with", value),
-            Operand::Size(_) => faults.note_type("begins_with", &AttributeValue::N(Number::ZERO)),
+            Operand::Value(value) => faults.type_error("begins_with", value),
+            Operand::Size(_) => faults.type_error("begins_with", &AttributeValue::N(Number::ZERO)),
         }
     }
     Test::BeginsWith(value, prefix)
@@ -97,7 +97,7 @@ fn contains(faults: &mut impl Faults, value: Operand, element: Operand) -> Test 
         let fault = format!(
             "The first operand must be distinct from the remaining operands for this operator or function; operator: contains, first operand: [{one}]"
         );
-        faults.note_fault(InClause::Distinct, fault);
+        faults.defer_error(InClause::Distinct, fault);
     }
     Test::Contains(value, element)
 }
@@ -114,19 +114,19 @@ fn of_type(faults: &mut impl Faults, value: Operand, name: Operand) -> Test {
     let wanted = match &name {
         Operand::Value(AttributeValue::S(name)) => name.as_str(),
         Operand::Value(other) => {
-            faults.note_type("attribute_type", other);
+            faults.type_error("attribute_type", other);
             return constant(false);
         }
         Operand::Path(_) | Operand::Size(_) => {
             let fault = "Second operand of the attribute_type function must be an expression attribute value";
-            faults.note_fault(InClause::Other, fault.to_owned());
+            faults.defer_error(InClause::Other, fault.to_owned());
             return constant(false);
         }
     };
     if !TYPES.contains(&wanted) {
         let types = TYPES.join(",");
         let fault = format!("Invalid attribute type name found; type: {wanted}, valid types: {{{types}}}");
-        faults.note_fault(InClause::Other, fault);
+        faults.defer_error(InClause::Other, fault);
     }
     match value {
         Operand::Path(path) => Test::Type(path, name),
@@ -148,7 +148,7 @@ pub fn size(faults: &mut impl Faults, of: Operand) -> Operand {
     };
     let size = size_of_constant(&sized);
     if size.is_none() {
-        faults.note_type("size", &sized);
+        faults.type_error("size", &sized);
     }
     Operand::Value(AttributeValue::N(size.unwrap_or(Number::ZERO)))
 }
@@ -165,7 +165,7 @@ pub fn compare(
             if let Operand::Value(value) = operand
                 && !has_order(value)
             {
-                faults.note_type(symbol, value);
+                faults.type_error(symbol, value);
             }
         }
     }
@@ -182,7 +182,7 @@ pub fn one_of(faults: &mut impl Faults, value: Operand, list: Vec<Operand>) -> T
         let count = list.len();
         let fault =
             format!("The IN operator is provided with too many operands; number of operands: {count}");
-        faults.note_fault(InClause::Operands, fault);
+        faults.defer_error(InClause::Operands, fault);
     }
     Test::In(value, list)
 }
@@ -198,18 +198,18 @@ pub fn between(faults: &mut impl Faults, value: Operand, low: Operand, high: Ope
 fn check_bounds(faults: &mut impl Faults, low: &AttributeValue, high: &AttributeValue) {
     for bound in [low, high] {
         if !has_order(bound) {
-            return faults.note_type("BETWEEN", bound);
+            return faults.type_error("BETWEEN", bound);
         }
     }
     match low.order(high) {
         Some(Ordering::Less | Ordering::Equal) => {}
-        Some(Ordering::Greater) => faults.note_fault(InClause::Other, bounds_out_of_order(low, high)),
+        Some(Ordering::Greater) => faults.defer_error(InClause::Other, bounds_out_of_order(low, high)),
         None => {
             let fault = format!(
                 "The BETWEEN operator requires same data type for lower and upper bounds; {}",
                 print_bounds(low, high)
             );
-            faults.note_fault(InClause::Other, fault);
+            faults.defer_error(InClause::Other, fault);
         }
     }
 }
@@ -265,7 +265,7 @@ pub fn if_not_exists(faults: &mut impl Faults, update: &mut Update, first: u16, 
     match update.operands[usize::from(first)].clone() {
         SetOperand::Path(path) => update.operand(SetOperand::IfNotExists(path, second)),
         _ => {
-            faults.note_fault(InClause::Other, requires_path("if_not_exists"));
+            faults.defer_error(InClause::Other, requires_path("if_not_exists"));
             second
         }
     }
@@ -282,6 +282,6 @@ fn check_operand(
     if let SetOperand::Value(value) = &update.operands[usize::from(operand)]
         && !allowed(value)
     {
-        faults.note_type(operator, value);
+        faults.type_error(operator, value);
     }
 }

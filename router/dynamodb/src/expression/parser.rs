@@ -53,7 +53,7 @@ pub struct Parser<'a> {
     operators: usize,
     open_brackets: usize,
     clause: u16,
-    noted: Option<(Rank, Fault)>,
+    deferred: Option<(Rank, Fault)>,
     /// Whether the operand was the folded size of a constant.
     pub size_of_constant: bool,
 }
@@ -65,11 +65,11 @@ pub fn parse<T>(
     placeholders: &Placeholders,
     body: impl FnOnce(&mut Parser<'_>) -> Result<T, Fault>,
 ) -> Result<T, ApiError> {
-    let parsed = whole(source, placeholders, body);
+    let parsed = parse_all(source, placeholders, body);
     parsed.map_err(|fault| ApiError::validation(format!("Invalid {parameter}: {fault}")))
 }
 
-fn whole<T>(
+fn parse_all<T>(
     source: &str,
     placeholders: &Placeholders,
     body: impl FnOnce(&mut Parser<'_>) -> Result<T, Fault>,
@@ -87,14 +87,14 @@ fn whole<T>(
         operators: 0,
         open_brackets: 0,
         clause: 0,
-        noted: None,
+        deferred: None,
         size_of_constant: false,
     };
     let parsed = body(&mut parser)?;
     if parser.peek().is_some() {
         return Err(parser.unexpected());
     }
-    match parser.noted {
+    match parser.deferred {
         Some((_, fault)) => Err(fault),
         None => Ok(parsed),
     }
@@ -120,15 +120,15 @@ impl<'a> Parser<'a> {
     }
 
     /// Defers a semantic error, unless one with precedence is already recorded.
-    pub fn note(&mut self, rank: Rank, fault: impl Into<Fault>) {
-        if self.noted.as_ref().is_none_or(|(before, _)| rank < *before) {
-            self.noted = Some((rank, fault.into()));
+    pub fn defer(&mut self, rank: Rank, fault: impl Into<Fault>) {
+        if self.deferred.as_ref().is_none_or(|(before, _)| rank < *before) {
+            self.deferred = Some((rank, fault.into()));
         }
     }
 
     /// Records an error in the current clause.
-    pub fn note_in_clause(&mut self, kind: InClause, fault: impl Into<Fault>) {
-        self.note(Rank::Clause(self.clause, kind), fault);
+    pub fn defer_in_clause(&mut self, kind: InClause, fault: impl Into<Fault>) {
+        self.defer(Rank::Clause(self.clause, kind), fault);
     }
 
     /// Starts a new clause, whose errors rank after earlier ones.
@@ -151,9 +151,9 @@ impl<'a> Parser<'a> {
     }
 
     /// The token after the brackets that open here or after the next token, if they are closed.
-    pub fn behind_brackets(&self) -> Option<Token<'a>> {
+    pub fn after_brackets(&self) -> Option<Token<'a>> {
         let at = self.at + usize::from(!self.is_symbol("("));
-        self.lexed.behind_brackets(at).copied()
+        self.lexed.after_brackets(at).copied()
     }
 
     /// Consumes an opening bracket and any redundant ones, which are an error. Returns how many [`Parser::close`] must
@@ -161,7 +161,7 @@ impl<'a> Parser<'a> {
     pub fn open(&mut self) -> Result<usize, Fault> {
         let mut count = 1;
         while self.lexed.are_redundant(self.at) {
-            self.note(Rank::Brackets, "The expression has redundant parentheses;");
+            self.defer(Rank::Brackets, "The expression has redundant parentheses;");
             self.advance();
             count += 1;
         }
@@ -190,9 +190,9 @@ impl<'a> Parser<'a> {
     }
 
     /// The function that is called here, if one is; nothing is consumed.
-    pub fn called(&self) -> Option<&'a str> {
+    pub fn peek_call(&self) -> Option<&'a str> {
         let (word, open) = (self.peek()?, self.peek_second()?);
-        (word.kind == Kind::Word && open.text == "(" && !is_keyword_of_logic(word.text)).then_some(word.text)
+        (word.kind == Kind::Word && open.text == "(" && !is_logic_keyword(word.text)).then_some(word.text)
     }
 
     /// Counts an operator or function.
@@ -229,7 +229,7 @@ impl<'a> Parser<'a> {
         if path.steps().len() > NESTING_LEVELS_READ_MAX {
             let count = path.steps().len();
             let fault = format!("The document path has too many nesting elements; nesting elements: {count}");
-            self.note_in_clause(InClause::Other, fault);
+            self.defer_in_clause(InClause::Other, fault);
         }
         Ok(path)
     }
@@ -237,18 +237,18 @@ impl<'a> Parser<'a> {
     fn name(&mut self) -> Result<String, Fault> {
         let token = self.peek().ok_or_else(|| self.unexpected())?;
         let name = match token.kind {
-            Kind::Word if !is_keyword_of_grammar(token.text) => {
+            Kind::Word if !is_grammar_keyword(token.text) => {
                 if is_reserved(token.text) {
                     let fault =
                         format!("Attribute name is a reserved keyword; reserved keyword: {}", token.text);
-                    self.note(Rank::Reserved, fault);
+                    self.defer(Rank::Reserved, fault);
                 }
                 token.text.to_owned()
             }
             Kind::Name => match self.placeholders.name(token.text) {
                 Ok(name) => name.to_owned(),
                 Err(fault) => {
-                    self.note_in_clause(InClause::Placeholder, fault);
+                    self.defer_in_clause(InClause::Placeholder, fault);
                     String::new()
                 }
             },
@@ -271,7 +271,7 @@ impl<'a> Parser<'a> {
         match self.placeholders.value(token.text) {
             Ok(value) => Ok(value.clone()),
             Err(fault) => {
-                self.note_in_clause(InClause::Placeholder, fault);
+                self.defer_in_clause(InClause::Placeholder, fault);
                 Ok(AttributeValue::Null)
             }
         }
@@ -279,18 +279,18 @@ impl<'a> Parser<'a> {
 }
 
 impl Faults for Parser<'_> {
-    fn note_fault(&mut self, kind: InClause, fault: Fault) {
-        self.note_in_clause(kind, fault);
+    fn defer_error(&mut self, kind: InClause, fault: Fault) {
+        self.defer_in_clause(kind, fault);
     }
 }
 
 /// Whether a word is a grammar keyword. Used as a name, it gives a syntax error instead of a reserved-word error.
-fn is_keyword_of_grammar(word: &str) -> bool {
+fn is_grammar_keyword(word: &str) -> bool {
     ["SET", "REMOVE", "ADD", "DELETE"].iter().any(|keyword| word.eq_ignore_ascii_case(keyword))
-        || is_keyword_of_logic(word)
+        || is_logic_keyword(word)
 }
 
-fn is_keyword_of_logic(word: &str) -> bool {
+fn is_logic_keyword(word: &str) -> bool {
     ["AND", "OR", "NOT", "BETWEEN", "IN"].iter().any(|keyword| word.eq_ignore_ascii_case(keyword))
 }
 

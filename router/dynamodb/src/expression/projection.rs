@@ -80,7 +80,7 @@ pub fn parse_projection(source: &str, placeholders: &Placeholders) -> Result<Pro
             paths.push(parser.path()?);
         }
         if let Some(fault) = overlap(&paths.iter().collect::<Vec<_>>()) {
-            parser.note_in_clause(InClause::Other, fault);
+            parser.defer_in_clause(InClause::Other, fault);
         }
         Ok(Projection::new(&paths))
     })

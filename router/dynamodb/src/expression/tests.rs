@@ -42,7 +42,7 @@ fn holds(source: &str, item: Option<&Attributes>) -> Result<bool, String> {
 }
 
 #[test]
-fn conditions_hold_as_dynamodb_has_it() {
+fn conditions_evaluate_as_in_dynamodb() {
     let cases = [
         ("n = :five", true),
         ("n <> :five", false),
@@ -105,7 +105,7 @@ fn conditions_hold_as_dynamodb_has_it() {
 }
 
 #[test]
-fn conditions_that_are_none_are_refused_with_dynamodbs_texts() {
+fn invalid_conditions_get_dynamodb_errors() {
     let deep = format!("{}n = :one{}", "(n = :one AND ".repeat(200), ")".repeat(200));
     let long = format!("n = :one{}", " ".repeat(4096));
     let cases = [
@@ -188,7 +188,7 @@ fn updated(source: &str, item: Option<&Attributes>) -> Result<Option<Attributes>
 }
 
 #[test]
-fn updates_change_what_they_say_and_nothing_else() {
+fn updates_change_only_their_targets() {
     let cases = [
         ("SET n = :one", r#"{"n":{"N":"1"}}"#),
         ("set n = n + :one, q = n - :one", r#"{"n":{"N":"6"},"q":{"N":"4"}}"#),
@@ -263,7 +263,7 @@ fn a_name_begins_with_no_underscore_in_any_expression() {
 }
 
 #[test]
-fn an_item_that_is_not_there_is_made_from_its_key_unless_things_are_only_taken_away() {
+fn update_creates_a_missing_item_unless_it_only_removes() {
     let made = [
         ("SET n = :one ADD q :one", r#"{"pk":{"S":"a"},"n":{"N":"1"},"q":{"N":"1"}}"#),
         ("SET b = pk", r#"{"pk":{"S":"a"},"b":{"S":"a"}}"#),
@@ -294,7 +294,7 @@ fn an_attribute_that_nests_too_deep_may_stay_but_is_not_written() {
 }
 
 #[test]
-fn updates_that_cannot_be_made_are_refused_with_dynamodbs_texts() {
+fn invalid_updates_get_dynamodb_errors() {
     let path = "The document path provided in the update expression is invalid for update";
     let missing = "The provided expression refers to an attribute that does not exist in the item";
     let kind = "An operand in the update expression has an incorrect data type";
@@ -361,7 +361,7 @@ fn updates_that_cannot_be_made_are_refused_with_dynamodbs_texts() {
 }
 
 #[test]
-fn projections_share_their_beginnings() {
+fn projections_share_path_prefixes() {
     let parsed = parse_projection("m.b.c, n, m.a, l[2].x, l[0]", &placeholders()).unwrap();
     assert_eq!(parsed.parts.len(), 3);
     let many: Vec<String> = (0..100).map(|number| format!("l[{number}].x")).collect();

@@ -49,10 +49,10 @@ pub fn parse_update(source: &str, placeholders: &Placeholders) -> Result<Update,
         }
         let mut actions: Vec<&Action> = update.actions.iter().collect();
         actions.sort_by_key(|action| rank(action));
-        actions.iter().for_each(|action| check_operand_of_section(parser, action));
+        actions.iter().for_each(|action| check_section_operand(parser, action));
         let targets: Vec<&Path> = actions.into_iter().map(Action::path).collect();
         if let Some(fault) = overlap(&targets) {
-            parser.note_in_clause(InClause::Other, fault);
+            parser.defer_in_clause(InClause::Other, fault);
         }
         Ok(update)
     })
@@ -93,7 +93,7 @@ fn is_set(value: &AttributeValue) -> bool {
 }
 
 /// Records an invalid operand of ADD or DELETE. These errors spell out type names, and precede those of SET operands.
-fn check_operand_of_section(parser: &mut Parser<'_>, action: &Action) {
+fn check_section_operand(parser: &mut Parser<'_>, action: &Action) {
     let (section, value) = match action {
         Action::Add(_, value) if !matches!(value, AttributeValue::N(_)) && !is_set(value) => ("ADD", value),
         Action::Delete(_, value) if !is_set(value) => ("DELETE", value),
@@ -110,7 +110,7 @@ fn check_operand_of_section(parser: &mut Parser<'_>, action: &Action) {
     let fault = format!(
         "Incorrect operand type for operator or function; operator: {section}, operand type: {spelled}, typeSet: ALLOWED_FOR_ADD_OPERAND"
     );
-    parser.note_in_clause(InClause::Operands, fault);
+    parser.defer_in_clause(InClause::Operands, fault);
 }
 
 fn value(parser: &mut Parser<'_>, update: &mut Update) -> Result<u16, Fault> {
@@ -136,7 +136,7 @@ fn operand(parser: &mut Parser<'_>, update: &mut Update) -> Result<u16, Fault> {
         parser.close(count)?;
         return Ok(inner);
     }
-    match parser.called() {
+    match parser.peek_call() {
         Some(name) => function(parser, update, name),
         None => {
             let path = parser.path()?;
@@ -151,7 +151,7 @@ fn function(parser: &mut Parser<'_>, update: &mut Update, name: &str) -> Result<
             true => (Rank::MisusedFunction, "The function is not allowed in an update expression"),
             false => (Rank::UnknownFunction, "Invalid function name"),
         };
-        parser.note(rank, format!("{what}; function: {name}"));
+        parser.defer(rank, format!("{what}; function: {name}"));
     }
     parser.operator()?;
     parser.advance();
@@ -166,7 +166,7 @@ fn function(parser: &mut Parser<'_>, update: &mut Update, name: &str) -> Result<
     }
     parser.expect(")")?;
     let (Some(second), 2) = (second, count) else {
-        parser.note_in_clause(InClause::Other, operators::operand_count(name, count));
+        parser.defer_in_clause(InClause::Other, operators::operand_count(name, count));
         return Ok(first);
     };
     if name != "list_append" {
@@ -176,7 +176,7 @@ fn function(parser: &mut Parser<'_>, update: &mut Update, name: &str) -> Result<
         if let SetOperand::ListAppend(..) = update.operands[usize::from(operand)] {
             let fault =
                 "The function is not allowed to be used this way in an expression; function: list_append";
-            parser.note(Rank::MisusedFunction, fault);
+            parser.defer(Rank::MisusedFunction, fault);
         }
     }
     Ok(operators::list_append(parser, update, first, second))

@@ -20,7 +20,7 @@ macro_rules! actions {
 }
 
 actions! {
-    DescribeTable, DeleteTable, DescribeOfTable,
+    DescribeTable, DeleteTable, DescribeFeature,
     UpdateTimeToLive, UpdateContinuousBackups, CreateBackup, ExportTable, ListTables, ListStreams, ListBackups,
     ListJobs => |request, operation| request.tables().map(|table| IamAction::new(operation, table));
 
@@ -47,7 +47,7 @@ actions! {
         actions
     };
     ImportTable => |request, operation| request.table.actions(operation);
-    PolicyOfTable, TagResource, UntagResource, ListTagsOfResource => |request, operation| {
+    PolicyRequest, TagResource, UntagResource, ListTagsOfResource => |request, operation| {
         [part(operation, &request.table, request.stream_ms.map_or(Part::Table, Part::Stream))]
     };
 
@@ -96,8 +96,8 @@ actions! {
         [part(operation, &request.iterator.table, Part::Iterator(&request.iterator))]
     };
 
-    OneBackup => |request, operation| [job(operation, "backup", &request.backup)];
-    OneJob => |request, operation| {
+    BackupRequest => |request, operation| [job(operation, "backup", &request.backup)];
+    DescribeJob => |request, operation| {
         [job(operation, if operation == Operation::DescribeExport { "export" } else { "import" }, &request.job)]
     };
     RestoreTableFromBackup => |request, operation| {

@@ -12,22 +12,22 @@ use evenkeel_model::{AttributeValue, ItemView, KeyAttribute};
 /// # Errors
 /// DynamoDB's message for the first index, by name, with an invalid key value.
 pub fn check_index_keys(table: &TableRow, item: &[u8]) -> Result<(), ApiError> {
-    let duties = &table.duties;
-    if duties.local.is_empty() && duties.global.is_empty() {
+    let features = &table.duties;
+    if features.local.is_empty() && features.global.is_empty() {
         return Ok(());
     }
     let item = ItemView::parse(item).map_err(|error| ApiError::validation(error.to_string()))?;
-    let local = duties.local.iter().filter_map(|index| {
+    let local = features.local.iter().filter_map(|index| {
         let fault = index.sort.value_for(&index.name, &item).err()?;
         Some((index.name.as_str(), fault))
     });
-    let global = duties.followed().filter_map(|index| {
+    let global = features.followed().filter_map(|index| {
         let fault = index.key.values(&index.name, &item).err()?;
         Some((index.name.as_str(), fault))
     });
     match local.chain(global).min_by_key(|(index, _)| *index) {
         None => Ok(()),
-        Some((_, fault)) => Err(refused(&fault)),
+        Some((_, fault)) => Err(rejected(&fault)),
     }
 }
 
@@ -36,13 +36,13 @@ pub fn check_index_keys(table: &TableRow, item: &[u8]) -> Result<(), ApiError> {
 /// # Errors
 /// DynamoDB's message for the first one that is wrong.
 pub fn check_updated_types(table: &TableRow, update: &Update) -> Result<(), ApiError> {
-    for action in update.actions.iter().filter(|action| is_whole(action)) {
+    for action in update.actions.iter().filter(|action| is_top_level(action)) {
         let Some(actual) = written_type(update, action) else { continue };
         let attribute = action.path().root();
         let misfits = keys(table).filter(|(_, key)| key.name == attribute && key.key_type.name() != actual);
         if let Some((index, key)) = misfits.min_by_key(|(index, _)| *index) {
             let (index, attribute) = (index.to_owned(), attribute.to_owned());
-            return Err(refused(&IndexFault::Type { index, attribute, expected: key.key_type, actual }));
+            return Err(rejected(&IndexFault::Type { index, attribute, expected: key.key_type, actual }));
         }
     }
     Ok(())
@@ -53,7 +53,7 @@ pub fn check_updated_types(table: &TableRow, update: &Update) -> Result<(), ApiE
 /// # Errors
 /// DynamoDB's message for the first one.
 pub fn check_updated_values(table: &TableRow, update: &Update) -> Result<(), ApiError> {
-    for action in update.actions.iter().filter(|action| is_whole(action)) {
+    for action in update.actions.iter().filter(|action| is_top_level(action)) {
         let Action::Set(path, operand) = action else { continue };
         let is_binary = match &update.operands[usize::from(*operand)] {
             SetOperand::Value(AttributeValue::S(text)) if text.is_empty() => false,
@@ -61,13 +61,13 @@ pub fn check_updated_values(table: &TableRow, update: &Update) -> Result<(), Api
             _ => continue,
         };
         if keys(table).any(|(_, key)| key.name == path.root()) {
-            return Err(refused(&IndexFault::EmptiedByUpdate { is_binary }));
+            return Err(rejected(&IndexFault::EmptiedByUpdate { is_binary }));
         }
     }
     Ok(())
 }
 
-fn refused(fault: &IndexFault) -> ApiError {
+fn rejected(fault: &IndexFault) -> ApiError {
     ApiError::validation(fault.to_string())
 }
 
@@ -82,7 +82,7 @@ fn keys(table: &TableRow) -> impl Iterator<Item = (&str, &KeyAttribute)> {
 }
 
 /// Whether an action targets a top-level attribute.
-fn is_whole(action: &Action) -> bool {
+fn is_top_level(action: &Action) -> bool {
     action.path().steps().len() == 1
 }
 
@@ -110,7 +110,7 @@ mod tests {
     const MISMATCH: &str = "One or more parameter values were invalid: Type mismatch for Index Key";
 
     #[test]
-    fn an_item_fits_the_indexes_of_its_table_or_is_refused_by_name() {
+    fn index_keys_of_items_are_validated() {
         let check = |more: &str| {
             let item = attributes(&format!(r#"{{"pk":{{"S":"a"}},"sk":{{"N":"1"}}{more}}}"#));
             check_index_keys(&indexed_table(), &encode_item(&item)).map_err(|error| error.message)
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_is_refused_for_what_it_alone_tells_of_the_keys_of_indexes() {
+    fn index_keys_of_updates_are_validated_statically() {
         let check = |expression: &str, value: &str| {
             let values = match value {
                 "" => String::new(),

@@ -94,7 +94,7 @@ fn key_part<'q>(source: &Source<'q>, conditions: &'q [KeyCondition]) -> Result<K
     }
     let (partition, sort) = (source.partition(), source.sort());
     match partition.len() > 1 || sort.len() > 1 {
-        true => check_several(partition, sort, conditions)?,
+        true => check_composite(partition, sort, conditions)?,
         false => check_single(&partition[0], conditions)?,
     }
     let mut part = KeyPart { equal: Vec::with_capacity(conditions.len()), last: None };
@@ -140,7 +140,7 @@ fn check_single(partition: &KeyAttribute, conditions: &[KeyCondition]) -> Result
 
 /// Checks a multi-attribute key: each partition key attribute needs a value, as does each sort key attribute before the
 /// last constrained one.
-fn check_several(
+fn check_composite(
     partition: &[KeyAttribute],
     sort: &[KeyAttribute],
     conditions: &[KeyCondition],
@@ -197,7 +197,7 @@ impl KeyPart<'_> {
     /// The inclusive lower and exclusive upper bound of matching keys.
     fn range(&self, source: &Source<'_>) -> Result<(Vec<u8>, Vec<u8>), ApiError> {
         let first = source.prefix(&self.equal);
-        let end = behind(&first);
+        let end = prefix_end(&first);
         let Some((attribute, comparison)) = self.last else { return Ok((first, end)) };
         let range_of = |comparison| {
             KeyPart { equal: self.equal.clone(), last: Some((attribute, comparison)) }.range(source)
@@ -210,10 +210,10 @@ impl KeyPart<'_> {
         let at = |value: &AttributeValue| with(value).map(|values| source.prefix(&values));
         Ok(match comparison {
             KeyComparison::Span(ends) => (range_of(&ends[0])?.0, range_of(&ends[1])?.1),
-            KeyComparison::Equal(value) => (at(value)?, behind(&at(value)?)),
+            KeyComparison::Equal(value) => (at(value)?, prefix_end(&at(value)?)),
             KeyComparison::Less(value) => (first, at(value)?),
-            KeyComparison::LessOrEqual(value) => (first, behind(&at(value)?)),
-            KeyComparison::Greater(value) => (behind(&at(value)?), end),
+            KeyComparison::LessOrEqual(value) => (first, prefix_end(&at(value)?)),
+            KeyComparison::Greater(value) => (prefix_end(&at(value)?), end),
             KeyComparison::GreaterOrEqual(value) => (at(value)?, end),
             KeyComparison::Between(low, high) => {
                 let (least, greatest) = (at(low)?, at(high)?);
@@ -221,7 +221,7 @@ impl KeyPart<'_> {
                     let fault = bounds_out_of_order(low, high);
                     return Err(ApiError::validation(format!("Invalid KeyConditionExpression: {fault}")));
                 }
-                (least, behind(&greatest))
+                (least, prefix_end(&greatest))
             }
             KeyComparison::BeginsWith(value) => {
                 let values = with(value)?;
@@ -231,7 +231,7 @@ impl KeyPart<'_> {
                     ));
                 }
                 let prefix = source.open_prefix(&values);
-                let end = behind(&prefix);
+                let end = prefix_end(&prefix);
                 (prefix, end)
             }
         })
@@ -252,7 +252,7 @@ fn after(mut key: Vec<u8>) -> Vec<u8> {
 }
 
 /// The smallest key greater than all that start with `prefix`.
-fn behind(prefix: &[u8]) -> Vec<u8> {
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     successor(prefix).expect("a key's prefix holds an index id or a type tag, which can rise")
 }
 
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_tells_where_it_begins_before_its_table_is_known() {
+    fn query_start_is_known_without_the_schema() {
         let known = |more: &str| {
             let body = format!(
                 r#"{{"TableName":"abc","KeyConditionExpression":"pk = :p AND sk > :s","ExpressionAttributeValues":{{":p":{{"S":"a"}},":s":{{"N":"2"}}}}{more}}}"#
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_begins_behind_its_start_key_in_either_direction() {
+    fn start_key_is_exclusive_in_both_directions() {
         let values = r#"{":p":{"S":"a"}}"#;
         let start = r#","ExclusiveStartKey":{"pk":{"S":"a"},"sk":{"N":"2"}}"#;
         let key = encode_key(&text("a"), Some(&number(2)));

@@ -133,7 +133,7 @@ impl<'a> Source<'a> {
     }
 
     /// Decodes a row key into the next page's exclusive start key.
-    pub fn place_of(&self, key: &[u8]) -> Option<Attributes> {
+    pub fn start_key_of(&self, key: &[u8]) -> Option<Attributes> {
         let (attributes, values) = (self.row_attributes(), row_values(key)?);
         let is_whole = attributes.len() == values.len();
         let pairs =
@@ -190,7 +190,7 @@ impl<'a> Source<'a> {
     }
 
     /// The projected attributes; `None` for all.
-    fn held(&self) -> Option<BTreeSet<&'a str>> {
+    fn projected(&self) -> Option<BTreeSet<&'a str>> {
         let projection = match self.index? {
             Index::Local(index) => &index.projection,
             Index::Global(index) => &index.projection,
@@ -204,17 +204,17 @@ impl<'a> Source<'a> {
             Index::Local(index) => vec![index.sort.value_for(&index.name, item).ok()??],
             Index::Global(index) => index.key.values(&index.name, item).ok()??,
         };
-        Some((values, project(item, self.held().as_ref())))
+        Some((values, project(item, self.projected().as_ref())))
     }
 
     /// Whether a request needs base table items, beyond the index's projection.
     ///
     /// # Errors
     /// DynamoDB's messages if the index is global, since it cannot fetch them.
-    pub fn needs_items(&self, page: &ReadPage) -> Result<bool, ApiError> {
-        let (Some(index), Some(held)) = (self.index, self.held()) else { return Ok(false) };
+    pub fn needs_fetch(&self, page: &ReadPage) -> Result<bool, ApiError> {
+        let (Some(index), Some(projected)) = (self.index, self.projected()) else { return Ok(false) };
         let wanted = page.projection.iter().flat_map(roots);
-        let missing: Vec<&str> = wanted.filter(|name| !held.contains(name)).collect();
+        let missing: Vec<&str> = wanted.filter(|name| !projected.contains(name)).collect();
         match index {
             Index::Local(_) => Ok(page.all_attributes || !missing.is_empty()),
             Index::Global(GlobalIndex { name, .. }) if !missing.is_empty() => Err(ApiError::invalid_values(
@@ -239,8 +239,9 @@ impl<'a> Source<'a> {
                 "{what} can only contain non-primary key attributes: Primary key attribute: {name}"
             )));
         }
-        let (Some(index), Some(held)) = (self.index, self.held()) else { return Ok(()) };
-        let missing: Vec<&str> = filter.paths().map(Path::root).filter(|name| !held.contains(name)).collect();
+        let (Some(index), Some(projected)) = (self.index, self.projected()) else { return Ok(()) };
+        let missing: Vec<&str> =
+            filter.paths().map(Path::root).filter(|name| !projected.contains(name)).collect();
         match missing.is_empty() {
             true => Ok(()),
             false => Err(ApiError::invalid_values(format_args!(
@@ -323,7 +324,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_index_is_read_only_when_it_is_whole_and_as_it_can_be() {
+    fn index_reads_require_an_active_index_and_valid_options() {
         let read = |table: &TableRow, members: &str| {
             Source::of(table, &scan(members).page).map(|_| ()).map_err(|error| error.message)
         };
@@ -348,7 +349,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_key_of_a_row_says_where_the_next_page_begins() {
+    fn row_key_decodes_to_the_next_start_key() {
         let table = table();
         let item = r#""pk":{"S":"a"},"sk":{"N":"7"}"#;
         for (index, more) in [
@@ -363,7 +364,7 @@ pub(crate) mod tests {
             let source = Source::of(&table, &scan(index).page).unwrap();
             let place = attributes(&format!("{{{item}{more}}}"));
             let key = source.row_key(&source.start_values(&place).unwrap());
-            assert_eq!(source.place_of(&key), Some(place), "{index}");
+            assert_eq!(source.start_key_of(&key), Some(place), "{index}");
             let wrong = [format!("{{{item}}}"), format!(r#"{{{item}{more},"x":{{"N":"1"}}}}"#)];
             for start in wrong.iter().filter(|_| !index.is_empty()) {
                 let error = source.start_values(&attributes(start)).unwrap_err();
@@ -378,7 +379,7 @@ pub(crate) mod tests {
         let needs = |index: &str, members: &str| {
             let scan = scan(&format!(r#","IndexName":"{index}"{members}"#));
             let source = Source::of(&table, &scan.page).unwrap();
-            source.needs_items(&scan.page).map_err(|error| error.message)
+            source.needs_fetch(&scan.page).map_err(|error| error.message)
         };
         let all = r#","Select":"ALL_ATTRIBUTES""#;
         let some = |names: &str| format!(r#","ProjectionExpression":"{names}""#);
@@ -400,7 +401,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_filter_of_a_query_uses_what_the_index_holds_besides_its_key() {
+    fn query_filter_uses_only_projected_non_key_attributes() {
         let table = table();
         let check = |index: &str, filter: &str| {
             let body = format!(

@@ -10,7 +10,7 @@
 use super::lexer::Token;
 use super::parser::{Fault, Parser, malformed};
 use super::value::{is_value, value};
-use crate::expression::operators::{self, TESTS, comparator, constant, operand_count, operands_of};
+use crate::expression::operators::{self, TESTS, arity, comparator, constant, operand_count};
 use evenkeel_expression::{Condition, Logic, Operand, Test};
 use evenkeel_model::AttributeValue;
 
@@ -92,7 +92,7 @@ fn truth(parser: &mut Parser<'_>, found: ParsedTerm, fault: &str) -> Where {
     match found {
         ParsedTerm::Condition(condition) => condition,
         ParsedTerm::Operand(_) => {
-            parser.note(fault);
+            parser.defer(fault);
             Where::Test(constant(false))
         }
     }
@@ -245,7 +245,7 @@ fn operand(parser: &mut Parser<'_>) -> Result<Operand, Fault> {
     Ok(match found {
         ParsedTerm::Operand(operand) => operand,
         ParsedTerm::Condition(_) => {
-            parser.note("A condition is not allowed as an operand");
+            parser.defer("A condition is not allowed as an operand");
             Operand::Value(AttributeValue::Null)
         }
     })
@@ -261,7 +261,7 @@ fn primary(parser: &mut Parser<'_>) -> Result<ParsedTerm, Fault> {
     if is_value(parser) {
         return value(parser).map(|value| ParsedTerm::Operand(Operand::Value(value)));
     }
-    match parser.called() {
+    match parser.peek_call() {
         Some(function) => call(parser, &function),
         None => parser.path().map(|path| ParsedTerm::Operand(Operand::Path(path))),
     }
@@ -275,11 +275,11 @@ fn call(parser: &mut Parser<'_>, function: &Token<'_>) -> Result<ParsedTerm, Fau
     let is_test = TESTS.contains(&name.as_str());
     if !is_test && name != "size" {
         let position = parser.position(function);
-        parser.note(format!("Unrecognized function: {name} at {position}"));
+        parser.defer(format!("Unrecognized function: {name} at {position}"));
     }
-    let wanted = if is_test { operands_of(&name) } else { 1 };
+    let wanted = if is_test { arity(&name) } else { 1 };
     if operands.len() != wanted {
-        parser.note(operand_count(&name, operands.len()));
+        parser.defer(operand_count(&name, operands.len()));
     }
     let mut operands = operands.into_iter();
     let mut next = || operands.next().unwrap_or(Operand::Value(AttributeValue::Null));

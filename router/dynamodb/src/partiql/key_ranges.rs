@@ -11,7 +11,7 @@ use evenkeel_model::{AttributeValue, KeyAttribute, KeySchema};
 use std::cmp::Ordering;
 
 /// Maximum ranges per condition; more are merged.
-const PLACES_MAX: usize = 100;
+const RANGES_MAX: usize = 100;
 
 /// A key range.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -26,9 +26,9 @@ pub struct ItemRange {
 ///
 /// # Errors
 /// A key attribute is compared with a value of another type.
-pub fn places(condition: &Where, keys: &KeySchema) -> Result<Option<Vec<ItemRange>>, Fault> {
-    let found = reach(condition, keys)?;
-    let is_known = found.iter().all(|place| place.partition.is_some());
+pub fn item_ranges(condition: &Where, keys: &KeySchema) -> Result<Option<Vec<ItemRange>>, Fault> {
+    let found = covering(condition, keys)?;
+    let is_known = found.iter().all(|range| range.partition.is_some());
     Ok(is_known.then_some(found))
 }
 
@@ -64,40 +64,40 @@ impl ItemRange {
     }
 }
 
-fn anywhere() -> Vec<ItemRange> {
+fn unbounded() -> Vec<ItemRange> {
     vec![ItemRange::default()]
 }
 
-fn reach(condition: &Where, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
+fn covering(condition: &Where, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
     match condition {
         Where::Test(test) => of_test(test, keys),
-        Where::Not(_) => Ok(anywhere()),
+        Where::Not(_) => Ok(unbounded()),
         Where::And(parts) => {
-            let mut found = anywhere();
+            let mut found = unbounded();
             for part in parts {
-                found = both(found, reach(part, keys)?);
+                found = intersect(found, covering(part, keys)?);
             }
             Ok(found)
         }
         Where::Or(parts) => {
-            let each = parts.iter().map(|part| reach(part, keys)).collect::<Result<Vec<_>, _>>()?;
-            Ok(joined(each.concat()))
+            let each = parts.iter().map(|part| covering(part, keys)).collect::<Result<Vec<_>, _>>()?;
+            Ok(union_of(each.concat()))
         }
     }
 }
 
 /// The union of ranges.
-fn joined(places: Vec<ItemRange>) -> Vec<ItemRange> {
-    match places.len() > PLACES_MAX || places.contains(&ItemRange::default()) {
-        true => anywhere(),
-        false => places,
+fn union_of(item_ranges: Vec<ItemRange>) -> Vec<ItemRange> {
+    match item_ranges.len() > RANGES_MAX || item_ranges.contains(&ItemRange::default()) {
+        true => unbounded(),
+        false => item_ranges,
     }
 }
 
-fn both(one: Vec<ItemRange>, other: Vec<ItemRange>) -> Vec<ItemRange> {
-    if one.len() * other.len() > PLACES_MAX {
+fn intersect(one: Vec<ItemRange>, other: Vec<ItemRange>) -> Vec<ItemRange> {
+    if one.len() * other.len() > RANGES_MAX {
         // A range without a partition key is useless on its own.
-        return if one.iter().all(|place| place.partition.is_some()) { one } else { other };
+        return if one.iter().all(|range| range.partition.is_some()) { one } else { other };
     }
     one.iter().flat_map(|one| other.iter().filter_map(move |other| one.within(other))).collect()
 }
@@ -110,12 +110,12 @@ fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
         }
         test => key_condition(test.clone()).map(|condition| vec![condition]),
     };
-    let Ok(conditions) = conditions else { return Ok(anywhere()) };
-    let mut places = Vec::with_capacity(conditions.len());
+    let Ok(conditions) = conditions else { return Ok(unbounded()) };
+    let mut item_ranges = Vec::with_capacity(conditions.len());
     for condition in conditions {
         let is = |key: &&KeyAttribute| key.name == condition.name;
         let (partition, sort) = (Some(&keys.partition).filter(is), keys.sort.as_ref().filter(is));
-        places.push(match (partition, sort, condition.comparison) {
+        item_ranges.push(match (partition, sort, condition.comparison) {
             (Some(key), _, KeyComparison::Equal(value)) => {
                 check_type(key, [&value; 2])?;
                 ItemRange { partition: Some(value), sort: None }
@@ -127,7 +127,7 @@ fn of_test(test: &Test, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault> {
             _ => ItemRange::default(),
         });
     }
-    Ok(joined(places))
+    Ok(union_of(item_ranges))
 }
 
 /// Whether these can be values of a key attribute.

@@ -40,17 +40,17 @@ impl Token<'_> {
 /// Tokenizes a statement. Returns `None` on a lexical error, such as an unterminated string.
 pub fn tokens(source: &str) -> Option<Vec<Token<'_>>> {
     let mut tokens = Vec::new();
-    let mut rest = behind_blanks(source)?;
+    let mut rest = skip_blanks(source)?;
     while !rest.is_empty() {
         let (kind, length) = measure(rest)?;
         tokens.push(Token { kind, text: &rest[..length], start: source.len() - rest.len() });
-        rest = behind_blanks(&rest[length..])?;
+        rest = skip_blanks(&rest[length..])?;
     }
     Some(tokens)
 }
 
 /// Skips whitespace and comments.
-fn behind_blanks(mut rest: &str) -> Option<&str> {
+fn skip_blanks(mut rest: &str) -> Option<&str> {
     loop {
         rest = rest.trim_start();
         if let Some(comment) = rest.strip_prefix("--") {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_ends_the_reading() {
+    fn invalid_tokens_stop_the_lexer() {
         for source in ["'open", "\"open", "/* open", "a # b", "1e+", "5.e", "é", "a ~ b", "'"] {
             assert_eq!(tokens(source), None, "{source}");
         }

@@ -22,7 +22,7 @@ const KEYWORDS: &str = "SELECT FROM WHERE ORDER BY ASC DESC GROUP HAVING LIMIT I
 const INFIX: &str = "AND OR IN IS BETWEEN LIKE";
 
 /// The error for trailing tokens.
-pub const LEFT_OVER: &str = "Unexpected token after expression";
+pub const TRAILING: &str = "Unexpected token after expression";
 
 const PARAMETER_COUNT: &str = "Number of parameters in request and statement don't match.";
 
@@ -40,7 +40,7 @@ pub struct Parser<'a> {
     taken: usize,
     operators: usize,
     open_brackets: usize,
-    noted: Option<Fault>,
+    deferred: Option<Fault>,
 }
 
 /// Parses a complete statement with `body`.
@@ -57,17 +57,17 @@ pub fn parse<T>(
         taken: 0,
         operators: 0,
         open_brackets: 0,
-        noted: None,
+        deferred: None,
     };
     let parsed = body(&mut parser)?;
     parser.accept(";");
     if parser.peek().is_some() {
-        return Err(malformed(LEFT_OVER));
+        return Err(malformed(TRAILING));
     }
     if parser.taken != parameters.len() {
-        parser.note(PARAMETER_COUNT);
+        parser.defer(PARAMETER_COUNT);
     }
-    parser.noted.map_or(Ok(parsed), Err)
+    parser.deferred.map_or(Ok(parsed), Err)
 }
 
 impl<'a> Parser<'a> {
@@ -91,9 +91,9 @@ impl<'a> Parser<'a> {
     }
 
     /// Defers a semantic error, unless one is already recorded.
-    pub fn note(&mut self, fault: impl Into<Fault>) {
-        if self.noted.is_none() {
-            self.noted = Some(fault.into());
+    pub fn defer(&mut self, fault: impl Into<Fault>) {
+        if self.deferred.is_none() {
+            self.deferred = Some(fault.into());
         }
     }
 
@@ -185,7 +185,7 @@ impl<'a> Parser<'a> {
     }
 
     /// The function that is called here, if one is; nothing is consumed.
-    pub fn called(&self) -> Option<Token<'a>> {
+    pub fn peek_call(&self) -> Option<Token<'a>> {
         let is_open = self.tokens.get(self.at + 1).is_some_and(|token| token.text == "(");
         self.peek().filter(|token| is_open && token.kind == Kind::Word && !is_keyword(token))
     }
@@ -200,7 +200,7 @@ impl<'a> Parser<'a> {
         };
         self.advance();
         if name.is_empty() {
-            self.note("Path component cannot be an empty string");
+            self.defer("Path component cannot be an empty string");
         }
         Some(name)
     }
@@ -222,7 +222,7 @@ impl<'a> Parser<'a> {
         }
         if path.steps().len() > NESTING_LEVELS_READ_MAX {
             let count = path.steps().len();
-            self.note(format!("The document path has too many nesting elements; nesting elements: {count}"));
+            self.defer(format!("The document path has too many nesting elements; nesting elements: {count}"));
         }
         Ok(path)
     }
@@ -252,7 +252,7 @@ impl<'a> Parser<'a> {
         let parameter = self.parameters.get(self.taken).cloned();
         self.taken += 1;
         parameter.unwrap_or_else(|| {
-            self.note(PARAMETER_COUNT);
+            self.defer(PARAMETER_COUNT);
             AttributeValue::Null
         })
     }
@@ -267,8 +267,8 @@ impl<'a> Parser<'a> {
 }
 
 impl Faults for Parser<'_> {
-    fn note_fault(&mut self, _: InClause, fault: Fault) {
-        self.note(fault);
+    fn defer_error(&mut self, _: InClause, fault: Fault) {
+        self.defer(fault);
     }
 }
 

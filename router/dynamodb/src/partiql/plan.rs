@@ -1,7 +1,7 @@
 //! Plans statements into requests, given the table's key schema.
 
 use super::condition::Where;
-use super::key_ranges::{ItemRange, check_type, disjoint, order, places};
+use super::key_ranges::{ItemRange, check_type, disjoint, item_ranges, order};
 use super::next_token::Position;
 use super::statement::{Statement, Verb, equality, leaf};
 use crate::error::ApiError;
@@ -111,12 +111,12 @@ impl Statement {
         from: &Position,
     ) -> Result<Selection, ApiError> {
         let keys = self.keys(table, terms.consistent)?;
-        let places = self.condition.as_ref().map_or(Ok(None), |condition| places(condition, &keys));
-        let places = places.map_err(ApiError::validation)?;
-        let from_end = self.directions(&keys, places.as_deref())?;
+        let item_ranges = self.condition.as_ref().map_or(Ok(None), |condition| item_ranges(condition, &keys));
+        let item_ranges = item_ranges.map_err(ApiError::validation)?;
+        let from_end = self.directions(&keys, item_ranges.as_deref())?;
         let condition = self.condition.as_ref().map(Where::to_condition);
         let page = |filter| self.page(terms, filter);
-        let Some(ranges) = places else {
+        let Some(ranges) = item_ranges else {
             let scan = Scan { page: page(condition), segment: None };
             return Ok(Selection { reads: vec![Read::Scan(scan)], by_range: false, condition: None });
         };
@@ -124,11 +124,11 @@ impl Statement {
         if let Some(program) = &condition {
             ConditionView::check(program).map_err(|error| ApiError::validation(error.to_string()))?;
         }
-        let mut places = disjoint(&ranges, from.by_range || *from == Position::default());
-        let by_range = places != disjoint(&ranges, false);
-        places.sort_by(|one, other| order(one, other, from_end));
+        let mut item_ranges = disjoint(&ranges, from.by_range || *from == Position::default());
+        let by_range = item_ranges != disjoint(&ranges, false);
+        item_ranges.sort_by(|one, other| order(one, other, from_end));
         let page = page(self.filter(&keys));
-        let reads = places.into_iter().map(|place| read(place, &keys, &page, from_end[1])).collect();
+        let reads = item_ranges.into_iter().map(|range| read(range, &keys, &page, from_end[1])).collect();
         Ok(Selection { reads, by_range, condition })
     }
 
@@ -228,7 +228,7 @@ impl Statement {
     }
 
     /// Whether ORDER BY is descending for the partition key and for the sort key.
-    fn directions(&self, keys: &KeySchema, places: Option<&[ItemRange]>) -> Result<[bool; 2], ApiError> {
+    fn directions(&self, keys: &KeySchema, item_ranges: Option<&[ItemRange]>) -> Result<[bool; 2], ApiError> {
         let Verb::Select { order, .. } = &self.verb else { return Ok([false; 2]) };
         let refused = |text: &str| Err(ApiError::validation(text));
         if order.is_empty() {
@@ -240,7 +240,7 @@ impl Statement {
         if let Some((name, _)) = order.iter().find(|(name, _)| !is_key(keys, name)) {
             return refused(&format!("Attribute {name} in ORDER BY clause must be part of the primary key"));
         }
-        let Some(places) = places else {
+        let Some(item_ranges) = item_ranges else {
             return refused(
                 "Must have at least one non-optional hash key condition in WHERE clause when using ORDER BY clause.",
             );
@@ -248,7 +248,7 @@ impl Statement {
         let asked =
             |key: &KeyAttribute| order.iter().find(|(name, _)| *name == key.name).map(|(_, end)| *end);
         let partition = asked(&keys.partition);
-        if partition.is_none() && places.windows(2).any(|pair| pair[0].partition != pair[1].partition) {
+        if partition.is_none() && item_ranges.windows(2).any(|pair| pair[0].partition != pair[1].partition) {
             return refused(
                 "Must have hash key in ORDER BY clause when more than one hash key condition specified in WHERE clause.",
             );
@@ -337,9 +337,9 @@ fn check_inserted(schema: &KeySchema, item: &Attributes) -> Result<(), ApiError>
 }
 
 /// Plans the read of one range. `page` holds the options shared by all of the statement's reads.
-fn read(place: ItemRange, keys: &KeySchema, page: &ReadPage, reverse: bool) -> Read {
-    let partition = place.partition.map(|value| (&keys.partition, KeyComparison::Equal(value)));
-    let conditions = partition.into_iter().chain(keys.sort.as_ref().zip(place.sort));
+fn read(range: ItemRange, keys: &KeySchema, page: &ReadPage, reverse: bool) -> Read {
+    let partition = range.partition.map(|value| (&keys.partition, KeyComparison::Equal(value)));
+    let conditions = partition.into_iter().chain(keys.sort.as_ref().zip(range.sort));
     let conditions: Vec<KeyCondition> = conditions
         .map(|(attribute, comparison)| KeyCondition { name: attribute.name.clone(), comparison })
         .collect();

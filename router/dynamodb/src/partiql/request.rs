@@ -53,8 +53,8 @@ impl TableAccess for RequestedStatement {
         self.statement.tables()
     }
 
-    fn shows_written(&self) -> bool {
-        self.statement.shows_written() || (!self.statement.is_select() && self.terms.return_old_on_failure)
+    fn returns_item(&self) -> bool {
+        self.statement.returns_item() || (!self.statement.is_select() && self.terms.return_old_on_failure)
     }
 }
 
@@ -92,7 +92,7 @@ impl StatementJson {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExecuteStatement {
     /// The statement.
-    pub asked: RequestedStatement,
+    pub subject: RequestedStatement,
     /// Maximum items evaluated per page.
     pub limit: Option<u32>,
     /// Where the page begins.
@@ -115,10 +115,10 @@ impl ExecuteStatement {
         constraints.check()?;
         let limit = json.limit.and_then(|limit| u32::try_from(limit).ok());
         let (text, token) = (json.statement.clone().unwrap_or_default(), json.next_token.clone());
-        let (asked, parameters) = json.read(capacity)?;
-        let hash = if asked.statement.is_select() { hash(&text, &parameters) } else { 0 };
+        let (subject, parameters) = json.read(capacity)?;
+        let hash = if subject.statement.is_select() { hash(&text, &parameters) } else { 0 };
         let from = token.map_or(Ok(Position::default()), |token| Position::decode(&token, hash))?;
-        Ok(ExecuteStatement { asked, limit, from, hash })
+        Ok(ExecuteStatement { subject, limit, from, hash })
     }
 
     /// The NextToken for a page that begins there.
@@ -129,11 +129,11 @@ impl ExecuteStatement {
 
 impl TableAccess for ExecuteStatement {
     fn tables(&self) -> impl Iterator<Item = &str> {
-        self.asked.tables()
+        self.subject.tables()
     }
 
-    fn shows_written(&self) -> bool {
-        self.asked.shows_written()
+    fn returns_item(&self) -> bool {
+        self.subject.returns_item()
     }
 }
 
@@ -157,7 +157,7 @@ impl BatchExecuteStatement {
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let statements = listed(&mut constraints, "statements", json.statements, BATCH_WRITE_ITEMS_MAX);
         constraints.check()?;
-        let read = |json: StatementJson| json.read(capacity).map(|(asked, _)| asked);
+        let read = |json: StatementJson| json.read(capacity).map(|(subject, _)| subject);
         Ok(BatchExecuteStatement { statements: statements.into_iter().map(read).collect(), capacity })
     }
 }
@@ -188,14 +188,14 @@ impl ExecuteTransaction {
         constraints.check()?;
         let mut read = Vec::with_capacity(statements.len());
         for (number, json) in statements.into_iter().enumerate() {
-            let (asked, _) = json.read(capacity).map_err(|error| in_transaction(number, error))?;
-            if asked.statement.shows_written() {
+            let (subject, _) = json.read(capacity).map_err(|error| in_transaction(number, error))?;
+            if subject.statement.returns_item() {
                 let error = ApiError::validation("RETURNING clause is not supported in ExecuteTransaction.");
                 return Err(in_transaction(number, error));
             }
-            read.push(asked);
+            read.push(subject);
         }
-        if read.iter().any(|asked| asked.statement.is_select() != read[0].statement.is_select()) {
+        if read.iter().any(|subject| subject.statement.is_select() != read[0].statement.is_select()) {
             let text =
                 "ExecuteTransaction API does not support both read and write operations in the same request.";
             return Err(ApiError::validation(text));
@@ -205,7 +205,7 @@ impl ExecuteTransaction {
 
     /// Whether the statements read.
     pub fn is_read(&self) -> bool {
-        self.statements.iter().all(|asked| asked.statement.is_select())
+        self.statements.iter().all(|subject| subject.statement.is_select())
     }
 }
 
@@ -242,5 +242,5 @@ fn check_length(constraints: &mut Constraints, path: &str, value: &str, length: 
         _ if length > most => format!("less than or equal to {most}"),
         _ => return,
     };
-    constraints.broken(&format!("'{value}'"), path, &format!("Member must have length {bound}"));
+    constraints.violation(&format!("'{value}'"), path, &format!("Member must have length {bound}"));
 }

@@ -1,7 +1,7 @@
 //! Statement parsing, independent of the table.
 
 use super::condition::{self, Where};
-use super::parser::{Fault, LEFT_OVER, Parser, malformed, parse};
+use super::parser::{Fault, Parser, TRAILING, malformed, parse};
 use super::{update, value};
 use crate::error::ApiError;
 use crate::expression::{KeyComparison, key_condition, overlap};
@@ -100,7 +100,7 @@ impl TableAccess for Statement {
         std::iter::once(&*self.table)
     }
 
-    fn shows_written(&self) -> bool {
+    fn returns_item(&self) -> bool {
         match &self.verb {
             Verb::Update { returns, .. } | Verb::Delete { returns } => *returns != ReturnValues::None,
             Verb::Select { .. } | Verb::Insert(_) | Verb::Exists => false,
@@ -137,7 +137,7 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
     if parser.accept_words(&["INSERT", "INTO"]) {
         let (table, index) = path(parser, true)?;
         if !parser.accept_word("VALUE") {
-            return Err(parser.name().map_or_else(|| parser.unexpected(), |_| malformed(LEFT_OVER)));
+            return Err(parser.name().map_or_else(|| parser.unexpected(), |_| malformed(TRAILING)));
         }
         let verb = Verb::Insert(value::item(parser)?);
         return Ok(Statement { table, index, condition: None, verb });
@@ -146,20 +146,20 @@ fn statement(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
     if is_from_first || parser.accept_word("UPDATE") {
         let (table, index) = source(parser, true)?;
         let (condition, update) = if is_from_first {
-            (behind_where(parser)?, update::changes(parser)?)
+            (where_clause(parser)?, update::changes(parser)?)
         } else {
             let update = update::changes(parser)?;
-            (behind_where(parser)?, update)
+            (where_clause(parser)?, update)
         };
         let returns = returning(parser)?;
         return Ok(Statement { table, index, condition, verb: Verb::Update { update, returns } });
     }
     if parser.accept_words(&["DELETE", "FROM"]) {
         let (table, index) = source(parser, true)?;
-        let condition = behind_where(parser)?;
+        let condition = where_clause(parser)?;
         let returns = returning(parser)?;
         if let Some(([extent, age], _)) = RETURNING.iter().skip(1).find(|(_, values)| *values == returns) {
-            parser.note(format!(
+            parser.defer(format!(
                 "Invalid returning clause: RETURNING {extent} {age} *. Only RETURNING ALL OLD * is allowed in DELETE statements."
             ));
         }
@@ -183,7 +183,7 @@ fn select(parser: &mut Parser<'_>) -> Result<Statement, Fault> {
         return Err(malformed("Expected FROM after SELECT list"));
     }
     let (table, index) = source(parser, false)?;
-    let condition = behind_where(parser)?;
+    let condition = where_clause(parser)?;
     let order = order(parser)?;
     if parser.accept_word("LIMIT") {
         let token = parser.peek().ok_or_else(|| parser.unexpected())?;
@@ -198,37 +198,37 @@ fn columns(parser: &mut Parser<'_>) -> Result<Option<Vec<Path>>, Fault> {
     }
     let mut columns = Vec::new();
     loop {
-        if let Some(function) = parser.called() {
+        if let Some(function) = parser.peek_call() {
             return Err(format!("Unexpected path component at {}", parser.position(&function)));
         }
         columns.push(parser.path()?);
-        refuse_alias(parser);
+        reject_alias(parser);
         if !parser.accept(",") {
             break;
         }
     }
     let mut leaves = BTreeSet::new();
     if let Some(twice) = columns.iter().map(leaf).find(|leaf| !leaves.insert(leaf.clone())) {
-        parser.note(format!("Duplicate identifiers in select clause: {twice}"));
+        parser.defer(format!("Duplicate identifiers in select clause: {twice}"));
     }
     // The service names the later path first.
     if let Some(fault) = overlap(&columns.iter().rev().collect::<Vec<_>>()) {
-        parser.note(fault);
+        parser.defer(fault);
     }
     Ok(Some(columns))
 }
 
-fn refuse_alias(parser: &mut Parser<'_>) {
+fn reject_alias(parser: &mut Parser<'_>) {
     let is_marked = parser.accept_word("AS");
     if parser.name().is_some() || is_marked {
-        parser.note("Aliasing is not supported");
+        parser.defer("Aliasing is not supported");
     }
 }
 
 /// Parses the target table and index. Aliases are not allowed.
 fn source(parser: &mut Parser<'_>, is_written: bool) -> Result<(TableName, Option<String>), Fault> {
     let found = path(parser, is_written)?;
-    refuse_alias(parser);
+    reject_alias(parser);
     Ok(found)
 }
 
@@ -243,21 +243,21 @@ fn path(parser: &mut Parser<'_>, is_written: bool) -> Result<(TableName, Option<
         names.push(parser.name().ok_or_else(|| malformed("Invalid path dot component"))?);
     }
     if names.len() > 2 {
-        parser.note("A path may contain at most 2 components in the FROM clause");
+        parser.defer("A path may contain at most 2 components in the FROM clause");
     }
     let lengths = TABLE_NAME_BYTES_MIN..=TABLE_NAME_BYTES_MAX;
     if !names.iter().all(|name| lengths.contains(&name.len()) && is_name(name)) {
-        parser.note(NAME_RULE);
+        parser.defer(NAME_RULE);
     }
     if is_written && names.len() > 1 {
-        parser.note("This operation is not supported on an index");
+        parser.defer("This operation is not supported on an index");
     }
     let mut names = names.into_iter();
     let table = TableName::plain(names.next().unwrap_or_default());
     Ok((table, names.next()))
 }
 
-fn behind_where(parser: &mut Parser<'_>) -> Result<Option<Where>, Fault> {
+fn where_clause(parser: &mut Parser<'_>) -> Result<Option<Where>, Fault> {
     parser.accept_word("WHERE").then(|| condition::condition(parser)).transpose()
 }
 

@@ -54,7 +54,7 @@ fn request<T>(parse: fn(&[u8]) -> Result<T, ApiError>, members: &str) -> T {
 }
 
 #[test]
-fn writes_are_those_that_other_requests_make() {
+fn writes_match_the_equivalent_item_requests() {
     let key = r#""Key":{"pk":{"S":"a"},"sk":{"N":"1"}}"#;
     let cases = [
         (
@@ -195,7 +195,7 @@ fn selection(source: &str) -> Result<Selection, String> {
 }
 
 #[test]
-fn what_is_no_statement_is_refused_with_its_reason() {
+fn invalid_statements_are_rejected() {
     let malformed = "Statement wasn't well formed, can't be processed: ";
     let deep = format!("SELECT * FROM orders WHERE {}x = 1", "(".repeat(1000));
     let cases = [
@@ -256,7 +256,7 @@ fn what_is_no_statement_is_refused_with_its_reason() {
 }
 
 #[test]
-fn the_fault_of_a_value_names_its_place() {
+fn value_errors_include_the_path() {
     let refused = |source: &str| Statement::parse(source, &[]).unwrap_err().message;
     let cases = [
         ("SELECT * FROM orders WHERE x = 1e126", "root"),
@@ -274,7 +274,7 @@ fn the_fault_of_a_value_names_its_place() {
 }
 
 #[test]
-fn what_does_not_suit_the_table_is_refused_with_its_reason() {
+fn schema_mismatches_are_rejected() {
     let cases = [
         (
             "SELECT * FROM orders WHERE pk = 1 OR x = 1",

@@ -36,7 +36,7 @@ pub fn changes(parser: &mut Parser<'_>) -> Result<Update, Fault> {
         return Err(malformed("Expected data manipulation"));
     }
     if let Some(fault) = overlap(&update.targets().collect::<Vec<_>>()) {
-        parser.note(fault);
+        parser.defer(fault);
     }
     Ok(update)
 }
@@ -44,7 +44,7 @@ pub fn changes(parser: &mut Parser<'_>) -> Result<Update, Fault> {
 fn set(parser: &mut Parser<'_>, update: &mut Update) -> Result<Action, Fault> {
     let target = parser.path()?;
     parser.expect("=")?;
-    let function = parser.called().filter(|token| token.is_word("SET_ADD") || token.is_word("SET_DELETE"));
+    let function = parser.peek_call().filter(|token| token.is_word("SET_ADD") || token.is_word("SET_DELETE"));
     match function {
         Some(function) => members(parser, target, &function),
         None => sum(parser, update).map(|operand| Action::Set(target, operand)),
@@ -62,11 +62,11 @@ fn members(parser: &mut Parser<'_>, target: Path, function: &Token<'_>) -> Resul
         parser.list(")", argument).map(|arguments| (arguments, first))
     })?;
     if arguments.len() != 2 {
-        parser.note(format!("{name} must have exactly two arguments at {position}"));
+        parser.defer(format!("{name} must have exactly two arguments at {position}"));
     }
     let mut arguments = arguments.into_iter();
     if !matches!(arguments.next(), Some(SetOperand::Path(path)) if path == target) {
-        parser.note(format!("The first argument to {name} must equal the assignment value at {position}"));
+        parser.defer(format!("The first argument to {name} must equal the assignment value at {position}"));
     }
     let members = match arguments.next() {
         Some(SetOperand::Value(
@@ -74,7 +74,7 @@ fn members(parser: &mut Parser<'_>, target: Path, function: &Token<'_>) -> Resul
         )) => set,
         _ => {
             // DynamoDB reports the first argument's position here too.
-            parser.note(format!("The second argument to {name} must be a value with type SET at {first}"));
+            parser.defer(format!("The second argument to {name} must be a value with type SET at {first}"));
             AttributeValue::Null
         }
     };
@@ -107,7 +107,7 @@ fn operand(parser: &mut Parser<'_>, update: &mut Update) -> Result<u16, Fault> {
     }
     let operand = if value::is_value(parser) {
         SetOperand::Value(value::value(parser)?)
-    } else if let Some(function) = parser.called() {
+    } else if let Some(function) = parser.peek_call() {
         return call(parser, update, &function);
     } else {
         SetOperand::Path(parser.path()?)
@@ -121,13 +121,13 @@ fn call(parser: &mut Parser<'_>, update: &mut Update, function: &Token<'_>) -> R
     parser.advance();
     let operands = parser.in_brackets(|parser| parser.list(")", |parser| sum(parser, update)))?;
     if TESTS.contains(&name.as_str()) || name == "size" {
-        parser.note(format!("The function is not allowed in an update expression; function: {name}"));
+        parser.defer(format!("The function is not allowed in an update expression; function: {name}"));
     } else if name != "if_not_exists" && name != "list_append" {
         let position = parser.position(function);
-        parser.note(format!("Unrecognized function: {name} at {position}"));
+        parser.defer(format!("Unrecognized function: {name} at {position}"));
     }
     let &[first, second] = operands.as_slice() else {
-        parser.note(operand_count(&name, operands.len()));
+        parser.defer(operand_count(&name, operands.len()));
         return Ok(update.operand(SetOperand::Value(AttributeValue::Null)));
     };
     Ok(match name == "if_not_exists" {

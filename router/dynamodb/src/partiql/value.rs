@@ -63,7 +63,7 @@ pub fn item(parser: &mut Parser<'_>) -> Result<Attributes, Fault> {
         }
         other => {
             let kind = other.type_name();
-            parser.note(format!("The value of an INSERT must be an item, not of the type {kind}"));
+            parser.defer(format!("The value of an INSERT must be an item, not of the type {kind}"));
             Ok(Attributes::default())
         }
     }
@@ -72,16 +72,16 @@ pub fn item(parser: &mut Parser<'_>) -> Result<Attributes, Fault> {
 /// Parameters can nest too, so depth is checked after binding.
 fn check_nesting<'v>(parser: &mut Parser<'_>, values: impl IntoIterator<Item = &'v AttributeValue>) {
     if !values.into_iter().all(AttributeValue::nesting_is_allowed) {
-        parser.note(TOO_DEEP);
+        parser.defer(TOO_DEEP);
     }
 }
 
 /// A value in which lists and maps are written `levels` deep.
-fn within(parser: &mut Parser<'_>, levels: usize, place: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
+fn within(parser: &mut Parser<'_>, levels: usize, path: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
     let token = parser.peek().ok_or_else(|| parser.unexpected())?;
     let inner = || levels.checked_sub(1).ok_or_else(|| TOO_DEEP.to_owned());
     match (token.kind, token.text) {
-        (Kind::Number, _) | (Kind::Symbol, "+" | "-") => number(parser, place).map(AttributeValue::N),
+        (Kind::Number, _) | (Kind::Symbol, "+" | "-") => number(parser, path).map(AttributeValue::N),
         (Kind::Symbol, "?") => Ok(parser.parameter()),
         (Kind::Text, _) => {
             parser.advance();
@@ -93,29 +93,29 @@ fn within(parser: &mut Parser<'_>, levels: usize, place: &ValuePath<'_>) -> Resu
             let mut count = 0;
             let list = parser.list("]", |parser| {
                 count += 1;
-                within(parser, levels, &ValuePath::Element(place, count - 1))
+                within(parser, levels, &ValuePath::Element(path, count - 1))
             });
             list.map(AttributeValue::L)
         }
         (Kind::Symbol, "{") => {
             let levels = inner()?;
             parser.advance();
-            let entries = parser.list("}", |parser| entry(parser, levels, place))?;
+            let entries = parser.list("}", |parser| entry(parser, levels, path))?;
             Ok(AttributeValue::M(sorted_by_name(entries)))
         }
         (Kind::Symbol, "<<") => {
             let levels = inner()?;
             parser.advance();
-            set(parser.list(">>", |parser| within(parser, levels, place))?)
+            set(parser.list(">>", |parser| within(parser, levels, path))?)
         }
-        _ => constant(parser, place),
+        _ => constant(parser, path),
     }
 }
 
-fn constant(parser: &mut Parser<'_>, place: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
-    if let Some(function) = parser.called() {
+fn constant(parser: &mut Parser<'_>, path: &ValuePath<'_>) -> Result<AttributeValue, Fault> {
+    if let Some(function) = parser.peek_call() {
         let (name, position) = (function.text.to_ascii_lowercase(), parser.position(&function));
-        return Err(format!("Unsupported data type: {name} under key {place} at {position}"));
+        return Err(format!("Unsupported data type: {name} under key {path} at {position}"));
     }
     let constants = [
         ("TRUE", AttributeValue::Bool(true)),
@@ -127,7 +127,7 @@ fn constant(parser: &mut Parser<'_>, place: &ValuePath<'_>) -> Result<AttributeV
 }
 
 /// A number with any signs before it.
-fn number(parser: &mut Parser<'_>, place: &ValuePath<'_>) -> Result<Number, Fault> {
+fn number(parser: &mut Parser<'_>, path: &ValuePath<'_>) -> Result<Number, Fault> {
     let mut is_negative = false;
     let mut last = "";
     while let Some(sign) = ["+", "-"].into_iter().find(|sign| parser.accept(sign)) {
@@ -138,11 +138,11 @@ fn number(parser: &mut Parser<'_>, place: &ValuePath<'_>) -> Result<Number, Faul
     let token = token.ok_or_else(|| operand_count(last, 1))?;
     parser.advance();
     let sign = if is_negative { "-" } else { "" };
-    Number::parse(&format!("{sign}{}", token.text)).map_err(|error| format!("{error} under {place}"))
+    Number::parse(&format!("{sign}{}", token.text)).map_err(|error| format!("{error} under {path}"))
 }
 
 /// `'name': value`
-fn entry(parser: &mut Parser<'_>, levels: usize, place: &ValuePath<'_>) -> Result<Attribute, Fault> {
+fn entry(parser: &mut Parser<'_>, levels: usize, path: &ValuePath<'_>) -> Result<Attribute, Fault> {
     let token = parser.peek().filter(|token| token.kind == Kind::Text);
     let token = token.ok_or_else(|| parser.unexpected())?;
     parser.advance();
@@ -150,7 +150,7 @@ fn entry(parser: &mut Parser<'_>, levels: usize, place: &ValuePath<'_>) -> Resul
         return Err(malformed("Expected COLON"));
     }
     let name = token.unquoted();
-    let value = match place {
+    let value = match path {
         ValuePath::Item => within(parser, levels, &ValuePath::Root),
         map => within(parser, levels, &ValuePath::Entry(map, &name)),
     }?;

@@ -11,7 +11,7 @@ use evenkeel_model::catalogue::{TableRow, Throughput};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContinuousBackups {
     /// Whether continuous backups are available.
-    pub are_kept: bool,
+    pub is_available: bool,
     /// The recovery period in days; `None` if point-in-time recovery is off.
     pub days: Option<u16>,
     /// The earliest and latest restorable time, in Unix milliseconds, once there is one.
@@ -38,7 +38,7 @@ pub fn write_continuous_backups(out: &mut Vec<u8>, backups: &ContinuousBackups) 
         format_args!(
             "{{\"ContinuousBackupsDescription\":{{\"ContinuousBackupsStatus\":\"{}\",\
              \"PointInTimeRecoveryDescription\":{{\"PointInTimeRecoveryStatus\":\"{}\"",
-            status(backups.are_kept),
+            status(backups.is_available),
             status(backups.days.is_some())
         ),
     );
@@ -157,30 +157,30 @@ fn write_details(out: &mut Vec<u8>, described: &BackupDescription<'_>, status: &
 
 /// Writes the source table's features. A restore keeps only the indexes.
 fn write_features(out: &mut Vec<u8>, table: &TableRow) {
-    let duties = &table.duties;
-    if !duties.local.is_empty() {
+    let features = &table.duties;
+    if !features.local.is_empty() {
         member(out, "LocalSecondaryIndexes");
-        write_list(out, *b"[]", &duties.local, |out, index| {
+        write_list(out, *b"[]", &features.local, |out, index| {
             begin_index(out, &index.name);
             write_key_schema(out, [&table.schema.partition], [&index.sort]);
             write_projection(out, &index.projection);
             out.push(b'}');
         });
     }
-    if !duties.global.is_empty() {
+    if !features.global.is_empty() {
         member(out, "GlobalSecondaryIndexes");
-        write_list(out, *b"[]", &duties.global, |out, index| {
+        write_list(out, *b"[]", &features.global, |out, index| {
             begin_index(out, &index.name);
             write_key_schema(out, &index.key.partition, &index.key.sort);
             write_projection(out, &index.projection);
             out.push(b'}');
         });
     }
-    if let Some(stream) = duties.stream.filter(|stream| stream.is_on) {
+    if let Some(stream) = features.stream.filter(|stream| stream.is_on) {
         member(out, "StreamDescription");
         push(out, format_args!("{{\"StreamEnabled\":true,\"StreamViewType\":\"{}\"}}", stream.view.name()));
     }
-    if duties.expiry.is_some() {
+    if features.expiry.is_some() {
         member(out, "TimeToLiveDescription");
         write_time_to_live_of(out, table);
     }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_described_as_far_as_it_is_there() {
+    fn recovery_description_omits_absent_fields() {
         let described = |backups: &ContinuousBackups| {
             written(|out| write_continuous_backups(out, backups))["ContinuousBackupsDescription"].take()
         };
@@ -212,7 +212,7 @@ mod tests {
             json!({ "ContinuousBackupsStatus": "DISABLED", "PointInTimeRecoveryDescription": recovery })
         );
         let on = described(&ContinuousBackups {
-            are_kept: true,
+            is_available: true,
             days: Some(35),
             window: Some((1500, 9000)),
             gaps: vec![(2000, 3250)],
@@ -230,7 +230,7 @@ mod tests {
         );
         let window = Some((1500, 1900));
         let begun =
-            described(&ContinuousBackups { are_kept: true, days: Some(35), window, gaps: Vec::new() });
+            described(&ContinuousBackups { is_available: true, days: Some(35), window, gaps: Vec::new() });
         let recovery = json!({ "PointInTimeRecoveryStatus": "ENABLED", "RecoveryPeriodInDays": 35 });
         assert_eq!(begun["PointInTimeRecoveryDescription"], recovery, "it has no whole second yet");
     }

@@ -159,7 +159,7 @@ pub(super) fn consumed(out: &mut Vec<u8>, table: &str, capacity: Capacity, used:
 }
 
 /// Writes the consumed capacity of a multi-table request, if requested.
-pub(super) fn consumed_of_each<T: AsRef<str>>(
+pub(super) fn consumed_by_table<T: AsRef<str>>(
     out: &mut Vec<u8>,
     capacity: Capacity,
     used: &[(T, CapacityParts)],

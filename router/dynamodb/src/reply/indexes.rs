@@ -62,18 +62,18 @@ pub(super) fn write_indexes(
     figures: &[IndexStatistics],
     local: &[(u64, u64)],
 ) {
-    let duties = &table.duties;
-    if !duties.local.is_empty() {
+    let features = &table.duties;
+    if !features.local.is_empty() {
         member(out, "LocalSecondaryIndexes");
-        write_list(out, *b"[]", duties.local.iter().enumerate(), |out, (at, index)| {
+        write_list(out, *b"[]", features.local.iter().enumerate(), |out, (at, index)| {
             write_local(out, region, table, index, local.get(at));
         });
     }
     // As in DynamoDB, a table that is being deleted has none any more.
-    if !duties.global.is_empty() && table.status != TableStatus::Deleting {
+    if !features.global.is_empty() && table.status != TableStatus::Deleting {
         member(out, "GlobalSecondaryIndexes");
         let figures = figures.iter().copied().chain(std::iter::repeat(IndexStatistics::default()));
-        write_list(out, *b"[]", duties.global.iter().zip(figures), |out, (index, figures)| {
+        write_list(out, *b"[]", features.global.iter().zip(figures), |out, (index, figures)| {
             write_global(out, region, table, index, figures);
         });
     }
@@ -202,16 +202,16 @@ pub fn write_time_to_live(out: &mut Vec<u8>, table: &TableRow) {
 
 /// Writes a table's TTL status.
 pub(super) fn write_time_to_live_of(out: &mut Vec<u8>, table: &TableRow) {
-    let duties = &table.duties;
-    let is_told = duties.told >= duties.version || table.status == TableStatus::Creating;
-    let status = match (&duties.expiry, is_told) {
+    let features = &table.duties;
+    let is_acked = features.told >= features.version || table.status == TableStatus::Creating;
+    let status = match (&features.expiry, is_acked) {
         // A change not yet propagated to partitions may be unrelated to TTL. At worst, items expire slightly later.
         (Some(_), _) => "ENABLED",
         (None, true) => "DISABLED",
         (None, false) => "DISABLING",
     };
     push(out, format_args!("{{\"TimeToLiveStatus\":\"{status}\""));
-    if let Some(expiry) = &duties.expiry {
+    if let Some(expiry) = &features.expiry {
         member(out, "AttributeName");
         write_string(out, &expiry.attribute);
     }
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_table_says_where_it_comes_from() {
+    fn restored_table_reports_its_source() {
         let mut table = indexed_table();
         assert_eq!(described(&table)["RestoreSummary"], Value::Null);
         table.settings.restored = Some(Restored { source: TableId(7), at_ms: 1500 });
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_called_by_the_time_when_it_was_switched_on() {
+    fn stream_label_is_its_creation_time() {
         assert_eq!(stream_label(1_767_323_045_678), "2026-01-02T03:04:05.678");
         assert_eq!(stream_label(1_709_251_199_000), "2024-02-29T23:59:59.000");
         let mut table = indexed_table();

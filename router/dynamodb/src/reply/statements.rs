@@ -1,8 +1,8 @@
 //! PartiQL responses.
 
 use super::{
-    CapacityParts, begin_fault, consumed, consumed_of_each, member, projection, write_attributes, write_item,
-    write_list, write_model, write_string, write_value,
+    CapacityParts, begin_error, consumed, consumed_by_table, member, projection, write_attributes,
+    write_item, write_list, write_model, write_string, write_value,
 };
 use crate::error::{ApiError, ErrorKind};
 use crate::expression::Projection;
@@ -135,7 +135,7 @@ pub fn write_statements<I: Deref<Target = [u8]>>(
             }
             Err(error) => {
                 member(out, "Error");
-                write_fault(out, error);
+                write_error(out, error);
             }
         }
         if let Some(table) = &done.table {
@@ -145,14 +145,14 @@ pub fn write_statements<I: Deref<Target = [u8]>>(
         out.push(b'}');
     }
     out.push(b']');
-    consumed_of_each(out, used.capacity, used.tables);
+    consumed_by_table(out, used.capacity, used.tables);
     out.push(b'}');
     Ok(())
 }
 
 /// Writes one batch statement's error, with any item that failed its condition.
-fn write_fault(out: &mut Vec<u8>, error: &ApiError) {
-    begin_fault(out, Some((error.kind, error.message.as_str())));
+fn write_error(out: &mut Vec<u8>, error: &ApiError) {
+    begin_error(out, Some((error.kind, error.message.as_str())));
     if let Some(item) = &error.item {
         member(out, "Item");
         out.extend_from_slice(item.as_bytes());

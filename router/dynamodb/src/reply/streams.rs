@@ -214,11 +214,11 @@ mod tests {
     use evenkeel_model::{TableId, Timestamp, encode_item, stamp_item};
     use serde_json::{Value, json};
 
-    const MADE_MS: u64 = 1_767_323_045_678;
+    const CREATED_MS: u64 = 1_767_323_045_678;
 
     fn table(view: StreamView) -> TableRow {
         let mut table = indexed_table();
-        table.duties.stream = Some(Stream { view, since: 1, made_ms: MADE_MS, is_on: true });
+        table.duties.stream = Some(Stream { view, since: 1, made_ms: CREATED_MS, is_on: true });
         table
     }
 
@@ -245,7 +245,7 @@ mod tests {
             new_is_whole: true,
         };
         let mut image = change.encode();
-        let timestamp = Timestamp(MADE_MS * 1_000_000);
+        let timestamp = Timestamp(CREATED_MS * 1_000_000);
         stamp_item(&mut image, StoredHeader { item_bytes: 0, timestamp, slot: Slot(7) });
         let turn = FeedPosition { slot: Slot(7), ordinal: 1 };
         let (region, partition) = ("eu-west-1", PartitionId(3));
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_shows_what_its_stream_is_for() {
+    fn records_follow_the_stream_view_type() {
         let note = r#","note":{"S":"new"}"#;
         let found = record(StreamView::NewAndOldImages, Cause::Request, Some(""), Some(note));
         let keys = json!({"pk": {"S": "a"}, "sk": {"N": "1"}});

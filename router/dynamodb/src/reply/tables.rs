@@ -199,11 +199,11 @@ pub(super) fn write_on_demand(out: &mut Vec<u8>, rates: Rates) {
 
 /// The table's UUID, derived from its ID and creation time.
 pub fn table_uuid(table: &TableRow) -> String {
-    let made = table.created_ms;
+    let created = table.created_ms;
     format!(
         "{:08x}-{:04x}-8{:03x}-8{:03x}-{:012x}",
-        made >> 16 & 0xFFFF_FFFF,
-        made & 0xFFFF,
+        created >> 16 & 0xFFFF_FFFF,
+        created & 0xFFFF,
         table.id.0 >> 60 & 0xFFF,
         table.id.0 >> 48 & 0xFFF,
         table.id.0 & 0xFFFF_FFFF_FFFF

@@ -10,7 +10,7 @@ use evenkeel_model::{ItemError, ItemView};
 use std::ops::Deref;
 
 /// The code of an action that did not cause the cancellation.
-const NOTHING_WRONG: &str = "None";
+const CODE_NONE: &str = "None";
 
 /// The cancellation reason of one action.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -36,7 +36,7 @@ pub enum Cancellation<'a> {
 
 impl Cancellation<'_> {
     /// The error type and message that the action would have on its own, if any.
-    fn told(&self) -> Option<(ErrorKind, &str)> {
+    fn as_error(&self) -> Option<(ErrorKind, &str)> {
         Some(match self {
             Cancellation::None => return None,
             Cancellation::ConditionFailed(_) => {
@@ -55,7 +55,7 @@ impl Cancellation<'_> {
     }
 
     fn code(&self) -> &'static str {
-        self.told().map_or(NOTHING_WRONG, |(kind, _)| kind.code())
+        self.as_error().map_or(CODE_NONE, |(kind, _)| kind.code())
     }
 }
 
@@ -70,7 +70,7 @@ pub fn cancelled(mut reasons: Vec<Cancellation<'_>>) -> Result<ApiError, ItemErr
     };
     // The service looks at the types of all keys before anything else, and stops at the first that is wrong.
     if let Some(first) = reasons.iter().position(is_mismatch) {
-        let others = reasons.iter_mut().enumerate().filter(|(place, _)| *place != first);
+        let others = reasons.iter_mut().enumerate().filter(|(index, _)| *index != first);
         others.for_each(|(_, reason)| *reason = Cancellation::None);
     }
     for reason in &reasons {
@@ -96,7 +96,7 @@ pub fn cancelled(mut reasons: Vec<Cancellation<'_>>) -> Result<ApiError, ItemErr
 }
 
 fn write_reason(out: &mut Vec<u8>, reason: &Cancellation<'_>) -> Result<(), ItemError> {
-    begin_fault(out, reason.told());
+    begin_error(out, reason.as_error());
     if let Cancellation::ConditionFailed(Some(stored)) | Cancellation::Duplicate(Some(stored)) = reason {
         member(out, "Item");
         write_attributes(out, ItemView::parse(stored)?.attributes());
@@ -106,8 +106,8 @@ fn write_reason(out: &mut Vec<u8>, reason: &Cancellation<'_>) -> Result<(), Item
 }
 
 /// Starts the entry for one action or statement, with its error code and message, if any.
-pub(super) fn begin_fault(out: &mut Vec<u8>, error: Option<(ErrorKind, &str)>) {
-    let code = error.map_or(NOTHING_WRONG, |(kind, _)| kind.code());
+pub(super) fn begin_error(out: &mut Vec<u8>, error: Option<(ErrorKind, &str)>) {
+    let code = error.map_or(CODE_NONE, |(kind, _)| kind.code());
     push(out, format_args!("{{\"Code\":\"{code}\""));
     if let Some((_, text)) = error.filter(|(_, text)| !text.is_empty()) {
         member(out, "Message");
@@ -171,8 +171,8 @@ pub fn write_transact_get<I: Deref<Target = [u8]>>(
     used: &[(String, CapacityParts)],
 ) -> Result<(), ItemError> {
     out.extend_from_slice(b"{\"Responses\":[");
-    for (place, (shown, stored)) in shown.iter().zip(found).enumerate() {
-        if place > 0 {
+    for (index, (shown, stored)) in shown.iter().zip(found).enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         out.push(b'{');
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_is_reported_by_table_and_kind() {
+    fn capacity_is_reported_by_table_and_kind() {
         let used = [("orders".to_owned(), CapacityParts::of_table(8))];
         let key = Attributes::from_iter([("pk", AttributeValue::S("a".into()))]);
         let collections = [("orders", vec![CollectionSize { key, bytes: 3 << 29 }])];

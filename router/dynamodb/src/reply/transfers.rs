@@ -100,8 +100,8 @@ impl Serialize for EpochMillis {
 }
 
 /// A description: the members of the request, and those of the state.
-pub fn described(asked: &RequestFields, state: &impl Serialize) -> Map<String, Value> {
-    let mut description = asked.clone();
+pub fn described(params: &RequestFields, state: &impl Serialize) -> Map<String, Value> {
+    let mut description = params.clone();
     if let Ok(Value::Object(state)) = serde_json::to_value(state) {
         description.extend(state);
     }
@@ -154,8 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_description_repeats_the_request_and_says_what_became_of_it() {
-        let asked: RequestFields =
+    fn description_echoes_the_request_and_adds_state() {
+        let params: RequestFields =
             serde_json::from_str(r#"{"S3Bucket":"b","ExportTime":1,"TableArn":"t"}"#).unwrap();
         let mut state = ExportState {
             export_arn: "t/export/1".to_owned(),
@@ -171,7 +171,7 @@ mod tests {
             item_count: 0,
             failure: None,
         };
-        let begun = Value::Object(described(&asked, &state));
+        let begun = Value::Object(described(&params, &state));
         let expected = json!({
             "S3Bucket": "b", "ExportArn": "t/export/1", "ExportStatus": "IN_PROGRESS", "StartTime": 1.5,
             "TableArn": "whole", "TableId": "id", "ExportTime": 1.0, "ExportFormat": "ION", "BilledSizeBytes": 0,
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(begun, expected);
         state.export_status = JobStatus::Failed;
         state.failure = Some(Failure { failure_code: "Lost", failure_message: "gone".to_owned() });
-        let failed = described(&asked, &state);
+        let failed = described(&params, &state);
         assert_eq!((&failed["ExportStatus"], &failed["FailureCode"]), (&json!("FAILED"), &json!("Lost")));
         let mut out = Vec::new();
         write_exports(&mut out, &[failed], Some("next".to_owned()));

@@ -55,14 +55,14 @@ impl UpdateContinuousBackups {
         let table = constraints.name_of_table(json.table_name)?;
         let path = "pointInTimeRecoverySpecification";
         let (mut is_on, mut days) = (false, None);
-        if let Some(asked) = constraints.required(path, json.point_in_time_recovery_specification) {
+        if let Some(spec) = constraints.required(path, json.point_in_time_recovery_specification) {
             let (least, most) = DAYS.into_inner();
             let member = format!("{path}.recoveryPeriodInDays");
-            constraints.within(&member, asked.recovery_period_in_days, least, most);
-            let enabled = asked.point_in_time_recovery_enabled;
+            constraints.within(&member, spec.recovery_period_in_days, least, most);
+            let enabled = spec.point_in_time_recovery_enabled;
             let member = format!("{path}.pointInTimeRecoveryEnabled");
             is_on = constraints.required(&member, enabled).unwrap_or_default();
-            days = asked.recovery_period_in_days.and_then(|days| u16::try_from(days).ok());
+            days = spec.recovery_period_in_days.and_then(|days| u16::try_from(days).ok());
         }
         constraints.check()?;
         if !is_on && days.is_some() {
@@ -99,7 +99,7 @@ impl CreateBackup {
         let json: CreateJson = decode(body)?;
         let mut constraints = Constraints::default();
         let table = constraints.name_of_table(json.table_name)?;
-        constraints.own_name("backupName", json.backup_name.as_deref());
+        constraints.resource_name("backupName", json.backup_name.as_deref());
         constraints.check()?;
         Ok(CreateBackup { table, name: json.backup_name.unwrap_or_default() })
     }
@@ -113,19 +113,19 @@ struct BackupJson {
 
 /// Describes or deletes a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OneBackup {
+pub struct BackupRequest {
     /// The backup.
     pub backup: JobArn,
 }
 
-impl OneBackup {
+impl BackupRequest {
     /// Decodes and checks a body.
     ///
     /// # Errors
     /// See [`decode`]; the messages are DynamoDB's.
-    pub fn parse(body: &[u8]) -> Outcome<OneBackup> {
+    pub fn parse(body: &[u8]) -> Outcome<BackupRequest> {
         let json: BackupJson = decode(body)?;
-        Ok(OneBackup { backup: JobArn::of_backup(json.backup_arn.as_deref())? })
+        Ok(BackupRequest { backup: JobArn::of_backup(json.backup_arn.as_deref())? })
     }
 }
 
@@ -159,7 +159,7 @@ pub struct ListBackups {
     /// Filters by kind; `None` for all.
     pub kind: Option<BackupKind>,
     /// Whether only another service's backups are requested. There are none.
-    pub is_of_others: bool,
+    pub is_foreign: bool,
 }
 
 impl ListBackups {
@@ -205,7 +205,7 @@ impl ListBackups {
                 Some("SYSTEM") => Some(BackupKind::System),
                 _ => Some(BackupKind::User),
             },
-            is_of_others: json.backup_type.as_deref() == Some("AWS_BACKUP"),
+            is_foreign: json.backup_type.as_deref() == Some("AWS_BACKUP"),
         })
     }
 }
@@ -225,19 +225,19 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_switched_by_all_that_it_takes() {
+    fn recovery_specification_is_validated() {
         let path = "pointInTimeRecoverySpecification";
         let missing = format!("1 validation error detected: Value null at '{path}' {NOT_NULL}");
         let both = format!(
             "2 validation errors detected: Value '0' at '{path}.recoveryPeriodInDays' failed to satisfy constraint: Member \
              must have value greater than or equal to 1; Value null at '{path}.pointInTimeRecoveryEnabled' {NOT_NULL}"
         );
-        let asked = |specification: &str| {
+        let spec = |specification: &str| {
             format!(r#"{{"TableName":"orders","PointInTimeRecoverySpecification":{specification}}}"#)
         };
         let (zero, off) = (
-            asked(r#"{"RecoveryPeriodInDays":0}"#),
-            asked(r#"{"PointInTimeRecoveryEnabled":false,"RecoveryPeriodInDays":7}"#),
+            spec(r#"{"RecoveryPeriodInDays":0}"#),
+            spec(r#"{"PointInTimeRecoveryEnabled":false,"RecoveryPeriodInDays":7}"#),
         );
         check(
             UpdateContinuousBackups::parse,
@@ -251,13 +251,13 @@ mod tests {
                 ),
             ],
         );
-        let on = asked(r#"{"PointInTimeRecoveryEnabled":true,"RecoveryPeriodInDays":7}"#);
+        let on = spec(r#"{"PointInTimeRecoveryEnabled":true,"RecoveryPeriodInDays":7}"#);
         let on = UpdateContinuousBackups::parse(on.as_bytes()).unwrap();
         assert_eq!((&*on.table, on.is_on, on.days), ("orders", true, Some(7)));
     }
 
     #[test]
-    fn a_backup_has_a_name_of_its_own() {
+    fn backup_name_is_validated() {
         let value = |value: &str| format!("1 validation error detected: Value {value} at 'backupName' ");
         let (none, short, odd) = (
             format!("{}{NOT_NULL}", value("null")),
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_are_listed_by_what_makes_sense_together() {
+    fn list_backups_filters_are_validated() {
         let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/others/backup/01489602797149-73d8d5bc";
         let start = format!(r#"{{"TableName":"orders","ExclusiveStartBackupArn":"{arn}"}}"#);
         check(
@@ -305,8 +305,8 @@ mod tests {
             ],
         );
         let body = format!(r#"{{"TimeRangeLowerBound":1.0009,"ExclusiveStartBackupArn":"{arn}"}}"#);
-        let asked = ListBackups::parse(body.as_bytes()).unwrap();
-        assert_eq!((asked.from_ms, asked.limit, asked.kind), (Some(1001), 100, Some(BackupKind::User)));
-        assert_eq!(asked.after.unwrap().ms, 1_489_602_797_149);
+        let spec = ListBackups::parse(body.as_bytes()).unwrap();
+        assert_eq!((spec.from_ms, spec.limit, spec.kind), (Some(1001), 100, Some(BackupKind::User)));
+        assert_eq!(spec.after.unwrap().ms, 1_489_602_797_149);
     }
 }

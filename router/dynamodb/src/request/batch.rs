@@ -83,15 +83,15 @@ impl BatchWriteItem {
         let metrics = metrics == Some("SIZE");
         let items = constraints.required("requestItems", json.request_items).unwrap_or_default();
         let items: Vec<_> =
-            items.into_iter().map(|(name, writes)| (constraints.key_of_batch(name), writes)).collect();
+            items.into_iter().map(|(name, writes)| (constraints.batch_key(name), writes)).collect();
         constraints.check()?;
         let count: usize = items.iter().map(|(_, writes)| writes.len()).sum();
         if items.is_empty() {
             return Err(ApiError::validation("The requestItems parameter is required for BatchWriteItem"));
         }
         if items.iter().any(|(_, writes)| !(1..=BATCH_WRITE_ITEMS_MAX).contains(&writes.len())) {
-            return Err(writes_of_a_table(
-                items.iter().map(|(table, writes)| (table.as_asked(), writes.len())),
+            return Err(write_count_error(
+                items.iter().map(|(table, writes)| (table.as_given(), writes.len())),
             ));
         }
         if count > BATCH_WRITE_ITEMS_MAX {
@@ -107,7 +107,7 @@ impl BatchWriteItem {
 }
 
 /// The error for a table with no or too many writes. DynamoDB prints all writes; this prints only their count.
-fn writes_of_a_table<'a>(counts: impl Iterator<Item = (&'a str, usize)>) -> ApiError {
+fn write_count_error<'a>(counts: impl Iterator<Item = (&'a str, usize)>) -> ApiError {
     let writes = |count| if count == 0 { String::new() } else { format!("{count} writes") };
     let tables: Vec<String> = counts.map(|(table, count)| format!("{table}=[{}]", writes(count))).collect();
     ApiError::validation(format!(
@@ -180,7 +180,7 @@ pub struct BatchKeys {
     /// The projection; `None` for whole items.
     pub projection: Option<Projection>,
     /// The projection as it was requested; it is returned with the keys that were not read.
-    pub asked: RequestedProjection,
+    pub input: RequestedProjection,
 }
 
 /// A projection as given in the request.
@@ -214,27 +214,27 @@ impl BatchGetItem {
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let items = constraints.required("requestItems", json.request_items).unwrap_or_default();
         let items: Vec<(TableName, KeysJson)> =
-            items.into_iter().map(|(name, keys)| (constraints.key_of_batch(name), keys)).collect();
+            items.into_iter().map(|(name, keys)| (constraints.batch_key(name), keys)).collect();
         constraints.check()?;
-        let broken = |path: &str, constraint: &str| {
+        let violation = |path: &str, constraint: &str| {
             ApiError::validation(format!(
                 "1 validation error detected: Value at '{path}' failed to satisfy constraint: {constraint}"
             ))
         };
         if items.is_empty() {
-            return Err(broken("RequestItems", "Member must have length greater than or equal to 1"));
+            return Err(violation("RequestItems", "Member must have length greater than or equal to 1"));
         }
         let mut count = 0;
         for (table, json) in &items {
-            let path = format!("RequestItems.{}.member.Keys", table.as_asked());
+            let path = format!("RequestItems.{}.member.Keys", table.as_given());
             let keys = json.keys.as_ref().map_or(0, Vec::len);
             count += keys;
             if keys == 0 {
-                return Err(broken(&path, "Member must have length greater than or equal to 1"));
+                return Err(violation(&path, "Member must have length greater than or equal to 1"));
             }
             if count > BATCH_GET_KEYS_MAX {
                 let text = format!("Member must have length less than or equal to {BATCH_GET_KEYS_MAX}");
-                return Err(broken(&path, &text));
+                return Err(violation(&path, &text));
             }
         }
         // All tables of a request have the same kind of parameter.
@@ -252,7 +252,7 @@ impl BatchGetItem {
                 keys: keys.into_iter().map(|key| key.0).collect(),
                 consistent: json.consistent_read.unwrap_or(false),
                 projection,
-                asked: RequestedProjection {
+                input: RequestedProjection {
                     expression: json.projection_expression,
                     names: json.expression_attribute_names.unwrap_or_default(),
                     attributes: json.attributes_to_get,

@@ -62,7 +62,7 @@ impl RequestedIndex {
 
     /// Records violations in its name; `path` locates the index in the request.
     fn check_name(&self, constraints: &mut Constraints, path: &str) {
-        constraints.own_name(&format!("{path}.indexName"), self.index_name.as_deref());
+        constraints.resource_name(&format!("{path}.indexName"), self.index_name.as_deref());
     }
 
     /// Records violations in each member. The key schema may have up to `most` elements.
@@ -78,17 +78,17 @@ impl RequestedIndex {
         let member = format!("{path}.nonKeyAttributes");
         let printed = || format!("'[{}]'", names.join(", "));
         if names.is_empty() {
-            constraints.broken(&printed(), &member, "Member must have length greater than or equal to 1");
+            constraints.violation(&printed(), &member, "Member must have length greater than or equal to 1");
         }
         if names.len() > NON_KEY_ATTRIBUTES_MAX {
             let text = format!("Member must have length less than or equal to {NON_KEY_ATTRIBUTES_MAX}");
-            constraints.broken(&printed(), &member, &text);
+            constraints.violation(&printed(), &member, &text);
         }
         if names.iter().any(|name| !(1..=KEY_ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len())) {
             let text = format!(
                 "Member must satisfy constraint: [Member must have length less than or equal to {KEY_ATTRIBUTE_NAME_BYTES_MAX}, Member must have length greater than or equal to 1]"
             );
-            constraints.broken(&printed(), &member, &text);
+            constraints.violation(&printed(), &member, &text);
         }
     }
 
@@ -205,17 +205,17 @@ impl RequestedIndexes<'_> {
                 "Table KeySchema does not have a range key, which is required when specifying a LocalSecondaryIndex",
             ));
         }
-        for (id, asked) in (1..=u8::MAX).zip(local) {
-            new.local.push(asked.local(id, definitions, table)?);
+        for (id, spec) in (1..=u8::MAX).zip(local) {
+            new.local.push(spec.local(id, definitions, table)?);
         }
         if local.len() > LOCAL_INDEXES_MAX {
             return Err(ApiError::invalid_values(format_args!(
                 "Number of LocalSecondaryIndexes exceeds per-table limit of {LOCAL_INDEXES_MAX}"
             )));
         }
-        for asked in global {
-            let (index, name) = (asked.global(definitions)?, asked.name());
-            match (is_provisioned, asked.throughput()?) {
+        for spec in global {
+            let (index, name) = (spec.global(definitions)?, spec.name());
+            match (is_provisioned, spec.throughput()?) {
                 (true, None) => {
                     return Err(ApiError::invalid_values(format_args!(
                         "ProvisionedThroughput is not specified for index: {name}"
@@ -229,7 +229,7 @@ impl RequestedIndexes<'_> {
                 (true, throughput) => new.throughputs.push((name.to_owned(), throughput)),
                 (false, None) => {}
             }
-            new.settings.extend(asked.rates().change(name, asked.throughput()?, None)?);
+            new.settings.extend(spec.rates().change(name, spec.throughput()?, None)?);
             new.global.push(index);
         }
         if global.len() > GLOBAL_INDEXES_MAX {

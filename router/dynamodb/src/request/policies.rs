@@ -18,7 +18,7 @@ struct PolicyJson {
 
 /// Puts, gets or deletes a resource policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PolicyOfTable {
+pub struct PolicyRequest {
     /// The ARN as it was given.
     pub arn: String,
     /// The table's name.
@@ -33,35 +33,35 @@ pub struct PolicyOfTable {
     pub confirms_lockout: bool,
 }
 
-impl PolicyOfTable {
+impl PolicyRequest {
     /// Decodes and checks a body.
     ///
     /// # Errors
     /// See [`decode`].
-    pub fn parse(body: &[u8]) -> Outcome<PolicyOfTable> {
-        PolicyOfTable::read(decode(body)?)
+    pub fn parse(body: &[u8]) -> Outcome<PolicyRequest> {
+        PolicyRequest::read(decode(body)?)
     }
 
     /// Decodes and checks a body that includes a policy.
     ///
     /// # Errors
     /// See [`decode`].
-    pub fn parse_put(body: &[u8]) -> Outcome<PolicyOfTable> {
+    pub fn parse_put(body: &[u8]) -> Outcome<PolicyRequest> {
         let json: PolicyJson = decode(body)?;
         let mut constraints = Constraints::default();
         constraints.required("policy", json.policy.as_ref());
         constraints.check()?;
-        PolicyOfTable::read(json)
+        PolicyRequest::read(json)
     }
 
-    fn read(json: PolicyJson) -> Outcome<PolicyOfTable> {
+    fn read(json: PolicyJson) -> Outcome<PolicyRequest> {
         let arn = json.resource_arn.unwrap_or_default();
         let (table, stream_ms) = table_or_stream(Some(&arn))?;
         let revision = |id: String| match id.as_str() {
             "NO_POLICY" => 0,
             id => id.parse().ok().filter(|revision| *revision > 0).unwrap_or(u64::MAX),
         };
-        Ok(PolicyOfTable {
+        Ok(PolicyRequest {
             arn,
             table,
             stream_ms,

@@ -60,7 +60,7 @@ impl ReadJson {
     }
 
     /// Drops everything that is not a parameter of GetItem, because the service ignores it.
-    fn keep_of_get(&mut self) {
+    fn retain_get_fields(&mut self) {
         (self.filter_expression, self.key_condition_expression) = (None, None);
         (self.query_filter, self.scan_filter, self.key_conditions) = (None, None, None);
         (self.expression_attribute_values, self.conditional_operator, self.index_name) = (None, None, None);
@@ -196,7 +196,7 @@ impl GetItem {
         let table = constraints.table_name("tableName", json.table_name.take());
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         constraints.check()?;
-        json.keep_of_get();
+        json.retain_get_fields();
         json.check_parameters()?;
         let placeholders = json.placeholders("")?;
         let projection = json.projection(&placeholders)?;

@@ -128,14 +128,14 @@ impl ActionJson {
         };
         let (mut constraints, member) = (Constraints::default(), |name: &str| format!("{path}.{name}"));
         let region = constraints.required(&member("regionName"), self.region_name.as_deref());
-        constraints.length_unmet(&member("regionName"), region, 1..=REGION_CHARACTERS_MAX);
-        constraints.length_unmet(&member("kMSMasterKeyId"), self.key.as_deref(), 0..=KEY_CHARACTERS_MAX);
+        constraints.length_unquoted(&member("regionName"), region, 1..=REGION_CHARACTERS_MAX);
+        constraints.length_unquoted(&member("kMSMasterKeyId"), self.key.as_deref(), 0..=KEY_CHARACTERS_MAX);
         let classes = TableClass::ALL.map(TableClass::name);
         constraints.one_of(&member("tableClassOverride"), self.table_class_override.as_deref(), &classes);
         check_units(&mut constraints, path, self.provisioned_throughput_override);
         for (number, index) in (1..).zip(self.global_secondary_indexes.iter().flatten()) {
             let path = format!("{path}.globalSecondaryIndexes.{number}.member");
-            constraints.own_name(&format!("{path}.indexName"), index.index_name.as_deref());
+            constraints.resource_name(&format!("{path}.indexName"), index.index_name.as_deref());
             check_units(&mut constraints, &path, index.provisioned_throughput_override);
         }
         if action == ReplicaAction::Disassociate {
@@ -161,7 +161,7 @@ impl ActionJson {
             return Err(ApiError::invalid_values(format_args!("Duplicate index name: {name}")));
         }
         let limits_index = indexes.iter().any(|index| index.on_demand_throughput_override.is_some());
-        ApiError::refuse(&[("GlobalSecondaryIndexes.OnDemandThroughputOverride", limits_index)])?;
+        ApiError::reject(&[("GlobalSecondaryIndexes.OnDemandThroughputOverride", limits_index)])?;
         let overrides = Overrides {
             read_units: self.provisioned_throughput_override.map(provisioned),
             on_demand_read_units_max: on_demand.map(units),

@@ -167,21 +167,21 @@ struct NameJson {
 
 /// Describes a table's TTL or continuous backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DescribeOfTable {
+pub struct DescribeFeature {
     /// The table's name.
     pub table: TableName,
 }
 
-impl DescribeOfTable {
+impl DescribeFeature {
     /// Decodes and checks a body.
     ///
     /// # Errors
     /// See [`decode`].
-    pub fn parse(body: &[u8]) -> Result<DescribeOfTable, ApiError> {
+    pub fn parse(body: &[u8]) -> Result<DescribeFeature, ApiError> {
         let json: NameJson = decode(body)?;
         let mut constraints = Constraints::default();
         let table = constraints.name_of_table(json.table_name)?;
-        constraints.check().map(|()| DescribeOfTable { table })
+        constraints.check().map(|()| DescribeFeature { table })
     }
 }
 

@@ -79,7 +79,7 @@ pub struct RestoredTable {
     /// Its settings.
     pub settings: SettingsChange,
     /// Its indexes.
-    pub duties: TableFeatures,
+    pub features: TableFeatures,
     /// The provisioned throughput of global indexes that differ from the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
     /// On-demand limits and warm throughput of global indexes.
@@ -148,7 +148,7 @@ impl RestoreJson {
 
     fn overrides(self) -> Outcome<Overrides> {
         let vectors = self.vector_index_override.is_some_and(|list| !list.is_empty());
-        ApiError::refuse(&[("VectorIndexOverride", vectors)])?;
+        ApiError::reject(&[("VectorIndexOverride", vectors)])?;
         Ok(Overrides {
             is_on_demand: self.billing_mode_override.map(|mode| mode == "PAY_PER_REQUEST"),
             throughput: self.provisioned_throughput_override.as_ref().map(units).transpose()?,
@@ -167,7 +167,7 @@ impl Overrides {
     /// Overrides that do not fit it, or each other; the messages are DynamoDB's.
     pub fn apply(&self, source: &TableRow, hidden: &[TableRow]) -> Outcome<RestoredTable> {
         let throughput = self.throughput_of(source)?;
-        let mut on_demand_max = self.on_demand.of_new(throughput)?;
+        let mut on_demand_max = self.on_demand.for_create(throughput)?;
         if throughput.is_none() {
             let Rates { read_units, write_units } = source.settings.on_demand_max;
             on_demand_max.read_units = on_demand_max.read_units.or(read_units);
@@ -178,8 +178,8 @@ impl Overrides {
         let local = kept_local(self.local.as_deref(), source)?;
         let NewIndexes { global, throughputs, settings: index_settings, .. } =
             kept_global(self.global.as_deref(), source, hidden, throughput)?;
-        let duties = TableFeatures { local, global, ..TableFeatures::default() };
-        Ok(RestoredTable { throughput, settings, duties, throughputs, index_settings })
+        let features = TableFeatures { local, global, ..TableFeatures::default() };
+        Ok(RestoredTable { throughput, settings, features, throughputs, index_settings })
     }
 
     fn throughput_of(&self, source: &TableRow) -> Outcome<Option<Throughput>> {
@@ -241,10 +241,10 @@ mod tests {
     }
 
     #[test]
-    fn one_table_and_one_time_are_asked_for() {
+    fn restore_requires_one_source_and_one_time() {
         let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/abc";
-        let asked = parse(&format!(r#""SourceTableArn":"{arn}","RestoreDateTime":1700000000.125"#)).unwrap();
-        assert_eq!((&*asked.source, &*asked.target, asked.at_ms), ("abc", "again", Some(1_700_000_000_125)));
+        let spec = parse(&format!(r#""SourceTableArn":"{arn}","RestoreDateTime":1700000000.125"#)).unwrap();
+        assert_eq!((&*spec.source, &*spec.target, spec.at_ms), ("abc", "again", Some(1_700_000_000_125)));
         let latest = parse(r#""SourceTableName":"abc","UseLatestRestorableTime":true"#).unwrap();
         assert_eq!(latest.at_ms, None);
         let both = format!(r#""SourceTableName":"abc","SourceTableArn":"{arn}","RestoreDateTime":1"#);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_table_is_like_its_source_unless_something_else_is_asked_for() {
+    fn restored_table_inherits_settings_unless_overridden() {
         let mut source = indexed_table();
         source.settings.class = Some(TableClass::StandardInfrequentAccess);
         source.settings.on_demand_max = Rates { read_units: Some(7), write_units: Some(8) };
@@ -282,7 +282,10 @@ mod tests {
         let same = apply(&source, "").unwrap();
         assert_eq!((same.throughput, same.settings.class), (None, source.settings.class));
         assert_eq!(same.settings.on_demand_max, source.settings.on_demand_max);
-        assert_eq!((&same.duties.local, &same.duties.global), (&source.duties.local, &source.duties.global));
+        assert_eq!(
+            (&same.features.local, &same.features.global),
+            (&source.duties.local, &source.duties.global)
+        );
         let units = r#","ProvisionedThroughputOverride":{"ReadCapacityUnits":5,"WriteCapacityUnits":5}"#;
         let provisioned = apply(&source, &format!(r#"{units},"BillingModeOverride":"PROVISIONED""#)).unwrap();
         assert_eq!(
@@ -312,16 +315,16 @@ mod tests {
                 "KeyType":"HASH"}}],"Projection":{{"ProjectionType":"{kind}"}}{more}}}]"#
             )
         };
-        let kept = apply(&source, &global("renamed", "ALL", "")).unwrap().duties;
+        let kept = apply(&source, &global("renamed", "ALL", "")).unwrap().features;
         assert_eq!((kept.global.len(), kept.global[0].name.as_str()), (1, "renamed"));
         assert_eq!(kept.global[0].key, source.duties.global[0].key);
         assert_eq!(kept.local, source.duties.local);
         let none = apply(&source, r#","GlobalSecondaryIndexOverride":[]"#).unwrap();
-        assert!(none.duties.global.is_empty());
+        assert!(none.features.global.is_empty());
         let units = r#","ProvisionedThroughput":{"ReadCapacityUnits":6,"WriteCapacityUnits":5}"#;
         let own = apply(&source, &global("byCity", "ALL", units)).unwrap().throughputs;
         assert_eq!(own, [("byCity".to_owned(), Some(Throughput { read_units: 6, ..FIVE }))]);
-        assert_eq!(apply(&source, r#","LocalSecondaryIndexOverride":[]"#).unwrap().duties.local, []);
+        assert_eq!(apply(&source, r#","LocalSecondaryIndexOverride":[]"#).unwrap().features.local, []);
         let error = apply(&source, &global("byCity", "KEYS_ONLY", "")).unwrap_err();
         assert!(error.contains("Index byCity does not match a secondary index"), "{error}");
     }

@@ -49,13 +49,13 @@ impl OnDemandThroughput {
     }
 
     /// The setting for a new table.
-    pub(super) fn of_new(self, set_aside: Option<Throughput>) -> Result<Rates, ApiError> {
+    pub(super) fn for_create(self, set_aside: Option<Throughput>) -> Result<Rates, ApiError> {
         self.check_mode(set_aside.is_some(), "when table BillingMode is PROVISIONED.")?;
         self.rates(|units| units >= 1)
     }
 
     /// The change of a table's setting; -1 removes a limit.
-    pub(super) fn of_change(self, will_be_set_aside: bool) -> Result<Rates, ApiError> {
+    pub(super) fn for_update(self, will_be_set_aside: bool) -> Result<Rates, ApiError> {
         self.check_mode(will_be_set_aside, "when the table BillingMode is PROVISIONED")?;
         self.rates(|units| units >= 1 || units == -1)
     }
@@ -101,7 +101,7 @@ impl WarmThroughput {
     }
 
     /// The setting for a new table.
-    pub(super) fn of_new(self, set_aside: Option<Throughput>) -> Result<Rates, ApiError> {
+    pub(super) fn for_create(self, set_aside: Option<Throughput>) -> Result<Rates, ApiError> {
         match set_aside {
             None => self.at_least(WARM_ON_DEMAND, [SERVICE_INITIAL; 2]),
             Some(units) => {
@@ -115,7 +115,7 @@ impl WarmThroughput {
     }
 
     /// The change of a table's setting.
-    pub(super) fn of_change(self, row: &TableRow) -> Result<Rates, ApiError> {
+    pub(super) fn for_update(self, row: &TableRow) -> Result<Rates, ApiError> {
         let than = "current WarmThroughput, decreasing WarmThroughput is not supported";
         self.at_least(row.warm(), [than; 2])
     }
@@ -205,48 +205,48 @@ mod tests {
     const FIVE: Throughput = Throughput { read_units: 5, write_units: 5 };
 
     #[test]
-    fn throughput_of_a_new_table_fits_how_it_is_paid_for() {
+    fn new_table_throughput_must_match_the_billing_mode() {
         let on_demand =
             |read, write| OnDemandThroughput { max_read_request_units: read, max_write_request_units: write };
         let warm =
             |read, write| WarmThroughput { read_units_per_second: read, write_units_per_second: write };
         let cases = [
-            (on_demand(Some(10), None).of_new(None), Ok((Some(10), None))),
-            (on_demand(None, None).of_new(Some(FIVE)), Ok((None, None))),
+            (on_demand(Some(10), None).for_create(None), Ok((Some(10), None))),
+            (on_demand(None, None).for_create(Some(FIVE)), Ok((None, None))),
             (
-                on_demand(None, Some(1)).of_new(Some(FIVE)),
+                on_demand(None, Some(1)).for_create(Some(FIVE)),
                 Err(
                     "MaxWriteRequestUnits for OnDemandThroughput cannot be specified when table BillingMode is PROVISIONED.",
                 ),
             ),
             (
-                on_demand(Some(1), Some(-1)).of_new(None),
+                on_demand(Some(1), Some(-1)).for_create(None),
                 Err(
                     "Requested MaxWriteRequestUnits for OnDemandThroughput for table is outside of valid range",
                 ),
             ),
-            (on_demand(Some(-1), Some(7)).of_change(false), Ok((Some(0), Some(7)))),
+            (on_demand(Some(-1), Some(7)).for_update(false), Ok((Some(0), Some(7)))),
             (
-                on_demand(Some(0), None).of_change(false),
+                on_demand(Some(0), None).for_update(false),
                 Err(
                     "Requested MaxReadRequestUnits for OnDemandThroughput for table is outside of valid range",
                 ),
             ),
             (
-                on_demand(Some(1), None).of_change(true),
+                on_demand(Some(1), None).for_update(true),
                 Err(
                     "MaxReadRequestUnits for OnDemandThroughput cannot be specified when the table BillingMode is PROVISIONED",
                 ),
             ),
-            (warm(Some(12_000), None).of_new(None), Ok((Some(12_000), None))),
+            (warm(Some(12_000), None).for_create(None), Ok((Some(12_000), None))),
             (
-                warm(Some(12_000), Some(3_999)).of_new(None),
+                warm(Some(12_000), Some(3_999)).for_create(None),
                 Err(
                     "Requested WriteUnitsPerSecond for WarmThroughput for table is lower than initial throughput for OnDemand. See: https://",
                 ),
             ),
             (
-                warm(Some(4), Some(5)).of_new(Some(FIVE)),
+                warm(Some(4), Some(5)).for_create(Some(FIVE)),
                 Err(
                     "Requested ReadUnitsPerSecond for WarmThroughput for table is lower than ReadCapacityUnits of ProvisionedThroughput",
                 ),
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn encryption_is_wanted_by_its_type_alone() {
+    fn sse_type_alone_enables_encryption() {
         let cases = [
             ("{}", Ok(false)),
             (r#"{"Enabled":false}"#, Ok(false)),

@@ -207,7 +207,7 @@ impl TableAccess for SimpleRequest<'_> {
         std::iter::once(self.table)
     }
 
-    fn shows_written(&self) -> bool {
+    fn returns_item(&self) -> bool {
         self.write.as_ref().is_some_and(WriteRequest::shows)
     }
 }

@@ -67,7 +67,7 @@ pub struct GetShardIterator {
     /// The id of the shard.
     pub shard: String,
     /// The starting position.
-    pub place: ShardPosition,
+    pub position: ShardPosition,
 }
 
 /// Where to begin in a shard.
@@ -141,7 +141,7 @@ pub(crate) fn sequence_number(turn: FeedPosition) -> u128 {
 }
 
 /// The record that a sequence number names.
-fn turn_of(number: &str) -> Option<FeedPosition> {
+fn position_of(number: &str) -> Option<FeedPosition> {
     let number = number.parse::<u128>().ok()?.checked_sub(SEQUENCE_BASE)?;
     let slot = Slot(u64::try_from(number >> u16::BITS).ok()?);
     Some(FeedPosition { slot, ordinal: (number & u128::from(u16::MAX)) as u16 })
@@ -167,7 +167,7 @@ impl StreamName {
 
     /// The ARN as given in the request.
     pub fn arn(&self) -> String {
-        format!("{}/stream/{}", self.table.as_asked(), self.label)
+        format!("{}/stream/{}", self.table.as_given(), self.label)
     }
 
     /// The error if there is no such stream.
@@ -186,7 +186,7 @@ impl ListStreams {
         let json: ListJson = decode(body)?;
         let mut constraints = Constraints::default();
         let after = json.exclusive_start_stream_arn.as_deref();
-        constraints.length_unmet("exclusiveStartStreamArn", after, ARN_CHARACTERS_MIN..=usize::MAX);
+        constraints.length_unquoted("exclusiveStartStreamArn", after, ARN_CHARACTERS_MIN..=usize::MAX);
         constraints.positive(json.limit);
         let table = json.table_name.map(|name| constraints.table_name("tableName", Some(name)));
         constraints.check()?;
@@ -220,9 +220,9 @@ impl FilterJson {
     fn parent(self, constraints: &mut Constraints) -> Option<String> {
         let kind = constraints.required("shardFilter.type", self.kind);
         if kind.is_some_and(|kind| kind != "CHILD_SHARDS") {
-            constraints.unmet("shardFilter.type", "Member must satisfy enum value set: [CHILD_SHARDS]");
+            constraints.violated("shardFilter.type", "Member must satisfy enum value set: [CHILD_SHARDS]");
         }
-        constraints.length_unmet("shardFilter.shardId", self.shard_id.as_deref(), SHARD_CHARACTERS);
+        constraints.length_unquoted("shardFilter.shardId", self.shard_id.as_deref(), SHARD_CHARACTERS);
         constraints.required("shardFilter.shardId", self.shard_id)
     }
 }
@@ -236,7 +236,7 @@ impl DescribeStream {
         let json: DescribeJson = decode(body)?;
         let mut constraints = Constraints::default();
         let after = json.exclusive_start_shard_id;
-        constraints.length_unmet("exclusiveStartShardId", after.as_deref(), SHARD_CHARACTERS);
+        constraints.length_unquoted("exclusiveStartShardId", after.as_deref(), SHARD_CHARACTERS);
         constraints.positive(json.limit);
         let parent = json.shard_filter.and_then(|filter| filter.parent(&mut constraints));
         constraints.check()?;
@@ -264,17 +264,18 @@ impl GetShardIterator {
             ["AFTER_SEQUENCE_NUMBER", "AT_SEQUENCE_NUMBER", "AT_TIMESTAMP", "LATEST", "TRIM_HORIZON"];
         let json: IteratorJson = decode(body)?;
         let (mut constraints, number) = (Constraints::default(), json.sequence_number.as_deref());
-        constraints.length_unmet("sequenceNumber", number, SEQUENCE_DIGITS);
-        constraints.length_unmet("shardId", json.shard_id.as_deref(), SHARD_CHARACTERS);
+        constraints.length_unquoted("sequenceNumber", number, SEQUENCE_DIGITS);
+        constraints.length_unquoted("shardId", json.shard_id.as_deref(), SHARD_CHARACTERS);
         let shard = constraints.required("shardId", json.shard_id);
         let kind = constraints.required("shardIteratorType", json.shard_iterator_type).unwrap_or_default();
         if !kind.is_empty() && !TYPES.contains(&kind.as_str()) {
             let set = TYPES.join(", ");
-            constraints.unmet("shardIteratorType", &format!("Member must satisfy enum value set: [{set}]"));
+            constraints
+                .violated("shardIteratorType", &format!("Member must satisfy enum value set: [{set}]"));
         }
         constraints.check()?;
         let stream = StreamName::parse(json.stream_arn.as_deref())?;
-        let place = match (kind.as_str(), number) {
+        let position = match (kind.as_str(), number) {
             ("AT_TIMESTAMP", None) => {
                 let seconds =
                     json.timestamp.ok_or_else(|| ApiError::invalid_values("Timestamp cannot be null"))?;
@@ -295,16 +296,16 @@ impl GetShardIterator {
             (_, None) => return Err(ApiError::invalid_values("SequenceNumber cannot be null")),
             (kind, Some(number)) => {
                 let turn =
-                    turn_of(number).ok_or_else(|| ApiError::invalid_values("Invalid SequenceNumber"))?;
-                ShardPosition::At(if kind == "AT_SEQUENCE_NUMBER" { turn } else { behind(turn) })
+                    position_of(number).ok_or_else(|| ApiError::invalid_values("Invalid SequenceNumber"))?;
+                ShardPosition::At(if kind == "AT_SEQUENCE_NUMBER" { turn } else { successor(turn) })
             }
         };
-        Ok(GetShardIterator { stream, shard: shard.unwrap_or_default(), place })
+        Ok(GetShardIterator { stream, shard: shard.unwrap_or_default(), position })
     }
 }
 
 /// The next feed position.
-fn behind(turn: FeedPosition) -> FeedPosition {
+fn successor(turn: FeedPosition) -> FeedPosition {
     match turn.ordinal.checked_add(1) {
         Some(ordinal) => FeedPosition { ordinal, ..turn },
         None => FeedPosition::first_of(Slot(turn.slot.0.saturating_add(1))),
@@ -362,15 +363,17 @@ mod tests {
     const STREAM: &str =
         "arn:aws:dynamodb:eu-west-1:000000000000:table/orders/stream/2026-01-02T03:04:05.678";
 
-    fn refused<T: std::fmt::Debug>(parse: fn(&[u8]) -> Outcome<T>, members: &str) -> String {
+    fn rejected<T: std::fmt::Debug>(parse: fn(&[u8]) -> Outcome<T>, members: &str) -> String {
         parse(format!(r#"{{"StreamArn":"{STREAM}"{members}}}"#).as_bytes()).unwrap_err().message
     }
 
-    fn place(kind: &str, number: &str) -> Result<ShardPosition, String> {
+    fn position(kind: &str, number: &str) -> Result<ShardPosition, String> {
         let shard = "x".repeat(28);
         let body =
             format!(r#"{{"StreamArn":"{STREAM}","ShardId":"{shard}","ShardIteratorType":"{kind}"{number}}}"#);
-        GetShardIterator::parse(body.as_bytes()).map(|request| request.place).map_err(|error| error.message)
+        GetShardIterator::parse(body.as_bytes())
+            .map(|request| request.position)
+            .map_err(|error| error.message)
     }
 
     #[test]
@@ -387,18 +390,18 @@ mod tests {
     #[test]
     fn constraint_violations_match_the_messages_of_dynamodb() {
         let text = "2 validation errors detected: Value at 'exclusiveStartShardId' failed to satisfy constraint: Member must have length greater than or equal to 28; Value at 'limit' failed to satisfy constraint: Member must have value greater than or equal to 1";
-        assert_eq!(refused(DescribeStream::parse, r#","ExclusiveStartShardId":"short","Limit":0"#), text);
+        assert_eq!(rejected(DescribeStream::parse, r#","ExclusiveStartShardId":"short","Limit":0"#), text);
         let text = "One or more parameter values were invalid: Limit cannot be greater than the maximum allowed size: 100";
-        assert_eq!(refused(ListStreams::parse, r#","Limit":101"#), text);
+        assert_eq!(rejected(ListStreams::parse, r#","Limit":101"#), text);
         let other = format!(r#","TableName":"ships","ExclusiveStartStreamArn":"{STREAM}""#);
         let text = format!(
             "One or more parameter values were invalid: ExclusiveStartStreamArn provided is invalid: {STREAM}"
         );
-        assert_eq!(refused(ListStreams::parse, &other), text);
+        assert_eq!(rejected(ListStreams::parse, &other), text);
         let described = format!(r#"{{"StreamArn":"{STREAM}","Limit":101}}"#);
         let refusal = DescribeStream::parse(described.as_bytes()).unwrap().limit().unwrap_err().message;
         assert!(refusal.ends_with("Limit cannot be greater than the maximum: 100"), "{refusal}");
-        assert_eq!(refused(GetRecords::parse, r#","ShardIterator":"x""#), "Invalid ShardIterator");
+        assert_eq!(rejected(GetRecords::parse, r#","ShardIterator":"x""#), "Invalid ShardIterator");
     }
 
     #[test]
@@ -411,13 +414,13 @@ mod tests {
         let request = filtered(&format!(r#"{{"Type":"CHILD_SHARDS","ShardId":"{parent}"}}"#)).unwrap();
         assert_eq!(request.parent, Some(parent));
         assert_eq!(filtered("null").unwrap().parent, None);
-        let refused = filtered(r#"{"Type":"ALL","ShardId":"short"}"#).unwrap_err().message;
-        assert!(refused.starts_with("2 validation errors detected: "), "{refused}");
+        let rejected = filtered(r#"{"Type":"ALL","ShardId":"short"}"#).unwrap_err().message;
+        assert!(rejected.starts_with("2 validation errors detected: "), "{rejected}");
         assert!(filtered("{}").unwrap_err().message.contains("'shardFilter.shardId'"));
     }
 
     #[test]
-    fn a_place_needs_a_sequence_number_or_none() {
+    fn iterator_type_determines_whether_a_sequence_number_is_required() {
         let turn = FeedPosition { slot: Slot(u64::MAX), ordinal: 7 };
         let number = format!(r#","SequenceNumber":"{}""#, sequence_number(turn));
         let number = number.as_str();
@@ -437,9 +440,9 @@ mod tests {
             ),
         ];
         for (kind, number, expected) in cases {
-            assert_eq!(place(kind, number), expected, "{kind} {number}");
+            assert_eq!(position(kind, number), expected, "{kind} {number}");
         }
-        let unknown = place("SOMEWHERE", "").unwrap_err();
+        let unknown = position("SOMEWHERE", "").unwrap_err();
         assert!(unknown.contains("Value at 'shardIteratorType' failed"), "{unknown}");
     }
 
@@ -449,6 +452,6 @@ mod tests {
         let turns = turns.map(|(slot, ordinal)| FeedPosition { slot: Slot(slot), ordinal });
         let numbers = turns.map(|turn| sequence_number(turn).to_string());
         assert!(numbers.is_sorted() && numbers.iter().all(|number| number.len() == 30), "{numbers:?}");
-        assert_eq!(numbers.map(|number| turn_of(&number)), turns.map(Some));
+        assert_eq!(numbers.map(|number| position_of(&number)), turns.map(Some));
     }
 }

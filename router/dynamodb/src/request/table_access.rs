@@ -1,9 +1,9 @@
 //! The tables that a request accesses and the data it returns, for permission checks.
 
 use super::{
-    BatchGetItem, BatchWriteItem, CreateBackup, CreateTable, DeleteItem, DeleteTable, DescribeOfTable,
-    DescribeTable, ExportTable, GetItem, ImportTable, ListBackups, ListTables, ListTagsOfResource, OneBackup,
-    OneJob, PolicyOfTable, PutItem, Query, ReturnValues, Scan, TagResource, UntagResource,
+    BackupRequest, BatchGetItem, BatchWriteItem, CreateBackup, CreateTable, DeleteItem, DeleteTable,
+    DescribeFeature, DescribeJob, DescribeTable, ExportTable, GetItem, ImportTable, ListBackups, ListTables,
+    ListTagsOfResource, PolicyRequest, PutItem, Query, ReturnValues, Scan, TagResource, UntagResource,
     UpdateContinuousBackups, UpdateItem, UpdateTable, WriteRequest,
 };
 
@@ -18,7 +18,7 @@ pub trait TableAccess {
     }
 
     /// Whether it is a write that returns item contents.
-    fn shows_written(&self) -> bool {
+    fn returns_item(&self) -> bool {
         false
     }
 }
@@ -48,7 +48,7 @@ macro_rules! writes {
                 std::iter::once(&*self.write.table)
             }
 
-            fn shows_written(&self) -> bool {
+            fn returns_item(&self) -> bool {
                 self.write.shows()
             }
         })*
@@ -66,20 +66,20 @@ named_in!(
     TagResource: table,
     UntagResource: table,
     ListTagsOfResource: table,
-    PolicyOfTable: table,
-    DescribeOfTable: table,
+    PolicyRequest: table,
+    DescribeFeature: table,
     UpdateContinuousBackups: table,
     CreateBackup: table,
-    OneBackup: backup.table,
+    BackupRequest: backup.table,
     ExportTable: table,
     ImportTable: table.table,
-    OneJob: job.table,
+    DescribeJob: job.table,
 );
 writes!(PutItem, UpdateItem, DeleteItem);
 
 impl TableAccess for BatchGetItem {
     fn tables(&self) -> impl Iterator<Item = &str> {
-        self.tables.iter().map(|asked| &*asked.table)
+        self.tables.iter().map(|input| &*input.table)
     }
 }
 
@@ -111,8 +111,8 @@ impl<T: TableAccess, U> TableAccess for (T, U) {
         self.0.source()
     }
 
-    fn shows_written(&self) -> bool {
-        self.0.shows_written()
+    fn returns_item(&self) -> bool {
+        self.0.returns_item()
     }
 }
 
@@ -124,7 +124,7 @@ mod tests {
     fn named<T: TableAccess>(parse: fn(&[u8]) -> Result<T, ApiError>, body: &str) -> (String, bool) {
         let request = parse(body.as_bytes()).unwrap_or_else(|error| panic!("{body}: {error}"));
         let tables: Vec<&str> = request.tables().collect();
-        (tables.join(" "), request.shows_written())
+        (tables.join(" "), request.returns_item())
     }
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(named(GetItem::parse, &get("orders")), ("orders".to_owned(), false));
         assert_eq!(named(GetItem::parse, &get(arn)), ("orders".to_owned(), false));
         let policy = format!(r#"{{"ResourceArn":"{arn}"}}"#);
-        assert_eq!(named(PolicyOfTable::parse, &policy), ("orders".to_owned(), false));
+        assert_eq!(named(PolicyRequest::parse, &policy), ("orders".to_owned(), false));
         let keys = r#"{"Keys":[{"pk":{"S":"a"}}]}"#;
         let batch = format!(r#"{{"RequestItems":{{"{arn}":{keys},"others":{keys}}}}}"#);
         assert_eq!(named(BatchGetItem::parse, &batch), ("orders others".to_owned(), false));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_shows_an_item_where_it_returns_one() {
+    fn writes_that_return_items_are_detected() {
         let delete = |more: &str| format!(r#"{{"TableName":"orders","Key":{{"pk":{{"S":"a"}}}}{more}}}"#);
         let shows = |more| named(DeleteItem::parse, &delete(more)).1;
         assert!(!shows("") && !shows(r#","ReturnValues":"NONE""#));

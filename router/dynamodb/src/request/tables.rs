@@ -80,7 +80,7 @@ pub struct CreateTable {
     /// Its other settings.
     pub settings: SettingsChange,
     /// Its indexes and its stream.
-    pub duties: TableFeatures,
+    pub features: TableFeatures,
     /// Provisioned throughput by global index name; other indexes are billed like the table.
     pub throughputs: Vec<(String, Option<Throughput>)>,
     /// On-demand limits and warm throughput of global indexes.
@@ -124,7 +124,7 @@ impl CreateTable {
         check_units(&mut constraints, "", json.provisioned_throughput.as_ref());
         let view = json.stream_specification.as_ref().map(|stream| stream.check(&mut constraints));
         constraints.check()?;
-        refuse_unsupported(&json)?;
+        reject_unsupported(&json)?;
         indexes.check_lists()?;
         let schema = table_key(elements, definitions)?;
         let mode = json.billing_mode.as_deref();
@@ -134,8 +134,8 @@ impl CreateTable {
         let throughput = throughput(mode, json.provisioned_throughput.as_ref())?;
         let settings = SettingsChange {
             class,
-            on_demand_max: json.on_demand_throughput.unwrap_or_default().of_new(throughput)?,
-            warm: json.warm_throughput.unwrap_or_default().of_new(throughput)?,
+            on_demand_max: json.on_demand_throughput.unwrap_or_default().for_create(throughput)?,
+            warm: json.warm_throughput.unwrap_or_default().for_create(throughput)?,
         };
         let NewIndexes { local, global, throughputs, settings: index_settings } = new;
         let stream = view.map(new_stream).transpose()?.flatten();
@@ -145,7 +145,7 @@ impl CreateTable {
             throughput,
             deletion_protection: json.deletion_protection_enabled.unwrap_or(false),
             settings,
-            duties: TableFeatures { local, global, stream, ..TableFeatures::default() },
+            features: TableFeatures { local, global, stream, ..TableFeatures::default() },
             throughputs,
             index_settings,
             encryption: SseSpecification::parse(json.encryption.as_ref())?,
@@ -168,8 +168,8 @@ impl StreamJson {
 }
 
 /// The stream of a new table. The control plane fills in its version and its time.
-fn new_stream(asked: (bool, Option<StreamView>)) -> Result<Option<Stream>, ApiError> {
-    match asked {
+fn new_stream(spec: (bool, Option<StreamView>)) -> Result<Option<Stream>, ApiError> {
+    match spec {
         (true, Some(view)) => Ok(Some(Stream { view, since: 0, made_ms: 0, is_on: true })),
         (false, None) => Ok(None),
         (true, None) => Err(ApiError::invalid_values(
@@ -187,8 +187,8 @@ pub(super) fn table_class(constraints: &mut Constraints, name: Option<&str>) -> 
     name.and_then(TableClass::from_name)
 }
 
-fn refuse_unsupported(json: &CreateJson) -> Result<(), ApiError> {
-    ApiError::refuse(&[
+fn reject_unsupported(json: &CreateJson) -> Result<(), ApiError> {
+    ApiError::reject(&[
         ("GlobalTableSourceArn", json.global_table_source_arn.is_some()),
         ("GlobalTableSettingsReplicationMode", json.global_table_settings_replication_mode.is_some()),
         ("VectorIndexes", json.vector_indexes.as_ref().is_some_and(|list| !list.is_empty())),

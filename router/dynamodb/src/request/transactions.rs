@@ -113,12 +113,12 @@ impl Constraints {
         let actions = self.required("transactItems", actions);
         match actions.as_ref().map(Vec::len) {
             Some(0) => {
-                self.broken("'[]'", "transactItems", "Member must have length greater than or equal to 1");
+                self.violation("'[]'", "transactItems", "Member must have length greater than or equal to 1");
             }
             Some(count) if count > TRANSACTION_ITEMS_MAX => {
                 let constraint =
                     format!("Member must have length less than or equal to {TRANSACTION_ITEMS_MAX}");
-                self.broken(&format!("'[{count} actions]'"), "transactItems", &constraint);
+                self.violation(&format!("'[{count} actions]'"), "transactItems", &constraint);
             }
             _ => {}
         }
@@ -127,9 +127,9 @@ impl Constraints {
 }
 
 /// Names the action in errors that name one of its members.
-fn in_action(mut error: ApiError, place: usize, kind: &str) -> ApiError {
+fn in_action(mut error: ApiError, index: usize, kind: &str) -> ApiError {
     if error.kind == ErrorKind::Validation && error.message.contains("detected: Value ") {
-        let member = format!(" at 'transactItems.{}.member.{kind}.", place + 1);
+        let member = format!(" at 'transactItems.{}.member.{kind}.", index + 1);
         error.message = error.message.replace(" at '", &member);
     }
     error
@@ -157,14 +157,14 @@ impl TransactWriteItems {
         let actions = constraints.actions(json.transact_items);
         constraints.check()?;
         let mut expression_bytes = 0;
-        let actions = actions.into_iter().enumerate().map(|(place, action)| {
-            let action = action.read(place)?;
+        let actions = actions.into_iter().enumerate().map(|(index, action)| {
+            let action = action.read(index)?;
             expression_bytes += action.expression_bytes();
-            if expression_bytes > EXPRESSIONS_BYTES_MAX { Err(too_much_data()) } else { Ok(action) }
+            if expression_bytes > EXPRESSIONS_BYTES_MAX { Err(size_exceeded()) } else { Ok(action) }
         });
         let actions = actions.collect::<Outcome<Vec<TransactWrite>>>()?;
         if actions.iter().map(TransactWrite::new_bytes).sum::<usize>() > TRANSACTION_BYTES_MAX {
-            return Err(too_much_data());
+            return Err(size_exceeded());
         }
         Ok(TransactWriteItems {
             actions,
@@ -176,7 +176,7 @@ impl TransactWriteItems {
 }
 
 impl WriteActionJson {
-    fn read(self, place: usize) -> Outcome<TransactWrite> {
+    fn read(self, index: usize) -> Outcome<TransactWrite> {
         let (kind, read) = match (self.condition_check, self.put, self.delete, self.update) {
             (Some(json), None, None, None) => ("conditionCheck", TransactWrite::check(json)),
             (None, Some(json), None, None) => {
@@ -192,7 +192,7 @@ impl WriteActionJson {
                 ));
             }
         };
-        let mut action = read.map_err(|error| in_action(error, place, kind))?;
+        let mut action = read.map_err(|error| in_action(error, index, kind))?;
         action.return_nothing();
         Ok(action)
     }
@@ -209,10 +209,10 @@ impl TransactGetItems {
         let capacity = Capacity::parse(&mut constraints, json.return_consumed_capacity.as_deref());
         let actions = constraints.actions(json.transact_items);
         constraints.check()?;
-        let read = |(place, action): (usize, ReadActionJson)| {
-            let member = || format!("transactItems.{}.member.get", place + 1);
+        let read = |(index, action): (usize, ReadActionJson)| {
+            let member = || format!("transactItems.{}.member.get", index + 1);
             let json = action.get.ok_or_else(|| missing(&member()))?;
-            GetItem::of(json.in_transaction()).map_err(|error| in_action(error, place, "get"))
+            GetItem::of(json.in_transaction()).map_err(|error| in_action(error, index, "get"))
         };
         let gets = actions.into_iter().enumerate().map(read).collect::<Outcome<Vec<GetItem>>>()?;
         Ok(TransactGetItems { gets, capacity })
@@ -220,7 +220,7 @@ impl TransactGetItems {
 }
 
 /// The error for exceeding the transaction size limit.
-pub fn too_much_data() -> ApiError {
+pub fn size_exceeded() -> ApiError {
     ApiError::validation("The aggregate size of the items in the transaction cannot exceed 4 MB")
 }
 
@@ -298,12 +298,12 @@ impl TransactWrite {
         (write.return_values, write.capacity, write.metrics) = (ReturnValues::None, Capacity::None, false);
     }
 
-    fn shows_written(&self) -> bool {
+    fn returns_item(&self) -> bool {
         match self {
             TransactWrite::Check(check) => check.return_old_on_failure,
-            TransactWrite::Put(put) => put.shows_written(),
-            TransactWrite::Update(update) => update.shows_written(),
-            TransactWrite::Delete(delete) => delete.shows_written(),
+            TransactWrite::Put(put) => put.returns_item(),
+            TransactWrite::Update(update) => update.returns_item(),
+            TransactWrite::Delete(delete) => delete.returns_item(),
         }
     }
 }
@@ -313,8 +313,8 @@ impl TableAccess for TransactWriteItems {
         self.actions.iter().map(|action| &**action.table())
     }
 
-    fn shows_written(&self) -> bool {
-        self.actions.iter().any(TransactWrite::shows_written)
+    fn returns_item(&self) -> bool {
+        self.actions.iter().any(TransactWrite::returns_item)
     }
 }
 
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     /// The error for a request with these actions and extra members.
-    fn refused(actions: &str, more: &str) -> String {
+    fn rejected(actions: &str, more: &str) -> String {
         let body = format!(r#"{{"TransactItems":[{actions}]{more}}}"#);
         TransactWriteItems::parse(body.as_bytes()).unwrap_err().message
     }
@@ -349,10 +349,10 @@ mod tests {
             actions.join(",")
         );
         let request = TransactWriteItems::parse(body.as_bytes()).unwrap();
-        assert!(request.tables().eq(["orders", "orders", "stock", "stock"]) && !request.shows_written());
+        assert!(request.tables().eq(["orders", "orders", "stock", "stock"]) && !request.returns_item());
         assert_eq!((request.token.as_deref(), request.metrics), (Some("t"), true));
         assert!(
-            matches!(&request.actions[3], TransactWrite::Check(check) if check.table.as_asked() == "stock")
+            matches!(&request.actions[3], TransactWrite::Check(check) if check.table.as_given() == "stock")
         );
     }
 
@@ -361,15 +361,15 @@ mod tests {
         let more =
             r#","ReturnConsumedCapacity":"A","ReturnItemCollectionMetrics":"B","ClientRequestToken":"""#;
         let text = "4 validation errors detected: Value '' at 'clientRequestToken' failed to satisfy constraint: Member must have length greater than or equal to 1; Value 'A' at 'returnConsumedCapacity' failed to satisfy constraint: Member must satisfy enum value set: [INDEXES, TOTAL, NONE]; Value 'B' at 'returnItemCollectionMetrics' failed to satisfy constraint: Member must satisfy enum value set: [SIZE, NONE]; Value '[]' at 'transactItems' failed to satisfy constraint: Member must have length greater than or equal to 1";
-        assert_eq!(refused("", more), text);
-        let many = refused(&[PUT; 101].join(","), "");
+        assert_eq!(rejected("", more), text);
+        let many = rejected(&[PUT; 101].join(","), "");
         assert!(many.ends_with("at 'transactItems' failed to satisfy constraint: Member must have length less than or equal to 100"), "{many}");
-        let long = refused(PUT, &format!(r#","ClientRequestToken":"{}""#, "x".repeat(37)));
+        let long = rejected(PUT, &format!(r#","ClientRequestToken":"{}""#, "x".repeat(37)));
         assert!(long.ends_with("Member must have length less than or equal to 36"), "{long}");
     }
 
     #[test]
-    fn the_first_action_that_cannot_be_one_is_named() {
+    fn first_invalid_action_is_reported() {
         let null = |member: &str| {
             format!(
                 "1 validation error detected: Value null at 'transactItems.2.member.{member}' failed to satisfy constraint: Member must not be null"
@@ -389,13 +389,13 @@ mod tests {
             ),
         ];
         for (action, text) in cases {
-            assert_eq!(refused(&format!("{PUT},{action}"), ""), text);
+            assert_eq!(rejected(&format!("{PUT},{action}"), ""), text);
         }
         let large = format!(
             r#"{{"Put":{{"TableName":"orders","Item":{{"pk":{{"S":"{}"}}}}}}}}"#,
             "x".repeat(400_000)
         );
-        assert_eq!(refused(&[large.as_str(); 11].join(","), ""), too_much_data().message);
+        assert_eq!(rejected(&[large.as_str(); 11].join(","), ""), size_exceeded().message);
     }
 
     #[test]
@@ -410,8 +410,8 @@ mod tests {
             (r#"{"Get":{"TableName":"orders"}}"#, "Value null at 'transactItems.1.member.get.key' failed"),
         ];
         for (get, text) in cases {
-            let refused = parse(get).unwrap_err().message;
-            assert!(refused.contains(text), "{refused}");
+            let rejected = parse(get).unwrap_err().message;
+            assert!(rejected.contains(text), "{rejected}");
         }
     }
 }

@@ -32,7 +32,7 @@ pub type RequestFields = Map<String, Value>;
 
 /// Describes an export or an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OneJob {
+pub struct DescribeJob {
     /// The export or import.
     pub job: JobArn,
 }
@@ -49,14 +49,14 @@ pub struct ListJobs {
 }
 
 /// The members of a request that are known.
-fn asked(body: &[u8], known: &[&str]) -> Outcome<RequestFields> {
-    let mut asked: RequestFields = decode(body)?;
-    asked.retain(|name, value| known.contains(&name.as_str()) && !value.is_null());
-    Ok(asked)
+fn params(body: &[u8], known: &[&str]) -> Outcome<RequestFields> {
+    let mut params: RequestFields = decode(body)?;
+    params.retain(|name, value| known.contains(&name.as_str()) && !value.is_null());
+    Ok(params)
 }
 
 /// Records violations in a bucket's name, owner and prefix.
-fn check_place(
+fn check_bucket(
     constraints: &mut Constraints,
     path: &str,
     [bucket, owner]: [Option<&str>; 2],
@@ -70,14 +70,14 @@ fn check_place(
         if !(is_end(characters.next()) && is_end(characters.next_back()) && characters.all(is_inner)) {
             let pattern =
                 r"Member must satisfy regular expression pattern: ^[a-z0-9A-Z]+[\.\-\w]*[a-z0-9A-Z]+$";
-            constraints.broken(&format!("'{bucket}'"), &member("s3Bucket"), pattern);
+            constraints.violation(&format!("'{bucket}'"), &member("s3Bucket"), pattern);
         }
         constraints.length(&member("s3Bucket"), bucket, BUCKET_CHARACTERS);
     }
     let is_account = |owner: &str| owner.len() == 12 && owner.bytes().all(|byte| byte.is_ascii_digit());
     if let Some(owner) = owner.filter(|owner| !is_account(owner)) {
         let pattern = "Member must satisfy regular expression pattern: [0-9]{12}";
-        constraints.broken(&format!("'{owner}'"), &member("s3BucketOwner"), pattern);
+        constraints.violation(&format!("'{owner}'"), &member("s3BucketOwner"), pattern);
     }
     if let Some(prefix) = prefix {
         constraints.length(&member(prefix_member), prefix, PREFIX_CHARACTERS);
@@ -91,30 +91,30 @@ struct OneJson {
     import_arn: Option<String>,
 }
 
-impl OneJob {
+impl DescribeJob {
     /// Decodes and checks a body that names an export.
     ///
     /// # Errors
     /// See [`decode`]; an ExportNotFoundException for an impossible ID.
-    pub fn parse_export(body: &[u8]) -> Outcome<OneJob> {
+    pub fn parse_export(body: &[u8]) -> Outcome<DescribeJob> {
         let json: OneJson = decode(body)?;
-        OneJob::find(ArnKind::Export, "exportArn", json.export_arn)
+        DescribeJob::find(ArnKind::Export, "exportArn", json.export_arn)
     }
 
     /// Decodes and checks a body that names an import.
     ///
     /// # Errors
     /// See [`decode`]; an ImportNotFoundException for an impossible ID.
-    pub fn parse_import(body: &[u8]) -> Outcome<OneJob> {
+    pub fn parse_import(body: &[u8]) -> Outcome<DescribeJob> {
         let json: OneJson = decode(body)?;
-        OneJob::find(ArnKind::Import, "importArn", json.import_arn)
+        DescribeJob::find(ArnKind::Import, "importArn", json.import_arn)
     }
 
-    fn find(kind: ArnKind, member: &str, arn: Option<String>) -> Outcome<OneJob> {
+    fn find(kind: ArnKind, member: &str, arn: Option<String>) -> Outcome<DescribeJob> {
         let mut constraints = Constraints::default();
         let arn = constraints.required(member, arn).unwrap_or_default();
         constraints.check()?;
-        JobArn::find(kind, &arn)?.map(|job| OneJob { job }).ok_or_else(|| no_such_job(kind, &arn))
+        JobArn::find(kind, &arn)?.map(|job| DescribeJob { job }).ok_or_else(|| no_such_job(kind, &arn))
     }
 }
 
@@ -155,7 +155,7 @@ impl ListJobs {
     /// See [`decode`].
     pub fn parse_imports(body: &[u8]) -> Outcome<ListJobs> {
         let json: ListJson = decode(body)?;
-        ListJobs::read(json.table_arn, ("pageSize", json.page_size), json.next_token, import_in)
+        ListJobs::read(json.table_arn, ("pageSize", json.page_size), json.next_token, parse_token)
     }
 
     fn read(
@@ -182,7 +182,7 @@ pub fn import_token(id: JobId) -> String {
 }
 
 /// The import that a token resumes after.
-fn import_in(token: &str) -> Option<JobId> {
+fn parse_token(token: &str) -> Option<JobId> {
     let part = |at: usize| u64::from_str_radix(token.get(at..at + TOKEN_DIGITS)?, 16).ok();
     let id = JobId { ms: part(0)?, random: u32::try_from(part(TOKEN_DIGITS)?).ok()? };
     (import_token(id) == token).then_some(id)
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_in_a_list_is_taken_back_and_nothing_else_is() {
+    fn only_valid_page_tokens_are_accepted() {
         let id = JobId { ms: 1_489_602_797_149, random: 0x73d8_d5bc };
         let token = import_token(id);
         let imports =
@@ -216,14 +216,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_export_is_not_found() {
+    fn non_export_arn_is_not_found() {
         let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/orders/export/doesnotexist";
-        let error = OneJob::parse_export(format!(r#"{{"ExportArn":"{arn}"}}"#).as_bytes()).unwrap_err();
+        let error = DescribeJob::parse_export(format!(r#"{{"ExportArn":"{arn}"}}"#).as_bytes()).unwrap_err();
         assert_eq!(
             (error.kind, error.message),
             (ErrorKind::ExportNotFound, format!("Export not found: {arn}"))
         );
-        let error = OneJob::parse_import(b"{}").unwrap_err();
+        let error = DescribeJob::parse_import(b"{}").unwrap_err();
         assert!(error.message.contains("Value null at 'importArn'"), "{error}");
     }
 }

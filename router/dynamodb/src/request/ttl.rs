@@ -46,20 +46,20 @@ impl UpdateTimeToLive {
         let table = constraints.name_of_table(json.table_name)?;
         let path = "timeToLiveSpecification";
         let (mut attribute, mut is_on) = (String::new(), false);
-        if let Some(asked) = constraints.required(path, json.time_to_live_specification) {
+        if let Some(spec) = constraints.required(path, json.time_to_live_specification) {
             let member = format!("{path}.attributeName");
-            is_on = constraints.required(&format!("{path}.enabled"), asked.enabled).unwrap_or_default();
-            if let Some(name) = constraints.required(&member, asked.attribute_name) {
+            is_on = constraints.required(&format!("{path}.enabled"), spec.enabled).unwrap_or_default();
+            if let Some(name) = constraints.required(&member, spec.attribute_name) {
                 let printed = format!("'{name}'");
                 if name.is_empty() {
                     let text = "Member must have length greater than or equal to 1";
-                    constraints.broken(&printed, &member, text);
+                    constraints.violation(&printed, &member, text);
                 }
                 if name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX {
                     let text = format!(
                         "Member must have length less than or equal to {KEY_ATTRIBUTE_NAME_BYTES_MAX}"
                     );
-                    constraints.broken(&printed, &member, &text);
+                    constraints.violation(&printed, &member, &text);
                 }
                 attribute = name;
             }
@@ -105,18 +105,18 @@ mod tests {
     }
 
     #[test]
-    fn a_specification_names_an_attribute_and_says_whether_it_counts() {
-        let broken = |text: &str| Err(format!("1 validation error detected: Value {text}"));
+    fn ttl_specification_requires_attribute_and_enabled() {
+        let violation = |text: &str| Err(format!("1 validation error detected: Value {text}"));
         let attribute =
             "at 'timeToLiveSpecification.attributeName' failed to satisfy constraint: Member must";
         assert_eq!(
             parse(r#"{"AttributeName":"","Enabled":true}"#),
-            broken(&format!("'' {attribute} have length greater than or equal to 1"))
+            violation(&format!("'' {attribute} have length greater than or equal to 1"))
         );
-        assert_eq!(parse(r#"{"Enabled":true}"#), broken(&format!("null {attribute} not be null")));
+        assert_eq!(parse(r#"{"Enabled":true}"#), violation(&format!("null {attribute} not be null")));
         assert!(parse("null").unwrap_err().contains("at 'timeToLiveSpecification' failed"));
-        let asked = parse(r#"{"AttributeName":"until","Enabled":true}"#).unwrap();
-        assert_eq!((asked.attribute.as_str(), asked.is_on), ("until", true));
+        let spec = parse(r#"{"AttributeName":"until","Enabled":true}"#).unwrap();
+        assert_eq!((spec.attribute.as_str(), spec.is_on), ("until", true));
     }
 
     #[test]

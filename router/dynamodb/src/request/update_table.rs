@@ -103,7 +103,7 @@ impl UpdateTable {
         }
         let throughput = json.provisioned_throughput.as_ref().map(units).transpose()?;
 
-        ApiError::refuse(&[
+        ApiError::reject(&[
             ("GlobalTableSettingsReplicationMode", json.global_table_settings_replication_mode.is_some()),
             ("VectorIndexUpdates", json.vector_index_updates.is_some_and(|list| !list.is_empty())),
         ])?;
@@ -142,7 +142,7 @@ impl UpdateTable {
         if self.is_strong {
             return Err(ApiError::validation(NOT_STRONG));
         }
-        ApiError::refuse(&[("GlobalTableWitnessUpdates", !self.witnesses.is_empty())])?;
+        ApiError::reject(&[("GlobalTableWitnessUpdates", !self.witnesses.is_empty())])?;
         check_eventual(&self.replicas)
     }
 
@@ -198,8 +198,8 @@ impl UpdateTable {
         let will_be_set_aside = self.provisioned.unwrap_or(row.throughput.is_some());
         Ok(SettingsChange {
             class: self.class,
-            on_demand_max: self.on_demand.of_change(will_be_set_aside)?,
-            warm: self.warm.of_change(row)?,
+            on_demand_max: self.on_demand.for_update(will_be_set_aside)?,
+            warm: self.warm.for_update(row)?,
         })
     }
 
@@ -247,8 +247,8 @@ impl UpdateTable {
 }
 
 /// The view type of the stream to enable; `None` to disable it.
-fn new_view(asked: (bool, Option<StreamView>)) -> Result<Option<StreamView>, ApiError> {
-    match asked {
+fn new_view(spec: (bool, Option<StreamView>)) -> Result<Option<StreamView>, ApiError> {
+    match spec {
         (true, None) => {
             Err(ApiError::invalid_values("If stream is being enabled then UpdateViewType is required"))
         }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_fits_what_the_table_is() {
+    fn update_is_validated_against_the_table() {
         let five = Some(Throughput { read_units: 5, write_units: 6 });
         let units = r#""ProvisionedThroughput":{"ReadCapacityUnits":5,"WriteCapacityUnits":6}"#;
         let mode = |mode: &str| format!(r#""BillingMode":"{mode}""#);

@@ -38,7 +38,7 @@ impl ReturnValues {
             None | Some("NONE") => ReturnValues::None,
             Some(_) => {
                 // The service's own spelling of UPDATED_NEW in this text.
-                constraints.broken_anywhere(
+                constraints.bare_violation(
                     "Member must satisfy enum value set: [ALL_OLD, UPDATED_OLD, ALL_NEW, UPDATE_NEW, NONE]",
                 );
                 ReturnValues::None

@@ -3,7 +3,7 @@
 use super::Call;
 use super::tables::named_row;
 use crate::response::ApiResponse;
-use evenkeel_dynamodb::request::{DescribeOfTable, InsightsScope};
+use evenkeel_dynamodb::request::{DescribeFeature, InsightsScope};
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation};
 use serde_json::{Value, json};
 
@@ -42,13 +42,13 @@ pub async fn list_insights(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 /// DescribeKinesisStreamingDestination.
 pub async fn describe_kinesis(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let table = named_row(call.client, &call.read(DescribeOfTable::parse).await?.table).await?;
+    let table = named_row(call.client, &call.read(DescribeFeature::parse).await?.table).await?;
     Ok(respond(&json!({ "TableName": table.name, "KinesisDataStreamDestinations": [] })))
 }
 
 /// DescribeTableReplicaAutoScaling: no replica has auto scaling settings.
 pub async fn describe_auto_scaling(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let table = named_row(call.client, &call.read(DescribeOfTable::parse).await?.table).await?;
+    let table = named_row(call.client, &call.read(DescribeFeature::parse).await?.table).await?;
     let (disabled, mut replicas) = (json!({ "AutoScalingDisabled": true }), Vec::new());
     if let Some(row) = super::replicas::of_table(call, &table.name).await? {
         replicas.extend(row.descriptor.members.iter().map(|member| {

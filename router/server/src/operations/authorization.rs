@@ -1,7 +1,7 @@
 //! Authorizes requests to which an IAM policy applies. For all others, [`crate::permissions`] decides alone.
 
 use super::Call;
-use crate::permissions::{Signer, lacking};
+use crate::permissions::{Signer, missing};
 use evenkeel_audit::key_parameter;
 use evenkeel_client::{KeyHint, now_s};
 use evenkeel_dynamodb::iam::{IamAction, IamRequest};
@@ -27,17 +27,17 @@ impl Call<'_> {
             }
         }?;
         if request.tables().any(|table| self.audits_keys(table)) {
-            Box::pin(self.note_keys(request.actions(self.operation))).await?;
+            Box::pin(self.record_keys(request.actions(self.operation))).await?;
         }
         Ok(())
     }
 
     /// Whether a table's data events include item keys.
     pub(super) fn audits_keys(&self, table: &str) -> bool {
-        self.asked.audited.get().is_some_and(|selection| selection.has_keys(table))
+        self.subject.audited.get().is_some_and(|selection| selection.has_keys(table))
     }
 
-    async fn note_keys(&self, actions: Vec<IamAction<'_>>) -> Result<(), ApiError> {
+    async fn record_keys(&self, actions: Vec<IamAction<'_>>) -> Result<(), ApiError> {
         let mut tables = HashMap::new();
         for action in
             actions.iter().filter(|action| action.needs_table(self.audits_keys(action.resource().table())))
@@ -46,12 +46,12 @@ impl Call<'_> {
             if !tables.contains_key(name) {
                 match self.open(name, || KeyHint::Nothing).await {
                     // The operation reports a missing table in its own way.
-                    Err(error) if super::is_by_tables(&error) => continue,
+                    Err(error) if super::is_schema_error(&error) => continue,
                     opened => tables.insert(name, opened?.table),
                 };
             }
             let table = &tables[name];
-            self.asked
+            self.subject
                 .keys
                 .borrow_mut()
                 .extend(action.item_keys(table).iter().map(|key| (table.id, key_parameter(key))));
@@ -90,8 +90,8 @@ impl Call<'_> {
     }
 
     /// Whether the response may show that this table exists.
-    pub(super) fn sees(&self, table: &str) -> bool {
-        self.caller.sees(table) || self.is_revealed(table)
+    pub(super) fn can_see(&self, table: &str) -> bool {
+        self.caller.can_see(table) || self.is_revealed(table)
     }
 
     fn is_revealed(&self, table: &str) -> bool {
@@ -138,7 +138,7 @@ impl Call<'_> {
                 }
                 match tables[name].clone().and_then(|table| action.resolve(&table)) {
                     // An outage is not a denial, which clients would not retry.
-                    Err(error) if !super::is_by_tables(&error) => return Err(error),
+                    Err(error) if !super::is_schema_error(&error) => return Err(error),
                     outcome => resolved = resolved.and(outcome),
                 }
             }
@@ -168,7 +168,7 @@ impl Call<'_> {
                 return Ok(());
             }
             Decision::Unspecified => {
-                match lacking(&signer.rights, action.rule, table, action.shows_written()) {
+                match missing(&signer.rights, action.rule, table, action.returns_item()) {
                     None => return Ok(()),
                     Some(_) => format!("because no identity-based policy allows the dynamodb:{name} action"),
                 }

@@ -1,7 +1,7 @@
 //! Backups. Each is one archive object with a restore point and the table's metadata at that time. Nodes do not manage
 //! backups, but retain the objects that they reference.
 
-use super::recovery::{backing_up, exists, ms_of};
+use super::recovery::{backup_error, exists, ms_of};
 use super::tables::counts;
 use super::{Call, replicas, respond};
 use crate::archive::{Archive, JobFilter, new_id, now_ms, store_error};
@@ -19,31 +19,31 @@ use evenkeel_model::{Backup, BackupKind, ItemView, JobId};
 use std::time::Duration;
 
 /// Timeout for archiving a table's latest entries.
-pub(super) const CUT_WITHIN: Duration = Duration::from_secs(25);
+pub(super) const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(25);
 /// For how long the backup of a deleted table is kept.
-const DELETED_KEPT: Duration = Duration::from_secs(35 * 24 * 3600);
+const DELETED_TTL: Duration = Duration::from_secs(35 * 24 * 3600);
 
 /// CreateBackup.
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateBackup::parse).await?;
     let archive = call.archive()?;
     exists(call, &request.table).await?;
-    let made = make(call, archive, &request.table, request.name, BackupKind::User).await?;
-    Ok(respond(|out| reply::write_backup_details(out, &made.describe(call.region))))
+    let created = take_backup(call, archive, &request.table, request.name, BackupKind::User).await?;
+    Ok(respond(|out| reply::write_backup_details(out, &created.describe(call.region))))
 }
 
 /// Creates a backup of a table's current state.
-async fn make(
+async fn take_backup(
     call: &Call<'_>,
     archive: &Archive,
     table: &str,
     name: String,
     kind: BackupKind,
 ) -> Result<StoredBackup, ApiError> {
-    let _place = archive.place_for_backup()?;
-    archive.switch_on(call.client).await?;
-    let cut = call.client.within(CUT_WITHIN).cut_table(table, None).await;
-    let cut = cut.map_err(|error| backing_up(table, error))?;
+    let _place = archive.backup_permit()?;
+    archive.enable(call.client).await?;
+    let cut = call.client.within(ARCHIVE_TIMEOUT).cut_table(table, None).await;
+    let cut = cut.map_err(|error| backup_error(table, error))?;
     archive.check_restorable(&cut.parts).await?;
     let (items, bytes) = counts(call.client, &cut.table).await?;
     let indexes = index_tables::read(call.client, &cut.table).await.map_err(api_error)?;
@@ -56,7 +56,7 @@ async fn make(
         time: cut.time,
         items,
         bytes,
-        expires_ms: (kind == BackupKind::System).then(|| id.ms + DELETED_KEPT.as_millis() as u64),
+        expires_ms: (kind == BackupKind::System).then(|| id.ms + DELETED_TTL.as_millis() as u64),
         parts: cut.parts,
     };
     archive.store.put(&object(archive, id), Bytes::from(backup.encode())).await.map_err(store_error)?;
@@ -74,7 +74,7 @@ pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &
     if recovery.days.is_none() {
         return Ok(());
     }
-    let row = call.client.describe_table(table).await.map_err(|error| backing_up(table, error))?;
+    let row = call.client.describe_table(table).await.map_err(|error| backup_error(table, error))?;
     if row.status != TableStatus::Active || row.deletion_protection {
         return Ok(());
     }
@@ -94,7 +94,7 @@ pub(super) async fn before_deletion(call: &Call<'_>, archive: &Archive, table: &
         return Ok(());
     }
     let name = format!("{table}$DeletedTableBackup");
-    make(call, archive, table, name, BackupKind::System).await.map(drop).map_err(|error| {
+    take_backup(call, archive, table, name, BackupKind::System).await.map(drop).map_err(|error| {
         let text = format!(
             "The table cannot be backed up before it is deleted ({}); try again later, or disable \
              point-in-time recovery to delete it without a backup",
@@ -114,7 +114,7 @@ impl StoredBackup {
     fn read(object: &[u8]) -> Result<StoredBackup, ApiError> {
         let unreadable = |error: RowError| {
             let text = "The backup cannot be read: it is corrupt, or was created by a later version";
-            ApiError::new(ErrorKind::InternalServerError, text).because(error.to_string())
+            ApiError::new(ErrorKind::InternalServerError, text).with_cause(error.to_string())
         };
         let backup = Backup::decode(object).map_err(unreadable)?;
         let row = ItemView::parse(&backup.table).map_err(malformed)?.to_attributes();
@@ -126,7 +126,7 @@ impl StoredBackup {
     }
 
     /// Whether it has expired, although not yet deleted.
-    fn is_over(&self) -> bool {
+    fn is_expired(&self) -> bool {
         self.backup.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms())
     }
 }
@@ -137,24 +137,24 @@ fn object(archive: &Archive, id: JobId) -> String {
 }
 
 /// The backup with this id, if there is one.
-async fn look_up(archive: &Archive, id: JobId) -> Result<Option<StoredBackup>, ApiError> {
+async fn lookup(archive: &Archive, id: JobId) -> Result<Option<StoredBackup>, ApiError> {
     match archive.store.get(&object(archive, id)).await {
-        Ok(object) => Ok(Some(StoredBackup::read(&object)?).filter(|kept| !kept.is_over())),
+        Ok(object) => Ok(Some(StoredBackup::read(&object)?).filter(|kept| !kept.is_expired())),
         Err(ObjectError::Absent(_)) => Ok(None),
         Err(error) => Err(store_error(error)),
     }
 }
 
 /// The backup that a request names.
-pub(super) async fn find(archive: &Archive, asked: &JobArn) -> Result<StoredBackup, ApiError> {
+pub(super) async fn find(archive: &Archive, full: &JobArn) -> Result<StoredBackup, ApiError> {
     // Permissions were checked against the ARN's table, so it must match.
-    let found = look_up(archive, asked.id).await?.filter(|kept| kept.table.name == asked.table);
-    found.ok_or_else(|| no_such_job(ArnKind::Backup, &asked.asked))
+    let found = lookup(archive, full.id).await?.filter(|kept| kept.table.name == full.table);
+    found.ok_or_else(|| no_such_job(ArnKind::Backup, &full.full))
 }
 
 /// DescribeBackup.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::OneBackup::parse).await?;
+    let request = call.read(request::BackupRequest::parse).await?;
     let found = find(call.mounted_archive().await?, &request.backup).await?;
     Ok(described(call, &found, false))
 }
@@ -165,13 +165,13 @@ fn described(call: &Call<'_>, found: &StoredBackup, is_deleted: bool) -> ApiResp
 
 /// DeleteBackup.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::OneBackup::parse).await?;
+    let request = call.read(request::BackupRequest::parse).await?;
     let archive = call.mounted_archive().await?;
     let found = find(archive, &request.backup).await?;
     if let Some(expires_ms) = found.backup.expires_ms {
         return Err(ApiError::validation(format!(
             "Invalid Request: User is not allowed to delete the system backup with arn {}. It will automatically expire on {}",
-            request.backup.asked,
+            request.backup.full,
             reply::time_text(expires_ms)
         )));
     }
@@ -180,7 +180,7 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         |table: &TableRow| table.status == TableStatus::Creating && table.settings.restored == Some(content);
     // A deleted backup's objects may be collected within an hour, and restoring a large table takes longer.
     if call.client.tables().await.map_err(api_error)?.iter().any(is_read) {
-        let text = format!("A table is being restored from the backup: {}", request.backup.asked);
+        let text = format!("A table is being restored from the backup: {}", request.backup.full);
         return Err(ApiError::new(ErrorKind::BackupInUse, text));
     }
     archive.store.delete(&object(archive, found.backup.id)).await.map_err(store_error)?;
@@ -193,13 +193,13 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let archive = call.mounted_archive().await?;
     let is_wanted = |kept: &StoredBackup| {
         let is_of_table = request.table.as_ref().is_none_or(|table| **table == *kept.table.name);
-        let is_of_kind = request.kind.is_none_or(|kind| kind == kept.backup.kind) && !request.is_of_others;
-        is_of_table && is_of_kind && call.sees(&kept.table.name)
+        let is_of_kind = request.kind.is_none_or(|kind| kind == kept.backup.kind) && !request.is_foreign;
+        is_of_table && is_of_kind && call.can_see(&kept.table.name)
     };
     let folder = backups(archive.cluster);
     let request::ListBackups { after, from_ms, to_ms, limit, .. } = request;
     let sought = JobFilter { folder: &folder, after, from_ms, to_ms, limit };
-    let read = async |id| match look_up(archive, id).await {
+    let read = async |id| match lookup(archive, id).await {
         // One unreadable backup must not hide the others.
         Err(error) if error.kind == ErrorKind::InternalServerError => {
             tracing::warn!(backup = %id, cause = error.cause, "a backup cannot be read");

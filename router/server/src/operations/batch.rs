@@ -1,10 +1,10 @@
 //! Batch operations. Items are processed independently and concurrently.
 
 use super::items::selection;
-use super::items::{wanted_for, weigh};
-use super::{ANSWER_BYTES, Call, OpenTable, consistency, respond};
+use super::items::{collection_size, wanted_for};
+use super::{Call, OpenTable, RESPONSE_BYTES, consistency, respond};
 use crate::offload::sized;
-use crate::response::{ApiResponse, api_error, malformed, told};
+use crate::response::{ApiResponse, api_error, error_text, malformed};
 use evenkeel_client::model::item::HEADER_BYTES;
 use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
 use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
@@ -34,7 +34,7 @@ struct EncodedWrite {
 #[derive(Default)]
 struct Progress<'a> {
     /// Whether the client retries a failed batch idempotently.
-    is_repeatable: bool,
+    is_idempotent: bool,
     done: usize,
     /// The table and error of the first throttled item.
     throttled: Option<(&'a TableRow, Error)>,
@@ -50,7 +50,7 @@ impl<'a> Progress<'a> {
     fn take<T>(&mut self, table: &'a TableRow, outcome: Result<T, Error>) -> Result<Option<T>, ApiError> {
         match outcome {
             // If this write were reported as unprocessed, the client would repeat it with a new token.
-            Err(error @ Error::OutcomeUnknown { .. }) if self.is_repeatable => Err(api_error(error)),
+            Err(error @ Error::OutcomeUnknown { .. }) if self.is_idempotent => Err(api_error(error)),
             Ok(done) => {
                 self.done += 1;
                 Ok(Some(done))
@@ -84,8 +84,9 @@ impl<'a> Progress<'a> {
             (None, Some((table, error))) => Err(throttle(table, error)),
             (Some(error @ Error::Damaged { .. }), _) => Err(api_error(error)),
             (Some(error), _) => {
-                let text = format!("None of the items could be processed, try again later: {}", told(&error));
-                Err(ApiError::new(ErrorKind::ServiceUnavailable, text).because(error.to_string()))
+                let text =
+                    format!("None of the items could be processed, try again later: {}", error_text(&error));
+                Err(ApiError::new(ErrorKind::ServiceUnavailable, text).with_cause(error.to_string()))
             }
         }
     }
@@ -95,9 +96,9 @@ impl<'a> Progress<'a> {
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(BatchWriteItem::parse).await?;
     let writes = call.writes();
-    let asked =
+    let input =
         request.writes.iter().map(|(name, writes)| (&**name, writes.first().map(BatchWrite::attributes)));
-    let opened = open_all(call, asked).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let opened = open_all(call, input).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (clients, tables): (Vec<Client>, Vec<_>) =
         opened.into_iter().map(|one| (one.client, one.table)).unzip();
     let ReadyBatch { request, tables, encoded } =
@@ -114,7 +115,7 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         write_one(call, at, write, terms)
     });
     let mut outcomes = all(sent).await.into_iter();
-    let mut progress = Progress { is_repeatable: writes.are_named(), ..Progress::default() };
+    let mut progress = Progress { is_idempotent: writes.has_tokens(), ..Progress::default() };
     let mut unprocessed = Vec::new();
     let mut units = Vec::new();
     for ((name, writes), table) in request.writes.iter().zip(&tables) {
@@ -127,9 +128,9 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
                 None => left.push(write),
             }
         }
-        units.push((name.as_asked(), used));
+        units.push((name.as_given(), used));
         if !left.is_empty() {
-            unprocessed.push((name.as_asked(), left));
+            unprocessed.push((name.as_given(), left));
         }
     }
     progress.check(|table, error| call.item_error(table, error))?;
@@ -157,8 +158,8 @@ async fn collections<'a>(
         let mut seen = HashSet::new();
         let first =
             writes.iter().zip(encoded).filter(|(_, encoded)| seen.insert(collection_of(&encoded.key)));
-        let sizes = all(first.map(|(write, _)| weigh(&opened, write.attributes()))).await;
-        found.push((name.as_asked(), sizes.into_iter().flatten().collect()));
+        let sizes = all(first.map(|(write, _)| collection_size(&opened, write.attributes()))).await;
+        found.push((name.as_given(), sizes.into_iter().flatten().collect()));
     }
     found
 }
@@ -166,12 +167,12 @@ async fn collections<'a>(
 /// Opens a batch's tables concurrently, each with its first key or item as the hint.
 pub(super) async fn open_all<'a>(
     call: &Call<'_>,
-    asked: impl Iterator<Item = (&'a str, Option<&'a Attributes>)>,
+    input: impl Iterator<Item = (&'a str, Option<&'a Attributes>)>,
 ) -> Vec<Result<OpenTable, ApiError>> {
     let open = |(name, first): (&'a str, Option<&'a Attributes>)| {
         call.open(name, move || first.map_or(KeyHint::Nothing, KeyHint::among))
     };
-    all(asked.map(open)).await
+    all(input.map(open)).await
 }
 
 /// A batch's encoded writes, by table.
@@ -235,31 +236,31 @@ async fn write_one(
 /// BatchGetItem.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(BatchGetItem::parse).await?;
-    let opened = open_all(call, request.tables.iter().map(|asked| (&*asked.table, asked.keys.first()))).await;
+    let opened = open_all(call, request.tables.iter().map(|input| (&*input.table, input.keys.first()))).await;
     let mut wanted = Vec::with_capacity(request.tables.len());
-    for (opened, asked) in opened.into_iter().zip(&request.tables) {
+    for (opened, input) in opened.into_iter().zip(&request.tables) {
         let opened = opened?;
         let key = |key| exact_key(&opened.table.schema, key);
-        let keys = asked.keys.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+        let keys = input.keys.iter().map(key).collect::<Result<Vec<_>, _>>()?;
         wanted.push((opened, keys));
     }
     check_distinct(wanted.iter().map(|(opened, keys)| (&opened.table, keys.iter())))?;
     let mut outcomes = read_all(call, &request.tables, &wanted).await.into_iter();
     let (mut bytes, mut progress) = (0, Progress::default());
     let mut found = Vec::with_capacity(wanted.len());
-    for ((opened, keys), asked) in wanted.iter().zip(&request.tables) {
+    for ((opened, keys), input) in wanted.iter().zip(&request.tables) {
         let mut got =
             BatchGetResult { items: Vec::with_capacity(keys.len()), half_units: 0, left: Vec::new() };
-        for (place, outcome) in outcomes.by_ref().take(keys.len()).enumerate() {
+        for (index, outcome) in outcomes.by_ref().take(keys.len()).enumerate() {
             let fits = |item: &Option<StoredItem>| {
                 !is_omitted(item) && bytes + item_bytes(item) <= BATCH_GET_BYTES_MAX
             };
             let Some(item) = progress.take(&opened.table, outcome)?.filter(fits) else {
-                got.left.push(place);
+                got.left.push(index);
                 continue;
             };
             bytes += item_bytes(&item);
-            got.half_units += reply::read_half_units(item_bytes(&item), asked.consistent);
+            got.half_units += reply::read_half_units(item_bytes(&item), input.consistent);
             got.items.extend(item);
         }
         found.push(got);
@@ -267,7 +268,7 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     progress.check(|table, error| call.item_error(table, error))?;
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     let answer = move || {
-        let mut out = Vec::with_capacity(ANSWER_BYTES + bytes);
+        let mut out = Vec::with_capacity(RESPONSE_BYTES + bytes);
         reply::write_batch_get(&mut out, request.capacity, &request.tables, &found).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };
@@ -356,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_fails_only_if_nothing_was_done_or_asking_again_is_of_no_use() {
+    fn batch_fails_only_without_progress_or_on_a_permanent_error() {
         let message = || "why".to_owned();
         let busy = || Err(Error::Unavailable { message: message() });
         let wrong = || Err(Error::Invalid { message: message() });
@@ -376,11 +377,11 @@ mod tests {
     }
 
     #[test]
-    fn an_item_of_unknown_outcome_is_not_called_unprocessed_if_the_batch_may_come_again() {
+    fn unknown_outcome_is_not_unprocessed_in_an_idempotent_batch() {
         let table = table(None);
         let unknown = || Err::<u64, _>(Error::OutcomeUnknown { message: "why".to_owned() });
-        let take = |is_repeatable| {
-            let mut progress = Progress { is_repeatable, ..Progress::default() };
+        let take = |is_idempotent| {
+            let mut progress = Progress { is_idempotent, ..Progress::default() };
             progress.take(&table, unknown()).map_err(|error| error.kind)
         };
         assert_eq!((take(true), take(false)), (Err(ErrorKind::InternalServerError), Ok(None)));

@@ -43,7 +43,7 @@ fn check_cluster(state: &EncryptionState) -> Result<(), ApiError> {
         Some(reason) if state.nodes(false).is_empty() => {
             let text =
                 "The archive's encryption cannot be checked; retry, or see `evenkeel encryption status`";
-            ApiError::new(ErrorKind::ServiceUnavailable, text.to_owned()).because(reason)
+            ApiError::new(ErrorKind::ServiceUnavailable, text.to_owned()).with_cause(reason)
         }
         _ => ApiError::validation(
             "SSESpecification requires that all nodes and the archive are encrypted; see `evenkeel encryption status`",

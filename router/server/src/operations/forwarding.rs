@@ -52,7 +52,7 @@ pub(super) async fn route(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let user = call.caller.signer.as_ref().map(|signer| signer.user.to_string());
     let (operation, body) = (call.operation.name().to_owned(), call.body.to_vec());
     let request = ForwardCall { id: 0, region: region.to_owned(), table, user, operation, body };
-    call.asked.is_forwarded.set(true);
+    call.subject.is_forwarded.set(true);
     match forwarded_calls::forward(call.client, request).await.map_err(api_error)? {
         CallOutcome::Success(body) => Ok(ApiResponse::done(body)),
         CallOutcome::Failure(name, message) => {
@@ -67,7 +67,7 @@ pub(super) async fn route(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
             let text = format!(
                 "No response from region {region}, for which the request is signed: its outcome is unknown"
             );
-            Err(ApiError::new(ErrorKind::InternalServerError, text).because(reason))
+            Err(ApiError::new(ErrorKind::InternalServerError, text).with_cause(reason))
         }
     }
 }
@@ -89,15 +89,15 @@ async fn shared_table(call: &Call<'_>, peer: &str) -> Result<Option<String>, Api
     let table = match call.operation {
         Operation::DescribeTable => table_of(call, request::DescribeTable::parse).await?,
         Operation::DescribeTimeToLive | Operation::DescribeContinuousBackups => {
-            table_of(call, request::DescribeOfTable::parse).await?
+            table_of(call, request::DescribeFeature::parse).await?
         }
         Operation::UpdateContinuousBackups => table_of(call, request::UpdateContinuousBackups::parse).await?,
         Operation::ListTagsOfResource => table_of(call, request::ListTagsOfResource::parse).await?,
         Operation::TagResource => table_of(call, request::TagResource::parse).await?,
         Operation::UntagResource => table_of(call, request::UntagResource::parse).await?,
-        Operation::PutResourcePolicy => table_of(call, request::PolicyOfTable::parse_put).await?,
+        Operation::PutResourcePolicy => table_of(call, request::PolicyRequest::parse_put).await?,
         Operation::GetResourcePolicy | Operation::DeleteResourcePolicy => {
-            table_of(call, request::PolicyOfTable::parse).await?
+            table_of(call, request::PolicyRequest::parse).await?
         }
         Operation::UpdateTable => {
             let update = parsed(call.body, request::UpdateTable::parse).await?;

@@ -14,7 +14,7 @@ use evenkeel_dynamodb::key::{
     Source, check_index_keys, check_updated_types, check_updated_values, exact_key, item_key, query_range,
     scan_range,
 };
-use evenkeel_dynamodb::reply::{self, CapacityParts, CollectionSize, ItemWritten};
+use evenkeel_dynamodb::reply::{self, CapacityParts, CollectionSize, WriteResult};
 use evenkeel_dynamodb::request::{self, Capacity, ReturnValues, WriteRequest};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
@@ -50,10 +50,10 @@ pub struct PageResult {
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::GetItem::parse).await?;
     let found = run_get(call, &request).await?;
-    answer_get(request, found).await
+    respond_get(request, found).await
 }
 
-async fn answer_get(
+async fn respond_get(
     request: request::GetItem,
     GetResult { item, used }: GetResult,
 ) -> Result<ApiResponse, ApiError> {
@@ -154,10 +154,10 @@ pub async fn run_update(call: &Call<'_>, request: &request::UpdateItem) -> Resul
 /// What the node must return of the old or new item to compute capacity: its size, or all of it if the table has
 /// indexes.
 pub(super) fn wanted_for(capacity: Capacity, table: &TableRow) -> ReturnContent {
-    let duties = &table.duties;
+    let features = &table.duties;
     match capacity {
         Capacity::None => ReturnContent::Nothing,
-        Capacity::Total | Capacity::Indexes if duties.local.is_empty() && duties.global.is_empty() => {
+        Capacity::Total | Capacity::Indexes if features.local.is_empty() && features.global.is_empty() => {
             ReturnContent::Size
         }
         Capacity::Total | Capacity::Indexes => ReturnContent::Item,
@@ -215,7 +215,7 @@ async fn write(
 
 /// The size of an item's collection, if its table has local indexes. `attributes` include the key. It is only an
 /// estimate, so errors are ignored.
-pub(super) async fn weigh(
+pub(super) async fn collection_size(
     OpenTable { client, table }: &OpenTable,
     attributes: &Attributes,
 ) -> Option<CollectionSize> {
@@ -240,15 +240,15 @@ async fn answer(
     let collection = match request.metrics {
         // The table is known by now.
         true => match call.open(&request.table, || KeyHint::among(attributes)).await {
-            Ok(opened) => Box::pin(weigh(&opened, attributes)).await,
+            Ok(opened) => Box::pin(collection_size(&opened, attributes)).await,
             Err(_) => None,
         },
         false => None,
     };
     let (old, new, collection) = (old.as_deref(), new.as_deref(), collection.as_ref());
     let mut out = Vec::with_capacity(64);
-    let written = ItemWritten { old, new, named, used, collection };
-    reply::write_written(&mut out, request, &written).map_err(malformed)?;
+    let written = WriteResult { old, new, named, used, collection };
+    reply::write_mutation(&mut out, request, &written).map_err(malformed)?;
     Ok(ApiResponse::done(out))
 }
 

@@ -3,7 +3,7 @@
 use super::batch::all;
 use super::items::{self, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
-use super::{ANSWER_BYTES, Call, OpenTable, is_by_tables, may_be_stale, respond};
+use super::{Call, OpenTable, RESPONSE_BYTES, is_schema_error, may_be_stale, respond};
 use crate::offload::{parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
@@ -28,32 +28,32 @@ use xxhash_rust::xxh3::xxh3_128;
 /// ExecuteStatement.
 pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, ExecuteStatement::parse).await?;
-    let OpenTable { client, table } = open(call, &request.asked).await?;
-    let call = &through(call, &client);
-    if request.asked.statement.is_select() {
+    let OpenTable { client, table } = open(call, &request.subject).await?;
+    let call = &with_client(call, &client);
+    if request.subject.statement.is_select() {
         return select(call, &table, request).await;
     }
-    let RequestedStatement { statement, terms } = &request.asked;
+    let RequestedStatement { statement, terms } = &request.subject;
     let (item, used) = write(call, statement.write(&table, *terms)?).await?;
     let used = StatementCapacity { capacity: terms.capacity, tables: &[(statement.table.to_string(), used)] };
     let items: Vec<StoredItem> = item.into_iter().collect();
-    let mut out = Vec::with_capacity(ANSWER_BYTES);
+    let mut out = Vec::with_capacity(RESPONSE_BYTES);
     reply::write_statement(&mut out, &items, &statement.shown(), None, &used).map_err(malformed)?;
     Ok(ApiResponse::done(out))
 }
 
 /// Checks permissions and opens a statement's table.
-async fn open(call: &Call<'_>, asked: &RequestedStatement) -> Result<OpenTable, ApiError> {
-    let statement = &asked.statement;
-    call.authorize(statement.operation(), asked).await?;
+async fn open(call: &Call<'_>, subject: &RequestedStatement) -> Result<OpenTable, ApiError> {
+    let statement = &subject.statement;
+    call.authorize(statement.operation(), subject).await?;
     if !statement.is_select() {
-        call.asked.writes.set(true);
+        call.subject.writes.set(true);
     }
     call.open(&statement.table, || KeyHint::among(&statement.known_key())).await
 }
 
 /// The same call through the client that has looked up the table, and maybe the partition, too.
-fn through<'a>(call: &Call<'a>, client: &'a Client) -> Call<'a> {
+fn with_client<'a>(call: &Call<'a>, client: &'a Client) -> Call<'a> {
     Call { client, ..*call }
 }
 
@@ -62,7 +62,7 @@ async fn select(
     table: &TableRow,
     request: ExecuteStatement,
 ) -> Result<ApiResponse, ApiError> {
-    let RequestedStatement { statement, terms } = &request.asked;
+    let RequestedStatement { statement, terms } = &request.subject;
     let selection = statement.selection_from(table, *terms, &request.from)?;
     let Selected { items, next, used, bytes } = read(call, &selection, &request).await?;
     let next = next.map(|position| (request.next_token(&position), position));
@@ -71,7 +71,7 @@ async fn select(
     let answer = move || {
         let items = selection.keep(items).map_err(malformed)?;
         let next = next.as_ref().map(|(token, position)| (token.as_str(), selection.last_key(position)));
-        let mut out = Vec::with_capacity(ANSWER_BYTES);
+        let mut out = Vec::with_capacity(RESPONSE_BYTES);
         let used = StatementCapacity { capacity, tables: &tables };
         reply::write_statement(&mut out, &items, &shown, next, &used).map_err(malformed)?;
         Ok(ApiResponse::done(out))
@@ -207,10 +207,10 @@ impl Planned {
     }
 }
 
-async fn plan(call: &Call<'_>, asked: Result<&RequestedStatement, &ApiError>) -> Result<Planned, ApiError> {
-    let asked = asked.map_err(ApiError::clone)?;
-    let OpenTable { client, table } = open(call, asked).await?;
-    let RequestedStatement { statement, terms } = asked;
+async fn plan(call: &Call<'_>, subject: Result<&RequestedStatement, &ApiError>) -> Result<Planned, ApiError> {
+    let subject = subject.map_err(ApiError::clone)?;
+    let OpenTable { client, table } = open(call, subject).await?;
+    let RequestedStatement { statement, terms } = subject;
     let action = match statement.is_select() {
         true => Action::Get(statement.get(&table, *terms, call.operation)?),
         false => Action::Write(statement.write(&table, *terms)?),
@@ -223,14 +223,14 @@ async fn plan_all(
     call: &Call<'_>,
     statements: &[Result<&RequestedStatement, &ApiError>],
 ) -> Vec<Result<Planned, ApiError>> {
-    let planned = all(statements.iter().map(|asked| plan(call, *asked))).await;
+    let planned = all(statements.iter().map(|subject| plan(call, *subject))).await;
     let is_unsuited = planned.iter().any(|planned| planned.as_ref().is_err_and(may_be_stale));
     if !is_unsuited || !call.is_outdated().await {
         return planned;
     }
     let client = call.client.surely();
-    let call = &through(call, &client);
-    all(statements.iter().map(|asked| plan(call, *asked))).await
+    let call = &with_client(call, &client);
+    all(statements.iter().map(|subject| plan(call, *subject))).await
 }
 
 /// BatchExecuteStatement.
@@ -239,13 +239,13 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let statements: Vec<_> = request.statements.iter().map(Result::as_ref).collect();
     let planned = plan_all(call, &statements).await;
     let errors = planned.iter().filter_map(|planned| planned.as_ref().err());
-    call.asked
+    call.subject
         .denials
         .replace(errors.filter(|error| error.kind == ErrorKind::AccessDenied).cloned().collect());
     check_batch(planned.iter().flatten())?;
     let name = xxh3_128(call.body);
     let each = planned.into_iter().zip(&statements).enumerate();
-    let each = each.map(|(number, (planned, asked))| carry_out(call, planned, *asked, (name, number)));
+    let each = each.map(|(number, (planned, subject))| run_one(call, planned, *subject, (name, number)));
     let (mut done, mut used) = (Vec::with_capacity(statements.len()), Vec::new());
     for (one, parts) in all(each).await {
         if let (Some(table), Some(parts)) = (&one.table, parts) {
@@ -257,7 +257,7 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let bytes: usize = items.map(<[u8]>::len).sum();
     let capacity = request.capacity;
     let answer = move || {
-        let mut out = Vec::with_capacity(ANSWER_BYTES);
+        let mut out = Vec::with_capacity(RESPONSE_BYTES);
         let used = StatementCapacity { capacity, tables: &used };
         reply::write_statements(&mut out, &done, &used).map_err(malformed)?;
         Ok(ApiResponse::done(out))
@@ -288,19 +288,19 @@ fn check_batch<'a>(planned: impl Iterator<Item = &'a Planned>) -> Result<(), Api
 
 /// Executes one batch statement, and returns its consumed capacity on success. A write's token derives from the request
 /// hash and the statement's index.
-async fn carry_out(
+async fn run_one(
     call: &Call<'_>,
     planned: Result<Planned, ApiError>,
-    asked: Result<&RequestedStatement, &ApiError>,
+    subject: Result<&RequestedStatement, &ApiError>,
     (request, number): (u128, usize),
 ) -> (StatementResult<StoredItem>, Option<CapacityParts>) {
-    let shown = asked.map_or(reply::ItemFormat::Whole, |asked| asked.statement.shown());
+    let shown = subject.map_or(reply::ItemFormat::Whole, |subject| subject.statement.shown());
     let Planned { client, table, action } = match planned {
         Ok(planned) => planned,
         Err(error) => return (StatementResult { table: None, outcome: Err(error), shown }, None),
     };
     let body = Bytes::from([&request.to_le_bytes()[..], &number.to_le_bytes()[..]].concat());
-    let call = &Call { body: &body, ..through(call, &client) };
+    let call = &Call { body: &body, ..with_client(call, &client) };
     let outcome = match action {
         Action::Get(get) => items::run_get(call, &get).await.map(|GetResult { item, used }| (item, used)),
         Action::Write(request) => write(call, request).await,
@@ -325,7 +325,7 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
     let statements: Vec<_> = request.statements.iter().map(Ok).collect();
     let planned = plan_all(call, &statements).await;
     let (mut gets, mut actions, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
-    for (number, (planned, asked)) in planned.into_iter().zip(&request.statements).enumerate() {
+    for (number, (planned, subject)) in planned.into_iter().zip(&request.statements).enumerate() {
         let reason = match planned.map(|planned| planned.action) {
             Ok(Action::Get(get)) => {
                 gets.push(get);
@@ -335,10 +335,10 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
                 actions.push(action);
                 Cancellation::None
             }
-            Err(error) if error.kind == ErrorKind::Validation && !asked.statement.is_write() => {
+            Err(error) if error.kind == ErrorKind::Validation && !subject.statement.is_write() => {
                 return Err(in_transaction(number, error));
             }
-            Err(error) if is_by_tables(&error) => Cancellation::Refused(error),
+            Err(error) if is_schema_error(&error) => Cancellation::Refused(error),
             Err(error) => return Err(error),
         };
         reasons.push(reason);
@@ -348,12 +348,12 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
     }
     let capacity = request.capacity;
     if request.is_read() {
-        let shown = request.statements.iter().map(|asked| asked.statement.shown()).collect();
+        let shown = request.statements.iter().map(|subject| subject.statement.shown()).collect();
         return transactions::run_reads(call, TransactGetItems { gets, capacity }, shown).await;
     }
     let writes = TransactWriteItems { actions, token: request.token, capacity, metrics: false };
-    let TransactResult { was_before, used } = transactions::run_writes(call, writes).await?;
-    Ok(respond(|out| reply::write_transacted_statements(out, capacity, was_before, &used)))
+    let TransactResult { is_replay, used } = transactions::run_writes(call, writes).await?;
+    Ok(respond(|out| reply::write_transacted_statements(out, capacity, is_replay, &used)))
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Resource policies of tables and streams.
 
 use super::Call;
-use super::tables::{changing, named_row};
-use crate::permissions::lacking;
+use super::tables::{change_error, named_row};
+use crate::permissions::missing;
 use crate::response::{ApiResponse, api_error};
 use evenkeel_client::Error;
-use evenkeel_dynamodb::request::PolicyOfTable;
+use evenkeel_dynamodb::request::PolicyRequest;
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, Rule, resource_not_found};
 use evenkeel_model::catalogue::Permission;
 use evenkeel_model::catalogue::streams::stream_security_name;
@@ -31,7 +31,7 @@ struct Attachment {
 }
 
 impl Attachment {
-    async fn read(call: &Call<'_>, request: &PolicyOfTable) -> Result<Attachment, ApiError> {
+    async fn read(call: &Call<'_>, request: &PolicyRequest) -> Result<Attachment, ApiError> {
         let (holder, row_name) = if let Some(made_ms) = request.stream_ms {
             let owner = call.stream_owner(&request.table, made_ms).await?;
             let (table, is_retired) = owner.ok_or_else(|| resource_not_found(&request.arn))?;
@@ -54,7 +54,7 @@ impl Attachment {
     }
 
     /// The revision that the row must still have when it is changed.
-    fn precondition(&self, request: &PolicyOfTable) -> Result<Option<u64>, ApiError> {
+    fn precondition(&self, request: &PolicyRequest) -> Result<Option<u64>, ApiError> {
         let shown = if self.document.is_some() { self.revision } else { 0 };
         match request.expected_revision {
             Some(expected) if expected != shown => Err(not_found(request)),
@@ -65,7 +65,7 @@ impl Attachment {
 
 /// PutResourcePolicy.
 pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(PolicyOfTable::parse_put).await?;
+    let request = call.read(PolicyRequest::parse_put).await?;
     let current = Attachment::read(call, &request).await?;
     let stored = validate(call, current.holder.clone(), request.policy.clone(), request.confirms_lockout)?;
     let expected = current.precondition(&request)?;
@@ -73,14 +73,14 @@ pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     {
         Ok(revision) => revision.ok_or_else(|| not_found(&request))?,
         Err(error) if current.document.is_none() && is_discarded(call, &error) => 0,
-        Err(error) => return Err(changing(&request.table, error)),
+        Err(error) => return Err(change_error(&request.table, error)),
     };
     Ok(respond(json!({ "RevisionId": revision.to_string() })))
 }
 
 /// GetResourcePolicy.
 pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(PolicyOfTable::parse).await?;
+    let request = call.read(PolicyRequest::parse).await?;
     let Attachment { document, revision, .. } = Attachment::read(call, &request).await?;
     let document = document.ok_or_else(|| not_found(&request))?;
     Ok(respond(json!({ "Policy": document, "RevisionId": revision.to_string() })))
@@ -88,14 +88,14 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 /// DeleteResourcePolicy. Without a policy it succeeds, unless the request expects a revision.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(PolicyOfTable::parse).await?;
+    let request = call.read(PolicyRequest::parse).await?;
     let current = Attachment::read(call, &request).await?;
     let expected = current.precondition(&request)?;
     if current.document.is_none() {
         return if expected.is_some() { Err(not_found(&request)) } else { Ok(respond(json!({}))) };
     }
     let deleted = call.client.change_security(&current.row_name, None, expected).await;
-    deleted.map_err(|error| changing(&request.table, error))?.ok_or_else(|| not_found(&request))?;
+    deleted.map_err(|error| change_error(&request.table, error))?.ok_or_else(|| not_found(&request))?;
     Ok(respond(json!({ "RevisionId": current.revision.to_string() })))
 }
 
@@ -148,14 +148,14 @@ fn check_own_access(
     let signer = call.caller.signer.as_ref();
     let user = signer.map(|signer| signer.principal()).unwrap_or_default();
     let has = |needed, shows| {
-        signer.is_none_or(|signer| lacking(&signer.rights, Rule::Requires(needed), table, shows).is_none())
+        signer.is_none_or(|signer| missing(&signer.rights, Rule::Requires(needed), table, shows).is_none())
     };
     let decide = |is_included: &dyn Fn(&Holder) -> bool| match call.caller.policies(table) {
         Some((_, policies)) => policies.decide_among(is_included, user, put, resource, Some(&context)),
         None => Decision::Unspecified,
     };
     let afterwards = decide(&|other| other != holder).max(new.decide(user, put, resource, Some(&context)));
-    if !confirms_lockout && !afterwards.permits(has(Permission::Manage, false) || !call.caller.is_held) {
+    if !confirms_lockout && !afterwards.permits(has(Permission::Manage, false) || !call.caller.is_enforced) {
         let text = "The new resource policy will not allow you to update the resource policy in the future.";
         return Err(ApiError::new(ErrorKind::AccessDenied, text));
     }
@@ -186,7 +186,7 @@ fn respond(body: serde_json::Value) -> ApiResponse {
     ApiResponse::done(body.to_string().into_bytes())
 }
 
-fn not_found(request: &PolicyOfTable) -> ApiError {
+fn not_found(request: &PolicyRequest) -> ApiError {
     let text = format!("Resource-based policy not found for the provided ResourceArn: {}", request.arn);
     ApiError::new(ErrorKind::PolicyNotFound, text)
 }

@@ -4,10 +4,10 @@ use super::{Call, replicas, respond, strong_tables};
 use crate::archive::{Archive, store_error, unavailable};
 use crate::audit::now_ms;
 use crate::response::{ApiResponse, api_error};
-use evenkeel_archive_format::gaps::{Gap, Span, lacking};
+use evenkeel_archive_format::gaps::{Gap, Span, gap_spans};
 use evenkeel_client::{Error, RecoveryChange};
 use evenkeel_dynamodb::reply::{self, ContinuousBackups};
-use evenkeel_dynamodb::request::{DescribeOfTable, UpdateContinuousBackups};
+use evenkeel_dynamodb::request::{DescribeFeature, UpdateContinuousBackups};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::Objects;
 use evenkeel_model::Timestamp;
@@ -15,16 +15,16 @@ use evenkeel_model::catalogue::TableRow;
 use std::time::Duration;
 
 /// Timeout of a settings change. Any remaining archiving continues afterwards.
-const CHANGED_WITHIN: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const WINDOW_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const NS_PER_MS: u64 = 1_000_000;
 
 /// DescribeContinuousBackups.
 pub async fn describe(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(DescribeOfTable::parse).await?;
+    let request = call.read(DescribeFeature::parse).await?;
     let table = exists(call, &request.table).await?;
     let backups = match call.archive.filter(|_| !strong_tables::declines_recovery(call, &table)) {
-        Some(archive) => look(call, archive, &request.table, None).await?,
+        Some(archive) => pitr_status(call, archive, &request.table, None).await?,
         None => disabled(call),
     };
     Ok(answer(&backups))
@@ -53,16 +53,16 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     table?;
     let change = match request.is_on {
         true => {
-            archive.switch_on(call.client).await?;
+            archive.enable(call.client).await?;
             RecoveryChange::On(request.days)
         }
         false => RecoveryChange::Off,
     };
-    let mut backups = look(call, archive, &request.table, Some(change)).await?;
+    let mut backups = pitr_status(call, archive, &request.table, Some(change)).await?;
     // The window opens once the table is archived.
-    while backups.days.is_some() && backups.window.is_none() && call.began.elapsed() < CHANGED_WITHIN {
+    while backups.days.is_some() && backups.window.is_none() && call.began.elapsed() < CHANGE_TIMEOUT {
         tokio::time::sleep(WINDOW_POLL_INTERVAL).await;
-        let Ok(later) = look(call, archive, &request.table, None).await else { break };
+        let Ok(later) = pitr_status(call, archive, &request.table, None).await else { break };
         backups = later;
     }
     Ok(answer(&backups))
@@ -73,12 +73,12 @@ async fn is_enabled(call: &Call<'_>, table: &str) -> Result<bool, ApiError> {
         Ok(recovery) => Ok(recovery.days.is_some()),
         // Nodes without an archive return this.
         Err(Error::Internal { .. }) => Ok(false),
-        Err(error) => Err(backing_up(table, error)),
+        Err(error) => Err(backup_error(table, error)),
     }
 }
 
 fn disabled(call: &Call<'_>) -> ContinuousBackups {
-    ContinuousBackups { are_kept: call.archive.is_some(), ..ContinuousBackups::default() }
+    ContinuousBackups { is_available: call.archive.is_some(), ..ContinuousBackups::default() }
 }
 
 fn answer(backups: &ContinuousBackups) -> ApiResponse {
@@ -87,43 +87,43 @@ fn answer(backups: &ContinuousBackups) -> ApiResponse {
 
 /// Rejects a backup request for a missing table.
 pub(super) async fn exists(call: &Call<'_>, table: &str) -> Result<TableRow, ApiError> {
-    call.client.describe_table(table).await.map_err(|error| backing_up(table, error))
+    call.client.describe_table(table).await.map_err(|error| backup_error(table, error))
 }
 
 /// Applies the change, if any, and returns a table's continuous backup status.
-pub(super) async fn look(
+pub(super) async fn pitr_status(
     call: &Call<'_>,
     archive: &Archive,
     table: &str,
     change: Option<RecoveryChange>,
 ) -> Result<ContinuousBackups, ApiError> {
     let is_change = change.is_some();
-    let asked = call.client.within(CHANGED_WITHIN).recovery(table, change).await;
-    let recovery = asked.map_err(|error| backing_up(table, error))?;
-    let mut backups = ContinuousBackups { are_kept: true, days: recovery.days, ..Default::default() };
+    let pending = call.client.within(CHANGE_TIMEOUT).recovery(table, change).await;
+    let recovery = pending.map_err(|error| backup_error(table, error))?;
+    let mut backups = ContinuousBackups { is_available: true, days: recovery.days, ..Default::default() };
     if let (Some(earliest_ms), Some(latest_ms)) = (recovery.earliest_ms, recovery.latest_ms) {
         let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
-        let lacking = match lacking((archive.cluster, recovery.table), list).await {
+        let gap_spans = match gap_spans((archive.cluster, recovery.table), list).await {
             // The change is committed, so the response only goes without the window.
             Err(_) if is_change => return Ok(backups),
-            lacking => lacking.map_err(store_error)?,
+            gap_spans => gap_spans.map_err(store_error)?,
         };
         // Responses state the start as a whole second, so a new window must reach one.
         let second_ms = earliest_ms.next_multiple_of(1000);
         if latest_ms < second_ms {
             tokio::time::sleep(Duration::from_millis(second_ms.saturating_sub(now_ms()).min(1000))).await;
         }
-        let (window, gaps) = cut_out((earliest_ms, latest_ms.max(second_ms)), lacking);
+        let (window, gaps) = subtract_gaps((earliest_ms, latest_ms.max(second_ms)), gap_spans);
         (backups.window, backups.gaps) = (window, gaps);
     }
     Ok(backups)
 }
 
 /// Subtracts gaps from a window. Gaps at its start shorten it; the others are returned.
-fn cut_out((mut earliest, latest): Span, mut lacking: Vec<Span>) -> (Option<Span>, Vec<Span>) {
-    lacking.sort_unstable();
+fn subtract_gaps((mut earliest, latest): Span, mut gap_spans: Vec<Span>) -> (Option<Span>, Vec<Span>) {
+    gap_spans.sort_unstable();
     let mut gaps: Vec<Span> = Vec::new();
-    for (from, to) in lacking {
+    for (from, to) in gap_spans {
         match gaps.last_mut() {
             _ if to <= earliest => {}
             _ if from <= earliest => earliest = to,
@@ -147,7 +147,7 @@ pub(super) fn ms_of(time: Timestamp) -> u64 {
 }
 
 /// Maps a cluster error in a backup operation to an API error.
-pub(super) fn backing_up(table: &str, error: Error) -> ApiError {
+pub(super) fn backup_error(table: &str, error: Error) -> ApiError {
     match error {
         Error::TableNotFound { .. } => {
             ApiError::new(ErrorKind::TableNotFound, format!("Table not found: {table}"))
@@ -156,7 +156,7 @@ pub(super) fn backing_up(table: &str, error: Error) -> ApiError {
             ApiError::new(ErrorKind::TableInUse, format!("Table is being created or deleted: {table}"))
         }
         Error::Internal { message } => {
-            unavailable("archiving is not enabled on all nodes; see `evenkeel status`").because(message)
+            unavailable("archiving is not enabled on all nodes; see `evenkeel status`").with_cause(message)
         }
         other => api_error(other),
     }
@@ -167,8 +167,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_archive_lacks_is_no_part_of_the_window() {
-        for (lacking, window, gaps) in [
+    fn recovery_window_excludes_gaps() {
+        for (gap_spans, window, gaps) in [
             (vec![], Some((100, 900)), vec![]),
             (vec![(10, 90), (20, 100)], Some((100, 900)), vec![]),
             (vec![(10, 200), (150, 300)], Some((300, 900)), vec![]),
@@ -177,7 +177,7 @@ mod tests {
             (vec![(500, 950)], Some((100, 500)), vec![(500, 950)]),
             (vec![(50, 950)], None, vec![]),
         ] {
-            assert_eq!(cut_out((100, 900), lacking.clone()), (window, gaps), "{lacking:?}");
+            assert_eq!(subtract_gaps((100, 900), gap_spans.clone()), (window, gaps), "{gap_spans:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The part of UpdateTable that changes a global table's replicas.
 
 use super::Call;
-use super::tables::changing;
+use super::tables::change_error;
 use crate::response::{after_commit, api_error};
 use evenkeel_client::Error;
 use evenkeel_client::global_tables::{GlobalTableRow, Overrides, REPLICA_DENIED, ReplicaChange};
@@ -115,7 +115,7 @@ pub(super) async fn apply(call: &Call<'_>, request: &UpdateTable) -> Result<(), 
             Error::Internal { message } if message.contains("unknown request kind") => ApiError::validation(
                 "ReplicaUpdates requires a newer release on the nodes; upgrade them, then run `evenkeel rollout --finish`",
             ),
-            error => changing(&request.table, error),
+            error => change_error(&request.table, error),
         });
         changed.map_err(
             |error| if index > 0 || request.changes_table() { after_commit(error) } else { error },

@@ -1,7 +1,7 @@
 //! Restores tables from a point in time or a backup.
 
-use super::backups::{self, CUT_WITHIN};
-use super::recovery::{self, backing_up, exists, ms_of, timestamp};
+use super::backups::{self, ARCHIVE_TIMEOUT};
+use super::recovery::{self, backup_error, exists, ms_of, timestamp};
 use super::tables::created;
 use super::{Call, encryption};
 use crate::archive::unavailable;
@@ -20,15 +20,15 @@ pub async fn to_point_in_time(call: &Call<'_>) -> Result<ApiResponse, ApiError> 
     let request = call.read(request::RestoreTableToPointInTime::parse).await?;
     encryption::check(call, request.overrides.encryption.as_ref()).await?;
     let (archive, source) = (call.archive()?, &*request.source);
-    let backups = recovery::look(call, archive, source, None).await?;
-    need_recovery(&backups, source)?;
+    let backups = recovery::pitr_status(call, archive, source, None).await?;
+    require_pitr(&backups, source)?;
     let time = request.at_ms.map(|at_ms| restorable(&backups, source, at_ms)).transpose()?;
-    is_free(call, &request.target).await?;
-    let cut = call.client.within(CUT_WITHIN).cut_table(source, time).await;
+    check_absent(call, &request.target).await?;
+    let cut = call.client.within(ARCHIVE_TIMEOUT).cut_table(source, time).await;
     let cut = cut.map_err(|error| match error {
         // The gap was not yet known when the time was validated.
         Error::Invalid { message } if time.is_some() => ApiError::new(ErrorKind::InvalidRestoreTime, message),
-        error => backing_up(source, error),
+        error => backup_error(source, error),
     })?;
     let arn = table_arn(call.region, source);
     let indexes = index_tables::read(call.client, &cut.table).await.map_err(api_error)?;
@@ -42,20 +42,20 @@ pub async fn from_backup(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::RestoreTableFromBackup::parse).await?;
     encryption::check(call, request.overrides.encryption.as_ref()).await?;
     let found = backups::find(call.mounted_archive().await?, &request.backup).await?;
-    is_free(call, &request.target).await?;
+    check_absent(call, &request.target).await?;
     let arn = table_arn(call.region, &found.table.name);
     let content = Content {
         row: &found.table,
         indexes: index_tables::of_backup(&found.backup),
         time: found.backup.time,
         parts: found.backup.parts,
-        source: (&arn, Some(&request.backup.asked)),
+        source: (&arn, Some(&request.backup.full)),
     };
     restore(call, &request.target, &request.overrides, content).await
 }
 
 /// Fails unless point-in-time recovery is enabled.
-pub(super) fn need_recovery(backups: &ContinuousBackups, table: &str) -> Result<(), ApiError> {
+pub(super) fn require_pitr(backups: &ContinuousBackups, table: &str) -> Result<(), ApiError> {
     match backups.days {
         Some(_) => Ok(()),
         None => {
@@ -95,7 +95,7 @@ fn restorable(backups: &ContinuousBackups, table: &str, at_ms: i64) -> Result<Ti
 }
 
 /// Fails if the target table exists.
-async fn is_free(call: &Call<'_>, target: &str) -> Result<(), ApiError> {
+async fn check_absent(call: &Call<'_>, target: &str) -> Result<(), ApiError> {
     match exists(call, target).await {
         Ok(_) => Err(table_exists(target)),
         Err(error) if error.kind == ErrorKind::TableNotFound => Ok(()),
@@ -126,7 +126,7 @@ async fn restore(
     content: Content<'_>,
 ) -> Result<ApiResponse, ApiError> {
     let Content { row, indexes, time, parts, source: (table, backup) } = content;
-    let RestoredTable { throughput, settings, duties, throughputs, index_settings } =
+    let RestoredTable { throughput, settings, features, throughputs, index_settings } =
         overrides.apply(row, &indexes)?;
     let capacity = IndexCapacity::new(throughputs, index_settings);
     call.archive()?.check_restorable(&parts).await?;
@@ -139,25 +139,25 @@ async fn restore(
             tags: Vec::new(),
         },
         settings,
-        duties: if duties == TableFeatures::default() { Vec::new() } else { duties.encode() },
+        duties: if features == TableFeatures::default() { Vec::new() } else { features.encode() },
         restored: Restored { source: row.id, at_ms: ms_of(time) },
         parts,
     };
     let requested = overrides.apply(row, &[])?;
     let is_inherited = requested.throughputs.is_empty() && requested.index_settings.is_empty();
-    let made = match is_inherited && duties.local.len() == row.duties.local.len() {
+    let result = match is_inherited && features.local.len() == row.duties.local.len() {
         true => index_tables::restore(call.client, order, capacity).await,
         false => call.client.restore_table_with(order, capacity).await,
     };
-    let made = made.map_err(|error| match error {
+    let result = result.map_err(|error| match error {
         Error::TableExists { .. } => table_exists(target),
         // The message gives the remedy and names no node.
         Error::Internal { message } => unavailable(&message),
         other => api_error(other),
     })?;
-    encryption::store(call, &made, overrides.encryption.as_ref()).await?;
+    encryption::store(call, &result, overrides.encryption.as_ref()).await?;
     // A small table may already be active, but clients expect CREATING.
-    let begun = TableRow { status: TableStatus::Creating, ..made };
+    let begun = TableRow { status: TableStatus::Creating, ..result };
     created(call, &begun, RestoreSource { table: Some(table), backup }).await
 }
 
@@ -169,7 +169,7 @@ pub(super) async fn source_arn(call: &Call<'_>, row: &TableRow) -> Result<Option
     let tables = call.client.tables().await.map_err(api_error)?;
     let source = tables.iter().find(|table| table.id == restored.source);
     let name = source.map(|table| remnant_of(&table.name).unwrap_or(&table.name));
-    Ok(name.filter(|name| call.sees(name)).map(|name| table_arn(call.region, name)))
+    Ok(name.filter(|name| call.can_see(name)).map(|name| table_arn(call.region, name)))
 }
 
 #[cfg(test)]
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_table_is_restored_to_a_time_that_the_archive_has() {
         let backups = ContinuousBackups {
-            are_kept: true,
+            is_available: true,
             days: Some(35),
             window: Some((10_000, 90_000)),
             gaps: vec![(20_000, 30_000)],

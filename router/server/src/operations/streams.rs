@@ -4,7 +4,7 @@
 //! reader state is in the iterator, so any router can continue a read.
 
 use super::stream_lookup::OpenStream;
-use super::{ANSWER_BYTES, Call, respond};
+use super::{Call, RESPONSE_BYTES, respond};
 use crate::archive::now_ms;
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed};
@@ -49,7 +49,7 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let order =
         |table: &TableRow| (table.name.clone(), Reverse(table.duties.stream.map(|stream| stream.made_ms)));
     let after = request.after.map(|after| (String::from(&*after.table), Reverse(stream_time(&after.label))));
-    tables.retain(|table| Some(order(table)) > after && call.sees(&table.name));
+    tables.retain(|table| Some(order(table)) > after && call.can_see(&table.name));
     tables.sort_by_cached_key(order);
     // A stream may have been retired between the two reads.
     tables.dedup_by_key(|table| order(table));
@@ -138,7 +138,7 @@ fn absent(what: &str) -> ApiError {
 /// GetShardIterator.
 pub async fn begin(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(GetShardIterator::parse).await?;
-    if matches!(request.place, ShardPosition::Time(at_ms) if at_ms > now_ms() + CLOCK_SKEW_MS) {
+    if matches!(request.position, ShardPosition::Time(at_ms) if at_ms > now_ms() + CLOCK_SKEW_MS) {
         return Err(ApiError::invalid_values("Timestamp cannot be in the future"));
     }
     across_deletion(call, async |call| iterator_for(call, &request).await).await
@@ -153,7 +153,7 @@ async fn iterator_for(call: &Call<'_>, request: &GetShardIterator) -> Result<Api
     };
     let is_named = |shard: &FeedShard| shard_id(shard.began_ms, shard.partition) == request.shard;
     let shard = shard.filter(is_named).ok_or_else(|| unlisted(request, stream))?;
-    let (from, is_exact) = start_in(&opened, &shard, request.place).await?;
+    let (from, is_exact) = start_in(&opened, &shard, request.position).await?;
     let iterator = ShardIterator {
         table: table.name.clone(),
         id: table.id,
@@ -176,21 +176,21 @@ fn trimmed() -> ApiError {
 /// The error for a shard that the stream does not list. If it is old enough, it has expired with its records.
 fn unlisted(request: &GetShardIterator, stream: &Stream) -> ApiError {
     let expired = stream.made_ms.saturating_sub(CLOCK_SKEW_MS)..now_ms().saturating_sub(STREAM_KEPT_MS);
-    match (request.place, time_of_shard(&request.shard)) {
+    match (request.position, time_of_shard(&request.shard)) {
         (ShardPosition::At(_), Some(began_ms)) if expired.contains(&began_ms) => trimmed(),
         _ => absent("Shard"),
     }
 }
 
-/// Like [`place_in`], with what only the partition knows: the position of a time, and the trim point.
+/// Like [`position_in`], with what only the partition knows: the position of a time, and the trim point.
 async fn start_in(
     opened: &OpenStream,
     shard: &FeedShard,
-    place: ShardPosition,
+    position: ShardPosition,
 ) -> Result<(FeedPosition, bool), ApiError> {
-    let (from, is_exact) = place_in(shard, place)?;
+    let (from, is_exact) = position_in(shard, position)?;
     let seek = async |at_ms| opened.client.seek_stream(&opened.source, shard, at_ms).await.map_err(api_error);
-    if let ShardPosition::Time(at_ms) = place {
+    if let ShardPosition::Time(at_ms) = position {
         let unsupported =
             || ApiError::validation("AT_TIMESTAMP is not available until all nodes are upgraded");
         return Ok((seek(at_ms).await?.ok_or_else(unsupported)?.0.max(from), false));
@@ -204,9 +204,9 @@ async fn start_in(
 }
 
 /// The first record to read, and whether it is an error if it was trimmed.
-fn place_in(shard: &FeedShard, place: ShardPosition) -> Result<(FeedPosition, bool), ApiError> {
+fn position_in(shard: &FeedShard, position: ShardPosition) -> Result<(FeedPosition, bool), ApiError> {
     let first = FeedPosition::first_of(shard.begins.next());
-    match place {
+    match position {
         ShardPosition::Oldest | ShardPosition::Time(_) => Ok((first, false)),
         ShardPosition::Latest => Ok((FeedPosition::first_of(shard.last.next()).max(first), false)),
         // An earlier sequence number, such as one of the parent, means the oldest retained record.
@@ -244,7 +244,7 @@ async fn records_at(call: &Call<'_>, iterator: ShardIterator, limit: u32) -> Res
     let bytes = records.iter().map(|(_, image)| image.len()).sum();
     let answer = move || {
         let (region, next) = (region.as_str(), next.as_deref());
-        let mut out = Vec::with_capacity(ANSWER_BYTES);
+        let mut out = Vec::with_capacity(RESPONSE_BYTES);
         let page = StreamRecords { region, table: &table, partition, records: &records, next };
         reply::write_records(&mut out, &page).map_err(malformed)?;
         Ok(ApiResponse::done(out))
@@ -290,7 +290,7 @@ mod tests {
     }
 
     /// Creates a table with a stream and returns the stream's ARN.
-    async fn make_ships(client: &Client) -> String {
+    async fn create_ships(client: &Client) -> String {
         let create = r#"{"TableName":"ships","BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"name","KeyType":"HASH"}],"AttributeDefinitions":[{"AttributeName":"name","AttributeType":"S"}],"StreamSpecification":{"StreamEnabled":true,"StreamViewType":"KEYS_ONLY"}}"#;
         done(client, Operation::CreateTable, create).await;
         let listed = done(client, Operation::ListStreams, r#"{"TableName":"ships"}"#).await;
@@ -301,7 +301,7 @@ mod tests {
     async fn the_shards_of_a_stream_have_all_changes() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
-        let arn = make_ships(&client).await;
+        let arn = create_ships(&client).await;
         for name in ["Meteor", "Comet"] {
             let put = format!(r#"{{"TableName":"ships","Item":{{"name":{{"S":"{name}"}}}}}}"#);
             done(&client, Operation::PutItem, &put).await;
@@ -316,10 +316,10 @@ mod tests {
         let mut found = [Vec::new(), Vec::new()];
         for shard in shards {
             for (found, kind) in found.iter_mut().zip(["TRIM_HORIZON", "LATEST"]) {
-                let place =
+                let position =
                     format!(r#"{{"StreamArn":"{arn}","ShardId":"{shard}","ShardIteratorType":"{kind}"}}"#);
-                let place = done(&client, Operation::GetShardIterator, &place).await;
-                let page = done(&client, Operation::GetRecords, &place).await;
+                let position = done(&client, Operation::GetShardIterator, &position).await;
+                let page = done(&client, Operation::GetRecords, &position).await;
                 assert_eq!(texts(&page, "\"NextShardIterator\":\"").len(), 1, "{page}");
                 found.extend(texts(&page, "\"Keys\":{\"name\":{\"S\":\""));
             }
@@ -333,20 +333,20 @@ mod tests {
 
     /// A cluster and a counter of its shard listing requests.
     async fn counting() -> (Cluster, Arc<AtomicUsize>) {
-        let (cluster, asked) = (Cluster::start().await, Arc::<AtomicUsize>::default());
-        let count = asked.clone();
+        let (cluster, calls) = (Cluster::start().await, Arc::<AtomicUsize>::default());
+        let count = calls.clone();
         cluster.intercept(move |request| {
             count.fetch_add(usize::from(request.kind() == Some(Kind::AskFeed)), Ordering::Relaxed);
             Some(request)
         });
-        (cluster, asked)
+        (cluster, calls)
     }
 
     #[tokio::test]
-    async fn all_partitions_are_asked_once_for_a_list_in_several_answers() {
-        let (cluster, asked) = counting().await;
+    async fn paginated_shard_listing_queries_partitions_once() {
+        let (cluster, calls) = counting().await;
         let client = cluster.client().await;
-        let arn = make_ships(&client).await;
+        let arn = create_ships(&client).await;
         let (mut after, mut shards) = (String::new(), Vec::new());
         loop {
             let describe = format!(r#"{{"StreamArn":"{arn}","Limit":1{after}}}"#);
@@ -356,32 +356,32 @@ mod tests {
             after = format!(r#","ExclusiveStartShardId":"{last}""#);
         }
         assert!(shards.is_sorted() && shards.len() > 1);
-        assert_eq!(asked.swap(0, Ordering::Relaxed), shards.len());
+        assert_eq!(calls.swap(0, Ordering::Relaxed), shards.len());
         let last =
             format!(r#"{{"StreamArn":"{arn}","ExclusiveStartShardId":"{}"}}"#, shards[shards.len() - 1]);
         done(&client, Operation::DescribeStream, &last).await;
-        assert_eq!(asked.swap(0, Ordering::Relaxed), shards.len(), "there may be new ones behind the last");
+        assert_eq!(calls.swap(0, Ordering::Relaxed), shards.len(), "there may be new ones behind the last");
     }
 
     #[tokio::test]
-    async fn not_all_partitions_are_asked_for_the_iterator_of_a_known_shard() {
-        let (cluster, asked) = counting().await;
+    async fn iterator_of_a_known_shard_needs_no_full_listing() {
+        let (cluster, calls) = counting().await;
         let client = cluster.client().await;
-        let arn = make_ships(&client).await;
+        let arn = create_ships(&client).await;
         let described =
             done(&client, Operation::DescribeStream, &format!(r#"{{"StreamArn":"{arn}"}}"#)).await;
         let shards = texts(&described, "\"ShardId\":\"");
-        assert!(shards.len() > 1 && asked.swap(0, Ordering::Relaxed) == shards.len(), "{described}");
+        assert!(shards.len() > 1 && calls.swap(0, Ordering::Relaxed) == shards.len(), "{described}");
         for shard in shards {
-            let place =
+            let position =
                 format!(r#"{{"StreamArn":"{arn}","ShardId":"{shard}","ShardIteratorType":"LATEST"}}"#);
-            done(&client, Operation::GetShardIterator, &place).await;
-            assert_eq!(asked.swap(0, Ordering::Relaxed), 1, "{shard}");
+            done(&client, Operation::GetShardIterator, &position).await;
+            assert_eq!(calls.swap(0, Ordering::Relaxed), 1, "{shard}");
         }
     }
 
     #[test]
-    fn a_place_is_in_its_shard() {
+    fn position_must_be_within_its_shard() {
         let turn = |slot, ordinal| FeedPosition { slot: Slot(slot), ordinal };
         let shard = FeedShard {
             lower: Vec::new(),
@@ -399,8 +399,8 @@ mod tests {
             (ShardPosition::At(turn(5, 1)), Some((turn(5, 1), true))),
             (ShardPosition::At(turn(10, 0)), None),
         ];
-        for (place, expected) in cases {
-            assert_eq!(place_in(&shard, place).ok(), expected, "{place:?}");
+        for (position, expected) in cases {
+            assert_eq!(position_in(&shard, position).ok(), expected, "{position:?}");
         }
     }
 }

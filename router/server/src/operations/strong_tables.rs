@@ -1,7 +1,7 @@
 //! Tables with `MultiRegionConsistency=STRONG`. A stretched cluster stores every table in all its regions, so these
 //! requests only change the regions' roles.
 
-use super::tables::changing;
+use super::tables::change_error;
 use super::{Call, replicas};
 use crate::response::api_error;
 use evenkeel_client::TableChange;
@@ -95,7 +95,7 @@ pub(super) async fn update(
         .update_table(&table.name, change)
         .await
         .map(Some)
-        .map_err(|error| changing(&table.name, error))
+        .map_err(|error| change_error(&table.name, error))
 }
 
 /// The regions that a request names, by name, and whether each is named as a witness. `None` if it has another action.
@@ -205,8 +205,11 @@ pub(super) async fn choose_recovery(
             change.tags_set.push((no_recovery_tag(region), String::new()));
         }
     }
-    let table =
-        call.client.update_table(&table.name, change).await.map_err(|error| changing(&table.name, error))?;
+    let table = call
+        .client
+        .update_table(&table.name, change)
+        .await
+        .map_err(|error| change_error(&table.name, error))?;
     Ok(table
         .region_roles()
         .any(|(_, region)| region != own && !table.tags.contains_key(&no_recovery_tag(region))))

@@ -17,7 +17,7 @@ use evenkeel_policy::Holder;
 use std::time::Duration;
 
 /// Names read per page when filtering tables by permission.
-const NAMES_AT_ONCE: usize = 100;
+const NAMES_PER_PAGE: usize = 100;
 /// How long a description waits for the counts of local indexes.
 const LOCAL_COUNTS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -41,11 +41,11 @@ impl Details {
 /// CreateTable.
 pub async fn create(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(request::CreateTable::parse).await?;
-    created(call, &make(call, request).await?, RestoreSource::default()).await
+    created(call, &create_row(call, request).await?, RestoreSource::default()).await
 }
 
 /// Creates a table and returns its row.
-pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
+pub(super) async fn create_row(call: &Call<'_>, request: request::CreateTable) -> Result<TableRow, ApiError> {
     encryption::check(call, request.encryption.as_ref()).await?;
     let name = request.table.to_string();
     let table = CreateTable {
@@ -55,10 +55,10 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
         deletion_protection: request.deletion_protection,
         tags: request.tags,
     };
-    let (settings, duties) = (request.settings, request.duties);
+    let (settings, features) = (request.settings, request.features);
     let failure = |error| match error {
         Error::TableExists { .. } => in_use(format!("Table already exists: {name}")),
-        other => changing(&name, other),
+        other => change_error(&name, other),
     };
     let policy = match request.policy {
         Some(document) => policies::validate(call, Holder::Table(name.clone()), document, true)?.encode(),
@@ -69,21 +69,21 @@ pub(super) async fn make(call: &Call<'_>, request: request::CreateTable) -> Resu
     if !policy.is_empty() || sse.is_some() {
         let (table, capacity) = (table.clone(), capacity.clone());
         let key = sse.as_ref().and_then(|sse| sse.key.clone());
-        match call.client.create_table_with_policy(table, settings, &duties, capacity, policy, key).await {
+        match call.client.create_table_with_policy(table, settings, &features, capacity, policy, key).await {
             Err(error) if policies::is_discarded(call, &error) => {}
-            made => return made.map_err(failure),
+            result => return result.map_err(failure),
         }
     }
-    let made = match duties == TableFeatures::default() {
+    let result = match features == TableFeatures::default() {
         true => call.client.create_table_with(table, settings).await,
         false if capacity.settings.is_empty() => {
-            call.client.create_full_table(table, settings, &duties, capacity.throughputs).await
+            call.client.create_full_table(table, settings, &features, capacity.throughputs).await
         }
         false => {
-            call.client.create_table_with_policy(table, settings, &duties, capacity, Vec::new(), None).await
+            call.client.create_table_with_policy(table, settings, &features, capacity, Vec::new(), None).await
         }
     };
-    let row = made.map_err(failure)?;
+    let row = result.map_err(failure)?;
     encryption::store(call, &row, sse.as_ref()).await.map_err(after_commit)?;
     Ok(row)
 }
@@ -95,10 +95,10 @@ pub(super) async fn created(
     source: RestoreSource<'_>,
 ) -> Result<ApiResponse, ApiError> {
     // The table exists, so a detail that cannot be read must not fail the request.
-    let indexes = figures(call.client, row, Details::Optional).await.unwrap_or_default();
+    let indexes = index_stats(call.client, row, Details::Optional).await.unwrap_or_default();
     let sse_key = encryption::key_of(call, row).await.unwrap_or_default();
     let table = TableDescription { indexes: &indexes, source, sse_key: sse_key.as_deref(), ..bare(row) };
-    Ok(table_answer("TableDescription", call, &table))
+    Ok(table_response("TableDescription", call, &table))
 }
 
 /// DeleteTable.
@@ -115,9 +115,9 @@ pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         Error::Protected { .. } => ApiError::validation(
             "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.",
         ),
-        other => changing(name, other),
+        other => change_error(name, other),
     })?;
-    Ok(table_answer("TableDescription", call, &bare(&row)))
+    Ok(table_response("TableDescription", call, &bare(&row)))
 }
 
 /// UpdateTable.
@@ -155,11 +155,11 @@ async fn change_table(
         ..TableChange::default()
     };
     let settings = request.settings_of(&before)?;
-    let (duties, indexes) = features_change(call.client, request, &before).await?;
-    let is_of_index = duties.index.is_some();
-    let changed = match duties == FeaturesChange::default() {
+    let (features, indexes) = features_change(call.client, request, &before).await?;
+    let is_of_index = features.index.is_some();
+    let changed = match features == FeaturesChange::default() {
         true => call.client.update_table_with(name, change, settings).await,
-        false => call.client.update_table_and_indexes(name, change, settings, duties, indexes).await,
+        false => call.client.update_table_and_indexes(name, change, settings, features, indexes).await,
     };
     replicas::explain_busy(call, name, &changed).await?;
     let row = changed.map_err(|error| match error {
@@ -167,7 +167,7 @@ async fn change_table(
         Error::TableInUse { .. } if is_of_index && before.status == TableStatus::Active => {
             request::index_in_flight()
         }
-        error => changing(name, error),
+        error => change_error(name, error),
     })?;
     encryption::store(call, &row, request.encryption.as_ref()).await.map_err(after_commit)?;
     Ok(row)
@@ -205,17 +205,17 @@ async fn hidden_tables(client: &Client, table: &TableRow) -> Result<Vec<Option<T
 }
 
 /// The throughput and statistics of a table's global indexes, in order.
-async fn figures(
+async fn index_stats(
     client: &Client,
     table: &TableRow,
     details: Details,
 ) -> Result<Vec<IndexStatistics>, ApiError> {
     let hidden = hidden_tables(client, table).await?;
-    let figures = all(hidden.iter().map(|index| figures_of(client, index.as_ref(), details))).await;
-    figures.into_iter().collect()
+    let index_stats = all(hidden.iter().map(|index| stats_of(client, index.as_ref(), details))).await;
+    index_stats.into_iter().collect()
 }
 
-async fn figures_of(
+async fn stats_of(
     client: &Client,
     index: Option<&TableRow>,
     details: Details,
@@ -253,7 +253,7 @@ async fn describe_as(
     let global = details.check(call.client.replica_row(&row.name).await.map_err(api_error))?;
     let global = global.filter(|global| global.is_global() || global.is_fenced());
     let (items, bytes) = details.check(counts(call.client, row).await)?;
-    let indexes = &details.check(figures(call.client, row, details).await)?;
+    let indexes = &details.check(index_stats(call.client, row, details).await)?;
     // The sample can be throttled like any read, which must not fail the description.
     let local_indexes =
         &call.client.within(LOCAL_COUNTS_TIMEOUT).local_index_counts(row, items).await.unwrap_or_default();
@@ -261,7 +261,7 @@ async fn describe_as(
     let source = RestoreSource { table: source.as_deref(), backup: None };
     let sse_key = details.check(encryption::key_of(call, row).await)?;
     let (sse_key, global) = (sse_key.as_deref(), global.as_ref());
-    Ok(table_answer(
+    Ok(table_response(
         name,
         call,
         &TableDescription { row, items, bytes, indexes, local_indexes, source, sse_key, global },
@@ -269,7 +269,7 @@ async fn describe_as(
 }
 
 /// The error of a change to the table of this name.
-pub(super) fn changing(name: &str, error: Error) -> ApiError {
+pub(super) fn change_error(name: &str, error: Error) -> ApiError {
     match error {
         Error::TableNotFound { .. } => not_found(name),
         Error::TableInUse { .. } => in_use(format!(
@@ -320,7 +320,7 @@ async fn change_tags(
         }
         // Everything else was checked when the request was read.
         Err(Error::Invalid { .. }) => Err(request::too_many_tags()),
-        Err(error) => Err(changing(table, error)),
+        Err(error) => Err(change_error(table, error)),
     }
 }
 
@@ -339,7 +339,7 @@ pub async fn list_tags(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 /// DescribeTimeToLive.
 pub async fn describe_time_to_live(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::DescribeOfTable::parse).await?;
+    let request = call.read(request::DescribeFeature::parse).await?;
     let row = named_row(call.client, &request.table).await?;
     Ok(respond(|out| reply::write_time_to_live(out, &row)))
 }
@@ -358,9 +358,9 @@ pub async fn list(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let mut wanted = request.limit;
     let more = loop {
         let (found, more) = call.client.list_tables(after.as_deref(), wanted).await.map_err(api_error)?;
-        wanted = NAMES_AT_ONCE;
+        wanted = NAMES_PER_PAGE;
         after = found.last().cloned();
-        names.extend(found.into_iter().filter(|name| call.sees(name)));
+        names.extend(found.into_iter().filter(|name| call.can_see(name)));
         if names.len() >= request.limit || !more {
             break more || names.len() > request.limit;
         }
@@ -384,7 +384,7 @@ fn bare(row: &TableRow) -> TableDescription<'_> {
     }
 }
 
-fn table_answer(member: &str, call: &Call<'_>, table: &TableDescription<'_>) -> ApiResponse {
+fn table_response(member: &str, call: &Call<'_>, table: &TableDescription<'_>) -> ApiResponse {
     respond(|out| reply::write_table(out, member, strong_tables::own_region(call, table.row), table))
 }
 
@@ -414,7 +414,7 @@ mod tests {
         client.delete_table(&index.name).await.unwrap();
         assert_eq!(index.status, TableStatus::Active);
         assert!(matches!(client.table_counts(&index).await, Err(Error::TableNotFound { .. })));
-        let figures = figures_of(&client, Some(&index), Details::Required).await.unwrap();
-        assert_eq!((figures.items, figures.bytes), (0, 0));
+        let index_stats = stats_of(&client, Some(&index), Details::Required).await.unwrap();
+        assert_eq!((index_stats.items, index_stats.bytes), (0, 0));
     }
 }

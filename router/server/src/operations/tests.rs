@@ -2,7 +2,7 @@
 
 mod archives;
 
-use super::{Call, done_by, run, used_up};
+use super::{Call, effective_op, exceeded_limit, run};
 use crate::archive::Archive;
 use crate::availability::{InFlight, RequestOutcome, RequestTarget};
 use crate::consumption::LabelledTables;
@@ -32,7 +32,7 @@ fn throughput() -> Throughput {
 
 /// The status and the body of the response to a request.
 pub(super) async fn answer(client: &Client, operation: Operation, body: &str) -> (u16, String) {
-    carried_out(&throughput(), (client, None), operation, body).await
+    run_counted(&throughput(), (client, None), operation, body).await
 }
 
 async fn create_table(client: &Client, name: &str, key: &str) {
@@ -40,7 +40,7 @@ async fn create_table(client: &Client, name: &str, key: &str) {
 }
 
 /// Runs a request with an optional archive, and counts its outcome like the HTTP front end.
-async fn carried_out(
+async fn run_counted(
     throughput: &Throughput,
     through: (&Client, Option<&Archive>),
     operation: Operation,
@@ -56,21 +56,22 @@ async fn run_as(
     operation: Operation,
     body: &str,
 ) -> (u16, String) {
-    let (forbidden, asked, began) = (Cell::new(0), RequestTarget::default(), Instant::now());
-    let in_flight = InFlight::begin(throughput.consumption(), &asked, operation, Attempts::default(), began);
+    let (forbidden, subject, began) = (Cell::new(0), RequestTarget::default(), Instant::now());
+    let in_flight =
+        InFlight::begin(throughput.consumption(), &subject, operation, Attempts::default(), began);
     let call = Call {
         operation,
         began,
         client,
         throughput,
-        caller: &Caller { origin: Default::default(), signer, is_held: true, forbidden: &forbidden },
+        caller: &Caller { origin: Default::default(), signer, is_enforced: true, forbidden: &forbidden },
         region: "eu-west-1",
         host: "localhost",
         body: &Bytes::copy_from_slice(body.as_bytes()),
         invocation: None,
         accept_without_effect: false,
         consistent_index_reads: false,
-        asked: &asked,
+        subject: &subject,
         archive,
     };
     let mut scratch = Scratch::default();
@@ -137,7 +138,7 @@ async fn simple_requests_get_the_responses_of_the_general_path() {
 }
 
 #[tokio::test]
-async fn a_table_that_was_made_anew_is_used_as_it_is_now() {
+async fn recreated_table_uses_its_new_definition() {
     let cluster = Cluster::start().await;
     let (client, owner) = (cluster.client().await, cluster.client().await);
     for key in ["name", "number", "name"] {
@@ -153,7 +154,7 @@ async fn a_table_that_was_made_anew_is_used_as_it_is_now() {
 }
 
 #[tokio::test]
-async fn an_index_is_there_from_when_it_is_added_until_it_is_deleted() {
+async fn index_is_visible_from_creation_to_deletion() {
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     create_table(&client, "ships", "name").await;
@@ -196,14 +197,14 @@ async fn a_batch_looks_up_once_for_each_item_whether_its_table_is_known_or_not()
 }
 
 #[tokio::test]
-async fn a_request_has_the_time_that_its_look_up_leaves() {
+async fn lookup_time_counts_against_the_deadline() {
     const HELD: Duration = Duration::from_millis(20);
     let (cluster, left_us) = (Cluster::start().await, Arc::<Mutex<Vec<(Kind, u64)>>>::default());
     create_table(&cluster.client().await, "ships", "name").await;
-    let (client, told) = (cluster.client().await, left_us.clone());
+    let (client, seen) = (cluster.client().await, left_us.clone());
     cluster.intercept(move |request| {
         let kind = request.kind().filter(|kind| [Kind::LookUps, Kind::Put].contains(kind));
-        told.lock().unwrap().extend(kind.map(|kind| (kind, request.frame().header.timeout_us)));
+        seen.lock().unwrap().extend(kind.map(|kind| (kind, request.frame().header.timeout_us)));
         if kind != Some(Kind::LookUps) {
             return Some(request);
         }
@@ -253,7 +254,7 @@ async fn an_answer_counts_once_for_each_of_its_tables() {
         (Operation::PutItem, conditional, 400),
         (Operation::PutItem, wrong, 400),
     ] {
-        let answer = carried_out(&throughput, (&client, None), operation, body).await;
+        let answer = run_counted(&throughput, (&client, None), operation, body).await;
         assert_eq!(answer.0, status, "{answer:?}");
     }
     let observed = observed(&throughput);
@@ -278,7 +279,7 @@ async fn transactions_and_statements_count_like_other_requests() {
         (Operation::ExecuteStatement, statement("INSERT INTO ships VALUE {'name': 'Meteor'}"), 400),
         (Operation::ExecuteStatement, statement("SELECT * FROM ships WHERE name = 'Meteor'"), 200),
     ] {
-        let answer = carried_out(&throughput, (&client, None), operation, &body).await;
+        let answer = run_counted(&throughput, (&client, None), operation, &body).await;
         assert_eq!(answer.0, status, "{answer:?}");
     }
     let observed = observed(&throughput);
@@ -287,17 +288,18 @@ async fn transactions_and_statements_count_like_other_requests() {
 
 #[test]
 fn a_table_is_not_blamed_for_an_index_that_is_behind() {
-    let throttled = |quota, message: &str| used_up(&Error::Throttled { quota, message: message.to_owned() });
+    let throttled =
+        |quota, message: &str| exceeded_limit(&Error::Throttled { quota, message: message.to_owned() });
     assert_eq!(throttled(Quota::Table, SHARE_USED), Some(ExceededLimit::Table));
     assert_eq!(throttled(Quota::OnDemand, SHARE_USED), Some(ExceededLimit::Table));
     assert_eq!(throttled(Quota::Table, "an index lacks too many changes"), Some(ExceededLimit::Index));
     assert_eq!(throttled(Quota::KeyRange, "too many for these keys"), Some(ExceededLimit::KeyRange));
-    assert_eq!(used_up(&Error::Closed), None);
+    assert_eq!(exceeded_limit(&Error::Closed), None);
 }
 
 #[test]
 fn statements_are_throttled_by_what_they_do() {
-    let reads = |operation, writes| done_by(operation, writes).only_reads();
+    let reads = |operation, writes| effective_op(operation, writes).is_read_only();
     assert!(reads(Operation::ExecuteStatement, false) && reads(Operation::GetItem, false));
     assert!(!reads(Operation::ExecuteStatement, true) && !reads(Operation::PutItem, false));
 }
@@ -310,11 +312,11 @@ async fn a_table_that_cannot_be_opened_is_still_charged_with_the_failure() {
     let client = Client::connect(config).await.unwrap();
     create_table(&client, "ships", "name").await;
     let scan = |table| format!(r#"{{"TableName":"{table}"}}"#);
-    assert_eq!(carried_out(&throughput, (&client, None), Operation::Scan, &scan("ships")).await.0, 200);
+    assert_eq!(run_counted(&throughput, (&client, None), Operation::Scan, &scan("ships")).await.0, 200);
     drop(cluster);
     let hasty = client.within(Duration::from_millis(50));
     for table in ["ships", "berths"] {
-        let answer = carried_out(&throughput, (&hasty, None), Operation::Scan, &scan(table)).await;
+        let answer = run_counted(&throughput, (&hasty, None), Operation::Scan, &scan(table)).await;
         assert!(answer.0 >= 500, "{answer:?}");
     }
     let observed = observed(&throughput);
@@ -324,12 +326,12 @@ async fn a_table_that_cannot_be_opened_is_still_charged_with_the_failure() {
 }
 
 #[test]
-fn a_sender_who_gives_up_after_a_second_observed_a_failure() {
-    let (throughput, asked, now) = (throughput(), RequestTarget::default(), Instant::now());
+fn disconnect_after_a_second_counts_as_a_failure() {
+    let (throughput, subject, now) = (throughput(), RequestTarget::default(), Instant::now());
     for (operation, waited_ms) in [(Operation::GetItem, 100), (Operation::PutItem, 1000)] {
         let since = now.checked_sub(Duration::from_millis(waited_ms)).unwrap();
         let attempts = Attempts::default();
-        drop(InFlight::begin(throughput.consumption(), &asked, operation, attempts, since));
+        drop(InFlight::begin(throughput.consumption(), &subject, operation, attempts, since));
     }
     let lost = Tally { failed: 1, lost: 1, ..Tally::default() };
     assert_eq!(observed(&throughput).all, [done(0), lost]);

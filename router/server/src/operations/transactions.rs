@@ -3,8 +3,8 @@
 mod indexes;
 
 use super::batch::{all, open_all};
-use super::items::weigh;
-use super::{ANSWER_BYTES, Call, OpenTable};
+use super::items::collection_size;
+use super::{Call, OpenTable, RESPONSE_BYTES};
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed};
 use evenkeel_admission::AccessKind;
@@ -20,7 +20,7 @@ use evenkeel_dynamodb::reply::{
 };
 use evenkeel_dynamodb::request::{
     Capacity, ConditionCheck, DeleteItem, GetItem, PutItem, TransactGetItems, TransactWrite,
-    TransactWriteItems, too_much_data,
+    TransactWriteItems, size_exceeded,
 };
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, TableName};
 use evenkeel_model::catalogue::TableRow;
@@ -28,7 +28,7 @@ use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::TRANSACTION_BYTES_MAX;
 use evenkeel_model::system_rows::collection_of;
 use evenkeel_model::{Attributes, TableId, Units, encode_item};
-use indexes::{needs_old, used_of_indexes};
+use indexes::{index_capacity, needs_old};
 use std::collections::HashSet;
 use std::iter::repeat;
 use std::pin::pin;
@@ -43,13 +43,13 @@ struct Tables {
     /// The tables, under the name first used in the request.
     opened: Vec<(String, OpenTable)>,
     /// Each item's table, as an index into them.
-    of_items: Vec<usize>,
+    item_tables: Vec<usize>,
 }
 
 /// The result of a write transaction.
 pub struct TransactResult {
     /// Whether an earlier request with the same token committed it.
-    pub was_before: bool,
+    pub is_replay: bool,
     pub used: UsedCapacity,
 }
 
@@ -58,13 +58,13 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(TransactWriteItems::parse).await?;
     let tables = Tables::of_writes(call, &request).await?;
     let (request, actions) = encoded(call, request, &tables).await?;
-    let TransactResult { was_before, used } = pin!(carry_out(call, &tables, &request, &actions)).await?;
+    let TransactResult { is_replay, used } = pin!(transact(call, &tables, &request, &actions)).await?;
     let collections = match request.metrics {
         true => Box::pin(tables.collections(&request, &actions)).await,
         false => Vec::new(),
     };
     let mut out = Vec::with_capacity(64);
-    reply::write_transacted(&mut out, request.capacity, was_before, &used, &collections);
+    reply::write_transacted(&mut out, request.capacity, is_replay, &used, &collections);
     Ok(ApiResponse::done(out))
 }
 
@@ -72,7 +72,7 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<TransactResult, ApiError> {
     let tables = Tables::of_writes(call, &request).await?;
     let (request, actions) = encoded(call, request, &tables).await?;
-    carry_out(call, &tables, &request, &actions).await
+    transact(call, &tables, &request, &actions).await
 }
 
 /// Encodes a request's actions.
@@ -81,15 +81,15 @@ async fn encoded(
     request: TransactWriteItems,
     tables: &Tables,
 ) -> Result<(TransactWriteItems, Arc<[Transact]>), ApiError> {
-    let of_each = tables.of_each();
+    let per_item = tables.per_item();
     let encode_all = move || {
-        let each = request.actions.iter().zip(&of_each).enumerate();
-        let encoded = each.map(|(place, (action, table))| {
-            encode(action, table, request.capacity).map_err(|error| unsuited(error, place, of_each.len()))
+        let each = request.actions.iter().zip(&per_item).enumerate();
+        let encoded = each.map(|(index, (action, table))| {
+            encode(action, table, request.capacity).map_err(|error| mismatch(error, index, per_item.len()))
         });
         let actions = encoded.collect::<Result<Arc<[Transact]>, ApiError>>()?;
         // The errors above take precedence, regardless of action order.
-        for (action, table) in request.actions.iter().zip(&of_each) {
+        for (action, table) in request.actions.iter().zip(&per_item) {
             if let TransactWrite::Update(update) = action {
                 check_updated_values(table, &update.update)?;
             }
@@ -126,13 +126,13 @@ fn encode(action: &TransactWrite, table: &Arc<TableRow>, capacity: Capacity) -> 
 
 /// The error for an item that does not match its table. Some errors fail the whole request; others become that action's
 /// cancellation reason.
-fn unsuited(error: ApiError, place: usize, count: usize) -> ApiError {
+fn mismatch(error: ApiError, index: usize, count: usize) -> ApiError {
     let of_request = ["cannot contain an empty", "Item size has exceeded", "Empty attribute name"];
     if error.kind != ErrorKind::Validation || of_request.iter().any(|text| error.message.contains(text)) {
         return error;
     }
     let mut reasons = vec![Cancellation::None; count];
-    reasons[place] = Cancellation::Invalid(error.message);
+    reasons[index] = Cancellation::Invalid(error.message);
     cancelled(reasons)
 }
 
@@ -152,7 +152,7 @@ fn check_distinct<'a>(mut items: impl Iterator<Item = (TableId, &'a [u8])>) -> R
     }
 }
 
-async fn carry_out(
+async fn transact(
     call: &Call<'_>,
     tables: &Tables,
     request: &TransactWriteItems,
@@ -165,8 +165,8 @@ async fn carry_out(
     let least = tables.units(actions.iter().map(|action| write_half_units(new_bytes(action))));
     let uses = tables.uses(least);
     let charges = call.throughput.take_each(AccessKind::Write, call.began, &uses).await;
-    let charges = charges.map_err(|(table, error)| tables.refused(call, Some(table), error))?;
-    let done = tables.client().transact(actions, name_of(call, request.token.as_deref(), actions)).await;
+    let charges = charges.map_err(|(table, error)| tables.map_error(call, Some(table), error))?;
+    let done = tables.client().transact(actions, identity_of(call, request.token.as_deref(), actions)).await;
     let units = match &done {
         Ok(TransactOutcome::Done { bytes, .. }) => tables.units(bytes.iter().copied().map(write_half_units)),
         Ok(TransactOutcome::Cancelled(reasons)) => {
@@ -184,16 +184,16 @@ async fn carry_out(
     match done {
         Ok(TransactOutcome::Done { old, .. }) => {
             let mut used = tables.used(units);
-            let of_indexes = used_of_indexes(request.capacity, actions, old, call.body.len()).await;
-            for (place, more) in tables.of_items.iter().zip(&of_indexes) {
-                used[*place].1.add(more);
+            let of_indexes = index_capacity(request.capacity, actions, old, call.body.len()).await;
+            for (index, more) in tables.item_tables.iter().zip(&of_indexes) {
+                used[*index].1.add(more);
             }
-            Ok(TransactResult { was_before: false, used })
+            Ok(TransactResult { is_replay: false, used })
         }
         Ok(TransactOutcome::Before) => {
             // As in DynamoDB, which reads the items.
             let read = actions.iter().map(|action| read_half_units(new_bytes(action), true));
-            Ok(TransactResult { was_before: true, used: tables.used(tables.units(read)) })
+            Ok(TransactResult { is_replay: true, used: tables.used(tables.units(read)) })
         }
         Ok(TransactOutcome::OtherRequest) => Err(ApiError::new(
             ErrorKind::IdempotentParameterMismatch,
@@ -207,12 +207,12 @@ async fn carry_out(
             let reasons = request.actions.iter().zip(&reasons);
             Err(cancelled(reasons.map(|(action, reason)| cancellation(call, action, reason)).collect()))
         }
-        Err(error) => Err(tables.refused(call, None, error)),
+        Err(error) => Err(tables.map_error(call, None, error)),
     }
 }
 
 /// The transaction's idempotency identity, for retries by the application or its SDK.
-fn name_of(call: &Call<'_>, token: Option<&str>, actions: &[Transact]) -> Option<TransactName> {
+fn identity_of(call: &Call<'_>, token: Option<&str>, actions: &[Transact]) -> Option<TransactName> {
     let token = match token {
         Some(token) => xxh3_128(token.as_bytes()),
         None => match call.writes().attempt(0) {
@@ -255,10 +255,10 @@ pub async fn run_reads(
     request: TransactGetItems,
     shown: Vec<ItemFormat>,
 ) -> Result<ApiResponse, ApiError> {
-    let (items, used) = pin!(read_together(call, &request)).await?;
+    let (items, used) = pin!(read_snapshot(call, &request)).await?;
     let found_bytes = items.iter().flatten().map(|item| item.len()).sum::<usize>();
     let answer = move || {
-        let mut out = Vec::with_capacity(ANSWER_BYTES);
+        let mut out = Vec::with_capacity(RESPONSE_BYTES);
         reply::write_transact_get(&mut out, request.capacity, &shown, &items, &used).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };
@@ -266,22 +266,22 @@ pub async fn run_reads(
 }
 
 /// Reads a snapshot of a request's items, in order.
-async fn read_together(
+async fn read_snapshot(
     call: &Call<'_>,
     request: &TransactGetItems,
 ) -> Result<(Vec<Option<StoredItem>>, UsedCapacity), ApiError> {
     let gets = &request.gets;
     let tables = Tables::open(call, gets.iter().map(|get| (&get.table, &get.key))).await?;
-    let key = |(place, (GetItem { key, .. }, table)): (usize, (&GetItem, Arc<TableRow>))| {
-        let key = exact_key(&table.schema, key).map_err(|error| unsuited(error, place, gets.len()))?;
+    let key = |(index, (GetItem { key, .. }, table)): (usize, (&GetItem, Arc<TableRow>))| {
+        let key = exact_key(&table.schema, key).map_err(|error| mismatch(error, index, gets.len()))?;
         Ok((table, key))
     };
-    let keys = gets.iter().zip(tables.of_each()).enumerate().map(key);
+    let keys = gets.iter().zip(tables.per_item()).enumerate().map(key);
     let keys = keys.collect::<Result<Vec<(Arc<TableRow>, Vec<u8>)>, ApiError>>()?;
     check_distinct(keys.iter().map(|(table, key)| (table.id, key.as_slice())))?;
     let uses = tables.uses(tables.units(gets.iter().map(|_| read_half_units(0, true))));
     let charges = call.throughput.take_each(AccessKind::Read, call.began, &uses).await;
-    let charges = charges.map_err(|(table, error)| tables.refused(call, Some(table), error))?;
+    let charges = charges.map_err(|(table, error)| tables.map_error(call, Some(table), error))?;
     let items = match tables.client().get_together(&keys).await {
         Ok(TransactGetOutcome::Items(items)) => items,
         Ok(TransactGetOutcome::Conflict(which)) => {
@@ -291,14 +291,14 @@ async fn read_together(
         }
         Err(error) => {
             charges.settle(repeat(Units::ZERO));
-            return Err(tables.refused(call, None, error));
+            return Err(tables.map_error(call, None, error));
         }
     };
     let sizes: Vec<u64> = items.iter().map(|item| item.as_deref().map_or(0, stored_item_bytes)).collect();
     let units = tables.units(sizes.iter().map(|bytes| read_half_units(*bytes, true)));
     charges.settle(units.iter().copied().map(Units::whole));
     match sizes.iter().sum::<u64>() > TRANSACTION_BYTES_MAX as u64 {
-        true => Err(too_much_data()),
+        true => Err(size_exceeded()),
         false => Ok((items, tables.used(units))),
     }
 }
@@ -314,17 +314,18 @@ impl Tables {
         call: &Call<'_>,
         items: impl Iterator<Item = (&'a TableName, &'a Attributes)>,
     ) -> Result<Tables, ApiError> {
-        let (mut asked, mut of_items) = (Vec::<(&TableName, &Attributes)>::new(), Vec::new());
+        let (mut subject, mut item_tables) = (Vec::<(&TableName, &Attributes)>::new(), Vec::new());
         for (name, attributes) in items {
-            let known = asked.iter().position(|(known, _)| ***known == **name);
-            of_items.push(known.unwrap_or(asked.len()));
+            let known = subject.iter().position(|(known, _)| ***known == **name);
+            item_tables.push(known.unwrap_or(subject.len()));
             if known.is_none() {
-                asked.push((name, attributes));
+                subject.push((name, attributes));
             }
         }
-        let opened = open_all(call, asked.iter().map(|(name, key)| (&***name, Some(*key)))).await;
-        let named = asked.iter().zip(opened).map(|((name, _), opened)| Ok((name.as_asked().into(), opened?)));
-        Ok(Tables { opened: named.collect::<Result<_, ApiError>>()?, of_items })
+        let opened = open_all(call, subject.iter().map(|(name, key)| (&***name, Some(*key)))).await;
+        let named =
+            subject.iter().zip(opened).map(|((name, _), opened)| Ok((name.as_given().into(), opened?)));
+        Ok(Tables { opened: named.collect::<Result<_, ApiError>>()?, item_tables })
     }
 
     /// A client that has looked up one of them.
@@ -333,15 +334,15 @@ impl Tables {
     }
 
     /// The table of each item.
-    fn of_each(&self) -> Vec<Arc<TableRow>> {
-        self.of_items.iter().map(|place| self.opened[*place].1.table.clone()).collect()
+    fn per_item(&self) -> Vec<Arc<TableRow>> {
+        self.item_tables.iter().map(|index| self.opened[*index].1.table.clone()).collect()
     }
 
     /// The units consumed per table. Transactions cost double, so each half unit becomes a whole one.
     fn units(&self, half_units: impl Iterator<Item = u64>) -> Vec<u64> {
         let mut units = vec![0; self.opened.len()];
-        for (place, half_units) in self.of_items.iter().zip(half_units) {
-            units[*place] += half_units;
+        for (index, half_units) in self.item_tables.iter().zip(half_units) {
+            units[*index] += half_units;
         }
         units
     }
@@ -360,17 +361,17 @@ impl Tables {
 
     /// Maps a client error to an API error. A throttle becomes the reason of each item in that table, or of all items
     /// if the table is unknown.
-    fn refused(&self, call: &Call<'_>, table: Option<usize>, error: Error) -> ApiError {
+    fn map_error(&self, call: &Call<'_>, table: Option<usize>, error: Error) -> ApiError {
         if !matches!(error, Error::Throttled { .. }) {
             return api_error(error);
         }
-        call.asked.throttled.set(true);
+        call.subject.throttled.set(true);
         let throttled = call.item_error(&self.opened[table.unwrap_or(0)].1.table, error);
-        let reason = |place: &usize| match table.is_none_or(|table| table == *place) {
+        let reason = |index: &usize| match table.is_none_or(|table| table == *index) {
             true => Cancellation::Refused(throttled.clone()),
             false => Cancellation::None,
         };
-        cancelled(self.of_items.iter().map(reason).collect())
+        cancelled(self.item_tables.iter().map(reason).collect())
     }
 
     /// The sizes of the collections that were written to, by table, for those tables that have local indexes.
@@ -380,13 +381,14 @@ impl Tables {
         actions: &[Transact],
     ) -> Vec<(&str, Vec<CollectionSize>)> {
         let mut found = Vec::new();
-        for (place, (name, opened)) in self.opened.iter().enumerate() {
+        for (index, (name, opened)) in self.opened.iter().enumerate() {
             let mut seen = HashSet::new();
-            let written = self.of_items.iter().zip(request.actions.iter().zip(actions));
+            let written = self.item_tables.iter().zip(request.actions.iter().zip(actions));
             let first = written.filter(|(of, (_, action))| {
-                **of == place && action.kind != TransactKind::Check && seen.insert(collection_of(&action.key))
+                **of == index && action.kind != TransactKind::Check && seen.insert(collection_of(&action.key))
             });
-            let sizes = all(first.map(|(_, (asked, _))| weigh(opened, asked.attributes()))).await;
+            let sizes =
+                all(first.map(|(_, (subject, _))| collection_size(opened, subject.attributes()))).await;
             let sizes: Vec<CollectionSize> = sizes.into_iter().flatten().collect();
             if !sizes.is_empty() {
                 found.push((name.as_str(), sizes));
@@ -404,7 +406,7 @@ mod tests {
     use evenkeel_client::{CreateTable, KeyType};
 
     #[tokio::test]
-    async fn a_transaction_uses_tables_as_they_are_now_and_tells_what_is_in_its_way() {
+    async fn transaction_uses_current_tables_and_reports_cancellation_reasons() {
         let cluster = Cluster::start().await;
         let (client, owner) = (cluster.client().await, cluster.client().await);
         for key in ["name", "number"] {
@@ -438,7 +440,7 @@ mod tests {
 
     #[test]
     fn only_some_faults_of_an_item_have_no_reasons() {
-        let kind = |text: &str| unsuited(ApiError::validation(text), 1, 2);
+        let kind = |text: &str| mismatch(ApiError::validation(text), 1, 2);
         let text = "The provided key element does not match the schema";
         let reasons = format!(r#"[{{"Code":"None"}},{{"Code":"ValidationError","Message":"{text}"}}]"#);
         assert_eq!(kind(text).reasons.as_deref(), Some(reasons.as_str()));

@@ -1,7 +1,7 @@
 //! Operations about exports and imports.
 
-use super::recovery::{backing_up, look, timestamp};
-use super::restores::need_recovery;
+use super::recovery::{backup_error, pitr_status, timestamp};
+use super::restores::require_pitr;
 use super::{Call, respond, tables};
 use crate::archive::{Archive, new_id, now_ms};
 use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
@@ -14,7 +14,7 @@ use evenkeel_dynamodb::reply::{
     time_text,
 };
 use evenkeel_dynamodb::request::{
-    ExportTable, ImportTable, ListJobs, OneJob, RequestFields, import_token, no_such_job,
+    DescribeJob, ExportTable, ImportTable, ListJobs, RequestFields, import_token, no_such_job,
 };
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind};
 use evenkeel_model::Timestamp;
@@ -31,17 +31,17 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ExportTable::parse).await?;
     let (archive, name) = (call.mounted_archive().await?, &*request.table);
     let id = new_id();
-    let place =
+    let location =
         ExportLocation { prefix: request.prefix.clone(), id, is_incremental: request.period.is_some() };
-    authorize_bucket(call, archive, Transfer::Export, &request.bucket, &(place.exports() + "/")).await?;
-    if let Some(known) = Jobs::new(archive, JobKind::Export).repeated(&request.asked).await? {
+    authorize_bucket(call, archive, Transfer::Export, &request.bucket, &(location.exports() + "/")).await?;
+    if let Some(known) = Jobs::new(archive, JobKind::Export).duplicate(&request.params).await? {
         return Ok(described(JobKind::Export, known));
     }
     archive.bucket(&request.bucket)?;
     let row = call.client.describe_table(name).await;
-    let row = row.map_err(|error| backing_up(request.table.as_asked(), error))?;
-    let backups = look(call, archive, name, None).await?;
-    need_recovery(&backups, name)?;
+    let row = row.map_err(|error| backup_error(request.table.as_given(), error))?;
+    let backups = pitr_status(call, archive, name, None).await?;
+    require_pitr(&backups, name)?;
     let times = Times::of(&request, &backups, row.created_ms, now_ms())?;
     let state = ExportState {
         export_arn: ArnKind::Export.arn(call.region, name, id),
@@ -65,12 +65,12 @@ pub async fn export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         time: times.last,
         since: times.since.map(|(from_ms, has_old)| (before(from_ms), has_old)),
         bucket: request.bucket,
-        place,
+        location,
         format: request.format,
     };
-    let place = archive.place_for_job()?;
+    let location = archive.job_permit()?;
     let begun =
-        begin((archive, place), id, request.asked, state, async move |running| order.run(running).await);
+        begin((archive, location), id, request.params, state, async move |running| order.run(running).await);
     Ok(described(JobKind::Export, begun.await?))
 }
 
@@ -112,7 +112,7 @@ async fn authorize_bucket(
 
 /// The export's summary manifest.
 fn about(request: &ExportTable, state: &ExportState, times: &Times) -> ExportInfo {
-    let asked = |name: &str| request.asked.get(name).and_then(Value::as_str).map(str::to_owned);
+    let params = |name: &str| request.params.get(name).and_then(Value::as_str).map(str::to_owned);
     ExportInfo {
         export_arn: state.export_arn.clone(),
         started_ms: state.start_time.0,
@@ -122,7 +122,7 @@ fn about(request: &ExportTable, state: &ExportState, times: &Times) -> ExportInf
         time_ms: times.at_ms,
         since: times.since,
         bucket: Some(request.bucket.clone()),
-        encryption: ["S3SseAlgorithm", "S3SseKmsKeyId"].map(asked),
+        encryption: ["S3SseAlgorithm", "S3SseKmsKeyId"].map(params),
     }
 }
 
@@ -165,7 +165,7 @@ impl Times {
             return Ok(Times { at_ms: at_ms.unwrap_or(now_ms), last: at_ms.map(timestamp), since: None });
         };
         let (from_ms, to_ms) = (positive(period.from_ms), period.to_ms.map_or(now_ms, positive));
-        if let Some(fault) = period_fault((from_ms, to_ms), created_ms, now_ms) {
+        if let Some(fault) = period_error((from_ms, to_ms), created_ms, now_ms) {
             return Err(refused(&fault));
         }
         checked(from_ms)?;
@@ -175,7 +175,7 @@ impl Times {
 }
 
 /// Validates an incremental export's period, independently of the archive, with DynamoDB's messages.
-fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> Option<String> {
+fn period_error((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> Option<String> {
     let at = |ms| time_text(ms).replace(".000Z", "Z");
     let length = "Difference between export period from time and export period to time is";
     let fault = match to_ms.saturating_sub(from_ms) {
@@ -198,15 +198,15 @@ fn period_fault((from_ms, to_ms): (u64, u64), created_ms: u64, now_ms: u64) -> O
 
 /// ImportTable.
 pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let ImportTable { table, bucket, prefix, format, asked } = call.read(ImportTable::parse).await?;
+    let ImportTable { table, bucket, prefix, format, params } = call.read(ImportTable::parse).await?;
     let archive = call.mounted_archive().await?;
     authorize_bucket(call, archive, Transfer::Import, &bucket, &prefix).await?;
-    if let Some(known) = Jobs::new(archive, JobKind::Import).repeated(&asked).await? {
+    if let Some(known) = Jobs::new(archive, JobKind::Import).duplicate(&params).await? {
         return Ok(described(JobKind::Import, known));
     }
     archive.bucket(&bucket)?;
-    let place = archive.place_for_job()?;
-    let row = tables::make(call, table).await?;
+    let permit = archive.job_permit()?;
+    let row = tables::create_row(call, table).await?;
     let id = new_id();
     let state = ImportState {
         import_arn: ArnKind::Import.arn(call.region, &row.name, id),
@@ -222,7 +222,7 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         failure: None,
     };
     let order = ImportJob { client: call.client.untraced(), table: row.clone(), bucket, prefix, format };
-    let begun = begin((archive, place), id, asked, state, async move |running| order.run(running).await);
+    let begun = begin((archive, permit), id, params, state, async move |running| order.run(running).await);
     match begun.await {
         Ok(begun) => Ok(described(JobKind::Import, begun)),
         Err(error) => {
@@ -235,30 +235,30 @@ pub async fn import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 /// DescribeExport.
 pub async fn describe_export(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    describe(call, ArnKind::Export, JobKind::Export, OneJob::parse_export).await
+    describe(call, ArnKind::Export, JobKind::Export, DescribeJob::parse_export).await
 }
 
 /// DescribeImport.
 pub async fn describe_import(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    describe(call, ArnKind::Import, JobKind::Import, OneJob::parse_import).await
+    describe(call, ArnKind::Import, JobKind::Import, DescribeJob::parse_import).await
 }
 
 async fn describe(
     call: &Call<'_>,
     arn: ArnKind,
     kind: JobKind,
-    parse: fn(&[u8]) -> Result<OneJob, ApiError>,
+    parse: fn(&[u8]) -> Result<DescribeJob, ApiError>,
 ) -> Result<ApiResponse, ApiError> {
-    let OneJob { job } = call.read(parse).await?;
+    let DescribeJob { job } = call.read(parse).await?;
     let found = Jobs::new(call.mounted_archive().await?, kind).find(job.id, &job.table).await?;
-    Ok(described(kind, found.ok_or_else(|| no_such_job(arn, &job.asked))?))
+    Ok(described(kind, found.ok_or_else(|| no_such_job(arn, &job.full))?))
 }
 
 /// ListExports, filtered by the caller's permissions.
 pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_exports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Export);
-    let (found, last) = jobs.list(&request, |table| call.sees(table)).await?;
+    let (found, last) = jobs.list(&request, |table| call.can_see(table)).await?;
     Ok(respond(|out| reply::write_exports(out, &found, last.map(|id| id.to_string()))))
 }
 
@@ -266,7 +266,7 @@ pub async fn list_exports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 pub async fn list_imports(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(ListJobs::parse_imports).await?;
     let jobs = Jobs::new(call.mounted_archive().await?, JobKind::Import);
-    let (found, last) = jobs.list(&request, |table| call.sees(table)).await?;
+    let (found, last) = jobs.list(&request, |table| call.can_see(table)).await?;
     Ok(respond(|out| reply::write_imports(out, &found, last.map(import_token))))
 }
 
@@ -289,7 +289,7 @@ mod tests {
         let body = format!(r#"{{"TableArn":"{arn}","S3Bucket":"files"{members}}}"#);
         let request = ExportTable::parse(body.as_bytes()).unwrap();
         let backups = ContinuousBackups {
-            are_kept: true,
+            is_available: true,
             days: Some(35),
             window: Some((HOUR_MS, 99 * HOUR_MS)),
             gaps: vec![(50 * HOUR_MS, 51 * HOUR_MS)],

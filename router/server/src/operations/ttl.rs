@@ -1,6 +1,6 @@
 //! The UpdateTimeToLive handler.
 
-use super::tables::{changing, named_row};
+use super::tables::{change_error, named_row};
 use super::{Call, replicas, respond};
 use crate::response::ApiResponse;
 use evenkeel_client::{ExpiryChange, FeaturesChange, TableChange};
@@ -17,10 +17,10 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         true => ExpiryChange::On(request.attribute.clone()),
         false => ExpiryChange::Off,
     };
-    let duties = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
+    let features = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
     let (change, settings) = (TableChange::default(), SettingsChange::default());
-    let changed = call.client.update_full_table(name, change, settings, duties).await;
+    let changed = call.client.update_full_table(name, change, settings, features).await;
     replicas::explain_busy(call, name, &changed).await?;
-    changed.map_err(|error| changing(name, error))?;
+    changed.map_err(|error| change_error(name, error))?;
     Ok(respond(|out| reply::write_expiry(out, &request.attribute, request.is_on)))
 }

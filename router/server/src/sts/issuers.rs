@@ -148,12 +148,12 @@ impl Issuers {
 
     /// The tasks that keep the keys current.
     pub fn tasks(&self) -> impl Iterator<Item = impl Future<Output = ()> + use<>> {
-        self.0.iter().cloned().map(Issuer::follow)
+        self.0.iter().cloned().map(Issuer::refresh_loop)
     }
 }
 
 impl Issuer {
-    async fn follow(self: Arc<Self>) {
+    async fn refresh_loop(self: Arc<Self>) {
         let reminder = evenkeel_process::Reminder::default();
         loop {
             let fetched = timeout(FETCH_TIMEOUT, self.section.fetch()).await;

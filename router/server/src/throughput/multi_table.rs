@@ -18,17 +18,17 @@ impl Throughput {
     /// [`Error::Throttled`], with the index of the throttled table.
     pub async fn take_each<'a>(
         &'a self,
-        way: AccessKind,
+        access: AccessKind,
         now: Instant,
         uses: &'a [(Arc<TableRow>, Units)],
     ) -> Result<Charges<'a>, (usize, Error)> {
         let mut taken = Charges(Vec::with_capacity(uses.len()));
-        for (place, (table, units)) in uses.iter().enumerate() {
-            match self.take(table, way, *units, now).await {
+        for (index, (table, units)) in uses.iter().enumerate() {
+            match self.take(table, access, *units, now).await {
                 Ok(charge) => taken.0.push(charge),
                 Err(error) => {
                     taken.settle(std::iter::repeat(Units::ZERO));
-                    return Err((place, error));
+                    return Err((index, error));
                 }
             }
         }

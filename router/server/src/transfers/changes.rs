@@ -20,7 +20,7 @@ pub struct Pages(mpsc::Sender<Vec<Item>>);
 
 impl Pages {
     /// Forwards pages until the receiver is dropped.
-    pub fn taker(self) -> impl AsyncFnMut(Vec<Item>) -> ControlFlow<()> {
+    pub fn forwarder(self) -> impl AsyncFnMut(Vec<Item>) -> ControlFlow<()> {
         async move |page: Vec<Item>| match self.0.send(page).await {
             Ok(()) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
@@ -96,7 +96,7 @@ mod tests {
         let (old_pages, old_items) = Items::channel();
         let (new_pages, new_items) = Items::channel();
         let send = async |pages: Pages, content: Vec<Vec<Item>>| {
-            let mut take = pages.taker();
+            let mut take = pages.forwarder();
             for page in content {
                 assert!(take(page).await.is_continue());
             }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_item_that_was_made_changed_or_deleted_comes_out_once() {
+    async fn each_changed_item_is_emitted_once() {
         let mut old: Vec<Item> = ["a", "b", "c", "d"].map(|name| item(name, "old", 1)).into();
         let mut new =
             vec![item("a", "old", 2), item("b", "new", 2), item("d", "old", 1), item("e", "new", 2)];

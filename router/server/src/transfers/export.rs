@@ -1,9 +1,9 @@
 //! Exports a table as of one time from the archive to a bucket.
 
 use super::changes::{Items, merge};
-use super::job::{RetryingStore, RunningJob, calm};
+use super::job::{RetryingStore, RunningJob, retrying};
 use crate::archive::now_ms;
-use crate::response::told;
+use crate::response::error_text;
 use evenkeel_archive_encryption::{EncryptedStore, ScratchStore};
 use evenkeel_archive_format::{Item, RebuildError, RebuildRequest, rebuild};
 use evenkeel_client::{Client, TableRestorePoint};
@@ -23,9 +23,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// Timeout for archiving the table's latest entries.
-const CUT_WITHIN: Duration = Duration::from_secs(15 * 60);
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Partitions that are read at the same time.
-const PARTS_AT_ONCE: usize = 2;
+const PARALLEL_PARTS: usize = 2;
 /// Memory for each partition's newest items; the rest spills to disk.
 const MEMORY_BYTES: usize = 32 * 1024 * 1024;
 
@@ -44,7 +44,7 @@ pub struct ExportJob {
     /// The bucket.
     pub bucket: String,
     /// Its location in the bucket.
-    pub place: ExportLocation,
+    pub location: ExportLocation,
     /// How items are written.
     pub format: ExportFormat,
     /// The summary manifest, except for the end time.
@@ -107,7 +107,7 @@ struct Attempt<'a> {
     /// The data files written so far.
     written: RefCell<Vec<String>>,
     /// Whether the attempt has already failed.
-    is_void: Cell<bool>,
+    has_failed: Cell<bool>,
 }
 
 impl ExportJob {
@@ -124,12 +124,12 @@ impl ExportJob {
         }
         let bucket =
             running.archive.bucket(&self.bucket).map_err(|error| failure("BucketFailed", error.message))?;
-        let archive = calm(running.archive.store.clone(), running.runtime);
-        let bucket = calm(bucket, running.runtime);
+        let archive = retrying(running.archive.store.clone(), running.runtime);
+        let bucket = retrying(bucket, running.runtime);
         let scratch = tempfile::tempdir().map_err(|error| failure("ScratchFailed", error))?;
         let mut without = BTreeSet::new();
         let (items, bytes) = loop {
-            let (export, started) = Export::begin(self.place.clone(), self.format, random as fn() -> u64);
+            let (export, started) = Export::begin(self.location.clone(), self.format, random as fn() -> u64);
             put(&bucket, started).await.map_err(bucket_failure)?;
             let attempt = Attempt {
                 order: &self,
@@ -142,7 +142,7 @@ impl ExportJob {
                 folders: Cell::new(0),
                 export: RefCell::new(export),
                 written: RefCell::default(),
-                is_void: Cell::new(false),
+                has_failed: Cell::new(false),
             };
             match attempt.write(&parts).await {
                 Ok(()) => break attempt.finish().await?,
@@ -155,14 +155,14 @@ impl ExportJob {
         };
         let mut state = running.state.borrow_mut();
         (state.item_count, state.billed_size_bytes) = (items, bytes);
-        state.export_manifest = Some(self.place.summary());
+        state.export_manifest = Some(self.location.summary());
         Ok(())
     }
 
     /// Creates the restore point to export.
     async fn cut(&self) -> Result<TableRestorePoint, Failure> {
-        let cut = self.client.within(CUT_WITHIN).cut_table(&self.table, self.time).await;
-        let cut = cut.map_err(|error| failure("ArchiveFailed", told(&error)))?;
+        let cut = self.client.within(ARCHIVE_TIMEOUT).cut_table(&self.table, self.time).await;
+        let cut = cut.map_err(|error| failure("ArchiveFailed", error_text(&error)))?;
         match cut.table.id == self.id {
             true => Ok(cut),
             false => Err(failure("TableNotFound", "The table was deleted")),
@@ -178,18 +178,18 @@ impl Attempt<'_> {
     /// Writes all data files but the last. On failure, deletes those written.
     async fn write(&self, parts: &[Part]) -> Result<(), Fault> {
         let writing = parts.iter().map(|part| async move {
-            if self.is_void.get() {
+            if self.has_failed.get() {
                 return Ok(());
             }
             let written = match self.order.since {
                 Some((before, _)) => self.write_changes(part, before).await,
                 None => self.write_items(part).await,
             };
-            self.is_void.set(self.is_void.get() || written.is_err());
+            self.has_failed.set(self.has_failed.get() || written.is_err());
             written
         });
-        let written: Result<(), Fault> = at_most(PARTS_AT_ONCE, writing).await.into_iter().collect();
-        if self.is_void.get() {
+        let written: Result<(), Fault> = at_most(PARALLEL_PARTS, writing).await.into_iter().collect();
+        if self.has_failed.get() {
             for name in self.written.take() {
                 // No manifest references it.
                 let _ = self.bucket.delete(&name).await;
@@ -243,7 +243,7 @@ impl Attempt<'_> {
         let merged = merge(old_items, new_items, async |old, new| self.add_change(old, new).await);
         // The diff needs both snapshots, so the first failure aborts everything.
         let (reading_old, reading_new) =
-            (self.read(&wanted_old, old.taker()), self.read(&wanted_new, new.taker()));
+            (self.read(&wanted_old, old.forwarder()), self.read(&wanted_new, new.forwarder()));
         tokio::try_join!(reading_old, reading_new, merged).map(drop)
     }
 

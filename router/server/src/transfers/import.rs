@@ -4,7 +4,7 @@ mod files;
 mod tally;
 
 use super::export::{failure, no_such_bucket};
-use super::job::{RunningJob, calm};
+use super::job::{RunningJob, retrying};
 use super::remote::Remote;
 use crate::buckets::{ARCHIVE_DENIED, is_missing_directory, reaches_archive};
 use evenkeel_client::{Client, Error, Lanes, TableRow, TableStatus};
@@ -29,8 +29,8 @@ use tokio::sync::{mpsc, oneshot};
 const LANES: u16 = 64;
 const EVENTS_MAX: usize = 1024;
 /// How long the new table may take to become ACTIVE.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(120);
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Files to be imported.
 pub struct ImportJob {
@@ -66,7 +66,7 @@ impl ImportJob {
         let table = self.until_active().await?;
         let bucket = running.archive.bucket(&self.bucket);
         let bucket = bucket.map_err(|error| failure("BucketFailed", error.message))?;
-        let (data, faults) = files::find(&calm(bucket.clone(), running.runtime), &self.prefix).await?;
+        let (data, faults) = files::find(&retrying(bucket.clone(), running.runtime), &self.prefix).await?;
         let names: Vec<String> = data.iter().map(|file| file.name.clone()).collect();
         if reaches_archive(&running.archive, &self.bucket, names.clone()).await {
             return Err(failure("S3AccessDenied", ARCHIVE_DENIED));
@@ -110,10 +110,10 @@ impl ImportJob {
                 Ok(row) if row.id != self.table.id => break,
                 Ok(row) if row.status == TableStatus::Active => return Ok(row),
                 Err(Error::TableNotFound { .. }) => break,
-                _ if began.elapsed() > ACTIVE_WITHIN => {
+                _ if began.elapsed() > ACTIVE_TIMEOUT => {
                     return Err(failure("TableNotActive", format!("Table {name} did not become ACTIVE")));
                 }
-                _ => tokio::time::sleep(LOOK_PAUSE).await,
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
         Err(failure("TableNotFound", "The table was deleted"))

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 /// The heartbeat interval.
-const TOLD_EVERY: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of an export or import.
 pub trait State: Serialize + Send + 'static {
@@ -57,7 +57,7 @@ impl State for ImportState {
 pub type RetryingStore<O = Store> = RetryStore<O, TokioRuntime>;
 
 /// Wraps a store with retries on this runtime's thread.
-pub fn calm<O: Objects>(store: O, runtime: TokioRuntime) -> RetryingStore<O> {
+pub fn retrying<O: Objects>(store: O, runtime: TokioRuntime) -> RetryingStore<O> {
     RetryStore::new(store, runtime, StoreLimits::default())
 }
 
@@ -72,42 +72,42 @@ pub struct RunningJob<S> {
     /// Signals the exit of a helper thread that uses this thread's connections.
     pub helper: RefCell<Option<oneshot::Receiver<()>>>,
     id: JobId,
-    asked: RequestFields,
+    params: RequestFields,
 }
 
-/// Records and starts a job, and returns its description. `place` is its concurrency permit.
+/// Records and starts a job, and returns its description. `permit` is its concurrency permit.
 pub async fn begin<S: State>(
-    (archive, place): (&Archive, OwnedSemaphorePermit),
+    (archive, permit): (&Archive, OwnedSemaphorePermit),
     id: JobId,
-    asked: RequestFields,
+    params: RequestFields,
     state: S,
     work: impl AsyncFnOnce(&RunningJob<S>) -> Result<(), Failure> + Send + 'static,
 ) -> Result<RequestFields, ApiError> {
     let fault = |error: String| {
-        ApiError::new(ErrorKind::InternalServerError, "The router cannot start the job").because(error)
+        ApiError::new(ErrorKind::InternalServerError, "The router cannot start the job").with_cause(error)
     };
     // Connections belong to the thread that opened them.
-    let own = archive.another().map_err(|error| fault(error.to_string()))?;
-    let description = described(&asked, &state);
-    let record = Record { asked: asked.clone(), description: description.clone(), told_ms: now_ms() };
+    let own = archive.new_handle().map_err(|error| fault(error.to_string()))?;
+    let description = described(&params, &state);
+    let record = Record { params: params.clone(), description: description.clone(), updated_ms: now_ms() };
     let name = Jobs::new(archive, S::KIND).object(id);
     archive.store.put(&name, record.encode().into()).await.map_err(store_error)?;
     let table = description.get("TableArn").and_then(|arn| arn.as_str()?.rsplit('/').next());
-    let label = archive.list_job(format!("{:?} of {}", S::KIND, table.unwrap_or("a table")));
+    let label = archive.track_job(format!("{:?} of {}", S::KIND, table.unwrap_or("a table")));
     let run = move |runtime| async move {
         let (state, helper) = (RefCell::new(state), RefCell::default());
-        let running = RunningJob { archive: own, runtime, state, helper, id, asked };
-        running.until_over(work).await;
-        drop((place, label));
+        let running = RunningJob { archive: own, runtime, state, helper, id, params };
+        running.until_done(work).await;
+        drop((permit, label));
     };
     apart("transfer".to_owned(), run).map_err(|error| fault(error.to_string()))?;
     Ok(description)
 }
 
 impl<S: State> RunningJob<S> {
-    async fn until_over(&self, work: impl AsyncFnOnce(&RunningJob<S>) -> Result<(), Failure>) {
+    async fn until_done(&self, work: impl AsyncFnOnce(&RunningJob<S>) -> Result<(), Failure>) {
         let jobs = Jobs::new(&self.archive, S::KIND);
-        let (name, store) = (jobs.object(self.id), calm(self.archive.store.clone(), self.runtime));
+        let (name, store) = (jobs.object(self.id), retrying(self.archive.store.clone(), self.runtime));
         let over = Notify::new();
         let working = async {
             let done = unless(self.stopped(), fail_on_panic(work(self))).await;
@@ -116,9 +116,9 @@ impl<S: State> RunningJob<S> {
         };
         // A late heartbeat must not overwrite the final state, so none is in flight when this ends.
         let telling = async {
-            while self.runtime.within(TOLD_EVERY, over.notified()).await.is_none() {
+            while self.runtime.within(HEARTBEAT_INTERVAL, over.notified()).await.is_none() {
                 // If this keeps failing, other routers notice the missing heartbeats.
-                let _ = self.tell(&store, &name).await;
+                let _ = self.heartbeat(&store, &name).await;
             }
         };
         let (done, ()) = tokio::join!(working, telling);
@@ -136,11 +136,11 @@ impl<S: State> RunningJob<S> {
             }
         }
         self.state.borrow_mut().end(EpochMillis(now_ms()), failure);
-        if let Err(error) = self.tell(&store, &name).await {
+        if let Err(error) = self.heartbeat(&store, &name).await {
             tracing::warn!(name, "cannot record the result of an export or import: {error}");
         }
         // On failure, a later job cleans up.
-        let _ = jobs.tidy().await;
+        let _ = jobs.prune().await;
         let helper = self.helper.take();
         if let Some(over) = helper {
             // It fails when the other thread ends.
@@ -155,9 +155,9 @@ impl<S: State> RunningJob<S> {
         let _ = stop.wait_for(|stop| *stop).await;
     }
 
-    async fn tell(&self, store: &impl Objects, name: &str) -> Result<(), ObjectError> {
-        let description = described(&self.asked, &*self.state.borrow());
-        let record = Record { asked: self.asked.clone(), description, told_ms: now_ms() };
+    async fn heartbeat(&self, store: &impl Objects, name: &str) -> Result<(), ObjectError> {
+        let description = described(&self.params, &*self.state.borrow());
+        let record = Record { params: self.params.clone(), description, updated_ms: now_ms() };
         store.put(name, record.encode().into()).await
     }
 }

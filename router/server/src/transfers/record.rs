@@ -10,30 +10,30 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// A job without a heartbeat for this long has failed.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The idempotency window of a request.
-const REPEATED_WITHIN: Duration = Duration::from_secs(8 * 3600);
+const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(8 * 3600);
 /// Retention of job records.
-const KEPT: Duration = Duration::from_secs(90 * 24 * 3600);
+const RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// An export or import.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
     /// The request.
-    pub asked: RequestFields,
+    pub params: RequestFields,
     /// The job's description.
     pub description: RequestFields,
     /// When this was written, in milliseconds since the Unix epoch.
-    pub told_ms: u64,
+    pub updated_ms: u64,
 }
 
 impl Record {
     /// Encodes the record as an item. Readers ignore unknown attributes.
     pub fn encode(&self) -> Vec<u8> {
         let text = |members: &RequestFields| AttributeValue::S(Value::Object(members.clone()).to_string());
-        let told = AttributeValue::N(Number::from(self.told_ms));
+        let updated = AttributeValue::N(Number::from(self.updated_ms));
         let attributes =
-            [("asked", text(&self.asked)), ("description", text(&self.description)), ("told_ms", told)];
+            [("asked", text(&self.params)), ("description", text(&self.description)), ("told_ms", updated)];
         encode_item(&attributes.into_iter().collect())
     }
 
@@ -44,23 +44,23 @@ impl Record {
             AttributeValue::S(text) => serde_json::from_str(text).ok(),
             _ => None,
         };
-        let told_ms = match attributes.get("told_ms")? {
+        let updated_ms = match attributes.get("told_ms")? {
             AttributeValue::N(number) => number.to_string().parse().ok()?,
             _ => return None,
         };
-        Some(Record { asked: members("asked")?, description: members("description")?, told_ms })
+        Some(Record { params: members("asked")?, description: members("description")?, updated_ms })
     }
 
     /// The description as of this time.
     fn described(self, kind: JobKind, now_ms: u64) -> RequestFields {
-        let Record { mut description, told_ms, .. } = self;
-        let is_lost = told_ms + (SILENCE_MAX.as_millis() as u64) < now_ms;
+        let Record { mut description, updated_ms, .. } = self;
+        let is_lost = updated_ms + (HEARTBEAT_TIMEOUT.as_millis() as u64) < now_ms;
         let status = status_of(kind);
         if is_lost && description.get(status).is_some_and(|status| status == "IN_PROGRESS") {
             let text = "The router running the job was lost; start the job again";
             let ended = [
                 (status, json!("FAILED")),
-                ("EndTime", json!(told_ms as f64 / 1000.0)),
+                ("EndTime", json!(updated_ms as f64 / 1000.0)),
                 ("FailureCode", json!("RouterGone")),
                 ("FailureMessage", json!(text)),
             ];
@@ -70,7 +70,7 @@ impl Record {
     }
 
     fn token(&self) -> Option<&Value> {
-        self.asked.get("ClientToken")
+        self.params.get("ClientToken")
     }
 }
 
@@ -133,11 +133,11 @@ impl<'a> Jobs<'a> {
     pub async fn list(
         &self,
         request: &ListJobs,
-        sees: impl Fn(&str) -> bool,
+        can_see: impl Fn(&str) -> bool,
     ) -> Result<(Vec<RequestFields>, Option<JobId>), ApiError> {
         let is_wanted = |description: &RequestFields| {
             let table = table_of(description);
-            request.table.as_ref().is_none_or(|wanted| **wanted == *table) && sees(table)
+            request.table.as_ref().is_none_or(|wanted| **wanted == *table) && can_see(table)
         };
         let &ListJobs { after, limit, .. } = request;
         let sought = JobFilter { folder: &self.folder, after, from_ms: None, to_ms: None, limit };
@@ -152,16 +152,16 @@ impl<'a> Jobs<'a> {
     ///
     /// # Errors
     /// If a different request used the same ClientToken, or the object store fails.
-    pub async fn repeated(&self, asked: &RequestFields) -> Result<Option<RequestFields>, ApiError> {
-        let Some(token) = asked.get("ClientToken") else { return Ok(None) };
-        let from_ms = Some(now_ms().saturating_sub(REPEATED_WITHIN.as_millis() as u64));
+    pub async fn duplicate(&self, params: &RequestFields) -> Result<Option<RequestFields>, ApiError> {
+        let Some(token) = params.get("ClientToken") else { return Ok(None) };
+        let from_ms = Some(now_ms().saturating_sub(IDEMPOTENCY_WINDOW.as_millis() as u64));
         let sought = JobFilter { folder: &self.folder, after: None, from_ms, to_ms: None, limit: 1 };
         let read = async |id| {
             self.read(id).await.map(|found| found.filter(|record: &Record| record.token() == Some(token)))
         };
         let (found, _) = sought.find(&self.archive.store, read).await?;
         let Some(record) = found.into_iter().next() else { return Ok(None) };
-        if record.asked != *asked {
+        if record.params != *params {
             let (kind, text) = match self.kind {
                 JobKind::Export => (ErrorKind::ExportConflict, "A different export was requested"),
                 JobKind::Import => (ErrorKind::ImportConflict, "A different import was requested"),
@@ -175,8 +175,8 @@ impl<'a> Jobs<'a> {
     ///
     /// # Errors
     /// If the object store fails. The next run continues.
-    pub(super) async fn tidy(&self) -> Result<(), ApiError> {
-        let to_ms = Some(now_ms().saturating_sub(KEPT.as_millis() as u64));
+    pub(super) async fn prune(&self) -> Result<(), ApiError> {
+        let to_ms = Some(now_ms().saturating_sub(RETENTION.as_millis() as u64));
         let sought = JobFilter { folder: &self.folder, after: None, from_ms: None, to_ms, limit: usize::MAX };
         let delete = async |id| {
             let deleted = self.archive.store.delete(&self.object(id)).await;
@@ -195,21 +195,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_an_export_comes_back_from_the_archive() {
+    fn export_record_round_trips() {
         let record = Record {
-            asked: members(r#"{"ClientToken":"a","ExportTime":1.5}"#),
+            params: members(r#"{"ClientToken":"a","ExportTime":1.5}"#),
             description: members(r#"{"ExportStatus":"COMPLETED"}"#),
-            told_ms: 1_700_000_000_123,
+            updated_ms: 1_700_000_000_123,
         };
         assert_eq!(Record::decode(&record.encode()), Some(record));
         assert_eq!(Record::decode(b"something else"), None);
     }
 
     #[test]
-    fn an_export_has_failed_if_nobody_has_spoken_of_it_for_a_minute() {
+    fn export_fails_after_a_minute_without_a_heartbeat() {
         let described = |status: &str, now_ms| {
             let description = members(&format!(r#"{{"ExportStatus":"{status}"}}"#));
-            let record = Record { asked: RequestFields::new(), description, told_ms: 1000 };
+            let record = Record { params: RequestFields::new(), description, updated_ms: 1000 };
             record.described(JobKind::Export, now_ms)
         };
         assert_eq!(described("IN_PROGRESS", 61_000)["ExportStatus"], "IN_PROGRESS");

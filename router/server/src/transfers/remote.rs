@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 /// Bytes per range request.
 const CHUNK_BYTES: u64 = 8 * 1024 * 1024;
 /// Retry delays in seconds while the store is unavailable.
-const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 15];
+const BACKOFF_S: [u64; 5] = [1, 2, 4, 8, 15];
 
 /// An object that is being read. Not to be read on a thread of the runtime.
 #[derive(Clone)]
@@ -22,13 +22,13 @@ pub struct Remote {
     /// Bytes received.
     received: u64,
     /// Buffered bytes not yet read.
-    held: Bytes,
+    buffer: Bytes,
 }
 
 impl Remote {
     /// The object of this name and length.
     pub fn new(store: Store, runtime: Handle, name: String, bytes: u64) -> Remote {
-        Remote { store, runtime, name, bytes, received: 0, held: Bytes::new() }
+        Remote { store, runtime, name, bytes, received: 0, buffer: Bytes::new() }
     }
 
     /// The next bytes; none at the end.
@@ -37,10 +37,10 @@ impl Remote {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let mut pauses = PAUSES_S.into_iter();
+        let mut pauses = BACKOFF_S.into_iter();
         loop {
             let read = self.runtime.block_on(self.store.get_range(&self.name, range.clone()));
-            let pause_s = pauses.next().filter(|_| matches!(read, Err(ObjectError::Away(_))));
+            let pause_s = pauses.next().filter(|_| matches!(read, Err(ObjectError::Transient(_))));
             let Some(pause_s) = pause_s else { return read };
             std::thread::sleep(Duration::from_secs(pause_s));
         }
@@ -49,15 +49,15 @@ impl Remote {
 
 impl Read for Remote {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.held.is_empty() {
-            self.held = self.fetch().map_err(io::Error::other)?;
-            self.received += self.held.len() as u64;
-            if self.held.is_empty() && self.received < self.bytes {
+        if self.buffer.is_empty() {
+            self.buffer = self.fetch().map_err(io::Error::other)?;
+            self.received += self.buffer.len() as u64;
+            if self.buffer.is_empty() && self.received < self.bytes {
                 return Err(io::Error::other("the object became shorter while it was read"));
             }
         }
-        let count = buffer.len().min(self.held.len());
-        self.held.copy_to_slice(&mut buffer[..count]);
+        let count = buffer.len().min(self.buffer.len());
+        self.buffer.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
 }

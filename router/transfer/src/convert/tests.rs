@@ -124,7 +124,7 @@ fn a_value_that_cannot_be_stored_is_refused_with_its_attribute_and_reason() {
 }
 
 #[test]
-fn a_line_that_is_no_object_says_so() {
+fn non_object_lines_are_rejected() {
     let keys = schema(KeyType::S, None);
     let error = |line: &str| change(line, Format::Plain, &keys).unwrap_err().to_string();
     assert_eq!(error(r#"{"pk":"#), "malformed JSON: EOF while parsing a value at column 6");
@@ -175,6 +175,6 @@ fn an_item_at_the_limit_is_taken_and_one_byte_more_is_not() {
 }
 
 #[test]
-fn of_a_name_given_twice_the_last_value_stays() {
+fn last_duplicate_name_wins() {
     assert_eq!(of_value(r#"{"pk":"k","v":1,"v":2}"#, Format::Plain), Ok(decimal("2")));
 }

@@ -96,7 +96,7 @@ pub fn write_file(out: &mut Vec<u8>, name: &str, items: u64, content: &[u8]) {
 /// The summary manifest, with this item count and size.
 pub fn summary(
     about: &ExportInfo,
-    place: &ExportLocation,
+    location: &ExportLocation,
     format: ExportFormat,
     (items, bytes): (u64, u64),
 ) -> Vec<u8> {
@@ -114,10 +114,10 @@ pub fn summary(
         export_to_time: is_incremental.then(|| time_text(about.time_ms)),
         export_time: time_text(about.time_ms),
         s3_bucket: about.bucket.as_deref(),
-        s3_prefix: place.prefix.as_deref(),
+        s3_prefix: location.prefix.as_deref(),
         s3_sse_algorithm: algorithm.as_deref(),
         s3_sse_kms_key_id: key.as_deref(),
-        manifest_files_s3_key: place.about(FILES),
+        manifest_files_s3_key: location.about(FILES),
         billed_size_bytes: bytes,
         item_count: items,
         output_format: format.name(),

@@ -54,7 +54,7 @@ fn stored(item: &Attributes, written_us: u64) -> Vec<u8> {
     stored
 }
 
-fn place(is_incremental: bool) -> ExportLocation {
+fn location(is_incremental: bool) -> ExportLocation {
     let id = JobId { ms: 1_489_602_797_149, random: 0x73d8_d5bc };
     ExportLocation { prefix: Some("some/prefix/".to_owned()), id, is_incremental }
 }
@@ -65,7 +65,7 @@ fn begin(format: ExportFormat, is_incremental: bool) -> (Export<impl FnMut() -> 
         random = random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         random
     };
-    Export::begin(place(is_incremental), format, random)
+    Export::begin(location(is_incremental), format, random)
 }
 
 fn write_all(root: &Path, files: &[File]) {
@@ -207,7 +207,7 @@ fn changes_are_written_as_dynamodb_writes_them() {
 }
 
 #[test]
-fn ion_is_written_letter_for_letter() {
+fn ion_output_is_exact() {
     let stored = encode_item(&everything("types"));
     let mut line = Vec::new();
     lines::write_item(&mut line, ExportFormat::Ion, ItemView::parse(&stored).unwrap().attributes());

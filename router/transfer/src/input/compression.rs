@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn members_one_behind_the_other_are_one_text() {
+    fn concatenated_members_form_one_stream() {
         let (first, second) = (b"first half, ".repeat(40_000), b"second half".to_vec());
         let whole = [&first[..], &second].concat();
         for (name, compress) in [("gz", gzip as fn(&[u8]) -> Vec<u8>), ("bz2", bzip2), ("zst", zstd)] {
@@ -137,13 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn frames_without_content_are_passed_over() {
+    fn skippable_frames_are_ignored() {
         let note = [&[0x50, 0x2A, 0x4D, 0x18, 3, 0, 0, 0][..], b"any"].concat();
         assert_eq!(read([&note[..], &zstd(b"text"), &note].concat()).unwrap(), b"text");
     }
 
     #[test]
-    fn what_is_cut_or_damaged_is_an_error_and_not_a_shorter_text() {
+    fn truncated_or_corrupt_input_is_an_error() {
         let text: Vec<u8> =
             (0..20_000u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
         for (name, compress) in [("gz", gzip as fn(&[u8]) -> Vec<u8>), ("bz2", bzip2), ("zst", zstd)] {
@@ -157,9 +157,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_read_is_refused_by_its_name() {
-        let said = |bytes: &[u8]| read(bytes.to_vec()).unwrap_err().to_string();
-        assert!(said(b"PK\x03\x04\x14\0").contains("save the sheet as CSV"));
-        assert!(said(b"\xFD7zXZ\0\0").contains("xz -d"));
+    fn unsupported_formats_are_rejected_by_name() {
+        let message = |bytes: &[u8]| read(bytes.to_vec()).unwrap_err().to_string();
+        assert!(message(b"PK\x03\x04\x14\0").contains("save the sheet as CSV"));
+        assert!(message(b"\xFD7zXZ\0\0").contains("xz -d"));
     }
 }

@@ -6,16 +6,16 @@ use crate::convert::ion::BINARY_MARKER;
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use std::io::{self, Cursor, Read};
 
-const MARK_BYTES: usize = 4;
+const BOM_BYTES: usize = 4;
 const RAW_BYTES: usize = 64 * 1024;
 /// Worst-case output: three bytes per input byte, plus a pending character.
-const ROOM_BYTES: usize = 3 * RAW_BYTES + 16;
+const OUTPUT_BYTES: usize = 3 * RAW_BYTES + 16;
 
 /// Why text cannot be read in its encoding.
 #[derive(Debug, thiserror::Error)]
 enum EncodingError {
     #[error("this looks like {0} without a byte order mark; if it is, add --encoding {0}")]
-    Unmarked(&'static str),
+    NoBom(&'static str),
     #[error("this is UTF-32; save the file as UTF-8")]
     Utf32,
     #[error("malformed {encoding} before byte {offset}")]
@@ -34,8 +34,8 @@ pub fn to_utf8(
     mut raw: Box<dyn Read + Send>,
     named: Option<&'static Encoding>,
 ) -> io::Result<Box<dyn Read + Send>> {
-    let mut first = Vec::with_capacity(MARK_BYTES);
-    raw.by_ref().take(MARK_BYTES as u64).read_to_end(&mut first)?;
+    let mut first = Vec::with_capacity(BOM_BYTES);
+    raw.by_ref().take(BOM_BYTES as u64).read_to_end(&mut first)?;
     let (encoding, mark_bytes) = match first[..] {
         [0xFF, 0xFE, 0, 0] | [0, 0, 0xFE, 0xFF] => return Err(invalid(EncodingError::Utf32)),
         _ if first == BINARY_MARKER => (UTF_8, 0),
@@ -44,8 +44,8 @@ pub fn to_utf8(
     if mark_bytes == 0 && named.is_none() {
         // JSON and CSV start with two ASCII characters.
         match first[..].iter().map(|&byte| byte == 0).collect::<Vec<_>>()[..] {
-            [false, true, false, true] => return Err(invalid(EncodingError::Unmarked("utf-16le"))),
-            [true, false, true, false] => return Err(invalid(EncodingError::Unmarked("utf-16be"))),
+            [false, true, false, true] => return Err(invalid(EncodingError::NoBom("utf-16le"))),
+            [true, false, true, false] => return Err(invalid(EncodingError::NoBom("utf-16be"))),
             _ => {}
         }
     }
@@ -59,7 +59,7 @@ pub fn to_utf8(
         decoder,
         offset: 0,
         text: Vec::new(),
-        given: 0,
+        consumed: 0,
         ended: false,
     }))
 }
@@ -82,21 +82,21 @@ struct Decoded {
     offset: u64,
     text: Vec<u8>,
     /// How much of `text` has been read.
-    given: usize,
+    consumed: usize,
     ended: bool,
 }
 
 impl Decoded {
     /// Decodes the next chunk, which is empty at the end.
     fn decode_more(&mut self) -> io::Result<()> {
-        self.given = 0;
+        self.consumed = 0;
         self.text.clear();
         let mut raw = [0; RAW_BYTES];
         while self.text.is_empty() && !self.ended {
             let bytes = self.raw.read(&mut raw)?;
             self.offset += bytes as u64;
             self.ended = bytes == 0;
-            self.text.resize(ROOM_BYTES, 0);
+            self.text.resize(OUTPUT_BYTES, 0);
             let (result, _, written) =
                 self.decoder.decode_to_utf8_without_replacement(&raw[..bytes], &mut self.text, self.ended);
             self.text.truncate(written);
@@ -111,11 +111,11 @@ impl Decoded {
 
 impl Read for Decoded {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.given == self.text.len() {
+        if self.consumed == self.text.len() {
             self.decode_more()?;
         }
-        let bytes = (&self.text[self.given..]).read(buffer)?;
-        self.given += bytes;
+        let bytes = (&self.text[self.consumed..]).read(buffer)?;
+        self.consumed += bytes;
         Ok(bytes)
     }
 }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_tells_the_encoding_and_is_no_text() {
+    fn bom_selects_the_encoding_and_is_stripped() {
         let text = "{\"name\":\"Ä 船 \u{1F6A2}\"}\n".repeat(20_000);
         let marked = format!("\u{feff}{text}");
         let (little, big) = (utf16(&marked, u16::to_le_bytes), utf16(&marked, u16::to_be_bytes));
@@ -157,11 +157,11 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_with_the_way_out() {
-        let said = |bytes: &[u8]| read(bytes, None).unwrap_err().to_string();
-        assert!(said(&utf16("{\"a", u16::to_le_bytes)).contains("--encoding utf-16le"));
-        assert!(said(&utf16("{\"a", u16::to_be_bytes)).contains("--encoding utf-16be"));
-        assert!(said(b"\xFF\xFE\0\0a\0\0\0").contains("UTF-32"));
-        assert!(said(b"\xFF\xFEa\0\x00\xD8").contains("malformed UTF-16LE before byte"));
+    fn encoding_errors_suggest_a_remedy() {
+        let message = |bytes: &[u8]| read(bytes, None).unwrap_err().to_string();
+        assert!(message(&utf16("{\"a", u16::to_le_bytes)).contains("--encoding utf-16le"));
+        assert!(message(&utf16("{\"a", u16::to_be_bytes)).contains("--encoding utf-16be"));
+        assert!(message(b"\xFF\xFE\0\0a\0\0\0").contains("UTF-32"));
+        assert!(message(b"\xFF\xFEa\0\x00\xD8").contains("malformed UTF-16LE before byte"));
     }
 }

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn of_incremental_exports_one_must_be_named_for_they_share_their_data() {
+    fn incremental_export_must_be_selected_explicitly() {
         let manifest = |file: &str| format!(r#"{{"dataFileS3Key":"AWSDynamoDB/data/{file}"}}"#);
         let summary = |time: &str| {
             format!(r#"{{"tableArn":"arn:aws:dynamodb:eu:1:table/Ships","exportToTime":"{time}"}}"#)
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn any_other_folder_stands_for_its_files_in_the_order_of_their_names() {
+    fn other_folders_expand_to_sorted_files() {
         let root =
             tree(&[("b.json", ""), ("a.csv", ""), (".hidden", ""), ("_SUCCESS", ""), ("below/c.json", "")]);
         assert_eq!(names(root.path(), "").unwrap(), ["a.csv", "b.json"]);

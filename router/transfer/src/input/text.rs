@@ -35,7 +35,7 @@ impl Text {
     }
 
     /// The buffered bytes.
-    pub fn held(&self) -> &[u8] {
+    pub fn buffered(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
@@ -50,7 +50,7 @@ impl Text {
     }
 
     /// Reads more input. Returns false at the end.
-    pub fn read_on(&mut self) -> io::Result<bool> {
+    pub fn read_more(&mut self) -> io::Result<bool> {
         if self.ended {
             return Ok(false);
         }
@@ -71,14 +71,14 @@ impl Text {
 
     /// Buffers at least `bytes`, unless the text ends first, and returns the buffer.
     pub fn fill(&mut self, bytes: usize) -> io::Result<&[u8]> {
-        while self.held().len() < bytes && self.read_on()? {}
-        Ok(self.held())
+        while self.buffered().len() < bytes && self.read_more()? {}
+        Ok(self.buffered())
     }
 
-    /// Like [`Text::read_on`], for callers that then scan all that is held again: a large window grows by half, which
+    /// Like [`Text::read_more`], for callers that then scan all that is held again: a large window grows by half, which
     /// keeps their work linear.
     pub fn grow(&mut self) -> io::Result<bool> {
-        let before = self.held().len();
+        let before = self.buffered().len();
         let more = if before > 2 * CHUNK_BYTES { before / 2 } else { 1 };
         Ok(self.fill(before + more)?.len() > before)
     }
@@ -86,7 +86,7 @@ impl Text {
     /// Discards so many bytes without holding them all; false if the text ends first.
     pub fn skip(&mut self, mut bytes: usize) -> io::Result<bool> {
         while bytes > 0 && !self.fill(1)?.is_empty() {
-            bytes -= self.take(bytes.min(self.held().len())).len();
+            bytes -= self.take(bytes.min(self.buffered().len())).len();
         }
         Ok(bytes == 0)
     }
@@ -112,7 +112,7 @@ impl Text {
     }
 
     /// Skips a byte order mark, as found between concatenated files. Returns whether there was one.
-    pub fn pass_mark(&mut self) -> io::Result<bool> {
+    pub fn skip_bom(&mut self) -> io::Result<bool> {
         let mark = "\u{feff}".as_bytes();
         let is_there = self.fill(mark.len())?.starts_with(mark);
         if is_there {
@@ -124,14 +124,14 @@ impl Text {
     }
 
     /// Skips bytes that match `passed`, and returns the next one; `None` at the end.
-    pub fn pass(&mut self, passed: impl Fn(u8) -> bool) -> io::Result<Option<u8>> {
+    pub fn skip_while(&mut self, passed: impl Fn(u8) -> bool) -> io::Result<Option<u8>> {
         loop {
-            let end = self.held().iter().position(|&byte| !passed(byte));
-            self.take(end.unwrap_or(self.held().len()));
+            let end = self.buffered().iter().position(|&byte| !passed(byte));
+            self.take(end.unwrap_or(self.buffered().len()));
             if end.is_some() {
-                return Ok(self.held().first().copied());
+                return Ok(self.buffered().first().copied());
             }
-            if !self.read_on()? {
+            if !self.read_more()? {
                 return Ok(None);
             }
         }
@@ -141,7 +141,7 @@ impl Text {
 #[cfg(test)]
 impl Text {
     /// A text that comes a few bytes at a time, as through a slow pipe.
-    pub fn in_pieces(text: impl AsRef<[u8]>) -> Text {
+    pub fn in_chunks(text: impl AsRef<[u8]>) -> Text {
         struct Pieces(io::Cursor<Vec<u8>>);
         impl Read for Pieces {
             fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -158,16 +158,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_window_knows_its_place_and_holds_what_is_not_taken() {
+    fn buffer_tracks_position_and_keeps_unconsumed_bytes() {
         let long = format!("one\ntwo {}\n  end", "x".repeat(2 * CHUNK_BYTES));
         let mut text = Text::new(Box::new(io::Cursor::new(long.clone())));
-        while text.read_on().unwrap() {}
-        assert!(!text.read_on().unwrap() && text.held() == long.as_bytes());
+        while text.read_more().unwrap() {}
+        assert!(!text.read_more().unwrap() && text.buffered() == long.as_bytes());
         assert_eq!(text.take(6), b"one\ntw");
-        assert_eq!((text.line(), text.column(), text.held()[0]), (2, 2, b'o'));
-        assert_eq!(text.pass(|byte| byte != b'\n').unwrap(), Some(b'\n'));
-        assert_eq!(text.pass(|byte| byte.is_ascii_whitespace()).unwrap(), Some(b'e'));
+        assert_eq!((text.line(), text.column(), text.buffered()[0]), (2, 2, b'o'));
+        assert_eq!(text.skip_while(|byte| byte != b'\n').unwrap(), Some(b'\n'));
+        assert_eq!(text.skip_while(|byte| byte.is_ascii_whitespace()).unwrap(), Some(b'e'));
         assert_eq!((text.line(), text.column()), (3, 2));
-        assert_eq!(text.pass(|_| true).unwrap(), None);
+        assert_eq!(text.skip_while(|_| true).unwrap(), None);
     }
 }

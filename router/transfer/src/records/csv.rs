@@ -57,20 +57,22 @@ impl Rows {
     pub fn next_row(&mut self) -> io::Result<Option<Row<impl ExactSizeIterator<Item = &str> + Clone>>> {
         let mut is_last = false;
         loop {
-            match self.text.pass(is_line_break)? {
+            match self.text.skip_while(is_line_break)? {
                 None => return Ok(None),
-                Some(0xEF) if self.text.pass_mark()? => continue,
+                Some(0xEF) if self.text.skip_bom()? => continue,
                 Some(_) => {}
             }
-            let (line, offset, held) = (self.text.line(), self.text.offset(), self.text.held());
-            let spans_lines = |length| held[..length].iter().any(|&byte| is_line_break(byte));
-            let (cell, end, reason) = match self.splitter.split(held, is_last) {
-                Split::Partial | Split::Open(_) if !is_last && held.len() <= ROW_BYTES_MAX => {
+            let (line, offset, buffered) = (self.text.line(), self.text.offset(), self.text.buffered());
+            let spans_lines = |length| buffered[..length].iter().any(|&byte| is_line_break(byte));
+            let (cell, end, reason) = match self.splitter.split(buffered, is_last) {
+                Split::Partial | Split::Open(_) if !is_last && buffered.len() <= ROW_BYTES_MAX => {
                     is_last = !self.text.grow()?;
                     continue;
                 }
-                Split::Partial => (held.len(), 0, Unreadable::TooLong),
-                Split::Open(cell) if !is_last && !spans_lines(held.len()) => (cell, 0, Unreadable::TooLong),
+                Split::Partial => (buffered.len(), 0, Unreadable::TooLong),
+                Split::Open(cell) if !is_last && !spans_lines(buffered.len()) => {
+                    (cell, 0, Unreadable::TooLong)
+                }
                 Split::Open(cell) => (cell, 0, Unreadable::Unquoted),
                 Split::Bad { cell, at, reason } => (cell, at, reason),
                 Split::Row(end) if end > ROW_BYTES_MAX => (end, 0, Unreadable::TooLong),
@@ -81,7 +83,7 @@ impl Rows {
                 Split::Row(end) if self.splitter.has_bare_quote && offset < self.reread_until => {
                     (end, 0, Unreadable::StrayQuote)
                 }
-                Split::Row(end) if self.is_header() => (end, 0, Unreadable::HeaderAgain),
+                Split::Row(end) if self.is_header() => (end, 0, Unreadable::RepeatedHeader),
                 Split::Row(end) => {
                     self.text.take(end);
                     if self.splitter.is_blank() {
@@ -93,7 +95,7 @@ impl Rows {
             // A bad quote most likely encloses valid rows, so resume on the next line.
             self.reread_until = self.reread_until.max(offset + end as u64);
             self.text.take(cell);
-            self.text.pass(|byte| !is_line_break(byte))?;
+            self.text.skip_while(|byte| !is_line_break(byte))?;
             return Ok(Some(Row { line, cells: Err(reason) }));
         }
     }

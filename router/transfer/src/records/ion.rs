@@ -22,15 +22,15 @@ const START_BYTES: usize = "[{'Record'".len();
 /// Whether a text begins as Ion that is not JSON. Consumes nothing.
 pub fn begins_ion(text: &mut Text) -> io::Result<bool> {
     loop {
-        let held = text.held();
+        let buffered = text.buffered();
         let mut start = Vec::new();
         let mut at = 0;
-        while at < held.len() && start.len() < START_BYTES {
-            let blank = scanner::blank_bytes(&held[at..], false).unwrap_or(held.len());
-            start.extend(held.get(at + blank));
+        while at < buffered.len() && start.len() < START_BYTES {
+            let blank = scanner::blank_bytes(&buffered[at..], false).unwrap_or(buffered.len());
+            start.extend(buffered.get(at + blank));
             at += blank + 1;
         }
-        if start.len() == START_BYTES || held.len() > SEARCHED_BYTES_MAX || !text.read_on()? {
+        if start.len() == START_BYTES || buffered.len() > SEARCHED_BYTES_MAX || !text.read_more()? {
             let start = start.strip_prefix(b"[").unwrap_or(&start);
             let signs: [&[u8]; 6] =
                 [&BINARY_MARKER, b"$ion_", b"{Item:", b"{Record:", b"{'Item'", b"{'Record'"];

@@ -26,7 +26,7 @@ pub struct Value<'a> {
 }
 
 /// The first byte of a byte order mark. No value begins with it.
-const MARK: u8 = 0xEF;
+const BOM_START: u8 = 0xEF;
 
 /// The container around the next value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,10 +102,10 @@ impl Values {
 
     /// The next value, `None` at the end.
     pub fn next_value(&mut self) -> io::Result<Option<Value<'_>>> {
-        self.pass_broken()?;
+        self.skip_broken()?;
         let Some(end) = self.find_value()? else { return Ok(None) };
         let (line, column) = (self.text.line(), self.text.column());
-        let taken = self.text.take(*end.as_ref().unwrap_or(&self.text.held().len()));
+        let taken = self.text.take(*end.as_ref().unwrap_or(&self.text.buffered().len()));
         let text = match end {
             Ok(_) if self.open.contains(&List::Requests { is_selected: false }) => {
                 Err(Unreadable::OtherTable)
@@ -121,8 +121,8 @@ impl Values {
     /// Advances to the start of the next value and returns its end.
     fn find_value(&mut self) -> io::Result<Extent> {
         loop {
-            let first = self.text.pass(is_between_values)?;
-            if first == Some(MARK) && self.text.pass_mark()? {
+            let first = self.text.skip_while(is_between_values)?;
+            if first == Some(BOM_START) && self.text.skip_bom()? {
                 continue;
             }
             match (first, self.open.last()) {
@@ -148,7 +148,7 @@ impl Values {
                     self.text.take(1);
                     self.open.pop();
                     if list == List::Items {
-                        let mut scanner = Scanner::behind_member();
+                        let mut scanner = Scanner::after_member();
                         let found = scan(&mut self.text, &mut scanner)?;
                         self.has_next_page |= scanner.has_next_page;
                         self.has_lost_members |= scanner.has_other_members;
@@ -179,7 +179,7 @@ impl Values {
                             return Ok(Some(Ok(end)));
                         }
                         (None, ScanResult::End(at) | ScanResult::Broken(at)) => return self.broken(at),
-                        (None, ScanResult::More) => return self.broken(self.text.held().len()),
+                        (None, ScanResult::More) => return self.broken(self.text.buffered().len()),
                     }
                 }
                 (Some(_), None) => return self.broken(0),
@@ -201,12 +201,12 @@ impl Values {
     fn begin_table(&mut self, takes_any: bool, has_table: bool) -> io::Result<bool> {
         self.has_several_tables |= has_table;
         let mut name = None;
-        if self.text.held().starts_with(b"\"")
+        if self.text.buffered().starts_with(b"\"")
             && let ScanResult::End(end) = scan(&mut self.text, &mut Scanner::new(""))?
         {
             name = serde_json::from_slice::<String>(self.text.take(end)).ok();
         }
-        let is_list = self.text.pass(|byte| byte == b':' || byte.is_ascii_whitespace())? == Some(b'[');
+        let is_list = self.text.skip_while(|byte| byte == b':' || byte.is_ascii_whitespace())? == Some(b'[');
         self.text.take(usize::from(is_list));
         // The name may be an ARN.
         let is_own = name.is_some_and(|name| name.rsplit('/').next() == Some(&self.table));
@@ -220,13 +220,13 @@ impl Values {
     fn may_end(&mut self, end: usize) -> io::Result<bool> {
         let mut from = end;
         loop {
-            let held = self.text.held();
-            match held[from..].iter().find(|byte| !matches!(byte, b' ' | b'\t' | b'\r')) {
+            let buffered = self.text.buffered();
+            match buffered[from..].iter().find(|byte| !matches!(byte, b' ' | b'\t' | b'\r')) {
                 Some(b']') => return Ok(!self.open.is_empty()),
-                Some(byte) => return Ok(matches!(*byte, b'\n' | b',' | b'{' | b'[' | MARK)),
-                None => from = held.len(),
+                Some(byte) => return Ok(matches!(*byte, b'\n' | b',' | b'{' | b'[' | BOM_START)),
+                None => from = buffered.len(),
             }
-            if from > 2 * VALUE_BYTES_MAX || !self.text.read_on()? {
+            if from > 2 * VALUE_BYTES_MAX || !self.text.read_more()? {
                 return Ok(true);
             }
         }
@@ -236,19 +236,19 @@ impl Values {
     fn broken(&mut self, at: usize) -> io::Result<Extent> {
         let mut from = at;
         let end = loop {
-            let held = self.text.held();
-            if let Some(more) = held[from..].iter().position(|&byte| byte == b'\n') {
+            let buffered = self.text.buffered();
+            if let Some(more) = buffered[from..].iter().position(|&byte| byte == b'\n') {
                 break from + more + 1;
             }
-            from = held.len();
-            if from > VALUE_BYTES_MAX || !self.text.read_on()? {
+            from = buffered.len();
+            if from > VALUE_BYTES_MAX || !self.text.read_more()? {
                 break from;
             }
         };
-        let (held, column) = (&self.text.held()[..end], self.text.column());
+        let (buffered, column) = (&self.text.buffered()[..end], self.text.column());
         // A line that does not begin as a value says nothing about the next one.
-        let next = if at == 0 { None } else { next_object(held, column) };
-        self.line_lost = next.is_none() && !self.open.is_empty() && held[at..].contains(&b'{');
+        let next = if at == 0 { None } else { next_object(buffered, column) };
+        self.line_lost = next.is_none() && !self.open.is_empty() && buffered[at..].contains(&b'{');
         let end = next.unwrap_or(end);
         if at > 0 || end > VALUE_BYTES_MAX {
             (self.broken, self.unsure) = (Some(column), true);
@@ -257,9 +257,9 @@ impl Values {
     }
 
     /// Skips the rest of a malformed value.
-    fn pass_broken(&mut self) -> io::Result<()> {
+    fn skip_broken(&mut self) -> io::Result<()> {
         let Some(column) = self.broken.take() else { return Ok(()) };
-        while let Some(first) = self.text.pass(is_between_values)? {
+        while let Some(first) = self.text.skip_while(is_between_values)? {
             if first == b'{' && self.text.column() <= column {
                 break;
             }
@@ -270,7 +270,7 @@ impl Values {
                 self.open.pop();
                 break;
             }
-            self.text.pass(|byte| byte != b'\n')?;
+            self.text.skip_while(|byte| byte != b'\n')?;
         }
         Ok(())
     }
@@ -279,8 +279,8 @@ impl Values {
 /// Reads until the value ends, or the size limit or end of input is reached.
 fn scan(text: &mut Text, scanner: &mut Scanner<'_>) -> io::Result<ScanResult> {
     loop {
-        let found = scanner.advance(text.held());
-        if found != ScanResult::More || text.held().len() > VALUE_BYTES_MAX || !text.read_on()? {
+        let found = scanner.advance(text.buffered());
+        if found != ScanResult::More || text.buffered().len() > VALUE_BYTES_MAX || !text.read_more()? {
             return Ok(found);
         }
     }

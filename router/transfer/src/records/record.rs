@@ -23,7 +23,7 @@ pub enum Unreadable {
     Unquoted,
     /// The row repeats the header.
     #[error("this line repeats the header, as in concatenated files; it is not an item")]
-    HeaderAgain,
+    RepeatedHeader,
     /// A quoted cell goes on after its closing quote.
     #[error(
         r#"text follows a closing quote; quote the whole cell, and write each quote in it as "" (not \")"#

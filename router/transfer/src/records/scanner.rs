@@ -100,7 +100,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Looks for the end of an object of which a member has just ended.
-    pub fn behind_member() -> Scanner<'a> {
+    pub fn after_member() -> Scanner<'a> {
         Scanner { next: Next::Comma, open: vec![b'{'], items: Some(0), ..Scanner::new("") }
     }
 
@@ -119,7 +119,7 @@ impl<'a> Scanner<'a> {
     pub fn advance(&mut self, text: &[u8]) -> ScanResult {
         while let Some(&byte) = text.get(self.at) {
             match (self.next, byte) {
-                (Next::NameText | Next::ValueText, _) => match self.pass_string(text) {
+                (Next::NameText | Next::ValueText, _) => match self.skip_string(text) {
                     Some(true) => {}
                     Some(false) => return ScanResult::Broken(self.at),
                     None => return ScanResult::More,
@@ -186,7 +186,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Whether the string ends in this text; `None` if it goes on.
-    fn pass_string(&mut self, text: &[u8]) -> Option<bool> {
+    fn skip_string(&mut self, text: &[u8]) -> Option<bool> {
         let special = |byte: &u8| matches!(byte, b'"' | b'\\' | 0..0x20);
         loop {
             let Some(more) = text[self.at..].iter().position(special) else {
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_cannot_go_on_is_noticed_there() {
+    fn syntax_errors_are_found_at_their_offset() {
         let cases = [
             ("{\"a\":\n{\"b\":1}\n{", 14),
             ("{\"a\":\"line\nend\"}", 10),
@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn the_rest_of_an_object_ends_with_it() {
-        assert_eq!(Scanner::behind_member().advance(br#" , "Count": 2} {"#), ScanResult::End(14));
-        assert_eq!(Scanner::behind_member().advance(b"}"), ScanResult::End(1));
+        assert_eq!(Scanner::after_member().advance(br#" , "Count": 2} {"#), ScanResult::End(14));
+        assert_eq!(Scanner::after_member().advance(b"}"), ScanResult::End(1));
     }
 }

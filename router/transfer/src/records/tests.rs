@@ -11,7 +11,7 @@ fn schema() -> KeySchema {
 }
 
 fn read(text: &str, notation: Option<Notation>, typed: &[Column]) -> Result<Vec<Record>, String> {
-    let mut records = Records::new(Text::in_pieces(text), notation, &schema(), &[], typed)
+    let mut records = Records::new(Text::in_chunks(text), notation, &schema(), &[], typed)
         .map_err(|error| error.to_string())?;
     let mut found = Vec::new();
     while let Some(record) = records.next_record(&schema()).unwrap() {
@@ -88,7 +88,7 @@ fn cells_are_text_unless_they_are_keys_or_a_type_is_asked_for() {
 }
 
 #[test]
-fn a_row_that_is_no_item_is_named_with_its_line_and_the_others_are_read() {
+fn invalid_row_is_reported_by_line_and_skipped() {
     let text = "pk,n,v\na,one,x\nb,2\n,3,x\nd,4,x,more\ne,5,\"x\ny\"\nf,,x\ng,7,\"x\nh,8,x\n";
     let expected = [
         (
@@ -106,7 +106,7 @@ fn a_row_that_is_no_item_is_named_with_its_line_and_the_others_are_read() {
 }
 
 #[test]
-fn the_header_of_a_file_that_was_joined_to_another_is_no_item() {
+fn repeated_header_is_not_an_item() {
     let text = "pk,n,v\na,1,x\npk,n,v\nb,2,y\n\u{feff}\"pk\",\"n\",\"v\"\nc,3,z\n";
     let lines: Vec<u64> = faults(text).into_iter().map(|(line, _)| line).collect();
     assert_eq!(lines, [3, 5]);
@@ -130,7 +130,7 @@ fn a_header_that_cannot_be_used_is_refused_before_anything_is_read() {
 }
 
 #[test]
-fn a_text_that_people_take_for_csv_is_named_with_the_way_out() {
+fn formats_mistaken_for_csv_suggest_a_remedy() {
     let archive = ["ports.csv", &"\0".repeat(248), "ustar\0", &"\0".repeat(249), "pk,n\na,1\n"].concat();
     let cases: [(&[u8], &str); 6] = [
         (b"pk;n;Gr\xF6\xDFe\na;1;3\n", "the header is not UTF-8"),
@@ -174,7 +174,7 @@ fn a_bad_first_line_does_not_decide_how_the_others_are_read() {
 }
 
 #[test]
-fn the_place_of_malformed_json_is_that_in_the_file() {
+fn json_error_position_is_relative_to_the_file() {
     let text = "[\n {\"pk\":\"a\",\n  \"n\" 1\n }, \n {\"pk\":\"b\",\"n\":01} ]";
     let expected =
         [(3, "malformed JSON: expected `:` at column 7"), (5, "malformed JSON: invalid number at column 17")];
@@ -223,7 +223,7 @@ fn bad_quotes_and_bad_encodings_cost_only_their_rows() {
     ];
     for (rows, expected) in cases {
         let mut records =
-            Records::new(Text::in_pieces([b"n,pk,v\n", rows].concat()), None, &schema(), &[], &[]).unwrap();
+            Records::new(Text::in_chunks([b"n,pk,v\n", rows].concat()), None, &schema(), &[], &[]).unwrap();
         let found = std::iter::from_fn(|| records.next_record(&schema()).unwrap());
         let found: Vec<bool> = found.map(|record| record.change.is_ok()).collect();
         assert_eq!(found, expected, "{}", rows.escape_ascii());
@@ -251,7 +251,7 @@ fn missing_pages_and_skipped_labels_give_warnings() {
         (",pk,n\nOslo,a,1\n", true),
     ];
     for (text, expected) in cases {
-        let mut records = Records::new(Text::in_pieces(text), None, &schema(), &[], &[]).unwrap();
+        let mut records = Records::new(Text::in_chunks(text), None, &schema(), &[], &[]).unwrap();
         while records.next_record(&schema()).unwrap().is_some() {}
         assert_eq!(!records.warnings().is_empty(), expected, "{text}");
     }
@@ -276,7 +276,7 @@ fn a_malformed_request_does_not_hide_where_the_next_table_begins() {
             "{{\n \"Ships\": [\n  {request},\n  {{\"bad\" 1}}{end}\n \"Ports\": [\n  {request}\n ]\n}}"
         );
         for (table, expected) in [("Ships", [true, false, false]), ("Ports", [false, false, true])] {
-            let mut records = Records::new(Text::in_pieces(&text), None, &schema(), &[], &[]).unwrap();
+            let mut records = Records::new(Text::in_chunks(&text), None, &schema(), &[], &[]).unwrap();
             records.select_table(table, None);
             let found = std::iter::from_fn(|| records.next_record(&schema()).unwrap());
             assert_eq!(found.map(|record| record.change.is_ok()).collect::<Vec<_>>(), expected, "{text}");

@@ -35,8 +35,8 @@ fn main() -> ExitCode {
     let (mut passed, mut failed) = (0, 0);
     for seed in seeds {
         let lasts = Duration::from_secs(60 * minutes);
-        let is_further = passed + failed > 0;
-        match run(&Options { evenkeel: evenkeel.clone(), seed, lasts, out: out.clone(), is_further }) {
+        let has_network = passed + failed > 0;
+        match run(&Options { evenkeel: evenkeel.clone(), seed, lasts, out: out.clone(), has_network }) {
             Ok(()) => passed += 1,
             Err(error @ (ChaosError::NotRun(_) | ChaosError::System { .. })) => {
                 println!("{error}");

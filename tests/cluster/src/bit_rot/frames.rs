@@ -12,7 +12,7 @@ const BLOCK_BYTES: usize = 4096;
 const SECTOR_BYTES: usize = 512;
 const FRAME_MAGIC: u32 = 0x454B_5746;
 /// A byte of the header that is 0 in every intact frame: here a bit changes.
-const ROTS_AT: usize = 100;
+const FLIP_AT: usize = 100;
 const BIT: u8 = 8;
 /// Trailing frames left intact: two may be in flight, and the one before records which are durable.
 const SPARED: usize = 3;
@@ -53,7 +53,7 @@ struct Segment {
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub fn rot_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
+pub fn corrupt_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
     let mut corrupt = Vec::new();
     for shard in fs::read_dir(data)? {
         let wal = shard?.path().join("wal");
@@ -62,9 +62,9 @@ pub fn rot_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
         }
         let Some(Segment { path, frames }) = Segment::newest(&wal)? else { continue };
         let file = File::options().write(true).open(path)?;
-        for (number, frame) in to_rot(&frames).enumerate() {
+        for (number, frame) in to_corrupt(&frames).enumerate() {
             match number.is_multiple_of(2) {
-                true => file.write_all_at(&[BIT], (frame.offset + ROTS_AT) as u64)?,
+                true => file.write_all_at(&[BIT], (frame.offset + FLIP_AT) as u64)?,
                 false => file.write_all_at(&[0; SECTOR_BYTES], frame.offset as u64)?,
             }
             let Frame { sequence, segment, .. } = *frame;
@@ -75,7 +75,7 @@ pub fn rot_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
 }
 
 /// The frames to damage. Between them others stay intact, and so does the first one, by which the segment is found.
-fn to_rot(frames: &[Frame]) -> impl Iterator<Item = &Frame> {
+fn to_corrupt(frames: &[Frame]) -> impl Iterator<Item = &Frame> {
     let durable = frames.iter().nth_back(SPARED - 1).map_or(0, |frame| frame.durable);
     let may_rot = move |frame: &&Frame| frame.records > 0 && frame.sequence <= durable;
     frames.iter().skip(1).filter(may_rot).rev().step_by(2).take(CORRUPT_MAX)
@@ -95,9 +95,9 @@ impl CorruptFrame {
     }
 
     /// Whether this startup output reports the frame as lost.
-    pub fn is_told(&self, said: &str) -> bool {
+    pub fn is_reported(&self, logged: &str) -> bool {
         // "frame 7 is lost", or "frames 7 to 9 are lost".
-        let mut lost = said.lines().filter_map(|line| line.split_once(" is corrupt: frame"));
+        let mut lost = logged.lines().filter_map(|line| line.split_once(" is corrupt: frame"));
         lost.any(|(_, lost)| {
             let numbers: Vec<u64> = lost.split(' ').filter_map(|word| word.parse().ok()).collect();
             match numbers[..] {
@@ -162,7 +162,7 @@ impl Frame {
     fn read(block: &[u8], offset: usize) -> Option<Frame> {
         let u32_at = |at: usize| u32::from_le_bytes(block[at..at + 4].try_into().expect("four bytes"));
         let u64_at = |at: usize| u64::from_le_bytes(block[at..at + 8].try_into().expect("eight bytes"));
-        let is_whole = u32_at(0) == FRAME_MAGIC && u32_at(88) as usize == offset && block[ROTS_AT] == 0;
+        let is_whole = u32_at(0) == FRAME_MAGIC && u32_at(88) as usize == offset && block[FLIP_AT] == 0;
         is_whole.then(|| Frame {
             offset,
             bytes: u32_at(44) as usize,
@@ -203,11 +203,11 @@ mod tests {
     }
 
     fn rot(data: &Path) -> Vec<u64> {
-        rot_frames(data).unwrap().iter().map(|frame| frame.sequence).collect()
+        corrupt_frames(data).unwrap().iter().map(|frame| frame.sequence).collect()
     }
 
     #[test]
-    fn frames_go_bad_once_and_only_if_a_whole_one_calls_them_durable() {
+    fn frames_are_corrupted_once_and_only_if_known_durable() {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         write(data, 1, 1, 11..=20);
@@ -225,7 +225,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         write(data, 2, 1, 21..=32);
-        let corrupt = rot_frames(data).unwrap();
+        let corrupt = corrupt_frames(data).unwrap();
         assert!(corrupt[0].is_needed().unwrap());
         write(data, 3, 2, 33..=34);
         assert!(corrupt[0].is_needed().unwrap());
@@ -234,15 +234,15 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_passes_over_a_lost_frame_is_noticed() {
+    fn an_unreported_lost_frame_is_detected() {
         let frame = |sequence| CorruptFrame { sequence, segment: 1, wal: PathBuf::new() };
         let one = "disk corruption: segment-00000001 at offset 4096 is corrupt: frame 7 is lost node=2";
         let more = "disk corruption: segment-00000001 at offset 8192 is corrupt: frames 9 to 11 are lost";
-        let said = format!("node starting\n{one}\n{more}\n");
-        let told: Vec<u64> = (1..=20).filter(|&sequence| frame(sequence).is_told(&said)).collect();
-        assert_eq!(told, [7, 9, 10, 11]);
+        let logged = format!("node starting\n{one}\n{more}\n");
+        let reported: Vec<u64> = (1..=20).filter(|&sequence| frame(sequence).is_reported(&logged)).collect();
+        assert_eq!(reported, [7, 9, 10, 11]);
         // The open error names only the first lost frame, and some intact ones.
         let refused = "segment-00000001 at offset 4096 is corrupt: expected frame 7, found no intact frame";
-        assert!(!frame(7).is_told(refused) && !frame(7).is_told(""));
+        assert!(!frame(7).is_reported(refused) && !frame(7).is_reported(""));
     }
 }

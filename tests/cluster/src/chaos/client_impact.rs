@@ -35,7 +35,7 @@ pub struct Summary<'a> {
     /// How many operations there were.
     pub operations: usize,
     /// How many of them had no excuse.
-    pub judged: usize,
+    pub unexcused: usize,
     /// The slowest of these.
     pub slowest: Option<&'a ObservedOperation>,
     /// Errors that are excused, and operations that are excused for taking long.
@@ -45,7 +45,7 @@ pub struct Summary<'a> {
 }
 
 /// Checks an operation against its partition's excused periods, which are in time order.
-pub fn judge(observed: &ObservedOperation, excuses: &[ExpectedOutage]) -> Verdict {
+pub fn classify(observed: &ObservedOperation, excuses: &[ExpectedOutage]) -> Verdict {
     let first = excuses.partition_point(|excuse| excuse.until <= observed.began);
     let during: Vec<&ExpectedOutage> =
         excuses[first..].iter().take_while(|excuse| excuse.from <= observed.ended).collect();
@@ -64,7 +64,7 @@ pub fn judge(observed: &ObservedOperation, excuses: &[ExpectedOutage]) -> Verdic
 /// Describes an operation and nearby faults, one per line.
 pub fn describe(observed: &ObservedOperation, history: &History, marks: &[FaultEvent]) -> Vec<String> {
     let (took, began) = (observed.took().as_secs_f64(), observed.began.as_secs_f64());
-    let asked = match history.operations().iter().find(|operation| operation.id == observed.id) {
+    let request = match history.operations().iter().find(|operation| operation.id == observed.id) {
         Some(operation) => {
             format!("{} of key {:?} by client {}", operation.request, operation.key, operation.client)
         }
@@ -73,7 +73,7 @@ pub fn describe(observed: &ObservedOperation, history: &History, marks: &[FaultE
     let way = if observed.asker == ClientKind::Router { ", over HTTP" } else { "" };
     let end = observed.error.as_deref().unwrap_or("it was done in the end");
     let what = format!(
-        "partition {}: {asked}{way}, took {took:.2} s from {began:.2} s on: {end}",
+        "partition {}: {request}{way}, took {took:.2} s from {began:.2} s on: {end}",
         observed.partition
     );
     let is_near = |mark: &&FaultEvent| mark.began <= observed.ended && mark.ended + NEAR >= observed.began;
@@ -94,14 +94,14 @@ impl<'a> Summary<'a> {
         let mut summary = Summary { operations: observed.len(), ..Summary::default() };
         for one in observed {
             let place = (one.partition, one.asker);
-            let verdict = judge(one, known.entry(place).or_insert_with(|| excuses(place.0, place.1)));
+            let verdict = classify(one, known.entry(place).or_insert_with(|| excuses(place.0, place.1)));
             if let Verdict::Excused(cause) = verdict {
                 let (errors, waits) = summary.excused.entry(cause).or_default();
                 *errors += usize::from(one.error.is_some());
                 *waits += usize::from(one.error.is_none() && one.took() > FAILOVER_MAX);
                 continue;
             }
-            summary.judged += 1;
+            summary.unexcused += 1;
             summary.slowest = summary.slowest.into_iter().chain([one]).max_by_key(|observed| observed.took());
             if verdict == Verdict::Violation {
                 summary.violations.push(one);
@@ -113,8 +113,8 @@ impl<'a> Summary<'a> {
 
 impl fmt::Display for Summary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Summary { operations, judged, violations, .. } = self;
-        write!(f, "{operations} operations, {judged} of them while two whole copies were there")?;
+        let Summary { operations, unexcused, violations, .. } = self;
+        write!(f, "{operations} operations, {unexcused} of them while two whole copies were there")?;
         match self.slowest {
             Some(slowest) => writeln!(f, ": the slowest took {:.2} s", slowest.took().as_secs_f64())?,
             None => writeln!(f)?,
@@ -169,7 +169,7 @@ mod tests {
             ("good luck", observed(15_000, 15_001, None), copies),
         ];
         for (name, observed, expected) in cases {
-            assert_eq!(judge(&observed, &excuses()), expected, "{name}");
+            assert_eq!(classify(&observed, &excuses()), expected, "{name}");
         }
     }
 
@@ -185,7 +185,7 @@ mod tests {
             observed(21_000, 21_100, Some("refused")),
         ];
         let summary = Summary::of(&all, |_, _| excuses());
-        assert_eq!((summary.operations, summary.judged), (7, 3));
+        assert_eq!((summary.operations, summary.unexcused), (7, 3));
         assert_eq!(summary.slowest, Some(&all[0]));
         assert_eq!(
             Vec::from_iter(summary.excused.clone()),

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 /// Retry delay of a failed command.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A node being decommissioned.
 pub struct Decommission {
@@ -20,7 +20,7 @@ enum Step {
     /// Its replicas move to other nodes.
     Drain(RetriedCommand),
     /// It holds nothing that is needed, and may be switched off at any time.
-    SwitchOff,
+    ShutDown,
     /// It is off, and the cluster is told that it never comes back.
     Remove(RetriedCommand),
 }
@@ -35,7 +35,7 @@ impl Decommission {
     ///
     /// # Errors
     /// If the node does not stop as it should.
-    pub fn go_on(
+    pub fn advance(
         &mut self,
         at: usize,
         can_stop: bool,
@@ -46,13 +46,13 @@ impl Decommission {
             Step::Drain(errand) => {
                 if errand.is_done(now, || machines.command(&["node", "drain", &self.node, "--wait"])) {
                     println!("{:>8.2} s  node {} is drained", now.as_secs_f64(), self.node);
-                    self.step = Step::SwitchOff;
+                    self.step = Step::ShutDown;
                 }
                 Ok(false)
             }
-            Step::SwitchOff => {
+            Step::ShutDown => {
                 if can_stop {
-                    machines.switch_off(at)?;
+                    machines.shut_down(at)?;
                     self.step = Step::Remove(RetriedCommand::default());
                 }
                 Ok(false)
@@ -68,17 +68,17 @@ impl Decommission {
 #[derive(Default)]
 struct RetriedCommand {
     running: Option<JoinHandle<io::Result<Output>>>,
-    again_at: Duration,
+    retry_at: Duration,
 }
 
 impl RetriedCommand {
     fn is_done(&mut self, now: Duration, command: impl FnOnce() -> Command) -> bool {
-        if self.running.is_none() && now >= self.again_at {
+        if self.running.is_none() && now >= self.retry_at {
             let mut command = command();
             self.running = Some(thread::spawn(move || command.output()));
         }
         let Some(ended) = self.running.take_if(|running| running.is_finished()) else { return false };
-        self.again_at = now + AGAIN_AFTER;
+        self.retry_at = now + RETRY_AFTER;
         ended.join().ok().and_then(Result::ok).is_some_and(|output| output.status.success())
     }
 }

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn device_numbers_are_taken_apart_as_the_kernel_puts_them_together() {
+    fn device_numbers_are_decoded_as_in_the_kernel() {
         assert_eq!(device(0xfe00), "254:0");
         assert_eq!(device(0x0801), "8:1");
         assert_eq!(device(0x0010_3005), "48:261");

@@ -92,7 +92,7 @@ pub struct Nemesis {
     /// Nodes that were lost with their disks.
     lost: Vec<u32>,
     /// When a disk was lost or damaged last.
-    hurt_at: Duration,
+    damaged_at: Duration,
     /// The node that started last on a damaged log, and when.
     salvaged: Option<(u32, Duration)>,
     clock: Clock,
@@ -110,7 +110,7 @@ impl Nemesis {
             active: Vec::new(),
             next: now,
             lost: Vec::new(),
-            hurt_at: now,
+            damaged_at: now,
             salvaged: None,
             clock,
         }
@@ -134,7 +134,7 @@ impl Nemesis {
     fn tick(&mut self) -> Result<(), ChaosError> {
         let now = self.clock.now();
         self.stutter(now)?;
-        self.look_after_changes(now)?;
+        self.poll_node_changes(now)?;
         if let Some(at) = self.active.iter().position(|active| active.until <= now) {
             self.end_one(at)?;
         }
@@ -143,7 +143,7 @@ impl Nemesis {
         let stops = |at: usize| {
             active.iter().any(|active| active.fault.kind == Kind::Stop && active.fault.machine == at)
         };
-        self.machines.look(stops)?;
+        self.machines.supervise(stops)?;
         if now >= self.next {
             self.begin_one(now)?;
         }
@@ -151,12 +151,12 @@ impl Nemesis {
     }
 
     /// Whether each partition has three intact replicas, and so can lose one.
-    fn are_copies_whole(&self) -> bool {
+    fn is_replicated(&self) -> bool {
         let rots = |active: &Active| matches!(active.fault.kind, Kind::RottenPages | Kind::RottenLog);
         let listing = self.members.listing();
-        listing.at >= self.hurt_at + LISTED_WITHIN
-            && listing.is_whole_without(&self.lost)
-            && self.salvaged.is_none_or(|(node, since)| listing.has_heard(node, since))
+        listing.at >= self.damaged_at + LISTED_WITHIN
+            && listing.is_intact_without(&self.lost)
+            && self.salvaged.is_none_or(|(node, since)| listing.all_responded(node, since))
             && !self.active.iter().any(rots)
     }
 
@@ -172,7 +172,7 @@ impl Nemesis {
         if suffers(Kind::KillAll) {
             return Vec::new();
         }
-        let (is_whole, can_settle) = (self.are_copies_whole(), self.machines.can_settle());
+        let (is_whole, can_settle) = (self.is_replicated(), self.machines.can_settle());
         let is_left_alone = |at: usize| !self.active.iter().any(|active| active.fault.machine == at);
         let may_hit = |&(kind, at): &(Kind, usize)| match kind {
             Kind::KillAll => self.active.iter().all(|active| active.fault.kind.changes_node()),
@@ -195,18 +195,18 @@ impl Nemesis {
         let mut corrupt = Corruption::default();
         let is_there = match fault.kind {
             Kind::RottenPages => {
-                corrupt.leaves = self.machines.rot_leaves(fault.machine)?;
+                corrupt.leaves = self.machines.corrupt_leaves(fault.machine)?;
                 !corrupt.leaves.is_empty()
             }
             Kind::RottenLog => {
-                corrupt.frames = self.machines.rot_frames(fault.machine)?;
+                corrupt.frames = self.machines.corrupt_frames(fault.machine)?;
                 !corrupt.frames.is_empty()
             }
             _ => true,
         };
         if !is_there {
             // No pages exist before the first flush, and a node without replicas writes no records.
-            self.schedule.put_back(fault.kind);
+            self.schedule.defer(fault.kind);
             return Ok(());
         }
         let mut active = Active { corrupt, ..self.enter(fault, now) };
@@ -269,7 +269,7 @@ impl Nemesis {
             }
             Kind::Drain => active.leaving = Some(Decommission::new(self.machines.node(at))),
             // Its pages or frames have rotted already.
-            Kind::RottenPages | Kind::RottenLog => self.hurt_at = self.clock.now(),
+            Kind::RottenPages | Kind::RottenLog => self.damaged_at = self.clock.now(),
             Kind::Join | Kind::CutOneWay | Kind::CutBothWays | Kind::Isolate | Kind::CutRouter => {}
         }
         Ok(())
@@ -279,7 +279,7 @@ impl Nemesis {
     fn lose(&mut self, at: usize) -> Result<u32, ChaosError> {
         let lost = self.machines.lose(at)?;
         self.lost.push(lost);
-        self.hurt_at = self.clock.now();
+        self.damaged_at = self.clock.now();
         Ok(lost)
     }
 
@@ -318,7 +318,7 @@ impl Nemesis {
             }
             Kind::RottenPages => {
                 self.machines.restore(corrupt.leaves)?;
-                self.hurt_at = self.clock.now();
+                self.damaged_at = self.clock.now();
             }
             Kind::RottenLog => self.salvage(at, corrupt.frames)?,
             Kind::Lose | Kind::Drain if self.machines.is_vacant(at) => self.join(at)?,
@@ -335,10 +335,10 @@ impl Nemesis {
     /// Restarts a node on a corrupt WAL. A flush may have made the lost frames obsolete, so recent ones are also
     /// corrupted just before the kill.
     fn salvage(&mut self, at: usize, mut lost: Vec<CorruptFrame>) -> Result<(), ChaosError> {
-        lost.extend(self.machines.rot_frames(at)?);
+        lost.extend(self.machines.corrupt_frames(at)?);
         self.machines.restart_without(at, &lost)?;
-        self.hurt_at = self.clock.now();
-        self.salvaged = Some((self.machines.node(at), self.hurt_at));
+        self.damaged_at = self.clock.now();
+        self.salvaged = Some((self.machines.node(at), self.damaged_at));
         Ok(())
     }
 
@@ -351,8 +351,8 @@ impl Nemesis {
     }
 
     /// Polls joins, drains and the re-replication of lost nodes.
-    fn look_after_changes(&mut self, now: Duration) -> Result<(), ChaosError> {
-        let is_whole = self.are_copies_whole();
+    fn poll_node_changes(&mut self, now: Duration) -> Result<(), ChaosError> {
+        let is_whole = self.is_replicated();
         for index in 0..self.active.len() {
             let Fault { kind, machine, .. } = self.active[index].fault;
             let can_stop = self.is_free(machine);
@@ -360,7 +360,7 @@ impl Nemesis {
             let is_over = match (kind, &mut active.leaving) {
                 (Kind::EmptyDisk | Kind::Lose, _) => is_whole,
                 (Kind::Join, _) => self.machines.is_ready(machine),
-                (_, Some(leaving)) => leaving.go_on(machine, can_stop, &mut self.machines, now)?,
+                (_, Some(leaving)) => leaving.advance(machine, can_stop, &mut self.machines, now)?,
                 (_, None) => false,
             };
             if is_over {

@@ -29,7 +29,7 @@ const NODES_MAX: u32 = 256;
 /// The zones they are in, in turn.
 pub const ZONES: [&str; 3] = ["a", "b", "c"];
 /// Catalogue replicas, initially on the first machines.
-const CATALOGUE_COPIES: usize = 3;
+const CATALOGUE_REPLICAS: usize = 3;
 /// Downtime before a node's replicas are replaced: the minimum allowed.
 const REPLACE_AFTER_SECONDS: u32 = 10;
 const NODE_PORT: u16 = 7101;
@@ -41,7 +41,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Timeout of a graceful shutdown, regardless of other nodes.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const SIGTERM: i32 = 15;
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// A process that we started.
 struct Process {
@@ -77,7 +77,7 @@ pub struct Machines {
     machines: Vec<Machine>,
     router: Option<Process>,
     metadata: [Option<Process>; metadata::SERVERS.len()],
-    homes: Vec<usize>,
+    hosts: Vec<usize>,
     is_formed: bool,
     slow_disk: SlowDisk,
     /// Processes that exited unexpectedly.
@@ -97,12 +97,12 @@ impl Machines {
             machines: (1..=MACHINES as u32).map(|node| Machine::new(node, None)).collect(),
             router: None,
             metadata: Default::default(),
-            homes: (0..MACHINES).collect(),
+            hosts: (0..MACHINES).collect(),
             is_formed: false,
             slow_disk: SlowDisk::find(data),
             ended: Vec::new(),
         };
-        let certificates = evenkeel_local::certificates::make(&data.join("certs"), NODES_MAX);
+        let certificates = evenkeel_local::certificates::create(&data.join("certs"), NODES_MAX);
         certificates.map_err(|error| ChaosError::NotRun(error.to_string()))?;
         for at in 0..MACHINES {
             machines.start_node(at)?;
@@ -144,8 +144,8 @@ impl Machines {
     }
 
     /// The machine of each node that there ever was, from node 1 on.
-    pub fn homes(&self) -> &[usize] {
-        &self.homes
+    pub fn hosts(&self) -> &[usize] {
+        &self.hosts
     }
 
     /// Whether the node of a machine has left permanently, and no other has come yet.
@@ -265,7 +265,7 @@ impl Machines {
     ///
     /// # Errors
     /// As for [`Machines::await_stopped`].
-    pub fn switch_off(&mut self, at: usize) -> Result<(), ChaosError> {
+    pub fn shut_down(&mut self, at: usize) -> Result<(), ChaosError> {
         self.request_stop(at)?;
         self.await_stopped(at)?;
         self.machines[at].is_vacant = true;
@@ -275,34 +275,33 @@ impl Machines {
     /// Starts a fresh node on a vacant machine; it may take the place of another one.
     pub fn settle(&mut self, at: usize, replaces: Option<u32>) -> Result<(), ChaosError> {
         assert!(self.machines[at].is_vacant, "a machine has one node");
-        self.homes.push(at);
-        self.machines[at] = Machine::new(self.homes.len() as u32, replaces);
+        self.hosts.push(at);
+        self.machines[at] = Machine::new(self.hosts.len() as u32, replaces);
         self.start_node(at)
     }
 
     /// Whether there are certificates for one more node on each machine.
     pub fn can_settle(&self) -> bool {
-        self.homes.len() + MACHINES <= NODES_MAX as usize
+        self.hosts.len() + MACHINES <= NODES_MAX as usize
     }
 
     /// Records unexpected exits and restarts those processes, like a service manager.
     ///
     /// # Errors
     /// If they cannot be started.
-    pub fn look(&mut self, stop_requested: impl Fn(usize) -> bool) -> Result<(), ChaosError> {
+    pub fn supervise(&mut self, stop_requested: impl Fn(usize) -> bool) -> Result<(), ChaosError> {
         for at in (0..MACHINES).filter(|&at| !stop_requested(at)) {
             if let Some(status) = ended(&mut self.machines[at].process) {
                 let node = self.machines[at].node;
-                self.ended
-                    .push(format!("node {node}: {status}; {}", self.last_words(&format!("node-{node}"))));
+                self.ended.push(format!("node {node}: {status}; {}", self.log_tail(&format!("node-{node}"))));
                 self.start_node(at)?;
             }
         }
         if let Some(status) = ended(&mut self.router) {
-            self.ended.push(format!("the router: {status}; {}", self.last_words("router")));
+            self.ended.push(format!("the router: {status}; {}", self.log_tail("router")));
             self.start_router()?;
         }
-        self.look_at_metadata()
+        self.supervise_metadata()
     }
 
     /// Stops all processes gracefully, the nodes concurrently.
@@ -323,9 +322,9 @@ impl Machines {
         command
     }
 
-    fn last_words(&self, name: &str) -> String {
-        let said = fs::read_to_string(self.log(name)).unwrap_or_default();
-        said.lines().last().unwrap_or_default().to_owned()
+    fn log_tail(&self, name: &str) -> String {
+        let logged = fs::read_to_string(self.log(name)).unwrap_or_default();
+        logged.lines().last().unwrap_or_default().to_owned()
     }
 
     fn log(&self, name: &str) -> PathBuf {
@@ -354,13 +353,13 @@ impl Machines {
         let Machine { node, replaces, .. } = self.machines[at];
         let replaces = replaces.map(|lost| format!("replaces = {lost}\n")).unwrap_or_default();
         // Later the catalogue may be anywhere, and nodes find it by each other.
-        let founders: Vec<u32> = match self.is_formed {
+        let initial: Vec<u32> = match self.is_formed {
             true => Vec::new(),
-            false => self.machines[..CATALOGUE_COPIES].iter().map(|machine| machine.node).collect(),
+            false => self.machines[..CATALOGUE_REPLICAS].iter().map(|machine| machine.node).collect(),
         };
         let mut text = format!(
             "[node]\nid = {node}\ndata = \"data\"\npin = false\n{replaces}\n[cluster]\nid = \"{}\"\n\
-             catalogue_nodes = {founders:?}\nform = {}\nreplace_after_seconds = {REPLACE_AFTER_SECONDS}\n\
+             catalogue_nodes = {initial:?}\nform = {}\nreplace_after_seconds = {REPLACE_AFTER_SECONDS}\n\
              metadata = {:?}\n",
             self.cluster,
             !self.is_formed,
@@ -450,9 +449,10 @@ fn listen(output: impl Read, ready: &mpsc::Sender<()>) {
 }
 
 fn await_ready(process: &Process, what: &str) -> Result<(), ChaosError> {
-    let heard = process.ready.recv_timeout(READY_WITHIN);
-    process.is_ready.set(heard.is_ok());
-    heard.map_err(|_| ChaosError::NotRun(format!("{what} is not ready after {READY_WITHIN:?}, or has ended")))
+    let received = process.ready.recv_timeout(READY_WITHIN);
+    process.is_ready.set(received.is_ok());
+    received
+        .map_err(|_| ChaosError::NotRun(format!("{what} is not ready after {READY_WITHIN:?}, or has ended")))
 }
 
 fn ended(process: &mut Option<Process>) -> Option<ExitStatus> {
@@ -467,7 +467,7 @@ fn wait(child: &mut Child, at_most: Duration) -> Option<ExitStatus> {
         if let Ok(Some(status)) = child.try_wait() {
             return Some(status);
         }
-        thread::sleep(LOOK_PAUSE);
+        thread::sleep(POLL_PERIOD);
     }
     None
 }

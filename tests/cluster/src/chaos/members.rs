@@ -20,8 +20,8 @@ use tokio::time::sleep;
 /// Maximum lag of the catalogue's membership, even with a cut link.
 pub const LISTED_WITHIN: Duration = Duration::from_secs(15);
 /// The replication factor.
-const COPIES: usize = 3;
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const REPLICAS: usize = 3;
+const POLL_PERIOD: Duration = Duration::from_millis(200);
 
 /// One version of all partition rows.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ pub struct Listing {
     pub past: Vec<PartitionRows>,
     zones: BTreeMap<NodeId, String>,
     /// When each member's last successful probe was sent, relative to the run's start.
-    pub heard: BTreeMap<(PartitionId, MemberId), Duration>,
+    pub probed: BTreeMap<(PartitionId, MemberId), Duration>,
 }
 
 /// A shared handle to the latest listing.
@@ -71,22 +71,22 @@ impl Members {
                 if listing.rows() != rows {
                     listing.past.push(PartitionRows { since: at, rows });
                 }
-                record.wrong.borrow_mut().extend(listing.crowded());
+                record.wrong.borrow_mut().extend(listing.zone_conflicts());
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_PERIOD).await;
         }
     }
 
     /// Polls the state of all members.
-    pub async fn hear(self, client: Client, clock: Clock) {
+    pub async fn probe_all(self, client: Client, clock: Clock) {
         loop {
             let at = clock.now();
             for partition in client.partitions().await.unwrap_or_default() {
                 let answers = partition.replicas.iter().filter_map(|replica| replica.state.as_ref().ok());
                 let members = answers.map(|report| (partition.partition, MemberId(report.member)));
-                self.listing().heard.extend(members.map(|member| (member, at)));
+                self.listing().probed.extend(members.map(|member| (member, at)));
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_PERIOD).await;
         }
     }
 }
@@ -104,13 +104,14 @@ impl Listing {
     }
 
     /// When [`Listing::around`] returns something else.
-    pub fn turns(&self) -> impl Iterator<Item = Duration> {
-        let turns = |listed: &PartitionRows| [listed.since.saturating_sub(LISTED_WITHIN), listed.since];
-        self.past.iter().flat_map(turns)
+    pub fn change_times(&self) -> impl Iterator<Item = Duration> {
+        let change_times =
+            |listed: &PartitionRows| [listed.since.saturating_sub(LISTED_WITHIN), listed.since];
+        self.past.iter().flat_map(change_times)
     }
 
     /// Whether each group has three full replicas, none on these nodes.
-    pub fn is_whole_without(&self, lost: &[u32]) -> bool {
+    pub fn is_intact_without(&self, lost: &[u32]) -> bool {
         let copies = |row: &PartitionRow| {
             let is_copy = |descriptor: &&ReplicaDescriptor| {
                 let is_made =
@@ -119,12 +120,12 @@ impl Listing {
             };
             row.replicas.iter().filter(is_copy).count()
         };
-        !self.rows().is_empty() && self.rows().iter().all(|row| copies(row) == COPIES)
+        !self.rows().is_empty() && self.rows().iter().all(|row| copies(row) == REPLICAS)
     }
 
     /// Whether all members listed on a node have answered since then. One whose log lost records never does: it stays
     /// listed until a fresh one, with a number of its own, has all that the others have.
-    pub fn has_heard(&self, node: u32, since: Duration) -> bool {
+    pub fn all_responded(&self, node: u32, since: Duration) -> bool {
         let are_heard = |row: &PartitionRow| {
             let mut own = row.replicas.iter().filter(|descriptor| descriptor.place.node == NodeId(node));
             own.all(|descriptor| self.has_answered(row.id, descriptor.member, since))
@@ -134,11 +135,11 @@ impl Listing {
 
     /// Whether a member has answered a question that was asked at this time or later.
     pub fn has_answered(&self, partition: PartitionId, member: MemberId, since: Duration) -> bool {
-        self.heard.get(&(partition, member)).is_some_and(|at| *at >= since)
+        self.probed.get(&(partition, member)).is_some_and(|at| *at >= since)
     }
 
     /// The groups with more than one member in a zone, in words.
-    fn crowded(&self) -> Vec<String> {
+    fn zone_conflicts(&self) -> Vec<String> {
         let describe = |row: &PartitionRow| {
             let zone =
                 |descriptor: &ReplicaDescriptor| self.zones.get(&descriptor.place.node).map(String::as_str);
@@ -212,34 +213,34 @@ mod tests {
 
     #[test]
     fn two_members_in_one_zone_are_a_violation() {
-        assert_eq!(listing([1, 5, 3]).crowded(), [""; 0]);
+        assert_eq!(listing([1, 5, 3]).zone_conflicts(), [""; 0]);
         assert_eq!(
-            listing([1, 2, 4]).crowded(),
+            listing([1, 2, 4]).zone_conflicts(),
             ["partition 0 has two members in one zone: nodes 1 2 4, zones a b a"]
         );
     }
 
     #[test]
-    fn a_group_is_whole_with_three_copies_that_are_not_lost() {
+    fn a_group_is_intact_with_three_live_replicas() {
         let whole = listing([1, 2, 3]);
-        assert!(whole.is_whole_without(&[]) && whole.is_whole_without(&[4]));
-        assert!(!whole.is_whole_without(&[2]) && !Listing::default().is_whole_without(&[]));
+        assert!(whole.is_intact_without(&[]) && whole.is_intact_without(&[4]));
+        assert!(!whole.is_intact_without(&[2]) && !Listing::default().is_intact_without(&[]));
         let (mut stood_in, mut unmade) = (whole.clone(), whole);
         stood_in.past[0].rows[0].replicas[2].kind = MemberKind::Log;
         unmade.past[0].rows[0].unmade.push(MemberId(3));
-        assert!(!stood_in.is_whole_without(&[]) && !unmade.is_whole_without(&[]));
+        assert!(!stood_in.is_intact_without(&[]) && !unmade.is_intact_without(&[]));
     }
 
     #[test]
     fn a_member_that_lost_records_counts_until_a_fresh_one_has_taken_its_place() {
         let (mut listing, started) = (listing([1, 2, 3]), Duration::from_secs(60));
         let catalogue = PartitionId::CATALOGUE;
-        assert!(!listing.has_heard(2, started) && listing.has_heard(4, started));
-        listing.heard.insert((catalogue, MemberId(2)), Duration::from_secs(59));
-        assert!(!listing.has_heard(2, started), "it was asked before the start");
-        listing.heard.insert((catalogue, MemberId(7)), started);
-        assert!(!listing.has_heard(2, started), "its group does not count the fresh one yet");
+        assert!(!listing.all_responded(2, started) && listing.all_responded(4, started));
+        listing.probed.insert((catalogue, MemberId(2)), Duration::from_secs(59));
+        assert!(!listing.all_responded(2, started), "it was asked before the start");
+        listing.probed.insert((catalogue, MemberId(7)), started);
+        assert!(!listing.all_responded(2, started), "its group does not count the fresh one yet");
         listing.past[0].rows[0].replicas[1].member = MemberId(7);
-        assert!(listing.has_heard(2, started));
+        assert!(listing.all_responded(2, started));
     }
 }

@@ -70,7 +70,7 @@ impl std::fmt::Display for End {
 ///
 /// # Errors
 /// If it is not, or they cannot be made.
-pub fn make(machines: usize) -> Result<(), ChaosError> {
+pub fn create(machines: usize) -> Result<(), ChaosError> {
     let up = ip(None, &["-o", "link", "show", "up"])?;
     if !up.is_empty() {
         let reason = "this is a network that others use; start it by `cargo xtask long chaos`".to_owned();

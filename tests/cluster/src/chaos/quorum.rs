@@ -18,7 +18,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// Time after a fault for a replica to restart, connect and catch up, and for its group to elect a leader.
-const BACK_WITHIN: Duration = Duration::from_secs(5);
+const RECOVERY_MAX: Duration = Duration::from_secs(5);
 /// The same after page or WAL corruption, which requires a rebuild.
 const REPAIRED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -61,9 +61,9 @@ pub struct ExpectedOutage {
 pub struct FaultHistory<'a> {
     listing: &'a Listing,
     /// The machine of each node, from node 1 on.
-    homes: &'a [usize],
+    hosts: &'a [usize],
     /// In order of time, without gaps.
-    stretches: Vec<Interval<'a>>,
+    intervals: Vec<Interval<'a>>,
 }
 
 /// A time in which nothing changed.
@@ -79,7 +79,7 @@ struct Interval<'a> {
 }
 
 /// What the router and the metadata servers know, from stretch to stretch.
-struct Knowledge {
+struct RouteState {
     router_runs: bool,
     servers_know: bool,
     /// Whether the router has cached routes.
@@ -87,10 +87,10 @@ struct Knowledge {
 }
 
 /// When the replicas hit by a fault are available again.
-fn back_at(fault: &FaultEvent) -> Duration {
+fn recovered_at(fault: &FaultEvent) -> Duration {
     let within = match fault.kind {
         Kind::RottenPages | Kind::RottenLog => REPAIRED_WITHIN,
-        _ => BACK_WITHIN,
+        _ => RECOVERY_MAX,
     };
     fault.ended + within
 }
@@ -102,21 +102,23 @@ fn is_lasting(kind: Kind) -> bool {
 
 impl<'a> FaultHistory<'a> {
     /// The past with these faults, and with these members of all groups.
-    pub fn new(marks: &'a [FaultEvent], listing: &'a Listing, homes: &'a [usize]) -> FaultHistory<'a> {
+    pub fn new(marks: &'a [FaultEvent], listing: &'a Listing, hosts: &'a [usize]) -> FaultHistory<'a> {
         let of_fault =
-            |mark: &FaultEvent| [Some(mark.began), Some(mark.ended), Some(back_at(mark)), mark.gone];
+            |mark: &FaultEvent| [Some(mark.began), Some(mark.ended), Some(recovered_at(mark)), mark.gone];
         let of_faults = marks.iter().flat_map(of_fault).flatten();
-        let turns: BTreeSet<Duration> = listing.turns().chain(of_faults).chain([Duration::ZERO]).collect();
-        let ends = turns.iter().skip(1).copied().chain([Duration::MAX]);
-        let mut past = FaultHistory { listing, homes, stretches: Vec::new() };
-        let mut knowledge = Knowledge { router_runs: true, servers_know: true, is_remembered: true };
-        for (&from, until) in turns.iter().zip(ends) {
-            let is_observed =
-                |mark: &&FaultEvent| mark.began <= from && (from < back_at(mark) || is_lasting(mark.kind));
+        let change_times: BTreeSet<Duration> =
+            listing.change_times().chain(of_faults).chain([Duration::ZERO]).collect();
+        let ends = change_times.iter().skip(1).copied().chain([Duration::MAX]);
+        let mut past = FaultHistory { listing, hosts, intervals: Vec::new() };
+        let mut knowledge = RouteState { router_runs: true, servers_know: true, is_remembered: true };
+        for (&from, until) in change_times.iter().zip(ends) {
+            let is_observed = |mark: &&FaultEvent| {
+                mark.began <= from && (from < recovered_at(mark) || is_lasting(mark.kind))
+            };
             let faults = marks.iter().filter(is_observed).collect();
-            let mut stretch = Interval { from, until, faults, listed: listing.around(from), router: None };
-            stretch.router = knowledge.go_on(&past, &stretch);
-            past.stretches.push(stretch);
+            let mut interval = Interval { from, until, faults, listed: listing.around(from), router: None };
+            interval.router = knowledge.advance(&past, &interval);
+            past.intervals.push(interval);
         }
         past
     }
@@ -124,51 +126,55 @@ impl<'a> FaultHistory<'a> {
     /// Excused periods for requests through `asker`, in time order. `is_asked` selects the partition.
     pub fn excuses(&self, is_asked: &dyn Fn(&PartitionRow) -> bool, asker: End) -> Vec<ExpectedOutage> {
         let mut excuses: Vec<ExpectedOutage> = Vec::new();
-        for stretch in &self.stretches {
-            let router = stretch.router.filter(|_| asker == End::Router);
-            let Some(cause) = router.or_else(|| self.lack(stretch, is_asked, asker)) else { continue };
+        for interval in &self.intervals {
+            let router = interval.router.filter(|_| asker == End::Router);
+            let Some(cause) = router.or_else(|| self.outage(interval, is_asked, asker)) else { continue };
             match excuses.last_mut() {
-                Some(last) if (last.until, last.cause) == (stretch.from, cause) => last.until = stretch.until,
-                _ => excuses.push(ExpectedOutage { from: stretch.from, until: stretch.until, cause }),
+                Some(last) if (last.until, last.cause) == (interval.from, cause) => {
+                    last.until = interval.until
+                }
+                _ => excuses.push(ExpectedOutage { from: interval.from, until: interval.until, cause }),
             }
         }
         excuses
     }
 
     /// Why a partition may have been unavailable from this endpoint.
-    fn lack(
+    fn outage(
         &self,
-        stretch: &Interval<'_>,
+        interval: &Interval<'_>,
         is_asked: &dyn Fn(&PartitionRow) -> bool,
         asker: End,
     ) -> Option<Cause> {
-        stretch.listed.iter().find_map(|listed| {
+        interval.listed.iter().find_map(|listed| {
             let mut rows = listed.rows.iter().filter(|row| is_asked(row)).peekable();
             match rows.peek() {
                 None => Some(Cause::Copies),
-                Some(_) => rows.find_map(|row| self.lack_of_group(stretch, row, asker)),
+                Some(_) => rows.find_map(|row| self.group_outage(interval, row, asker)),
             }
         })
     }
 
-    fn lack_of_group(&self, stretch: &Interval<'_>, row: &PartitionRow, asker: End) -> Option<Cause> {
+    fn group_outage(&self, interval: &Interval<'_>, row: &PartitionRow, asker: End) -> Option<Cause> {
         let is_there = |descriptor: &&ReplicaDescriptor| {
             let is_copy = descriptor.kind == MemberKind::Storage && !row.unmade.contains(&descriptor.member);
-            is_copy && !stretch.faults.iter().any(|fault| self.takes(fault, row, descriptor, stretch.from))
+            is_copy
+                && !interval.faults.iter().any(|fault| self.disables(fault, row, descriptor, interval.from))
         };
         let home =
-            |descriptor: &ReplicaDescriptor| End::Machine(self.homes[descriptor.place.node.0 as usize - 1]);
+            |descriptor: &ReplicaDescriptor| End::Machine(self.hosts[descriptor.place.node.0 as usize - 1]);
         let there: Vec<End> = row.replicas.iter().filter(is_there).map(home).collect();
-        let may_lead = |one: &&End| there.iter().any(|other| other != *one && !stretch.is_cut(**one, *other));
+        let may_lead =
+            |one: &&End| there.iter().any(|other| other != *one && !interval.is_cut(**one, *other));
         let mut leaders = there.iter().filter(may_lead).peekable();
         if leaders.peek().is_none() {
             return Some(Cause::Copies);
         }
-        leaders.any(|leader| stretch.is_cut(asker, *leader)).then_some(Cause::Link)
+        leaders.any(|leader| interval.is_cut(asker, *leader)).then_some(Cause::Link)
     }
 
     /// Whether a fault disables a replica at this time.
-    fn takes(
+    fn disables(
         &self,
         fault: &FaultEvent,
         row: &PartitionRow,
@@ -182,7 +188,7 @@ impl<'a> FaultHistory<'a> {
             // A member that lost records never answers again.
             Kind::RottenLog => {
                 let is_back = || self.listing.has_answered(row.id, descriptor.member, fault.ended);
-                is_its_node && (at < back_at(fault) || !is_back())
+                is_its_node && (at < recovered_at(fault) || !is_back())
             }
             Kind::EmptyDisk | Kind::Lose | Kind::Drain => {
                 is_its_node && fault.gone.is_some_and(|gone| gone <= at)
@@ -201,15 +207,15 @@ impl Interval<'_> {
     }
 }
 
-impl Knowledge {
+impl RouteState {
     /// Advances to a period. Returns why the router is unavailable in it.
-    fn go_on(&mut self, past: &FaultHistory<'_>, stretch: &Interval<'_>) -> Option<Cause> {
-        let suffers = |kind: Kind| stretch.faults.iter().any(|fault| fault.kind == kind);
+    fn advance(&mut self, past: &FaultHistory<'_>, interval: &Interval<'_>) -> Option<Cause> {
+        let suffers = |kind: Kind| interval.faults.iter().any(|fault| fault.kind == kind);
         // A restarted process loads its state from the catalogue.
-        let is_led = past.lack(stretch, &|row| row.id == PartitionId::CATALOGUE, End::Router).is_none();
+        let is_led = past.outage(interval, &|row| row.id == PartitionId::CATALOGUE, End::Router).is_none();
         self.router_runs = !suffers(Kind::KillRouter) && (self.router_runs || is_led);
         self.servers_know = !suffers(Kind::KillMetadata) && (self.servers_know || is_led);
-        let is_reached = |at: &usize| !stretch.is_cut(End::Router, End::Machine(*at));
+        let is_reached = |at: &usize| !interval.is_cut(End::Router, End::Machine(*at));
         let can_ask = self.servers_know && METADATA_SERVERS.iter().any(is_reached);
         let forgets = !self.router_runs || suffers(Kind::DropCaches);
         self.is_remembered = !forgets && (self.is_remembered || can_ask);
@@ -270,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn one_copy_that_is_away_is_no_excuse_and_two_are_one_until_they_are_back() {
+    fn an_outage_is_excused_only_while_two_replicas_are_down() {
         let marks = [
             fault(Kind::Kill, 1, 10.0, 12.0),
             // Node 1 is there again from 17 s on.
@@ -286,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_must_reach_each_other() {
+    fn replicas_must_reach_each_other() {
         let [one, two, three] = [0, 1, 2].map(End::Machine);
         let away = fault(Kind::Stop, 3, 10.0, 20.0);
         assert_eq!(of_clients(&[cut(one, two, 12.0, 13.0)]), NONE);
@@ -296,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_replica_is_no_copy_from_the_time_on_when_it_may_have_come() {
+    fn a_possible_log_replica_does_not_count_as_a_full_one() {
         let mut listing = listing(copies());
         let mut rows = listing.past[0].rows.clone();
         rows[1].replicas[0] = descriptor(4, 4, MemberKind::Log);
@@ -306,21 +312,21 @@ mod tests {
     }
 
     #[test]
-    fn lost_copies_never_come_back_and_those_without_a_log_until_others_answer() {
+    fn lost_replicas_stay_down_and_damaged_ones_until_replaced() {
         let lost = FaultEvent { gone: Some(Duration::from_secs(10)), ..fault(Kind::Lose, 1, 10.0, 15.0) };
         let later = fault(Kind::Kill, 2, 100.0, 101.0);
         let expected = [(100.0, 106.0, Cause::Copies)];
         assert_eq!(of_clients(&[lost, later.clone()]), expected);
         let marks = [fault(Kind::RottenLog, 1, 10.0, 15.0), later];
         let mut listing = listing(copies());
-        listing.heard.insert((PartitionId(7), MemberId(1)), Duration::from_secs(14));
+        listing.probed.insert((PartitionId(7), MemberId(1)), Duration::from_secs(14));
         assert_eq!(excuses(&marks, &listing, End::Clients), expected);
-        listing.heard.insert((PartitionId(7), MemberId(1)), Duration::from_secs(15));
+        listing.probed.insert((PartitionId(7), MemberId(1)), Duration::from_secs(15));
         assert_eq!(excuses(&marks, &listing, End::Clients), NONE);
     }
 
     #[test]
-    fn requests_over_http_also_need_the_router_and_its_way() {
+    fn http_requests_also_need_the_router_and_its_links() {
         let both = |marks: &[FaultEvent]| {
             let listing = listing(copies());
             assert_eq!(excuses(marks, &listing, End::Clients), NONE);

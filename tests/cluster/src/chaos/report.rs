@@ -34,7 +34,7 @@ pub struct Report<'a> {
     /// The members of all groups.
     pub listing: &'a Listing,
     /// The machine of each node, from node 1 on.
-    pub homes: &'a [usize],
+    pub hosts: &'a [usize],
 }
 
 impl Report<'_> {
@@ -92,7 +92,7 @@ impl Report<'_> {
         }
         self.draw(&successes, &gaps, run)?;
         let history = self.record.history.borrow();
-        let mut count = self.print_observed(&history) + self.print_seen(&history);
+        let mut count = self.print_observed(&history) + self.print_violations(&history);
         let missing: Vec<&str> =
             Kind::ALL.into_iter().filter(|kind| self.count(*kind) == 0).map(Kind::name).collect();
         if !missing.is_empty() {
@@ -119,12 +119,12 @@ impl Report<'_> {
     /// Prints client-observed availability. Returns the number of violations.
     fn print_observed(&self, history: &History) -> usize {
         let (observed, ranges) = (self.record.observed.borrow(), &self.record.ranges);
-        let past = FaultHistory::new(self.marks, self.listing, self.homes);
+        let past = FaultHistory::new(self.marks, self.listing, self.hosts);
         let summary = Summary::of(&observed, |partition, asker| {
             past.excuses(&|row| ranges.is_listed(partition, row), asker.into())
         });
         print!("{summary}");
-        if summary.judged == 0 {
+        if summary.unexcused == 0 {
             println!(
                 "VIOLATION: two whole copies were never there, so nothing is known of what users feel then"
             );
@@ -143,7 +143,7 @@ impl Report<'_> {
     }
 
     /// Prints correctness violations and returns their number.
-    fn print_seen(&self, history: &History) -> usize {
+    fn print_violations(&self, history: &History) -> usize {
         let mut count = 0;
         println!(
             "{} keys; the zones of all groups were checked {} times",
@@ -162,7 +162,7 @@ impl Report<'_> {
             println!("VIOLATION: ended by itself: {text}");
             count += 1;
         }
-        let violations = checker::judge(history);
+        let violations = checker::check(history);
         for Violation { what, key } in &violations {
             println!("VIOLATION: seed {}: {what}", self.options.seed);
             checker::operations_of(history, key).iter().for_each(|line| println!("    {line}"));

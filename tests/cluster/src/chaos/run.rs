@@ -29,10 +29,10 @@ const TABLE: &str = "chaos";
 /// HTTP timeout; longer than the router's.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the cluster may take to serve all requests again when everything is healed.
-const WHOLE_WITHIN: Duration = Duration::from_secs(60);
+const SERVING_WITHIN: Duration = Duration::from_secs(60);
 /// Timeout for full replication. A flapping node gets replicas back only after a long healthy period.
-const COPIES_WITHIN: Duration = Duration::from_secs(300);
-const LOOK_PAUSE: Duration = Duration::from_millis(200);
+const REPLICAS_WITHIN: Duration = Duration::from_secs(300);
+const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// How long a comparison of replicas may take while things go wrong; then the next partition is compared.
 const COMPARED_WITHIN: Duration = Duration::from_secs(20);
 /// The client that writes and reads when all is over.
@@ -50,7 +50,7 @@ pub struct Options {
     /// Where the timeline goes, and what a failed run leaves.
     pub out: PathBuf,
     /// Whether the namespaces are there from an earlier run.
-    pub is_further: bool,
+    pub has_network: bool,
 }
 
 /// Runs it, and prints what happened.
@@ -58,8 +58,8 @@ pub struct Options {
 /// # Errors
 /// See [`ChaosError`]; data, logs and history of a failed run stay.
 pub fn run(options: &Options) -> Result<(), ChaosError> {
-    if !options.is_further {
-        network::make(MACHINES)?;
+    if !options.has_network {
+        network::create(MACHINES)?;
     }
     let data = tempfile::Builder::new().prefix("evenkeel-chaos-").tempdir_in(&options.out);
     let data = data.map_err(|error| ChaosError::NotRun(format!("{}: {error}", options.out.display())))?;
@@ -80,7 +80,7 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     let config = native::config(&machines.client_file());
     let natives = workload::natives(&config, &ZONES).await;
     let natives = natives.map_err(|error| ChaosError::NotRun(format!("no client can connect: {error}")))?;
-    let ranges = make_table(&natives[0]).await?;
+    let ranges = create_table(&natives[0]).await?;
     let clock = Clock::start();
     let record = Record::new(ranges, LoadProfile::default(), clock);
     let mut ways = Vec::new();
@@ -91,7 +91,7 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
     let comparing = spawn_local(compare(Rc::clone(&record), natives[0].clone()));
     let (members, native) = (Members::default(), ways[0].clone());
     let following = spawn_local(members.clone().follow(Rc::clone(&record), native, clock));
-    let hearing = spawn_local(members.clone().hear(natives[0].clone(), clock));
+    let hearing = spawn_local(members.clone().probe_all(natives[0].clone(), clock));
 
     let stop = Arc::new(AtomicBool::new(false));
     let schedule = Schedule::new(options.seed, options.lasts);
@@ -104,11 +104,11 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
         })
     };
     while clock.now() < options.lasts && !injector.is_finished() {
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
     }
     stop.store(true, Ordering::Relaxed);
     while !injector.is_finished() {
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
     }
     let (nemesis, result) = injector.join().expect("the fault injector does not panic");
     let Nemesis { mut machines, marks, .. } = nemesis;
@@ -123,16 +123,16 @@ async fn run_in(options: &Options, data: &Path) -> Result<(), ChaosError> {
         client.close().await;
     }
     let stopped = machines.stop();
-    let (listing, homes) = (members.listing().clone(), machines.homes());
+    let (listing, hosts) = (members.listing().clone(), machines.hosts());
     let ended = &machines.ended;
-    let report = Report { options, record: &record, marks: &marks, ended, listing: &listing, homes };
+    let report = Report { options, record: &record, marks: &marks, ended, listing: &listing, hosts };
     let judged = report.print(healed);
     recovered?;
     stopped?;
     judged
 }
 
-async fn make_table(client: &Client) -> Result<Ranges, ChaosError> {
+async fn create_table(client: &Client) -> Result<Ranges, ChaosError> {
     let fault = |error: Error| ChaosError::NotRun(format!("the table cannot be made: {error}"));
     let partition = KeyAttribute { name: workload::KEY.to_owned(), key_type: KeyType::S };
     let schema = KeySchema { partition, sort: None };
@@ -144,10 +144,10 @@ async fn make_table(client: &Client) -> Result<Ranges, ChaosError> {
         if is_active && ranges.count() > 0 {
             return Ok(ranges);
         }
-        if clock.now() > WHOLE_WITHIN {
-            return Err(ChaosError::NotRun(format!("the table is not active after {WHOLE_WITHIN:?}")));
+        if clock.now() > SERVING_WITHIN {
+            return Err(ChaosError::NotRun(format!("the table is not active after {SERVING_WITHIN:?}")));
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
     }
 }
 
@@ -155,7 +155,7 @@ async fn make_table(client: &Client) -> Result<Ranges, ChaosError> {
 /// corrupt.
 async fn compare(record: Rc<Record>, client: Client) {
     loop {
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
         for partition in client.partitions().await.unwrap_or_default() {
             let comparing = client.compare_replicas(partition.partition, |_| ());
             if let Ok(Ok(compared)) = timeout(COMPARED_WITHIN, comparing).await {
@@ -205,8 +205,8 @@ async fn recover(
             let request = Request::Put { value: record.fresh() };
             let what = format!("partition {partition} takes no write");
             match by_http {
-                false => insist(record, &key, request, &mut native, began, clock, &what, machines).await?,
-                true => insist(record, &key, request, &mut http, began, clock, &what, machines).await?,
+                false => retry(record, &key, request, &mut native, began, clock, &what, machines).await?,
+                true => retry(record, &key, request, &mut http, began, clock, &what, machines).await?,
             }
         }
     }
@@ -215,10 +215,10 @@ async fn recover(
     for key in &keys {
         let request = Request::Get { consistency: Consistency::Strong };
         let what = format!("key {key:?} cannot be read");
-        insist(record, key, request, &mut native, clock.now(), clock, &what, machines).await?;
+        retry(record, key, request, &mut native, clock.now(), clock, &what, machines).await?;
     }
     println!("{:>8.2} s  {} keys are read", clock.now().as_secs_f64(), keys.len());
-    until_level(&natives[0], machines, clock).await?;
+    until_synced(&natives[0], machines, clock).await?;
     until_equal(record, &natives[0], clock).await
 }
 
@@ -235,12 +235,12 @@ async fn until_equal(record: &Record, client: &Client, clock: Clock) -> Result<(
             if compared.as_ref().is_ok_and(|found| found.failure.is_none() && found.merged.0 == 3) {
                 break;
             }
-            if clock.now().saturating_sub(began) > COPIES_WITHIN {
+            if clock.now().saturating_sub(began) > REPLICAS_WITHIN {
                 let id = partition.partition;
                 let what = format!("the replicas of partition {id} are not whole and compared: {compared:?}");
-                return Err(ChaosError::NoRecovery { what, after: COPIES_WITHIN });
+                return Err(ChaosError::NoRecovery { what, after: REPLICAS_WITHIN });
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_PERIOD).await;
         }
     }
     println!("{:>8.2} s  all replicas hold the same", clock.now().as_secs_f64());
@@ -249,7 +249,7 @@ async fn until_equal(record: &Record, client: &Client, clock: Clock) -> Result<(
 
 /// Retries an operation until it succeeds.
 #[expect(clippy::too_many_arguments, reason = "the parts of a run, in one private function")]
-async fn insist(
+async fn retry(
     record: &Record,
     key: &str,
     request: Request,
@@ -263,40 +263,40 @@ async fn insist(
         match record.run(LAST_CLIENT, key, request, way).await {
             Outcome::Ok { .. } => return Ok(()),
             outcome => {
-                machines.look(|_| false)?;
-                if clock.now().saturating_sub(since) > WHOLE_WITHIN {
+                machines.supervise(|_| false)?;
+                if clock.now().saturating_sub(since) > SERVING_WITHIN {
                     let what = format!("{what}: {outcome}");
-                    return Err(ChaosError::NoRecovery { what, after: WHOLE_WITHIN });
+                    return Err(ChaosError::NoRecovery { what, after: SERVING_WITHIN });
                 }
             }
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
     }
 }
 
 /// Waits until every partition has a leader and three full replicas at the same slot.
-async fn until_level(client: &Client, machines: &mut Machines, clock: Clock) -> Result<(), ChaosError> {
+async fn until_synced(client: &Client, machines: &mut Machines, clock: Clock) -> Result<(), ChaosError> {
     let began = clock.now();
     loop {
         let partitions = client.partitions().await;
         let uneven: Vec<String> = match &partitions {
-            Ok(partitions) => partitions.iter().filter_map(unevenness).collect(),
+            Ok(partitions) => partitions.iter().filter_map(out_of_sync).collect(),
             Err(error) => vec![format!("the catalogue cannot be read: {error}")],
         };
         if uneven.is_empty() {
             println!("{:>8.2} s  three copies of everything, and none lags", clock.now().as_secs_f64());
             return Ok(());
         }
-        if clock.now().saturating_sub(began) > COPIES_WITHIN {
-            return Err(ChaosError::NoRecovery { what: uneven.join("; "), after: COPIES_WITHIN });
+        if clock.now().saturating_sub(began) > REPLICAS_WITHIN {
+            return Err(ChaosError::NoRecovery { what: uneven.join("; "), after: REPLICAS_WITHIN });
         }
-        machines.look(|_| false)?;
-        sleep(LOOK_PAUSE).await;
+        machines.supervise(|_| false)?;
+        sleep(POLL_PERIOD).await;
     }
 }
 
 /// Why a partition's replicas are not in sync, if so.
-fn unevenness(partition: &PartitionDescription) -> Option<String> {
+fn out_of_sync(partition: &PartitionDescription) -> Option<String> {
     let id = partition.partition;
     let copy = |replica: &evenkeel_client::ReplicaDescription| match &replica.state {
         Err(reason) => Some(format!("the copy on node {} is away: {reason}", replica.node)),

@@ -9,8 +9,8 @@ use evenkeel_gameday::Random;
 use std::time::Duration;
 
 /// Longest that a fault lasts, in runs long enough for it.
-const LASTS_MAX: Duration = Duration::from_secs(8);
-const LASTS_MIN: Duration = Duration::from_millis(300);
+const DURATION_MAX: Duration = Duration::from_secs(8);
+const DURATION_MIN: Duration = Duration::from_millis(300);
 /// Longest pause between the end of a fault and the beginning of the next.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -132,15 +132,15 @@ pub struct Fault {
 pub struct Schedule {
     random: Random,
     round: Vec<Kind>,
-    lasts_max: Duration,
+    duration_max: Duration,
 }
 
 impl Schedule {
     /// The faults of this seed for a run of this length.
     pub fn new(seed: u64, run: Duration) -> Schedule {
         let share = run / (ROUNDS_MIN * Kind::ALL.len() as u32);
-        let lasts_max = share.clamp(LASTS_MIN * 2, LASTS_MAX);
-        Schedule { random: Random(seed), round: Vec::new(), lasts_max }
+        let duration_max = share.clamp(DURATION_MIN * 2, DURATION_MAX);
+        Schedule { random: Random(seed), round: Vec::new(), duration_max }
     }
 
     /// The next fault, of the possible ones: kinds, each with a machine that it may hit. Nothing if there is none.
@@ -156,8 +156,8 @@ impl Schedule {
         let machine = machines[self.random.below(machines.len() as u64) as usize];
         let other = (machine + 1 + self.random.below(MACHINES as u64 - 1) as usize) % MACHINES;
         let cuts = self.cuts(kind, machine, other);
-        let lasts = self.between(LASTS_MIN, self.lasts_max);
-        let pause = self.between(PAUSE_MIN.min(self.lasts_max), PAUSE_MAX.min(self.lasts_max));
+        let lasts = self.between(DURATION_MIN, self.duration_max);
+        let pause = self.between(PAUSE_MIN.min(self.duration_max), PAUSE_MAX.min(self.duration_max));
         let overlaps = self.random.below(OVERLAPS_ONCE_IN) == 0;
         Some(Fault { kind, machine, cuts, lasts, pause: (!overlaps).then_some(pause) })
     }
@@ -173,7 +173,7 @@ impl Schedule {
     }
 
     /// A fault that was drawn is not possible now; its kind comes later in this round.
-    pub fn put_back(&mut self, kind: Kind) {
+    pub fn defer(&mut self, kind: Kind) {
         self.round.push(kind);
     }
 
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_possible_is_drawn_and_a_kind_that_had_to_wait_is_the_next() {
+    fn only_possible_faults_are_drawn_and_deferred_kinds_come_next() {
         let mut schedule = Schedule::new(3, Duration::from_secs(60));
         assert_eq!(schedule.draw(&[]), None);
         let mut possible = on(2..3);

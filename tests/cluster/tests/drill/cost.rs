@@ -12,7 +12,7 @@ const ROUNDS: usize = 15;
 /// Measured time of a turn.
 const TURN: &str = "4s";
 /// Maximum CPU and latency overhead of archiving.
-const PROCESSOR_TIME_MAX: f64 = 1.03;
+const CPU_TIME_MAX: f64 = 1.03;
 const P99_MAX: f64 = 1.10;
 
 /// What one cluster needed for a turn.
@@ -35,7 +35,7 @@ async fn load(cluster: &Cluster, more: &[&str]) -> Value {
 async fn start(data: &Path, change: impl Fn(&mut toml::Table)) -> Cluster {
     let cluster = Cluster::start(binary::evenkeel(), data, change).await;
     load(&cluster, &["--duration", "1s"]).await;
-    cluster.until_whole().await;
+    cluster.until_synced().await;
     cluster
 }
 
@@ -94,6 +94,6 @@ async fn archiving_takes_little_cpu_time_and_delays_no_request() {
     };
     let (processor_time, p99) = (ratio(|turn| turn.ticks as f64), ratio(|turn| turn.p99_us));
     println!("with an archive: CPU time x {processor_time:.3}, p99 x {p99:.3}");
-    assert!(processor_time <= PROCESSOR_TIME_MAX, "CPU time x {processor_time:.3}");
+    assert!(processor_time <= CPU_TIME_MAX, "CPU time x {processor_time:.3}");
     assert!(p99 <= P99_MAX, "p99 x {p99:.3}");
 }

@@ -19,7 +19,7 @@ use toml::Table;
 const SENT_EVERY: Duration = Duration::from_secs(5);
 /// How long the archive may take to have everything.
 const CUT_WITHIN: Duration = Duration::from_secs(180);
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_secs(1);
 
 /// The address of the S3 server.
 fn server() -> String {
@@ -55,6 +55,6 @@ async fn protect(client: &Client, table: &str) {
             return;
         }
         assert!(began.elapsed() < CUT_WITHIN, "the archive does not get table {table}: {recovery:?}");
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
     }
 }

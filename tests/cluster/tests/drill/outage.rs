@@ -1,6 +1,6 @@
 //! Kills nodes during object store failures and outages. The archive must report every gap.
 
-use super::{CUT_WITHIN, LOOK_PAUSE, archive_at, protect, server, text};
+use super::{CUT_WITHIN, POLL_PERIOD, archive_at, protect, server, text};
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::flaky_proxy::{FaultProfile, FlakyProxy};
@@ -32,7 +32,7 @@ async fn start_load(data: &str, lasts: Duration) -> Child {
 }
 
 #[tokio::test]
-async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fails() {
+async fn an_archive_reports_gaps_after_node_and_store_failures() {
     let server = server();
     let minutes = std::env::var("EVENKEEL_MINUTES").map_or(MINUTES, |text| text.parse().expect("a number"));
     let lasts = Duration::from_secs(60 * minutes);
@@ -49,19 +49,19 @@ async fn an_archive_names_what_it_misses_when_nodes_are_killed_and_the_store_fai
     for table in [TABLE, LOADED] {
         protect(&cluster.client, table).await;
     }
-    cluster.until_whole().await;
+    cluster.until_synced().await;
     let applications = Applications::start(&cluster.address, &[0; CLIENTS]);
     let began = Instant::now();
     while began.elapsed() < lasts {
         let is_away = (lasts / 3..lasts * 2 / 3).contains(&began.elapsed());
-        store.turn(if is_away { FaultProfile::Away } else { FaultProfile::Foul });
+        store.turn(if is_away { FaultProfile::Away } else { FaultProfile::Flaky });
         applications.more(REQUESTS).await;
         let node = random.below(3) as usize;
         cluster.kill(node).await;
-        cluster.start_again(node, binary::evenkeel()).await;
-        cluster.until_whole().await;
+        cluster.respawn(node, binary::evenkeel()).await;
+        cluster.until_synced().await;
     }
-    store.turn(FaultProfile::Fair);
+    store.turn(FaultProfile::Healthy);
     applications.stop(&mut cluster.http().await).await;
     assert!(load.wait().await.is_ok_and(|status| status.success()), "the load has failed");
     for table in [TABLE, LOADED] {
@@ -85,7 +85,7 @@ async fn until_verified(config: &str) {
             break;
         }
         assert!(began.elapsed() < HEALED_WITHIN, "the archive is not whole: {verified:?}");
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_PERIOD).await;
     }
     println!("{}", printed(&["archive", "list", "--config", config]).await);
 }

@@ -1,7 +1,7 @@
 //! Point-in-time restore of a million items under continuous writes and transactions, repeated after the cluster is
 //! lost.
 
-use super::{CUT_WITHIN, LOOK_PAUSE, SENT_EVERY, archive_at, protect, server, text};
+use super::{CUT_WITHIN, POLL_PERIOD, SENT_EVERY, archive_at, protect, server, text};
 use evenkeel_client::{AttributeValue, Attributes, Client, Number};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::cluster::cluster_id;
@@ -22,7 +22,7 @@ const COPY: &str = "stock-then";
 const ITEMS: u64 = 1_000_000;
 const CLIENTS: u64 = 8;
 /// Most items of one write. If there are several, it is a transaction.
-const TOGETHER_MAX: u64 = 4;
+const TXN_ITEMS_MAX: u64 = 4;
 /// Writes before the second to which the table is restored, and behind it.
 const WRITES: u64 = 20_000;
 /// How long a write may take on a busy machine.
@@ -103,7 +103,7 @@ async fn write(
         if is_over.load(Ordering::Relaxed) {
             break;
         }
-        let drawn = 0..=random.below(TOGETHER_MAX);
+        let drawn = 0..=random.below(TXN_ITEMS_MAX);
         let items: BTreeSet<u64> = drawn.map(|_| random.below(ITEMS / CLIENTS) * CLIENTS + own).collect();
         let from_ns = wall_ns();
         put(&client, &items, value).await;
@@ -144,7 +144,7 @@ fn in_flight(writes: &Writes, time_ns: u64, content: &Content) -> Vec<Vec<bool>>
 
 /// Whether an item may have had a value at a time: that of the last write that was over, or of one that was in
 /// progress.
-fn may_be(value: u64, writes: Option<&Vec<Write>>, time_ns: u64) -> bool {
+fn is_possible(value: u64, writes: Option<&Vec<Write>>, time_ns: u64) -> bool {
     let writes = writes.map(Vec::as_slice).unwrap_or_default();
     let over = writes.iter().rfind(|write| write.until_ns <= time_ns).map_or(0, |write| write.value);
     let mut in_flight = writes.iter().filter(|write| write.is_in_flight(time_ns));
@@ -194,13 +194,13 @@ async fn interrupt(restore: &[&str], client: &Client) {
     let (began, mut attempt) = (Instant::now(), Box::pin(printed(restore)));
     while client.describe_table(TABLE).await.is_err() {
         assert!(began.elapsed() < CUT_WITHIN, "the table is not made");
-        let ended = tokio::time::timeout(LOOK_PAUSE, &mut attempt).await;
+        let ended = tokio::time::timeout(POLL_PERIOD, &mut attempt).await;
         assert!(ended.is_err(), "it has ended before: {ended:?}");
     }
 }
 
 #[tokio::test]
-async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_lost() {
+async fn a_million_items_are_restored_by_time_and_after_cluster_loss() {
     let server = server();
     let change = |node: &mut toml::Table| archive_at(node, &server, "stock");
     let directory = data_directory();
@@ -221,7 +221,7 @@ async fn a_million_items_come_back_to_a_second_and_again_when_their_cluster_is_l
     assert_eq!(then.len() as u64, ITEMS);
     for (item, value) in &then {
         let writes = writes.get(item);
-        assert!(may_be(*value, writes, second * NS_PER_SECOND), "item {item} came back with {value}");
+        assert!(is_possible(*value, writes, second * NS_PER_SECOND), "item {item} came back with {value}");
     }
     let in_flight = in_flight(&writes, second * NS_PER_SECOND, &then);
     println!("which items of the writes under way came back with them: {in_flight:?}");

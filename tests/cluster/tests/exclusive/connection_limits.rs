@@ -3,7 +3,7 @@
 //! `cargo xtask long limits` sets `EVENKEEL_LONG=1`, which connects 2,000 clients instead of 100.
 
 use evenkeel_client::{Client, ClientConfig};
-use evenkeel_cluster_tests::cluster::until_whole;
+use evenkeel_cluster_tests::cluster::until_synced;
 use evenkeel_cluster_tests::{Cluster, Http, binary, data_directory, native, until};
 use http_body_util::Full;
 use hyper::Request;
@@ -18,8 +18,8 @@ async fn start(data: &Path, key: &str, value: i64) -> (Cluster, ClientConfig, St
     .await;
     let admin = cluster.add_admin_port(0);
     cluster.stop(0).await;
-    cluster.start_again(0, binary::evenkeel()).await;
-    cluster.until_whole().await;
+    cluster.respawn(0, binary::evenkeel()).await;
+    cluster.until_synced().await;
     let mut config = native::config(&data.join("client.toml"));
     config.seeds.truncate(1);
     (cluster, config, admin)
@@ -41,8 +41,8 @@ async fn until_metric(admin: &str, name: &str, least: f64) {
 async fn check_rejoin_and_status(cluster: &mut Cluster, config: ClientConfig) {
     let operator = Client::connect(config.for_operator()).await.expect("operators have a reserve");
     cluster.stop(2).await;
-    cluster.start_again(2, binary::evenkeel()).await;
-    until_whole(&operator).await;
+    cluster.respawn(2, binary::evenkeel()).await;
+    until_synced(&operator).await;
     let data = cluster.data.to_str().expect("a UTF-8 path");
     until!(status = binary::printed(&["status", "--cluster", data]).await, status.contains("3 up"));
 }

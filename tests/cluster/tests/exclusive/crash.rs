@@ -14,7 +14,7 @@ fn is_long() -> bool {
 }
 
 #[tokio::test]
-async fn kills_in_a_row_lose_nothing_that_was_acknowledged() {
+async fn repeated_kills_lose_no_acknowledged_write() {
     let _turn = crate::take_turn(module_path!()).await;
     let mut random = Random::from_environment();
     let directory = data_directory();
@@ -34,7 +34,7 @@ async fn kills_in_a_row_lose_nothing_that_was_acknowledged() {
             let written = writers.write_until(&dev, acknowledged).await;
             let exit = dev.kill();
             println!("killed after {acknowledged} acknowledged writes: {}", exit.status);
-            writers.take_back(written).await;
+            writers.join_all(written).await;
         } else {
             let exit = dev.stop();
             assert_eq!(exit.status.code(), Some(0), "{exit:?}");

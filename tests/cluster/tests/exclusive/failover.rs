@@ -3,7 +3,7 @@
 //! `EVENKEEL_LONG=1` makes the import ten times as long.
 
 use evenkeel_client::{Client, Error};
-use evenkeel_cluster_tests::processes::{partitions, pid, signal, until_whole};
+use evenkeel_cluster_tests::processes::{partitions, pid, signal, until_synced};
 use evenkeel_cluster_tests::{Dev, data_directory, native, until};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use serde_json::json;
@@ -76,7 +76,7 @@ async fn nodes_killed_in_turn_lose_nothing_and_writes_go_on() {
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
     let client = native::connect(&dev.client_file()).await;
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     let log = Arc::new(Log::default());
     let writers: Vec<_> = (0..WRITERS).map(|_| tokio::spawn(log.clone().write(client.clone()))).collect();
     for (node, name) in [(1, "KILL"), (2, "TERM"), (3, "KILL")] {
@@ -84,7 +84,7 @@ async fn nodes_killed_in_turn_lose_nothing_and_writes_go_on() {
         let before = pid(data, &format!("node-{node}")).expect("each node has its file");
         signal(name, before);
         log.more(WRITES).await;
-        until_whole(&dev).await;
+        until_synced(&dev).await;
         let after = pid(data, &format!("node-{node}"));
         assert!(after.is_some_and(|after| after != before), "node {node} is another process: {after:?}");
     }
@@ -114,19 +114,19 @@ async fn nodes_killed_in_turn_lose_nothing_and_writes_go_on() {
 async fn follower_of_the_catalogue(dev: &Dev) -> u64 {
     let listed = partitions(dev).await;
     let catalogue = listed.iter().find(|partition| partition["partition"] == 0).expect("it is listed");
-    let leader = catalogue["leader"]["node"].as_u64().expect("looked at by until_whole");
+    let leader = catalogue["leader"]["node"].as_u64().expect("looked at by until_synced");
     1 + leader % 3
 }
 
 #[tokio::test]
-async fn tables_come_and_go_while_a_node_is_stopped() {
+async fn tables_are_created_and_deleted_while_a_node_is_stopped() {
     let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let data = directory.path();
     let dev = Dev::start_with(data, &["--processes"]);
     let mut http = dev.http().await;
     http.create_table("before", &[("k", "S")]).await;
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     let stopped = pid(data, &format!("node-{}", follower_of_the_catalogue(&dev).await)).expect("it runs");
     signal("STOP", stopped);
     http.delete_table("before").await;
@@ -134,7 +134,7 @@ async fn tables_come_and_go_while_a_node_is_stopped() {
     http.call("PutItem", json!({ "TableName": "during", "Item": { "k": { "S": "one" } } })).await;
     signal("CONT", stopped);
     // Its replicas of the new table are created, and those of the old one dropped.
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     assert_eq!(http.count("during").await, 1);
     assert_eq!(dev.stop().status.code(), Some(0));
 }
@@ -155,7 +155,7 @@ async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
     let dev = Dev::start_with(data, &["--processes"]);
     let mut http = dev.http().await;
     http.create_table(TABLE, &[("k", "S")]).await;
-    until_whole(&dev).await;
+    until_synced(&dev).await;
     let mut command = dev.command(&["import", "--table", TABLE, "-"]);
     let mut import = command.stdin(Stdio::piped()).spawn().expect("the binary starts");
     let mut input = import.stdin.take().expect("piped");
@@ -169,13 +169,13 @@ async fn an_import_passes_while_nodes_are_killed_and_come_back_in_turn() {
         feed();
         signal("KILL", pid(data, &format!("node-{node}")).expect("each node has its file"));
         feed();
-        until_whole(&dev).await;
+        until_synced(&dev).await;
     }
     drop(input);
     let output = import.wait_with_output().expect("it is our child");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let logged = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.success() && said.starts_with(&format!("imported {} items, ", 6 * step)),
+        output.status.success() && logged.starts_with(&format!("imported {} items, ", 6 * step)),
         "{output:?}"
     );
     // The connection of before has been idle for as long as the import took, and may be closed.

@@ -110,7 +110,7 @@ async fn write_without_a_node(cluster: &mut Cluster, workload: &mut Workload) {
     workload.largest_transaction(cluster, 0).await;
     let admin = cluster.add_admin_port(absent);
     cluster.kill_and_restart_all(binary::evenkeel()).await;
-    cluster.until_whole().await;
+    cluster.until_synced().await;
     checks::installed_a_snapshot(&admin).await;
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Tables of one test that are made at the same time.
-const TOGETHER: usize = 200;
+const CONCURRENT: usize = 200;
 /// How long DeleteTable waits until its table is gone.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -21,21 +21,21 @@ fn put(table: &str, keys: &[(&str, &str)]) -> Value {
     json!({ "TableName": table, "Item": keys.iter().map(value).collect::<serde_json::Map<_, _>>() })
 }
 
-async fn make(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
-    let made = http.call("CreateTable", create_table(table, keys)).await;
-    assert_eq!(made["TableDescription"]["TableStatus"], "ACTIVE");
+async fn create(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
+    let created = http.call("CreateTable", create_table(table, keys)).await;
+    assert_eq!(created["TableDescription"]["TableStatus"], "ACTIVE");
 }
 
 /// Creates one of many concurrent tables and waits for ACTIVE. CreateTable returns CREATING if it runs out of time.
-async fn make_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
-    let mut made = http.call("CreateTable", create_table(table, keys)).await["TableDescription"].take();
-    if made["TableStatus"] == "CREATING" {
-        made = until!(
+async fn create_and_wait(http: &mut Http, table: &str, keys: &[(&str, &str)]) {
+    let mut created = http.call("CreateTable", create_table(table, keys)).await["TableDescription"].take();
+    if created["TableStatus"] == "CREATING" {
+        created = until!(
             found = http.call("DescribeTable", named(table)).await["Table"].take(),
             found["TableStatus"] != "CREATING"
         );
     }
-    assert_eq!(made["TableStatus"], "ACTIVE", "{made}");
+    assert_eq!(created["TableStatus"], "ACTIVE", "{created}");
 }
 
 /// Deletes one of many concurrent tables. It must be gone unless DeleteTable ran out of time.
@@ -49,7 +49,7 @@ async fn delete_and_wait(http: &mut Http, table: &str) {
 }
 
 #[tokio::test]
-async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_deleted() {
+async fn every_router_sees_table_creation_and_deletion_at_once() {
     let _turn = crate::take_turn(module_path!()).await;
     let directory = data_directory();
     let dev = Dev::start(directory.path());
@@ -60,7 +60,7 @@ async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_d
     let schemas: [&[(&str, &str)]; 3] = [&[("pk", "S")], &[("id", "N")], &[("pk", "S"), ("sk", "N")]];
     for round in 0..9 {
         let keys = schemas[round % 3];
-        make(one, "again", keys).await;
+        create(one, "again", keys).await;
         two.call("PutItem", put("again", keys)).await;
         one.call("PutItem", put("again", keys)).await;
         let value = |kind: &str| match kind {
@@ -76,21 +76,21 @@ async fn a_table_is_there_for_every_router_when_it_is_made_and_gone_when_it_is_d
         }
     }
     // As after a response that was lost.
-    make(one, "again", schemas[0]).await;
+    create(one, "again", schemas[0]).await;
     let (error, message) = two.refused("CreateTable", create_table("again", schemas[0])).await;
     assert_eq!((&*error, &*message), ("ResourceInUseException", "Table already exists: again"));
 }
 
 #[tokio::test]
-async fn many_tables_are_made_used_and_deleted_at_the_same_time() {
+async fn many_tables_are_created_used_and_deleted_concurrently() {
     let _turn = crate::take_turn(module_path!()).await;
     let dev = Dev::temporary(&[]);
     let mut suites = tokio::task::JoinSet::new();
-    for number in 0..TOGETHER {
+    for number in 0..CONCURRENT {
         let mut http = dev.http().await;
         suites.spawn(async move {
             let (table, keys) = (format!("suite-{number}"), [("pk", "S")]);
-            make_and_wait(&mut http, &table, &keys).await;
+            create_and_wait(&mut http, &table, &keys).await;
             http.call("PutItem", put(&table, &keys)).await;
             delete_and_wait(&mut http, &table).await;
         });

@@ -38,7 +38,7 @@ impl Region {
         let mut region =
             Region { name, end: End::Machine(machine), data: parent.join(name), processes: Vec::new() };
         fs::create_dir(&region.data).unwrap();
-        evenkeel_local::certificates::make(&region.data.join("certs"), 3).unwrap();
+        evenkeel_local::certificates::create(&region.data.join("certs"), 3).unwrap();
         let (cluster, host) = (format!("{:032x}", machine + 1), region.end.address());
         let seeds = NODES.map(|node| format!("{host}:{}", port(node)));
         for (file, role) in [("client.toml", "client"), ("as-node.toml", "node-1")] {

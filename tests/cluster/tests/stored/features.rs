@@ -5,9 +5,9 @@
 //! `backup` of the table that was split; and under `streams` how many records each open shard had, and the number of the
 //! last one.
 
-use super::{assert_same, expected, items_of, opens_whole, stored, unpack};
-use crate::archive::{ask_until, restore_backup};
-use crate::http_cases::carry_out;
+use super::{assert_same, expected, items_of, opens_intact, stored, unpack};
+use crate::archive::{poll_until, restore_backup};
+use crate::http_cases::run_step;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +22,8 @@ const TABLE: &str = "voyages";
 type Records = Vec<(String, Value)>;
 
 #[tokio::test]
-async fn what_a_cluster_with_every_feature_left_when_it_was_killed_opens_whole() {
-    opens_whole(COMMIT, KILLED).await;
+async fn data_with_every_feature_opens_after_a_kill() {
+    opens_intact(COMMIT, KILLED).await;
 }
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn indexes_streams_settings_and_backups_of_an_earlier_version_go_on() {
     let steps = features["steps"].as_array().expect("a list");
     assert!(!steps.is_empty());
     for step in steps {
-        carry_out(http, step).await.unwrap_or_else(|what| panic!("{what}\n  {step}"));
+        run_step(http, step).await.unwrap_or_else(|what| panic!("{what}\n  {step}"));
     }
     let written = write(http).await;
     assert_eq!(new_records(http, &features["streams"]).await, [written]);
@@ -59,7 +59,7 @@ async fn write(http: &mut Http) -> Value {
             "ExpressionAttributeNames": { "#k": partition },
             "ExpressionAttributeValues": { ":k": item[partition] },
         });
-        ask_until(http, "Query", &query, |answer| answer["Count"] == 1).await;
+        poll_until(http, "Query", &query, |answer| answer["Count"] == 1).await;
     }
     key
 }

@@ -1,8 +1,8 @@
 //! The directory of 564a2dec. Its table `orders` was written by transactions and has a global and a local index, a
 //! stream, TTL, point-in-time recovery and a backup of its first 600 items. The directories of 412d0969 have the same table.
 
-use super::{assert_same, expected, found, items_of, opens_whole_and, scanned, stored, unpack};
-use crate::archive::{ask_until, restore_backup};
+use super::{assert_same, expected, found, items_of, opens_intact_and, scanned, stored, unpack};
+use crate::archive::{poll_until, restore_backup};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};
@@ -14,8 +14,8 @@ const TABLE: &str = "orders";
 const INDEXES: [&str; 2] = ["by-g", "by-l"];
 
 #[tokio::test]
-async fn what_564a2dec_left_when_it_was_killed_opens_with_its_indexes_and_backup() {
-    opens_whole_and(COMMIT, KILLED, check_features).await;
+async fn data_of_564a2dec_opens_after_a_kill_with_indexes_and_backup() {
+    opens_intact_and(COMMIT, KILLED, check_features).await;
 }
 
 /// Checks the table's indexes, settings and backup, and deletes 20 items.
@@ -87,7 +87,7 @@ fn lines(orders: &[Value]) -> BTreeSet<String> {
 async fn check_indexes(http: &mut Http, orders: &[Value]) {
     for index in INDEXES {
         let scan = |select: &str| json!({ "TableName": TABLE, "IndexName": index, "Select": select });
-        ask_until(http, "Scan", &scan("COUNT"), |answer| answer["Count"] == orders.len()).await;
+        poll_until(http, "Scan", &scan("COUNT"), |answer| answer["Count"] == orders.len()).await;
         assert_same(&scanned(http, scan("ALL_ATTRIBUTES"), TABLE).await, &lines(orders), index);
     }
 }

@@ -4,7 +4,7 @@ use super::orders::check_features;
 use super::{access_key, assert_same, content, expected, found, stored, unpack};
 use crate::disaster_recovery::{assert_fails, survivor};
 use evenkeel_cluster_tests::binary::printed;
-use evenkeel_cluster_tests::bit_rot::rot_leaves;
+use evenkeel_cluster_tests::bit_rot::corrupt_leaves;
 use evenkeel_cluster_tests::cluster::change_file;
 use evenkeel_cluster_tests::http::{list_tables, now_s};
 use evenkeel_cluster_tests::processes::ChildGuard;
@@ -92,7 +92,7 @@ async fn corrupt_pages_are_read_from_another_survivor_or_reported() {
     };
     let [one, two] = [1, 2].map(|node| survivor(&old, node));
     let intact = export(&[&one]).await;
-    assert!(!rot_leaves(&old.join("node-1/data")).unwrap().is_empty());
+    assert!(!corrupt_leaves(&old.join("node-1/data")).unwrap().is_empty());
     assert_fails(&["export", "--table", "plain", &one], "is unreadable").await;
     assert_same(&export(&[&one, &two]).await, &intact, "with a second survivor");
 }

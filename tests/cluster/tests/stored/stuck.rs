@@ -14,7 +14,7 @@ use serde_json::json;
 async fn a_cluster_that_valid_requests_left_stuck_recovers() {
     let directory = data_directory();
     let dev = Dev::start(&unpack(stored("564a2dec", "stuck.tar.zst"), directory.path()));
-    cluster::until_whole(&native::connect(&dev.client_file()).await).await;
+    cluster::until_synced(&native::connect(&dev.client_file()).await).await;
     let http = &mut dev.http().await;
     for (table, index, count) in [
         ("long-keys", None, 4),

@@ -50,13 +50,13 @@ fn descriptions() -> Vec<Vec<u8>> {
 struct World {
     runtime: TestRuntime,
     /// The engine's runtime.
-    life: TestRuntime,
+    process: TestRuntime,
     disk: MemoryDisk,
     engine: TestEngine,
     random: Random,
     descriptions: Rc<Vec<Vec<u8>>>,
     /// The partitions that are here, and how many there have been.
-    here: Vec<PartitionId>,
+    hosted: Vec<PartitionId>,
     count: u64,
     /// The entries that were applied.
     applied: BTreeMap<(PartitionId, Slot), Position>,
@@ -68,16 +68,16 @@ impl World {
     fn new(seed: u64, descriptions: &Rc<Vec<Vec<u8>>>) -> World {
         println!("seed={seed}");
         let (runtime, disk) = (TestRuntime::new(seed), MemoryDisk::automatic());
-        let life = runtime.begin_incarnation();
-        let (engine, _) = open(&life, &disk);
+        let process = runtime.begin_incarnation();
+        let (engine, _) = open(&process, &disk);
         let mut world = World {
             runtime,
-            life,
+            process,
             disk,
             engine,
             random: Random(seed),
             descriptions: Rc::clone(descriptions),
-            here: Vec::new(),
+            hosted: Vec::new(),
             count: 0,
             applied: BTreeMap::new(),
             is_checkpointed: false,
@@ -96,7 +96,7 @@ impl World {
             let id = PartitionId(self.count);
             let created = self.engine.create_partition(id, GENERATION, self.description(id));
             self.runtime.block_on(&self.disk, created).unwrap();
-            self.here.push(id);
+            self.hosted.push(id);
         }
     }
 
@@ -137,15 +137,15 @@ impl World {
         self.count += 2;
         let children = halves.map(|id| Child { id, generation: GENERATION, meta: self.description(id) });
         drop(self.engine.split(id, &[128], children).unwrap());
-        self.here.retain(|here| *here != id);
+        self.hosted.retain(|hosted| *hosted != id);
         for half in halves {
-            self.here.push(half);
+            self.hosted.push(half);
             self.applied.insert((half, end.slot), end);
         }
     }
 
     fn step(&mut self) {
-        let id = self.here[self.random.below(self.here.len() as u64) as usize];
+        let id = self.hosted[self.random.below(self.hosted.len() as u64) as usize];
         let (applied, end) = (self.engine.applied(id).slot, self.engine.end(id).slot);
         let ahead = end.0 - applied.0;
         match self.random.below(100) {
@@ -165,10 +165,10 @@ impl World {
             88..90 => drop(self.engine.promise(id, Ballot { round: 99, replica: 2 }).unwrap()),
             90..93 => self.create(),
             93..95 => self.split(id),
-            95 if self.here.len() > 2 => {
+            95 if self.hosted.len() > 2 => {
                 let dropped = self.engine.drop_partition(id, GENERATION);
                 self.runtime.block_on(&self.disk, dropped).unwrap();
-                self.here.retain(|here| *here != id);
+                self.hosted.retain(|hosted| *hosted != id);
             }
             96 if self.is_checkpointed => {
                 // Children that still share a tree are skipped.
@@ -186,16 +186,16 @@ impl World {
         let mut random = self.random.clone();
         self.random.bits();
         self.disk = self.disk.cut_power(|_, _, _| keeps > 0 && (keeps == 1 || random.once_in(2)));
-        self.life.end_incarnation();
-        self.life = self.runtime.begin_incarnation();
-        let (engine, recovery) = open(&self.life, &self.disk);
+        self.process.end_incarnation();
+        self.process = self.runtime.begin_incarnation();
+        let (engine, recovery) = open(&self.process, &self.disk);
         self.engine = engine;
-        self.here = recovery.partitions.iter().map(|partition| partition.id).collect();
+        self.hosted = recovery.partitions.iter().map(|partition| partition.id).collect();
         let upto: BTreeMap<PartitionId, Slot> =
             recovery.partitions.iter().map(|partition| (partition.id, partition.applied.slot)).collect();
         self.applied.retain(|(id, slot), _| upto.get(id).is_some_and(|upto| slot <= upto));
         self.check(&recovery);
-        if self.here.is_empty() {
+        if self.hosted.is_empty() {
             self.create();
         }
     }
@@ -225,7 +225,7 @@ impl World {
 }
 
 #[test]
-fn what_is_called_chosen_is_what_a_start_applies() {
+fn entries_reported_as_chosen_are_applied_on_restart() {
     let descriptions = Rc::new(descriptions());
     for seed in seeds(30) {
         let mut world = World::new(seed, &descriptions);

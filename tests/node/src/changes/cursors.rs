@@ -18,7 +18,7 @@ fn take(
     let (key, item) = (key_of(&item), encode_item(&item));
     let rows = vec![(&key[..], Some(&item[..]))];
     let batch = Batch { feed: FEED, after: Slot(after), upto: Slot(upto), rows };
-    world.run(partition.index_writer().take_changes(&batch)).map(|Slot(upto)| upto)
+    world.run(partition.index_writer().apply_changes(&batch)).map(|Slot(upto)| upto)
 }
 
 /// The value of that item.
@@ -27,7 +27,7 @@ fn value(world: &World) -> Option<evenkeel_model::AttributeValue> {
 }
 
 #[test]
-fn late_repeated_and_early_batches_are_answered_with_what_is_there() {
+fn late_duplicate_and_early_batches_return_the_cursor() {
     let mut world = World::new(1);
     let partition = world.partitions(INDEXES).remove(0);
     assert_eq!(take(&world, &partition, (0, 5), 1).unwrap(), 5);
@@ -44,21 +44,21 @@ fn late_repeated_and_early_batches_are_answered_with_what_is_there() {
 }
 
 #[test]
-fn both_children_of_a_partition_know_what_it_has() {
+fn both_children_inherit_the_cursors() {
     let mut world = World::new(1);
     let partition = world.partitions(INDEXES).remove(0);
     take(&world, &partition, (0, 5), 1).unwrap();
     world.split(INDEXES);
-    let halves = world.partitions(INDEXES);
-    assert_eq!(halves.len(), 2);
-    for half in halves {
+    let children = world.partitions(INDEXES);
+    assert_eq!(children.len(), 2);
+    for half in children {
         let batch = Batch { feed: FEED, after: Slot(0), upto: Slot(3), rows: Vec::new() };
-        assert_eq!(world.run(half.index_writer().take_changes(&batch)).unwrap(), Slot(5));
+        assert_eq!(world.run(half.index_writer().apply_changes(&batch)).unwrap(), Slot(5));
     }
 }
 
 #[test]
-fn a_partition_that_does_not_know_that_it_belongs_to_an_index_takes_nothing() {
+fn a_partition_not_yet_marked_as_an_index_rejects_batches() {
     let world = World::new(1);
     let partition = world.partitions(TABLES).remove(0);
     let refused = take(&world, &partition, (0, 5), 1);

@@ -45,7 +45,7 @@ fn an_index_follows_its_table_whatever_is_lost_late_or_restarted() {
 }
 
 #[test]
-fn a_new_index_is_whole_when_it_is_said_to_be_wherever_the_walk_for_it_was_interrupted() {
+fn an_interrupted_backfill_is_complete_when_reported() {
     for seed in seeds(10) {
         let mut world = World::new(seed);
         for id in 0..800 {
@@ -72,7 +72,7 @@ fn a_new_index_is_whole_when_it_is_said_to_be_wherever_the_walk_for_it_was_inter
 }
 
 #[test]
-fn changes_go_when_the_index_has_them_and_then_nothing_happens_any_more() {
+fn propagated_changes_are_trimmed_and_the_feed_goes_idle() {
     let mut world = World::new(1);
     world.renew(TABLES, with_index());
     (0..100).for_each(|_| write_some(&mut world));
@@ -88,7 +88,7 @@ fn changes_go_when_the_index_has_them_and_then_nothing_happens_any_more() {
 }
 
 #[test]
-fn an_index_that_the_table_has_no_more_gets_nothing() {
+fn a_deleted_index_gets_no_changes() {
     let mut world = World::new(1);
     world.renew(TABLES, with_index());
     world.write(1, Some(attributes(1, &[("group", text("a")), ("value", number(1))])));
@@ -101,7 +101,7 @@ fn an_index_that_the_table_has_no_more_gets_nothing() {
 
 /// Withholds the last changes from an index while its backfill scan ends, then delivers them one by one. Returns
 /// whether the index is complete when first reported as backfilled.
-fn is_whole_when_filled(mutants: &'static [Mutant]) -> bool {
+fn backfill_is_complete(mutants: &'static [Mutant]) -> bool {
     let mut world = World::new(1);
     world.runtime.set_mutants(mutants);
     // One such change fills a page, and a backfill step finds three items.
@@ -127,9 +127,9 @@ fn is_whole_when_filled(mutants: &'static [Mutant]) -> bool {
 }
 
 #[test]
-fn an_index_is_not_filled_before_it_has_what_the_walk_found_last() {
-    assert!(is_whole_when_filled(&[]));
-    assert!(!is_whole_when_filled(&[FILLED_TOO_SOON]));
+fn a_backfill_ends_only_after_its_last_batch_is_applied() {
+    assert!(backfill_is_complete(&[]));
+    assert!(!backfill_is_complete(&[FILLED_TOO_SOON]));
 }
 
 /// Recreates an index while its table still propagates to the old one. Returns whether the new index of the same name
@@ -145,7 +145,7 @@ fn reaches_a_later_index(mutants: &'static [Mutant]) -> bool {
 }
 
 #[test]
-fn a_later_index_of_the_same_name_gets_nothing_that_was_meant_for_the_former_one() {
+fn a_recreated_index_gets_no_changes_of_its_predecessor() {
     assert!(!reaches_a_later_index(&[]));
     assert!(reaches_a_later_index(&[INDEX_BY_NAME]));
 }

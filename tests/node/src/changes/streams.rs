@@ -110,7 +110,7 @@ fn a_deleted_table_loses_its_items_and_keeps_its_records() {
     let (name, version) = (remnant_name(&table), table.version + 1);
     let remnant =
         TableRow { name, version, duties: TableFeatures { version, ..with_stream(5, false) }, ..table };
-    world.run(partition.changelog().renew_table(&encode_item(&remnant.to_attributes()))).unwrap();
+    world.run(partition.changelog().update_features(&encode_item(&remnant.to_attributes()))).unwrap();
     let key = key_of(&attributes(1, &[]));
     assert!(matches!(world.run(partition.get_eventual(&key)), Err(ReadError::NotOwned(_))));
     assert!(matches!(world.run(partition.range(RangeRequest::all())), Err(ReadError::NotOwned(_))));
@@ -119,7 +119,7 @@ fn a_deleted_table_loses_its_items_and_keeps_its_records() {
     skip_hours(&mut world, 1);
     let left = world.run(async {
         let partition = world.partitions(TABLES).remove(0);
-        partition.changelog().purge_items(partition.term().unwrap(), partition.margin().end()).await
+        partition.changelog().purge_items(partition.term().unwrap(), partition.system().end()).await
     });
     assert_eq!((left.unwrap(), records(&world).len()), ((0, None), 600));
     assert!(shards(&world, 5)[0].ends.is_some());

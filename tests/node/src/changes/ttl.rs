@@ -50,7 +50,7 @@ fn a_stream_keeps_its_records_for_a_day() {
     let partition = world.partitions(TABLES).remove(0);
     let records = |world: &World| {
         let row = partition.row();
-        let asked = ReadChanges {
+        let request = ReadChanges {
             partition: row.id,
             generation: row.generation,
             stream: STREAM,
@@ -59,7 +59,7 @@ fn a_stream_keeps_its_records_for_a_day() {
             records_max: 1000,
             bytes_max: 1 << 20,
         };
-        let read = world.run(read_changes(&world.shard(TABLES), &asked)).unwrap();
+        let read = world.run(read_changes(&world.shard(TABLES), &request)).unwrap();
         (read.rows.len(), read.oldest > FeedPosition::default())
     };
     world.write(1, Some(attributes(1, &[])));

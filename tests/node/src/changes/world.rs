@@ -34,7 +34,7 @@ pub const TABLE: TableId = TableId(3);
 pub const INDEX: TableId = TableId(9);
 
 /// The timeout of a lost request.
-const SILENCE: Duration = Duration::from_secs(2);
+const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The network between the cores.
 pub struct Network {
@@ -52,7 +52,7 @@ pub struct Network {
 struct Port(Rc<Network>);
 
 impl Network {
-    fn happens(&self) -> bool {
+    fn draw_fault(&self) -> bool {
         let faults = self.faults.get();
         faults > 0 && self.random.borrow_mut().once_in(faults)
     }
@@ -65,7 +65,7 @@ impl Network {
 
     /// Delivers an encoded batch to a core.
     async fn take(&self, shard: &TestShard, sent: &Frame) -> WorkerReply {
-        match handlers::take_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
+        match handlers::apply_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
             Ok(taken) => WorkerReply::Taken(taken.upto),
             Err(WriteError::NotOwned(_)) => WorkerReply::Refused(RefusalCode::WrongPartition),
             Err(WriteError::NotLeader(_)) => WorkerReply::Elsewhere(None),
@@ -78,7 +78,7 @@ impl Network {
             WorkerRequest::Take(batch) => {
                 self.batches.set(self.batches.get() + 1);
                 let sent = frame::open(encode(&batch, 1, 0)).unwrap();
-                if self.happens() {
+                if self.draw_fault() {
                     let (network, copy) = (self.clone(), sent.clone());
                     let delay = Duration::from_millis(self.random.borrow_mut().below(5000));
                     self.runtime.spawn(async move {
@@ -132,15 +132,15 @@ impl Transport for Port {
             let network = &self.0;
             network.runtime.sleep(Duration::from_micros(200)).await;
             let shard = network.shards.borrow()[at.node.0 as usize - 1].clone();
-            let told = match shard.filter(|_| !network.happens()) {
+            let reply = match shard.filter(|_| !network.draw_fault()) {
                 Some(shard) => network.answer(shard, asked).await,
                 None => WorkerReply::Silent,
             };
-            if matches!(told, WorkerReply::Silent) || network.happens() {
-                network.runtime.sleep(SILENCE).await;
+            if matches!(reply, WorkerReply::Silent) || network.draw_fault() {
+                network.runtime.sleep(LOSS_TIMEOUT).await;
                 return WorkerReply::Silent;
             }
-            told
+            reply
         })
     }
 }
@@ -151,7 +151,7 @@ pub struct World {
     pub network: Rc<Network>,
     pub counts: Rc<Counts>,
     disks: [MemoryDisk; 2],
-    lives: [Option<TestRuntime>; 2],
+    runtimes: [Option<TestRuntime>; 2],
     /// Versions of the table's row, and ids of partitions.
     next: u64,
 }
@@ -178,7 +178,7 @@ impl World {
         });
         let (random, counts) = (Random(seed), Rc::default());
         let disks = [MemoryDisk::automatic(), MemoryDisk::automatic()];
-        let mut world = World { runtime, random, network, counts, disks, lives: [None, None], next: 10 };
+        let mut world = World { runtime, random, network, counts, disks, runtimes: [None, None], next: 10 };
         for (core, table) in [(TABLES, TABLE), (INDEXES, INDEX)] {
             world.start(core);
             let id = PartitionId(core as u64 + 1);
@@ -186,14 +186,14 @@ impl World {
             let row = encode_item(&row.to_attributes());
             world.run(world.shard(core).create(id, &row)).unwrap();
         }
-        let duties = TableFeatures { role: Role::Index, ..TableFeatures::default() };
-        world.renew(INDEXES, duties);
+        let features = TableFeatures { role: Role::Index, ..TableFeatures::default() };
+        world.renew(INDEXES, features);
         world
     }
 
     fn start(&mut self, core: usize) {
-        let life = self.runtime.begin_incarnation();
-        let shard = Rc::new(open_alone(&life, &self.disks[core], small_engine(place(core), 16 << 20)));
+        let process = self.runtime.begin_incarnation();
+        let shard = Rc::new(open_alone(&process, &self.disks[core], small_engine(place(core), 16 << 20)));
         self.network.shards.borrow_mut()[core] = Some(shard.clone());
         let pace = RateLimits {
             refill_bytes_per_second: Box::new(|| 64 * 1024),
@@ -201,13 +201,13 @@ impl World {
             expiry_delay: Box::new(|| Duration::ZERO),
         };
         let (way, counts) = (Rc::new(Port(self.network.clone())), self.counts.clone());
-        life.spawn(run_workers(shard, way, life.clone(), Rc::new(pace), counts, |_| ()));
-        self.lives[core] = Some(life);
+        process.spawn(run_workers(shard, way, process.clone(), Rc::new(pace), counts, |_| ()));
+        self.runtimes[core] = Some(process);
     }
 
     /// Stops a core at once, and starts it on what is durable.
     pub fn restart(&mut self, core: usize) {
-        self.lives[core].take().unwrap().end_incarnation();
+        self.runtimes[core].take().unwrap().end_incarnation();
         self.network.shards.borrow_mut()[core] = None;
         self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
         self.start(core);
@@ -246,11 +246,11 @@ impl World {
     }
 
     /// Sends new table features to all partitions of a core.
-    pub fn renew(&mut self, core: usize, duties: TableFeatures) {
+    pub fn renew(&mut self, core: usize, features: TableFeatures) {
         self.next += 1;
-        let row = encode_item(&table(core, self.next, duties).to_attributes());
+        let row = encode_item(&table(core, self.next, features).to_attributes());
         for partition in self.partitions(core) {
-            self.run(partition.changelog().renew_table(&row)).unwrap();
+            self.run(partition.changelog().update_features(&row)).unwrap();
         }
     }
 
@@ -364,12 +364,12 @@ pub fn with_index() -> TableFeatures {
 }
 
 /// The row of the table of a core.
-fn table(core: usize, version: u64, duties: TableFeatures) -> TableRow {
+fn table(core: usize, version: u64, features: TableFeatures) -> TableRow {
     let (id, name) = match core {
         TABLES => (TABLE, "orders".to_owned()),
         _ => (INDEX, index_table("orders", "byGroup")),
     };
-    TableRow { version, duties: TableFeatures { version, ..duties }, ..TableRow::new(id, name, schema()) }
+    TableRow { version, duties: TableFeatures { version, ..features }, ..TableRow::new(id, name, schema()) }
 }
 
 /// The encoded key of an item of the table.

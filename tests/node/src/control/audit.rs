@@ -19,7 +19,7 @@ impl World {
     fn begin_audited_creation(&self, table: &'static str) {
         let (control, request) =
             (self.control.clone(), frame::open(encode(&on_demand_table(table), 0, 0)).unwrap());
-        self.life.spawn(async move {
+        self.process.spawn(async move {
             let request = decode::<CreateTable>(&request).unwrap();
             let creation = control.create_table(request, SettingsChange::default(), TIMEOUT);
             let (result, event) = control.audited(named(table), creation).await;

@@ -47,7 +47,7 @@ pub fn received<M: Message>(request: &M) -> Frame {
     frame::open(encode(request, 0, 0)).unwrap()
 }
 
-fn creation(duties: &TableFeatures) -> Frame {
+fn creation(features: &TableFeatures) -> Frame {
     let schema = KeySchema { partition: key("customer", KeyType::S), sort: Some(key("at", KeyType::N)) };
     let table = CreateTable {
         name: TABLE.to_owned(),
@@ -56,8 +56,8 @@ fn creation(duties: &TableFeatures) -> Frame {
         deletion_protection: false,
         tags: vec![("team".to_owned(), "sea".to_owned())],
     };
-    let (settings, duties) = (SettingsChange::default(), duties.encode());
-    received(&CreateFullTable { table, settings, duties: &duties, billings: Vec::new() })
+    let (settings, features) = (SettingsChange::default(), features.encode());
+    received(&CreateFullTable { table, settings, duties: &features, billings: Vec::new() })
 }
 
 fn read(stored: &[u8]) -> TableRow {
@@ -66,18 +66,18 @@ fn read(stored: &[u8]) -> TableRow {
 
 impl World {
     /// Creates the table and returns the response.
-    pub fn make(&self, duties: &TableFeatures) -> TableRow {
-        let asked = creation(duties);
-        let asked = decode::<CreateFullTable>(&asked).unwrap();
-        read(&self.run(self.control.create_full_table(asked, TIMEOUT)).unwrap())
+    pub fn make(&self, features: &TableFeatures) -> TableRow {
+        let request = creation(features);
+        let request = decode::<CreateFullTable>(&request).unwrap();
+        read(&self.run(self.control.create_full_table(request, TIMEOUT)).unwrap())
     }
 
     /// Updates the table and returns the response.
-    pub fn update(&self, asked: UpdateFullTable) -> Result<TableRow, String> {
-        let change = UpdateTable { name: TABLE.to_owned(), ..asked.change };
-        let asked = received(&UpdateFullTable { change, ..asked });
-        let asked = decode::<UpdateFullTable>(&asked).unwrap();
-        let updated = self.run(self.control.update_full_table(asked, TIMEOUT));
+    pub fn update(&self, request: UpdateFullTable) -> Result<TableRow, String> {
+        let change = UpdateTable { name: TABLE.to_owned(), ..request.change };
+        let request = received(&UpdateFullTable { change, ..request });
+        let request = decode::<UpdateFullTable>(&request).unwrap();
+        let updated = self.run(self.control.update_full_table(request, TIMEOUT));
         updated.map(|stored| read(&stored)).map_err(|error| error.to_string())
     }
 
@@ -159,7 +159,7 @@ pub fn lose_control_in(
 }
 
 #[test]
-fn nothing_stays_of_a_table_that_is_refused_when_it_is_half_laid_out() {
+fn a_table_rejected_during_placement_leaves_nothing() {
     let world = World::apart();
     // The name of the second index is taken, which shows when the partitions of the first have their rows.
     let name = "orders:byOther".to_owned();
@@ -169,13 +169,13 @@ fn nothing_stays_of_a_table_that_is_refused_when_it_is_half_laid_out() {
         .run(world.catalogue.write(&table_key(&taken.name), Change::Put(&stored), WriteOptions::default()))
         .unwrap();
 
-    let asked = creation(&TableFeatures {
+    let request = creation(&TableFeatures {
         global: vec![index("byItem"), index("byOther")],
         ..TableFeatures::default()
     });
-    let made =
-        world.run(world.control.create_full_table(decode::<CreateFullTable>(&asked).unwrap(), TIMEOUT));
-    assert!(matches!(made, Err(ControlError::InUse { .. })), "{made:?}");
+    let created =
+        world.run(world.control.create_full_table(decode::<CreateFullTable>(&request).unwrap(), TIMEOUT));
+    assert!(matches!(created, Err(ControlError::InUse { .. })), "{created:?}");
     let has_rows = || (1..20).any(|id| world.row(&partition_key(PartitionId(id))).is_some());
     assert!(has_rows());
     world.pass();
@@ -183,40 +183,40 @@ fn nothing_stays_of_a_table_that_is_refused_when_it_is_half_laid_out() {
 }
 
 #[test]
-fn a_table_is_open_once_all_its_partitions_know_what_they_have_to_do() {
+fn a_table_is_active_once_all_partitions_have_its_features() {
     let world = World::apart();
-    world.node.groups.are_deaf.set(true);
+    world.node.groups.drop_updates.set(true);
     let (name, sort) = ("byTotal".to_owned(), key("total", KeyType::N));
-    let asked = TableFeatures {
+    let request = TableFeatures {
         local: vec![LocalIndex { id: 0, name, sort, projection: Projection::KeysOnly }],
         stream: Some(Stream { view: StreamView::NewImage, since: 0, made_ms: 0, is_on: true }),
         expiry: Some(Expiry { attribute: "until".to_owned() }),
         ..with_index()
     };
-    let table = world.make(&asked);
+    let table = world.make(&request);
     assert_eq!((table.status, table.duties.global[0].status), (TableStatus::Creating, IndexStatus::Creating));
     assert_eq!(world.table(TABLE), Some(table));
 
-    world.node.groups.are_deaf.set(false);
+    world.node.groups.drop_updates.set(false);
     world.pass();
     assert!(world.has_index());
     let table = world.table(TABLE).unwrap();
     let stream = table.duties.stream.unwrap();
     assert_eq!((stream.since, stream.made_ms), (FIRST_VERSION, table.created_ms));
-    assert_eq!((table.duties.local[0].id, &table.duties.expiry), (1, &asked.expiry));
+    assert_eq!((table.duties.local[0].id, &table.duties.expiry), (1, &request.expiry));
     let told = world.node.groups.told.borrow();
     assert!(told.values().all(|known| known.tags.is_empty()), "tags are of no interest to partitions");
 }
 
 #[test]
-fn a_stream_and_expiry_are_switched_and_all_partitions_know_it_when_the_answer_comes() {
+fn stream_and_ttl_changes_reach_all_partitions_before_the_response() {
     let world = World::apart();
     assert!(world.make(&TableFeatures::default()).duties.is_none());
     let (on, off) = (StreamChange::On(StreamView::KeysOnly), StreamChange::Off);
     let expire_by = |name: &str| ExpiryChange::On(name.to_owned());
     let stream = |change| UpdateFullTable { stream: Some(change), ..UpdateFullTable::default() };
     let expiry = |change| UpdateFullTable { expiry: Some(change), ..UpdateFullTable::default() };
-    for (asked, refusal) in [
+    for (request, refusal) in [
         (stream(off), "Table has no stream to disable: TableName: orders"),
         (stream(on), ""),
         (stream(on), "Table already has an enabled stream: TableName: orders"),
@@ -232,8 +232,8 @@ fn a_stream_and_expiry_are_switched_and_all_partitions_know_it_when_the_answer_c
         (expiry(ExpiryChange::Off), ""),
     ] {
         let before = world.table(TABLE).unwrap();
-        let is_stream = asked.stream.is_some();
-        match world.update(asked) {
+        let is_stream = request.stream.is_some();
+        match world.update(request) {
             Ok(table) => {
                 assert_eq!(refusal, "");
                 assert!(table.version > before.version);
@@ -247,11 +247,11 @@ fn a_stream_and_expiry_are_switched_and_all_partitions_know_it_when_the_answer_c
 }
 
 #[test]
-fn the_ledger_is_made_once_and_no_user_reaches_it() {
+fn the_ledger_is_created_once_and_hidden_from_users() {
     let world = World::apart();
-    let made = [(); 2].map(|()| read(&world.run(world.control.make_ledger(TIMEOUT)).unwrap()));
-    assert_eq!(made[0], made[1]);
-    let [ledger, _] = made;
+    let created = [(); 2].map(|()| read(&world.run(world.control.make_ledger(TIMEOUT)).unwrap()));
+    assert_eq!(created[0], created[1]);
+    let [ledger, _] = created;
     assert_eq!((ledger.status, ledger.duties.role), (TableStatus::Active, Role::Ledger));
     assert_eq!(ledger.duties.expiry, Some(Expiry { attribute: "gone_at".to_owned() }));
     world.check_propagated(&ledger);
@@ -260,23 +260,23 @@ fn the_ledger_is_made_once_and_no_user_reaches_it() {
 }
 
 #[test]
-fn a_table_comes_with_its_index_or_not_at_all_whenever_the_control_plane_is_lost() {
+fn a_table_and_its_index_are_created_atomically_across_failover() {
     let begin = |world: &World| {
-        let (control, asked) = (world.control.clone(), creation(&with_index()));
-        world.life.spawn(async move {
-            let asked = decode::<CreateFullTable>(&asked).unwrap();
-            control.create_full_table(asked, TIMEOUT).await.unwrap();
+        let (control, request) = (world.control.clone(), creation(&with_index()));
+        world.process.spawn(async move {
+            let request = decode::<CreateFullTable>(&request).unwrap();
+            control.create_full_table(request, TIMEOUT).await.unwrap();
         });
     };
     assert_eq!(lose_control_in(|_| {}, begin, World::has_table), (false, true));
 }
 
 #[test]
-fn a_table_goes_with_its_index_whenever_the_control_plane_is_lost() {
+fn a_table_and_its_index_are_deleted_together_across_failover() {
     let prepare = |world: &World| drop(world.make(&with_index()));
     let begin = |world: &World| {
         let control = world.control.clone();
-        world.life.spawn(async move { drop(control.delete_table(TABLE, TIMEOUT).await.unwrap()) });
+        world.process.spawn(async move { drop(control.delete_table(TABLE, TIMEOUT).await.unwrap()) });
     };
     let is_gone = |world: &World| !world.has_table();
     assert_eq!(lose_control_in(prepare, begin, is_gone), (true, true), "the first entry decides it");

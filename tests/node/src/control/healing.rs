@@ -42,7 +42,7 @@ fn member_count(cluster: &Cluster, holds: impl Fn(&ReplicaDescriptor) -> bool) -
     groups(cluster).into_values().flatten().filter(holds).count()
 }
 
-pub fn is_copy(descriptor: &ReplicaDescriptor) -> bool {
+pub fn is_full(descriptor: &ReplicaDescriptor) -> bool {
     descriptor.kind == MemberKind::Storage
 }
 
@@ -63,7 +63,7 @@ pub fn with_table_on(nodes: u32) -> Cluster {
     let cluster = Cluster::new(nodes, 3);
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
-    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, nodes as usize + 1, is_copy)).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| all(cluster, nodes as usize + 1, is_full)).is_some());
     cluster
 }
 
@@ -94,7 +94,7 @@ fn a_change_of_members_does_not_undo_one_that_has_overtaken_it() {
     cluster.replace(id, &moved, to, MemberKind::Storage);
     cluster.pass(SECOND / 50);
     cluster.replace(id, &lost, beside, MemberKind::Log);
-    let stand_in = cluster.until_made(id, beside);
+    let stand_in = cluster.until_created(id, beside);
     // The log replica receives nothing until the storage replica is created too.
     cluster.network.cut_off.set(Some(beside.node.0));
     cluster.pass(SECOND / 2);
@@ -112,7 +112,7 @@ fn a_log_replica_moves_only_while_both_copies_are_there_and_a_lost_one_is_replac
     assert!(cluster.until(TIMEOUT, |cluster| all(cluster, 10, is_elsewhere)).is_some());
 
     let others = followers(&cluster, id);
-    let other = |has_tree| others.iter().copied().find(|descriptor| is_copy(descriptor) == has_tree);
+    let other = |has_tree| others.iter().copied().find(|descriptor| is_full(descriptor) == has_tree);
     let (log, copy) = (other(false).expect("it stands in"), other(true).expect("it follows"));
     cluster.kill(copy.place.node.0);
     cluster.pass(2 * SECOND);
@@ -134,14 +134,14 @@ fn a_new_member_that_its_shard_has_lost_is_not_waited_for() {
     let cluster = with_table();
     let (id, [(moved, to), _]) = any_followers(&cluster);
     cluster.replace(id, &moved, to, MemberKind::Storage);
-    cluster.until_made(id, to);
+    cluster.until_created(id, to);
     let shard = cluster.machine(to.node.0).shard.clone();
     cluster.run(shard.drop_partition(id, Generation(1), None)).unwrap();
     assert!(cluster.until(10 * SECOND, Cluster::is_idle).is_some());
 }
 
 #[test]
-fn a_new_member_may_not_go_while_its_coming_may_be_chosen() {
+fn a_new_member_is_kept_while_its_admission_may_be_chosen() {
     let cluster = with_table();
     let (id, [(moved, to), _]) = any_followers(&cluster);
     let leader = cluster.machine(cluster.leader(id));
@@ -154,11 +154,11 @@ fn a_new_member_may_not_go_while_its_coming_may_be_chosen() {
     group.membership().swap(moved.member, new).unwrap();
     let is_proposed = (0..50_000).any(|_| {
         cluster.pass(Duration::from_micros(100));
-        group.may_count(member)
+        group.may_vote(member)
     });
     assert!(is_proposed && !group.redirect().members.configuration.contains(member), "it is too late");
-    let asked = TakeBack { partition: id, generation: Generation(1), member, kind: new.kind, at: to };
-    let answer = leader.reconfigurator.take_back(&asked);
+    let request = TakeBack { partition: id, generation: Generation(1), member, kind: new.kind, at: to };
+    let answer = leader.reconfigurator.take_back(&request);
     assert!(matches!(answer, Err(ReconfigureError::InProgress(_))), "{answer:?}");
 }
 
@@ -167,14 +167,14 @@ fn a_change_of_members_ends_if_the_partition_is_dropped() {
     let cluster = with_table();
     let (id, [(moved, to), _]) = any_followers(&cluster);
     cluster.replace(id, &moved, to, MemberKind::Storage);
-    cluster.until_made(id, to);
+    cluster.until_created(id, to);
     let leader = cluster.machine(cluster.leader(id));
     cluster.run(leader.shard.drop_partition(id, Generation(1), None)).unwrap();
     assert!(cluster.until(10 * SECOND, Cluster::is_idle).is_some());
 }
 
 #[test]
-fn a_new_control_plane_makes_no_member_again_that_a_group_has_brought_in() {
+fn a_new_control_plane_does_not_recreate_an_admitted_member() {
     let mut cluster = Cluster::new(6, 3);
     cluster.pass(3 * SECOND);
     // One group needs one of these nodes to start. The others use log replicas.
@@ -184,7 +184,7 @@ fn a_new_control_plane_makes_no_member_again_that_a_group_has_brought_in() {
         groups(cluster)
             .values()
             .flatten()
-            .any(|descriptor| !is_copy(descriptor) && descriptor.place == place(node))
+            .any(|descriptor| !is_full(descriptor) && descriptor.place == place(node))
     };
     let have_logs = |cluster: &Cluster| has_log(cluster, 2) && has_log(cluster, 3);
     assert!(cluster.until(TIMEOUT, have_logs).is_some(), "{:?}", groups(&cluster));
@@ -206,7 +206,7 @@ fn a_new_control_plane_makes_no_member_again_that_a_group_has_brought_in() {
 }
 
 #[test]
-fn a_member_that_is_made_late_goes_with_its_table() {
+fn a_member_created_late_is_dropped_with_its_table() {
     let cluster = Cluster::new(3, 3);
     cluster.pass(3 * SECOND);
     let late = followers(&cluster, PartitionId::CATALOGUE)[0].place.node.0;
@@ -240,7 +240,7 @@ fn pass_catalogue(cluster: &Cluster, to: u32) {
 }
 
 #[test]
-fn who_leads_the_catalogue_again_makes_no_member_that_was_dropped_meanwhile() {
+fn a_reelected_catalogue_leader_does_not_recreate_dropped_members() {
     let cluster = Cluster::new(3, 3);
     cluster.pass(3 * SECOND);
     let first = cluster.leader(PartitionId::CATALOGUE);
@@ -273,25 +273,25 @@ fn with_table_on_lost_nodes() -> Cluster {
     cluster
 }
 
-fn is_made_elsewhere(cluster: &Cluster) -> bool {
-    all(cluster, 7, |descriptor| is_copy(descriptor) && ![5, 6].contains(&descriptor.place.node.0))
+fn is_placed_elsewhere(cluster: &Cluster) -> bool {
+    all(cluster, 7, |descriptor| is_full(descriptor) && ![5, 6].contains(&descriptor.place.node.0))
 }
 
 #[test]
-fn a_table_that_loses_nodes_before_it_is_made_is_laid_out_again() {
+fn a_table_that_loses_nodes_during_creation_is_placed_again() {
     let mut cluster = with_table_on_lost_nodes();
     for (successor, old) in [(8, 5), (9, 6)] {
         cluster.start(successor);
         cluster.join_for(successor, Some(NodeId(old)));
     }
-    let is_made = |cluster: &Cluster| is_made_elsewhere(cluster) && !cluster.has_row(PartitionId(2));
+    let is_made = |cluster: &Cluster| is_placed_elsewhere(cluster) && !cluster.has_row(PartitionId(2));
     assert!(cluster.until(TIMEOUT, is_made).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
 fn a_new_table_waits_no_longer_for_lost_nodes_than_an_old_one() {
     let cluster = with_table_on_lost_nodes();
-    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, is_made_elsewhere).is_some(), "{:?}", groups(&cluster));
+    assert!(cluster.until(REPLACE_AFTER + TIMEOUT, is_placed_elsewhere).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
@@ -313,12 +313,12 @@ fn a_lost_node_costs_no_group_its_third_voter_for_long_and_is_replaced_later() {
     let took = cluster.until(TIMEOUT, |cluster| all(cluster, 7, is_elsewhere));
     assert!(took.is_some_and(|took| took <= 3 * SECOND), "three voters after {took:?}");
     assert!(
-        groups(&cluster).values().flatten().any(|descriptor| !is_copy(descriptor)),
+        groups(&cluster).values().flatten().any(|descriptor| !is_full(descriptor)),
         "log replicas stand in"
     );
 
     let whole =
-        |cluster: &Cluster| all(cluster, 7, |descriptor| is_copy(descriptor) && is_elsewhere(descriptor));
+        |cluster: &Cluster| all(cluster, 7, |descriptor| is_full(descriptor) && is_elsewhere(descriptor));
     let took = cluster.until(REPLACE_AFTER + TIMEOUT, whole);
     assert!(took.is_some_and(|took| took >= REPLACE_AFTER / 2), "it is waited for: {took:?}");
 
@@ -329,7 +329,7 @@ fn a_lost_node_costs_no_group_its_third_voter_for_long_and_is_replaced_later() {
 }
 
 #[test]
-fn a_node_that_is_back_in_time_has_its_copies_again() {
+fn a_node_that_returns_in_time_regains_its_replicas() {
     let mut cluster = with_table();
     let before = places(&cluster);
     for _ in 0..2 {
@@ -337,7 +337,7 @@ fn a_node_that_is_back_in_time_has_its_copies_again() {
         cluster.pass(6 * SECOND);
         assert_ne!(places(&cluster), before, "log replicas stand in");
         cluster.start(5);
-        let is_as_before = |cluster: &Cluster| all(cluster, 7, is_copy) && places(cluster) == before;
+        let is_as_before = |cluster: &Cluster| all(cluster, 7, is_full) && places(cluster) == before;
         assert!(cluster.until(TIMEOUT, is_as_before).is_some(), "{:?}", groups(&cluster));
     }
 }
@@ -358,7 +358,7 @@ fn with_items() -> Cluster {
 
 /// Node 5 is back but has flapped too often for its replicas of these partitions to be readmitted yet. Log replicas on
 /// node 2, in the same zone, replace them.
-fn with_copies_that_wait(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
+fn with_waiting_replicas(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
     for _ in 0..2 {
         cluster.network.cut_off.set(Some(5));
         cluster.pass(SECOND * 13 / 10);
@@ -384,49 +384,49 @@ fn with_copies_that_wait(mut cluster: Cluster) -> (Cluster, Vec<PartitionId>) {
 }
 
 /// How many of these partitions have a voting storage replica on node 5.
-fn count_back(cluster: &Cluster, waiting: &[PartitionId]) -> usize {
+fn readmitted(cluster: &Cluster, waiting: &[PartitionId]) -> usize {
     let groups = groups(cluster);
-    let is_back = |descriptor: &ReplicaDescriptor| is_copy(descriptor) && descriptor.place == place(5);
+    let is_back = |descriptor: &ReplicaDescriptor| is_full(descriptor) && descriptor.place == place(5);
     let are_back =
         |id: &&PartitionId| groups.get(*id).is_some_and(|descriptors| descriptors.iter().any(is_back));
     waiting.iter().filter(are_back).count()
 }
 
 #[test]
-fn a_copy_that_waits_comes_back_early_if_its_log_replica_fails() {
-    let (mut cluster, waiting) = with_copies_that_wait(with_items());
+fn a_waiting_replica_is_readmitted_early_if_its_log_replica_fails() {
+    let (mut cluster, waiting) = with_waiting_replicas(with_items());
     cluster.kill(2);
-    let are_back = |cluster: &Cluster| count_back(cluster, &waiting) == waiting.len();
+    let are_back = |cluster: &Cluster| readmitted(cluster, &waiting) == waiting.len();
     assert!(cluster.until(5 * SECOND, are_back).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
-fn a_copy_that_waits_is_not_lost_although_it_could_not_ask_for_long() {
-    let (mut cluster, waiting) = with_copies_that_wait(with_items());
+fn a_waiting_replica_survives_a_long_disconnection() {
+    let (mut cluster, waiting) = with_waiting_replicas(with_items());
     cluster.network.are_leaders_busy.set(true);
     cluster.pass(6 * SECOND);
-    assert_eq!(count_back(&cluster, &waiting), 0);
+    assert_eq!(readmitted(&cluster, &waiting), 0);
     cluster.kill(2);
     let are_lost = |cluster: &Cluster| {
-        let is_log = |descriptor: &ReplicaDescriptor| !is_copy(descriptor) && descriptor.place == place(5);
+        let is_log = |descriptor: &ReplicaDescriptor| !is_full(descriptor) && descriptor.place == place(5);
         groups(cluster).iter().any(|(id, descriptors)| waiting.contains(id) && descriptors.iter().any(is_log))
     };
-    let is_over = |cluster: &Cluster| are_lost(cluster) || count_back(cluster, &waiting) == waiting.len();
+    let is_over = |cluster: &Cluster| are_lost(cluster) || readmitted(cluster, &waiting) == waiting.len();
     let is_over = cluster.until(10 * SECOND, is_over).is_some();
     assert!(is_over && !are_lost(&cluster), "{:?}", groups(&cluster));
 }
 
 #[test]
-fn a_copy_that_had_to_make_room_for_a_log_replica_is_soon_made_anew() {
-    let (cluster, waiting) = with_copies_that_wait(with_table());
+fn a_replica_evicted_for_a_log_replica_is_soon_rebuilt() {
+    let (cluster, waiting) = with_waiting_replicas(with_table());
     let id = waiting[0];
     let log =
-        followers(&cluster, id).into_iter().find(|descriptor| !is_copy(descriptor)).expect("it stands in");
+        followers(&cluster, id).into_iter().find(|descriptor| !is_full(descriptor)).expect("it stands in");
     cluster.replace(id, &log, place(5), MemberKind::Log);
-    let is_moved = |descriptor: &ReplicaDescriptor| !is_copy(descriptor) && descriptor.place == place(5);
+    let is_moved = |descriptor: &ReplicaDescriptor| !is_full(descriptor) && descriptor.place == place(5);
     assert!(cluster.until(5 * SECOND, |cluster| has_member(cluster, id, is_moved)).is_some());
     // All nodes are up, and nothing is left that could come back.
-    let is_anew = |descriptor: &ReplicaDescriptor| is_copy(descriptor) && descriptor.place == place(2);
+    let is_anew = |descriptor: &ReplicaDescriptor| is_full(descriptor) && descriptor.place == place(2);
     assert!(
         cluster.until(TIMEOUT, |cluster| has_member(cluster, id, is_anew)).is_some(),
         "{:?}",
@@ -435,7 +435,7 @@ fn a_copy_that_had_to_make_room_for_a_log_replica_is_soon_made_anew() {
 }
 
 #[test]
-fn only_a_copy_that_is_still_there_takes_the_place_of_a_log_replica() {
+fn only_an_existing_replica_replaces_a_log_replica() {
     let mut cluster = with_table_on(9);
     let (id, [(lost, _), _]) = any_followers(&cluster);
     cluster.kill(lost.place.node.0);
@@ -443,15 +443,15 @@ fn only_a_copy_that_is_still_there_takes_the_place_of_a_log_replica() {
     assert!(cluster.until(TIMEOUT, |cluster| all(cluster, 10, is_elsewhere)).is_some());
     assert!(cluster.until(5 * SECOND, |cluster| cluster.unsettled() == 0).is_some());
     let log =
-        followers(&cluster, id).into_iter().find(|descriptor| !is_copy(descriptor)).expect("it stands in");
+        followers(&cluster, id).into_iter().find(|descriptor| !is_full(descriptor)).expect("it stands in");
     let is_free =
         |at: &ShardAddr| zone(at.node) == zone(log.place.node) && ![log.place, lost.place].contains(at);
     let beside = (1..=9).map(place).find(is_free).expect("a third one");
     // A stale request from a replica whose shard now has the log replica, and one from another log replica, which has
     // no data.
     for (kind, at) in [(MemberKind::Storage, log.place), (MemberKind::Log, beside)] {
-        let asked = TakeBack { partition: id, generation: Generation(1), member: lost.member, kind, at };
-        let answer = cluster.machine(cluster.leader(id)).reconfigurator.take_back(&asked);
+        let request = TakeBack { partition: id, generation: Generation(1), member: lost.member, kind, at };
+        let answer = cluster.machine(cluster.leader(id)).reconfigurator.take_back(&request);
         assert_eq!(answer.is_ok(), kind == MemberKind::Log, "{answer:?}");
         cluster.pass(5 * SECOND);
         assert!(followers(&cluster, id).contains(&log), "{:?}", groups(&cluster));
@@ -459,7 +459,7 @@ fn only_a_copy_that_is_still_there_takes_the_place_of_a_log_replica() {
 }
 
 #[test]
-fn a_node_that_stops_now_and_then_leaves_its_work_to_others_and_moves_no_data() {
+fn a_flapping_node_sheds_its_work_and_moves_no_data() {
     let cluster = with_table();
     let before = places(&cluster);
     let is_degraded = |descriptor: &ReplicaDescriptor| descriptor.place.node == NodeId(6);
@@ -474,12 +474,12 @@ fn a_node_that_stops_now_and_then_leaves_its_work_to_others_and_moves_no_data() 
         rounds += 1;
         assert!(rounds < 20, "{:?}", groups(&cluster));
     }
-    let is_same = |cluster: &Cluster| all(cluster, 7, is_copy) && places(cluster) == before;
+    let is_same = |cluster: &Cluster| all(cluster, 7, is_full) && places(cluster) == before;
     assert!(cluster.until(10 * TIMEOUT, is_same).is_some(), "{:?}", groups(&cluster));
 }
 
 #[test]
-fn a_cluster_begun_on_one_node_grows_up_when_a_third_zone_joins() {
+fn a_single_node_cluster_replicates_when_a_third_zone_joins() {
     let mut cluster = Cluster::new(1, 1);
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
@@ -488,7 +488,7 @@ fn a_cluster_begun_on_one_node_grows_up_when_a_third_zone_joins() {
         cluster.start(node);
         cluster.join(node);
     }
-    let grown = cluster.until(REPLACE_AFTER + TIMEOUT, |cluster| all(cluster, 2, is_copy));
+    let grown = cluster.until(REPLACE_AFTER + TIMEOUT, |cluster| all(cluster, 2, is_full));
     assert!(grown.is_some(), "{:?}", groups(&cluster));
     cluster.kill(1);
     let goes_on = cluster.until(10 * SECOND, |cluster| groups(cluster).len() == 2);
@@ -503,7 +503,7 @@ fn a_seventh_node_takes_its_share_once_it_has_been_up_for_a_while() {
     cluster.pass(REPLACE_AFTER / 2);
     assert_eq!(cluster.held(7), 0, "it may be gone again in a moment");
     // It is the third node of a zone with seven replicas, of which the catalogue's stays.
-    let has_share = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(7) >= 2;
+    let has_share = |cluster: &Cluster| all(cluster, 7, is_full) && cluster.held(7) >= 2;
     assert!(cluster.until(REPLACE_AFTER + TIMEOUT, has_share).is_some(), "{:?}", groups(&cluster));
 }
 
@@ -517,7 +517,7 @@ fn a_seventh_node_takes_nothing_while_groups_of_another_zone_lack_copies() {
     cluster.pass(REPLACE_AFTER + 4 * SECOND);
     assert_eq!(cluster.held(7), 0, "{:?}", groups(&cluster));
     cluster.start(5);
-    let has_share = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(7) >= 2;
+    let has_share = |cluster: &Cluster| all(cluster, 7, is_full) && cluster.held(7) >= 2;
     assert!(cluster.until(TIMEOUT, has_share).is_some(), "{:?}", groups(&cluster));
 }
 
@@ -526,22 +526,22 @@ fn a_drained_node_can_be_switched_off() {
     let mut cluster = with_table();
     let drained = cluster.run(cluster.control().change_node(NodeId(4), NodeChange::Drain));
     assert!(drained.is_ok(), "{drained:?}");
-    let is_empty = |cluster: &Cluster| all(cluster, 7, is_copy) && cluster.held(4) == 0;
+    let is_empty = |cluster: &Cluster| all(cluster, 7, is_full) && cluster.held(4) == 0;
     assert!(cluster.until(10 * TIMEOUT, is_empty).is_some(), "{:?}", groups(&cluster));
     cluster.kill(4);
     cluster.pass(5 * SECOND);
-    assert!(all(&cluster, 7, is_copy), "it goes unnoticed");
+    assert!(all(&cluster, 7, is_full), "it goes unnoticed");
 }
 
 #[test]
-fn copies_that_cannot_be_made_on_one_node_are_made_on_another() {
+fn replica_creation_falls_back_to_another_node() {
     let cluster = with_table_on(9);
     let drained = cluster.run(cluster.control().change_node(NodeId(4), NodeChange::Drain));
     assert!(drained.is_ok(), "{drained:?}");
     // The plan that empties it does not know yet that one of the two other nodes of its zone is lost.
     cluster.network.cut_off.set(Some(7));
     let is_elsewhere =
-        |descriptor: &ReplicaDescriptor| is_copy(descriptor) && ![4, 7].contains(&descriptor.place.node.0);
+        |descriptor: &ReplicaDescriptor| is_full(descriptor) && ![4, 7].contains(&descriptor.place.node.0);
     let took = cluster.until(10 * TIMEOUT, |cluster| all(cluster, 10, is_elsewhere));
     assert!(took.is_some(), "{:?}", groups(&cluster));
 }
@@ -584,7 +584,7 @@ fn a_log_replica_that_was_replaced_while_it_was_cut_off_is_dropped() {
         all(cluster, 10, |descriptor| !nodes.contains(&descriptor.place.node.0))
     };
     assert!(cluster.until(TIMEOUT, |cluster| do_without(cluster, &[6])).is_some());
-    let log = groups(&cluster).into_values().flatten().find(|descriptor| !is_copy(descriptor));
+    let log = groups(&cluster).into_values().flatten().find(|descriptor| !is_full(descriptor));
     let node = log.expect("log replicas stand in").place.node.0;
     cluster.network.cut_off.set(Some(node));
     assert!(cluster.until(TIMEOUT, |cluster| do_without(cluster, &[6, node])).is_some());
@@ -607,7 +607,7 @@ fn moved_unreported(cluster: &Cluster) -> (PartitionId, ShardAddr, ShardAddr) {
 }
 
 #[test]
-fn a_copy_that_missed_that_it_was_replaced_makes_room_when_its_place_is_needed() {
+fn an_orphan_is_dropped_when_its_shard_is_needed() {
     let mut cluster = with_table();
     let (id, before, lost) = moved_unreported(&cluster);
     // Only its previous node can replace it.
@@ -648,7 +648,7 @@ fn nothing_is_left_of_a_table_that_was_deleted_while_a_node_was_away() {
 }
 
 #[test]
-fn a_table_is_deleted_with_members_that_the_catalogue_has_not_heard_of() {
+fn deleting_a_table_drops_unlisted_members() {
     let cluster = with_table();
     let (id, [(lost, beside), _]) = any_followers(&cluster);
     cluster.replace(id, &lost, beside, MemberKind::Log);
@@ -724,7 +724,7 @@ fn a_member_that_is_gone_from_a_shard_that_is_up_is_replaced_there() {
     assert!(cluster.run(leader.delete(&[leader.row().lower.as_slice(), &[1]].concat())).is_ok());
 
     let is_new = |descriptor: &ReplicaDescriptor| {
-        descriptor.place == lost.place && descriptor.member > lost.member && is_copy(descriptor)
+        descriptor.place == lost.place && descriptor.member > lost.member && is_full(descriptor)
     };
     let is_whole = |cluster: &Cluster| has_member(cluster, id, is_new);
     assert!(cluster.until(TIMEOUT, is_whole).is_some(), "{:?}", groups(&cluster));
@@ -742,10 +742,10 @@ fn a_shard_that_returns_without_its_replicas_is_not_waited_for() {
     for row in lost {
         cluster.run(cluster.machine(5).shard.drop_partition(row.id, row.generation, None)).unwrap();
     }
-    assert!(!all(&cluster, 7, is_copy), "log replicas stand in");
+    assert!(!all(&cluster, 7, is_full), "log replicas stand in");
     cluster.run(cluster.control().rejoin(place(5), 1)).unwrap();
     assert!(
-        cluster.until(20 * SECOND, |cluster| all(cluster, 7, is_copy)).is_some(),
+        cluster.until(20 * SECOND, |cluster| all(cluster, 7, is_full)).is_some(),
         "{:?}",
         groups(&cluster)
     );

@@ -16,7 +16,7 @@ fn health(cluster: &Cluster) -> ClusterHealth {
     decode::<ClusterHealth>(&frame).expect("it is valid").into()
 }
 
-fn is_whole(cluster: &Cluster) -> bool {
+fn is_healthy(cluster: &Cluster) -> bool {
     health(cluster).state.partitions == [0, 0, 0, 4]
 }
 
@@ -70,7 +70,7 @@ fn write_and_move_leaders(cluster: &Cluster, id: PartitionId, holds: impl Fn(&Cl
 #[test]
 fn healthy_replicas_count_throughout_writes_and_changes_of_leader() {
     let (cluster, id) = start();
-    write_and_move_leaders(&cluster, id, is_whole);
+    write_and_move_leaders(&cluster, id, is_healthy);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_returning_node_neither_counts_nor_is_ready_until_it_has_caught_up() {
         });
         assert_eq!(out_of_sync(&cluster, id), [3]);
         cluster.network.uninformed.set(None);
-        assert!(cluster.until(10 * SECOND, |cluster| is_whole(cluster) && is_ready(cluster)).is_some());
+        assert!(cluster.until(10 * SECOND, |cluster| is_healthy(cluster) && is_ready(cluster)).is_some());
     }
 }
 

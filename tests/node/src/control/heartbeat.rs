@@ -20,10 +20,10 @@ fn shard(runtime: &TestRuntime, disk: &MemoryDisk) -> TestShard {
 }
 
 #[test]
-fn a_group_that_has_changed_is_reported_until_that_is_heard_and_the_others_in_their_turn() {
+fn changed_groups_are_reported_until_acknowledged_and_others_in_turn() {
     let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
     let shard = shard(&runtime, &disk);
-    let (news, mut reporter, mut now_ns) = (shard.led_changes(), Reporter::new(place(0), 1), 0);
+    let (news, mut reporter, mut now_ns) = (shard.watch_led(), Reporter::new(place(0), 1), 0);
     let upto = std::cell::Cell::new(0);
     let mut report = |reporter: &mut Reporter| {
         now_ns += SECOND.as_nanos() as u64;
@@ -42,7 +42,7 @@ fn a_group_that_has_changed_is_reported_until_that_is_heard_and_the_others_in_th
     runtime.block_on(&disk, changed.membership().reserve_number()).unwrap();
     assert_eq!(report(&mut reporter), (vec![7], but(7, 17), 20));
     assert_eq!(report(&mut reporter), (vec![7], vec![18, 19, 20], 20));
-    reporter.hear(upto.get());
+    reporter.on_ack(upto.get());
     assert_eq!(report(&mut reporter), (none(), but(0, 16), 20));
 
     runtime.block_on(&disk, shard.drop_partition(PartitionId(9), GENERATION, None)).unwrap();

@@ -78,7 +78,7 @@ fn an_index_is_active_once_each_partition_has_filled_it_and_nothing_else_is_begu
 }
 
 #[test]
-fn an_index_that_is_being_filled_can_be_deleted() {
+fn a_backfilling_index_can_be_deleted() {
     let world = World::with_slow_index();
     let refused = world.update(deleting("byOther")).map(drop);
     let text = "Cannot delete an index that is not a GlobalSecondaryIndex: byOther";
@@ -103,10 +103,10 @@ fn both_children_of_a_partition_that_was_split_have_to_fill_an_index() {
         .handle_split_requests(&ShardWishes { place: place(0), requests: vec![split_request] })
         .unwrap();
     world.wait();
-    let halves: Vec<u64> =
+    let children: Vec<u64> =
         world.partition_rows().filter(|row| row.parent == Some(whole.id)).map(|row| row.id.0).collect();
-    assert_eq!(halves.len(), 2);
-    for half in halves {
+    assert_eq!(children.len(), 2);
+    for half in children {
         assert_eq!(world.index_statuses(), [IndexStatus::Backfilling]);
         world.fill_from(half);
         world.wait();
@@ -115,7 +115,7 @@ fn both_children_of_a_partition_that_was_split_have_to_fill_an_index() {
 }
 
 #[test]
-fn an_index_is_paid_for_like_its_table_or_as_is_said_of_it() {
+fn an_index_inherits_billing_unless_it_has_its_own() {
     let world = World::apart();
     world.make(&with_index());
     let pay = |billing, named: Option<(&str, u64)>| {
@@ -136,12 +136,12 @@ fn an_index_is_paid_for_like_its_table_or_as_is_said_of_it() {
 }
 
 /// Starts a table update on the control plane's runtime.
-fn begin(world: &World, asked: UpdateFullTable) {
-    let change = UpdateTable { name: TABLE.to_owned(), ..asked.change };
-    let (control, asked) = (world.control.clone(), received(&UpdateFullTable { change, ..asked }));
-    world.life.spawn(async move {
-        let asked = decode::<UpdateFullTable>(&asked).expect("it was written here");
-        let updated = control.update_full_table(asked, TIMEOUT).await;
+fn begin(world: &World, request: UpdateFullTable) {
+    let change = UpdateTable { name: TABLE.to_owned(), ..request.change };
+    let (control, request) = (world.control.clone(), received(&UpdateFullTable { change, ..request }));
+    world.process.spawn(async move {
+        let request = decode::<UpdateFullTable>(&request).expect("it was written here");
+        let updated = control.update_full_table(request, TIMEOUT).await;
         assert!(updated.is_ok(), "{updated:?}");
     });
 }

@@ -3,7 +3,7 @@
 use crate::control::cluster::{Cluster, SECOND};
 use crate::control::features::{TABLE, received};
 use crate::control::healing::{TIMEOUT, with_table_on};
-use crate::control::splits::hear;
+use crate::control::splits::send_splits;
 use evenkeel_model::catalogue::{LEADER_ZONE_TAG, SettingsChange};
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_wire::decode;
@@ -60,7 +60,7 @@ fn children_of_a_split_stay_in_the_zone_and_a_new_node_there_gets_its_share() {
     let mut cluster = led_by_node_1();
     let partition = *cluster.groups().keys().nth(2).unwrap();
     let key = [cluster.row(partition).unwrap().lower, vec![5]].concat();
-    hear(
+    send_splits(
         &cluster,
         vec![SplitRequest { partition, generation: Generation(1), key, reason: SplitReason::Traffic }],
     );

@@ -2,7 +2,7 @@
 
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, place, zone};
 use crate::control::healing::{TIMEOUT, any_followers, followers, groups, with_table_on};
-use crate::control::splits::hear;
+use crate::control::splits::send_splits;
 use crate::harness::{GENERATION, descriptor, holds_unless, item};
 use evenkeel_control::{ReconfigureError, mutants};
 use evenkeel_host::Mutant;
@@ -104,12 +104,12 @@ fn an_orphan_whose_group_is_mostly_gone_does_not_wait_for_an_unreachable_peer() 
         let moved = followers(&cluster, id)[0];
         let node = moved.place.node.0 + 3;
         cluster.replace(id, &moved, place(node), MemberKind::Storage);
-        let member = cluster.until_made(id, place(node));
+        let member = cluster.until_created(id, place(node));
         let orphan = cluster.machine(node).serving(id).unwrap();
         // It accepts its own admission but never learns the result, so it has three peers.
         assert!((0..50_000).any(|_| {
             cluster.pass(SECOND / 10_000);
-            orphan.may_count(member)
+            orphan.may_vote(member)
         }));
         cluster.network.uninformed.set(Some(node));
         (1..=3).for_each(|node| lose(&cluster, id, place(node)));
@@ -166,11 +166,11 @@ fn a_replacement_in_a_split_group_does_not_delay_the_rows_of_its_children() {
         let id = groups(&cluster).into_keys().find(|id| member_at(&cluster, *id, control).is_none()).unwrap();
         let (leader, key) = (cluster.leader(id), [cluster.row(id).unwrap().lower, vec![5]].concat());
         cluster.network.are_split_responses_lost.set(true);
-        hear(
+        send_splits(
             &cluster,
             vec![SplitRequest { partition: id, generation: GENERATION, key, reason: SplitReason::Traffic }],
         );
-        cluster.until(10 * SECOND, |cluster| !cluster.halves(id).is_empty()).unwrap();
+        cluster.until(10 * SECOND, |cluster| !cluster.children(id).is_empty()).unwrap();
         cluster.pass(SECOND);
         rejoin(&cluster, leader);
         cluster.pass(SECOND / 2);
@@ -216,7 +216,7 @@ fn a_replica_that_has_found_space_after_all_is_readmitted() {
         cluster.network.are_leaders_busy.set(true);
         cluster.network.uninformed.set(Some(full.node.0));
         cluster.replace(id, &lost, full, MemberKind::Storage);
-        let member = cluster.until_made(id, full);
+        let member = cluster.until_created(id, full);
         let orphan = |kind| ReplicaDescriptor { member, kind, place: full };
         cluster.pass(SECOND / 10);
         // A replica that is out of space polls as a log replica.

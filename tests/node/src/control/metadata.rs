@@ -31,7 +31,7 @@ struct Maps {
     /// One in this many responses is lost; none if 0.
     losses: Cell<u64>,
     /// Only this node receives route updates from leaders.
-    hearer: Cell<Option<u32>>,
+    recipient: Cell<Option<u32>>,
     are_versions_compared: Cell<bool>,
     /// The number of queries for the catalogue leader's applied slot.
     latest: Cell<u32>,
@@ -55,7 +55,7 @@ impl Maps {
     }
 
     /// Whether every map matches the leaders of all groups.
-    fn are_true(&self) -> bool {
+    fn are_current(&self) -> bool {
         let is_known = |map: &Map, node: u32, group: &TestPartition| {
             let row = group.row();
             let known = map.owner(row.table, &row.lower);
@@ -109,7 +109,7 @@ impl Sources for Port {
 
     fn led(&self, at: ShardAddr, question: AskLed) -> Reply<'_, LedResponse> {
         Box::pin(async move {
-            let is_heard = self.maps.hearer.get().is_none_or(|hearer| hearer == self.own);
+            let is_heard = self.maps.recipient.get().is_none_or(|recipient| recipient == self.own);
             let mutant_enabled = |mutant| self.maps.runtime.mutant_enabled(mutant);
             let answer = self.maps.led.get(&at.node.0).filter(|_| is_heard);
             self.maps.deliver(at, answer.map(|led| led.answer(question, mutant_enabled))).await
@@ -139,7 +139,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
         led: (1..=NODES).map(|node| (node, LedGroups::new(node.into()))).collect(),
         map_updaters: RefCell::default(),
         losses: Cell::default(),
-        hearer: Cell::default(),
+        recipient: Cell::default(),
         are_versions_compared: Cell::new(true),
         latest: Cell::default(),
         compared: RefCell::default(),
@@ -153,9 +153,9 @@ fn cluster() -> (Cluster, Rc<Maps>) {
         runtime.spawn(async move { map_updater.run(|| catalogue(&shard)).await });
         let (maps, runtime) = (maps.clone(), runtime.clone());
         cluster.runtime.spawn(async move {
-            let news = maps.shards[&node].led_changes();
+            let news = maps.shards[&node].watch_led();
             loop {
-                maps.led[&node].note(&maps.shards[&node], &news, ShardId(0));
+                maps.led[&node].record(&maps.shards[&node], &news, ShardId(0));
                 runtime.sleep(SECOND / 2).await;
             }
         });
@@ -164,7 +164,7 @@ fn cluster() -> (Cluster, Rc<Maps>) {
 }
 
 /// Whether a node's map has a table of this name.
-fn knows(maps: &Maps, node: u32, name: &str) -> bool {
+fn has_table(maps: &Maps, node: u32, name: &str) -> bool {
     maps.map_updater(node).read(|map| map.rows(&table_key(name)).next().is_some())
 }
 
@@ -172,9 +172,9 @@ fn knows(maps: &Maps, node: u32, name: &str) -> bool {
 fn every_map_follows_the_catalogue_and_leaders_even_if_answers_are_lost() {
     let (cluster, maps) = cluster();
     cluster.create_table("berths");
-    let is_known = |_: &Cluster| (1..=NODES).all(|node| knows(&maps, node, "berths"));
+    let is_known = |_: &Cluster| (1..=NODES).all(|node| has_table(&maps, node, "berths"));
     assert!(cluster.until(2 * SECOND, is_known).is_some());
-    assert!(cluster.until(3 * SECOND, |_| maps.are_true()).is_some());
+    assert!(cluster.until(3 * SECOND, |_| maps.are_current()).is_some());
     assert!((1..=NODES).all(|node| maps.map_updater(node).is_whole()));
 
     maps.losses.set(3);
@@ -187,24 +187,24 @@ fn every_map_follows_the_catalogue_and_leaders_even_if_answers_are_lost() {
     }
     let is_calm = |_: &Cluster| {
         let are_equal = (1..NODES).all(|node| maps.are_equal(node, node + 1));
-        are_equal && !knows(&maps, ELSEWHERE, "berths") && maps.are_true()
+        are_equal && !has_table(&maps, ELSEWHERE, "berths") && maps.are_current()
     };
     assert!(cluster.until(20 * SECOND, is_calm).is_some());
     assert_eq!(maps.map_updater(ELSEWHERE).read(|map| map.table_count()), 3);
 }
 
 #[test]
-fn a_new_leader_is_known_to_all_if_either_way_to_hear_of_it_is_open() {
+fn either_update_path_propagates_a_new_leader() {
     for is_told in [true, false] {
         let (cluster, maps) = cluster();
         cluster.create_table("berths");
-        assert!(cluster.until(10 * SECOND, |_| maps.are_true()).is_some());
+        assert!(cluster.until(10 * SECOND, |_| maps.are_current()).is_some());
         maps.are_versions_compared.set(!is_told);
-        maps.hearer.set((!is_told).then_some(1));
+        maps.recipient.set((!is_told).then_some(1));
         let before = maps.map_updater(ELSEWHERE).counts();
         assert!((1..=NODES).map(|node| cluster.machine(node).shard.hand_over()).sum::<usize>() > 0);
         cluster.pass(SECOND);
-        assert!(cluster.until(30 * SECOND, |_| maps.are_true()).is_some());
+        assert!(cluster.until(30 * SECOND, |_| maps.are_current()).is_some());
         let counts = maps.map_updater(ELSEWHERE).counts();
         assert_eq!((counts.words > before.words, counts.repaired > before.repaired), (is_told, !is_told));
     }
@@ -216,7 +216,7 @@ fn consistent_lookups_see_a_table_at_once_and_share_a_request() {
     assert!(cluster.until(2 * SECOND, |_| maps.map_updater(ELSEWHERE).is_whole()).is_some());
     cluster.create_table("berths");
     cluster.run(maps.map_updater(ELSEWHERE).until_current()).unwrap();
-    assert!(knows(&maps, ELSEWHERE, "berths"));
+    assert!(has_table(&maps, ELSEWHERE, "berths"));
 
     let (asked, sure) = (maps.latest.get(), Rc::new(Cell::new(0)));
     for _ in 0..10 {
@@ -243,11 +243,11 @@ fn a_map_that_is_no_longer_updated_reports_it() {
     cluster.create_table("berths");
     cluster.pass(SECOND);
     assert!(matches!(cluster.run(map_updater.until_current()), Err(CallError::Unreachable { .. })));
-    assert!(!knows(&maps, ELSEWHERE, "berths") && knows(&maps, 1, "berths"));
+    assert!(!has_table(&maps, ELSEWHERE, "berths") && has_table(&maps, 1, "berths"));
 }
 
 #[test]
-fn a_question_that_waits_does_not_hold_up_a_keeper_that_is_closed() {
+fn a_pending_lookup_does_not_block_closing_the_updater() {
     let (cluster, maps) = cluster();
     let (map_updater, is_answered) = (maps.map_updater(ELSEWHERE), Rc::new(Cell::new(false)));
     assert!(cluster.until(2 * SECOND, |_| map_updater.is_whole()).is_some());

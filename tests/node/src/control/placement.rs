@@ -1,7 +1,7 @@
 //! Copysets and spare zones, with real groups.
 
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND};
-use crate::control::healing::{TIMEOUT, groups, is_copy, with_table_on};
+use crate::control::healing::{TIMEOUT, groups, is_full, with_table_on};
 use evenkeel_model::{NodeId, ReplicaDescriptor};
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ fn a_log_replica_goes_to_a_spare_zone_until_the_replica_returns() {
     cluster.pass(3 * SECOND);
     cluster.create_table("orders");
     let members = |cluster: &Cluster| cluster.groups().into_values().flatten().collect::<Vec<_>>();
-    let is_whole = |cluster: &Cluster| members(cluster).iter().filter(|member| is_copy(member)).count() == 21;
+    let is_whole = |cluster: &Cluster| members(cluster).iter().filter(|member| is_full(member)).count() == 21;
     assert!(cluster.until(TIMEOUT, is_whole).is_some());
     let on_lost =
         |cluster: &Cluster| members(cluster).iter().filter(|member| member.place.node == NodeId(1)).count();
     let lost = on_lost(&cluster);
     cluster.kill(1);
     let has_voters =
-        |cluster: &Cluster| members(cluster).iter().filter(|member| !is_copy(member)).count() == lost;
+        |cluster: &Cluster| members(cluster).iter().filter(|member| !is_full(member)).count() == lost;
     assert!(cluster.until(5 * SECOND, has_voters).is_some(), "{:?}", cluster.groups());
     cluster.pass(REPLACE_AFTER / 2);
     assert!(has_voters(&cluster), "nothing is rebuilt during the grace period");

@@ -1,7 +1,7 @@
 //! Replicas that cannot be created on their target, and replicas that return during a rebuild.
 
 use crate::control::cluster::{Cluster, SECOND, place, zone};
-use crate::control::healing::{TIMEOUT, any_followers, followers, groups, is_copy, with_table_on};
+use crate::control::healing::{TIMEOUT, any_followers, followers, groups, is_full, with_table_on};
 use evenkeel_model::{AttributeValue, Attributes, MemberKind, PartitionId, ShardAddr, encode_item};
 use evenkeel_wire::message::NodeChange;
 
@@ -21,13 +21,13 @@ fn fill(cluster: &Cluster, id: PartitionId) {
 }
 
 #[test]
-fn a_copy_for_which_one_node_has_no_room_is_made_on_another() {
+fn a_replica_is_placed_elsewhere_if_a_node_is_full() {
     let cluster = with_table_on(9);
     let (id, [(moved, full), _]) = any_followers(&cluster);
     fill(&cluster, id);
     cluster.fill_disk(full.node.0);
     cluster.replace(id, &moved, full, MemberKind::Storage);
-    cluster.until_made(id, full);
+    cluster.until_created(id, full);
     let is_given_up = |cluster: &Cluster| cluster.machine(full.node.0).serving(id).is_none();
     assert!(cluster.until(20 * SECOND, is_given_up).is_some(), "{:?}", groups(&cluster)[&id]);
 
@@ -38,7 +38,7 @@ fn a_copy_for_which_one_node_has_no_room_is_made_on_another() {
     let third = (1..=9).find(|&at| is_third(at)).map(place).expect("a zone has three nodes");
     let has_moved = |cluster: &Cluster| {
         let is_there = |descriptors: &Vec<_>| {
-            descriptors.iter().any(|descriptor| is_copy(descriptor) && descriptor.place == third)
+            descriptors.iter().any(|descriptor| is_full(descriptor) && descriptor.place == third)
         };
         groups(cluster).get(&id).is_some_and(is_there)
     };
@@ -52,7 +52,7 @@ fn a_copy_for_which_one_node_has_no_room_is_made_on_another() {
 }
 
 #[test]
-fn a_copy_that_is_back_does_not_wait_until_that_of_another_lost_node_is_made() {
+fn a_returning_replica_does_not_wait_for_another_rebuild() {
     let mut cluster = with_table_on(9);
     // The first three nodes hold the catalogue.
     let is_apart =
@@ -61,7 +61,7 @@ fn a_copy_that_is_back_does_not_wait_until_that_of_another_lost_node_is_made() {
     let [first, second] = followers(&cluster, id)[..] else { panic!("two follow") };
     let counts = |cluster: &Cluster, at: ShardAddr| {
         let is_there = |descriptors: &Vec<_>| {
-            descriptors.iter().any(|descriptor| is_copy(descriptor) && descriptor.place == at)
+            descriptors.iter().any(|descriptor| is_full(descriptor) && descriptor.place == at)
         };
         groups(cluster).get(&id).is_some_and(is_there)
     };
@@ -77,7 +77,7 @@ fn a_copy_that_is_back_does_not_wait_until_that_of_another_lost_node_is_made() {
     let to = (4..=9).map(place).find(is_free).expect("a zone has two such nodes");
     cluster.network.uninformed.set(Some(to.node.0));
     cluster.replace(id, &second, to, MemberKind::Storage);
-    cluster.until_made(id, to);
+    cluster.until_created(id, to);
     cluster.start(first.place.node.0);
     let is_back = cluster.until(30 * SECOND, |cluster| counts(cluster, first.place));
     assert!(is_back.is_some(), "{:?}", groups(&cluster));

@@ -1,6 +1,6 @@
 //! Restore points, point-in-time recovery and table restores, with the catalogue leader failing at any moment.
 
-use crate::control::cluster::archive::{LACKING, TAKING_IN};
+use crate::control::cluster::archive::{LOADING, MISSING};
 use crate::control::cluster::{Cluster, REPLACE_AFTER, SECOND, TestPartition, place, zone};
 use crate::harness::on_demand_table;
 use evenkeel_control::ControlError;
@@ -28,7 +28,7 @@ const RESTORED: Restored = Restored { source: TableId(1), at_ms: 7 };
 /// Nodes that keep an archive, and a table with a partition for each.
 fn with_table(nodes: u32) -> Cluster {
     let cluster = Cluster::new(nodes, 3);
-    cluster.network.archive.is_kept.set(true);
+    cluster.network.archive.is_enabled.set(true);
     cluster.pass(3 * SECOND);
     cluster.create_table(TABLE);
     let are_led = |cluster: &Cluster| cluster.groups().len() == 1 + nodes as usize;
@@ -123,7 +123,7 @@ fn every_partition_is_in_a_cut_once() {
     let cluster = with_table(3);
     let archive = &cluster.network.archive;
     let ids: Vec<PartitionId> = cluster.groups().into_keys().skip(1).collect();
-    archive.held_up.borrow_mut().insert(ids[1]);
+    archive.stalled.borrow_mut().insert(ids[1]);
     let (control, made) = (cluster.control(), Rc::new(RefCell::new(None)));
     let told = made.clone();
     cluster.runtime.spawn(async move {
@@ -155,37 +155,37 @@ fn every_partition_is_in_a_cut_once() {
 }
 
 #[test]
-fn a_cut_that_takes_long_says_what_it_waits_for_and_goes_on_under_another_leader() {
+fn a_slow_restore_point_reports_why_and_survives_failover() {
     let mut cluster = with_table(3);
     let last = cluster.groups().into_keys().next_back().unwrap();
-    cluster.network.archive.held_up.borrow_mut().insert(last);
+    cluster.network.archive.stalled.borrow_mut().insert(last);
     let late = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), SECOND)).unwrap_err();
     assert!(matches!(&late, ControlError::InProgress(text) if text.contains("it is being sent")), "{late}");
     lose_leader(&mut cluster);
-    cluster.network.archive.held_up.borrow_mut().clear();
+    cluster.network.archive.stalled.borrow_mut().clear();
     let made = cluster.run(cluster.control().cut_table(TABLE, Some(Timestamp(5)), TIMEOUT)).unwrap();
     assert_eq!((made.time, made.parts.len()), (Timestamp(5), 3));
 
     let ahead = Some(Timestamp(cluster.runtime.wall_ns() + 10_000_000_000));
     let refused = cluster.run(cluster.control().cut_table(TABLE, ahead, SECOND));
     assert!(matches!(refused, Err(ControlError::Invalid(_))), "{refused:?}");
-    cluster.network.archive.is_kept.set(false);
+    cluster.network.archive.is_enabled.set(false);
     let refused = cluster.run(cluster.control().cut_table(TABLE, None, SECOND));
     assert!(matches!(refused, Err(ControlError::Unsupported(_))), "{refused:?}");
 }
 
 #[test]
-fn a_restored_table_is_open_once_all_its_copies_are_there() {
+fn a_restored_table_is_active_once_fully_replicated() {
     let cluster = with_table(3);
     let (archive, parts) = (&cluster.network.archive, cut(&cluster).parts);
     archive.is_slow.set(true);
     let begins = restore(&cluster, COPY, &parts, SECOND).unwrap();
     assert_eq!((begins.status, begins.settings.restored), (TableStatus::Creating, Some(RESTORED)));
     cluster.pass(3 * SECOND);
-    let state = || cluster.run(cluster.control().ask_restore(COPY)).unwrap();
+    let state = || cluster.run(cluster.control().poll_restore(COPY)).unwrap();
     let now = state();
     assert_eq!((now.partitions, now.loaded, now.whole), (3, 0, 0));
-    assert_eq!((now.bytes_done, now.bytes), (120_000_000, 300_000_000), "{TAKING_IN}");
+    assert_eq!((now.bytes_done, now.bytes), (120_000_000, 300_000_000), "{LOADING}");
     let lines = cluster.run(cluster.control().describe_cluster()).unwrap().waiting;
     let line = "table orders-again is being restored: 0 of 3 partitions loaded, 0 replicated";
     assert!(lines.iter().any(|waits| waits == line), "{lines:?}");
@@ -260,7 +260,7 @@ fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_
     cluster.kill(away);
     cluster.network.archive.is_slow.set(false);
     let says_why = |cluster: &Cluster| {
-        let state = cluster.run(cluster.control().ask_restore(COPY));
+        let state = cluster.run(cluster.control().poll_restore(COPY));
         let why = "replication requires running nodes in 3 zones";
         state.is_ok_and(|state| state.waits.iter().any(|waits| waits == why))
     };
@@ -271,9 +271,9 @@ fn a_restore_that_has_begun_with_three_zones_waits_for_the_one_that_is_lost_and_
 }
 
 /// Whether these nodes have replicas of all restored partitions, with their initial data.
-fn have_copies(cluster: &Cluster, nodes: &[u32]) -> bool {
+fn have_replicas(cluster: &Cluster, nodes: &[u32]) -> bool {
     let has_copy = |node: u32, row: &PartitionRow| {
-        cluster.machine(node).serving(row.id).is_some_and(|copy| copy.shows_content())
+        cluster.machine(node).serving(row.id).is_some_and(|copy| copy.serves_eventual())
     };
     begun(cluster).is_some_and(|rows| rows.iter().all(|row| nodes.iter().all(|node| has_copy(*node, row))))
 }
@@ -292,7 +292,7 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_
     cluster.network.archive.is_slow.set(false);
     // After much longer, the node would be treated as lost.
     assert!(cluster.until(REPLACE_AFTER / 2, |cluster| is_open(cluster, COPY)).is_some());
-    assert!(have_copies(&cluster, &others), "a majority has all there is");
+    assert!(have_replicas(&cluster, &others), "a majority has all there is");
     let rows = begun(&cluster).unwrap();
     let lacks = |row: &PartitionRow| {
         let unmade = row.replicas.iter().filter(|descriptor| row.unmade.contains(&descriptor.member));
@@ -301,7 +301,7 @@ fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_when_that_
     assert!(rows.len() == 3 && rows.iter().all(lacks), "{rows:?}");
 
     cluster.start(away);
-    assert!(cluster.until(TIMEOUT, |cluster| have_copies(cluster, &[1, 2, 3])).is_some());
+    assert!(cluster.until(TIMEOUT, |cluster| have_replicas(cluster, &[1, 2, 3])).is_some());
     let are_noted = |rows: Vec<PartitionRow>| rows.iter().all(|row| row.unmade.is_empty());
     let is_over = |cluster: &Cluster| is_restored(cluster, 3) && begun(cluster).is_some_and(are_noted);
     assert!(cluster.until(TIMEOUT, is_over).is_some(), "{:?}", begun(&cluster));
@@ -321,13 +321,13 @@ fn a_restore_with_two_zones_survives_catalogue_failover() {
         let is_open = |cluster: &Cluster| is_open(cluster, COPY);
         assert!(cluster.until(TIMEOUT, is_open).is_some(), "after {milliseconds} ms");
         cluster.start(away);
-        let is_whole = |cluster: &Cluster| is_restored(cluster, 3) && have_copies(cluster, &[1, 2, 3]);
+        let is_whole = |cluster: &Cluster| is_restored(cluster, 3) && have_replicas(cluster, &[1, 2, 3]);
         assert!(cluster.until(TIMEOUT, is_whole).is_some(), "after {milliseconds} ms");
     }
 }
 
 #[test]
-fn a_restore_with_two_zones_outlives_a_node_that_was_to_take_content_in() {
+fn a_restore_with_two_zones_survives_losing_a_loading_node() {
     let mut cluster = with_table(6);
     let parts = cut(&cluster).parts;
     let away = follower(&cluster);
@@ -391,7 +391,7 @@ fn a_possibly_forgotten_initial_member_restarts_under_another_id() {
 }
 
 #[test]
-fn a_table_goes_if_the_archive_lacks_what_it_should_begin_with() {
+fn a_restored_table_is_deleted_if_the_archive_lacks_its_data() {
     let cluster = with_table(3);
     let parts = cut(&cluster).parts;
     cluster.network.archive.is_lost.set(true);
@@ -400,8 +400,8 @@ fn a_table_goes_if_the_archive_lacks_what_it_should_begin_with() {
         table(cluster, COPY).is_none() && begun(cluster).is_some_and(|rows| rows.is_empty())
     };
     assert!(cluster.until(TIMEOUT, is_gone).is_some());
-    let state = cluster.run(cluster.control().ask_restore(COPY)).unwrap();
-    assert_eq!(state.waits, [format!("the restore was aborted: {LACKING}")]);
+    let state = cluster.run(cluster.control().poll_restore(COPY)).unwrap();
+    assert_eq!(state.waits, [format!("the restore was aborted: {MISSING}")]);
 
     cluster.network.archive.is_lost.set(false);
     restore(&cluster, COPY, &parts, SECOND).unwrap();
@@ -409,20 +409,20 @@ fn a_table_goes_if_the_archive_lacks_what_it_should_begin_with() {
 }
 
 #[test]
-fn a_table_is_restored_under_a_free_name_from_whole_content_and_by_nodes_that_keep_an_archive() {
+fn a_restore_requires_a_free_name_complete_data_and_an_archive() {
     let cluster = with_table(3);
     let parts = cut(&cluster).parts;
     let refused = |name: &str, parts: &[Part]| restore(&cluster, name, parts, SECOND).unwrap_err();
     assert!(matches!(refused(TABLE, &parts), ControlError::Exists(name) if name == TABLE));
     assert!(matches!(refused(COPY, &parts[1..]), ControlError::Invalid(_)));
     assert!(matches!(refused(COPY, &[]), ControlError::Invalid(_)));
-    cluster.network.archive.is_kept.set(false);
+    cluster.network.archive.is_enabled.set(false);
     assert!(matches!(refused(COPY, &parts), ControlError::Unsupported(_)));
     assert!(begun(&cluster).unwrap().is_empty() && table(&cluster, COPY).is_none());
 }
 
 #[test]
-fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions() {
+fn a_table_is_restorable_once_all_partitions_are_archived() {
     let mut cluster = with_table(3);
     let last = cluster.groups().into_keys().next_back().unwrap();
     let off = Recovery {
@@ -432,11 +432,11 @@ fn a_table_can_be_restored_from_when_on_the_archive_has_had_all_its_partitions()
         latest_ms: None,
     };
     assert_eq!(recovery(&cluster, None), Ok(off));
-    cluster.network.archive.held_up.borrow_mut().insert(last);
+    cluster.network.archive.stalled.borrow_mut().insert(last);
     let begins = recovery(&cluster, Some(RecoveryChange::On(Some(7))));
     assert_eq!(begins, Ok(Recovery { days: Some(7), ..off }));
     lose_leader(&mut cluster);
-    cluster.network.archive.held_up.borrow_mut().clear();
+    cluster.network.archive.stalled.borrow_mut().clear();
     let begins = |now: Recovery| now.earliest_ms.is_some() && now.earliest_ms <= now.latest_ms;
     let has_begun = |cluster: &Cluster| recovery(cluster, None).is_ok_and(begins);
     assert!(cluster.until(TIMEOUT, has_begun).is_some(), "the next leader goes on");

@@ -49,14 +49,14 @@ impl Parent {
     }
 
     /// The children's rows, if they have replaced the parent's and both have three replicas.
-    fn halves(&self, cluster: &Cluster) -> Option<[PartitionRow; 2]> {
-        let halves = Vec::from_iter(cluster.halves(self.id));
-        let &[left, right] = halves.as_slice() else { return None };
+    fn children(&self, cluster: &Cluster) -> Option<[PartitionRow; 2]> {
+        let children = Vec::from_iter(cluster.children(self.id));
+        let &[left, right] = children.as_slice() else { return None };
         let (rows, groups) = ([cluster.row(left)?, cluster.row(right)?], cluster.groups());
-        let is_copy = |descriptor: &&ReplicaDescriptor| descriptor.kind == MemberKind::Storage;
+        let is_full = |descriptor: &&ReplicaDescriptor| descriptor.kind == MemberKind::Storage;
         let is_whole = |row: &PartitionRow| {
             let copies =
-                groups.get(&row.id).map_or(0, |descriptors| descriptors.iter().filter(is_copy).count());
+                groups.get(&row.id).map_or(0, |descriptors| descriptors.iter().filter(is_full).count());
             row.unmade.is_empty() && copies == 3
         };
         (cluster.row(self.id).is_none() && rows.iter().all(is_whole)).then_some(rows)
@@ -67,14 +67,14 @@ impl Parent {
         match cluster.row(self.id) {
             None => Some(Stage::Listed),
             Some(row) if row.split.is_none() => None,
-            Some(_) if cluster.halves(self.id).is_empty() => Some(Stage::Planned),
+            Some(_) if cluster.children(self.id).is_empty() => Some(Stage::Planned),
             Some(_) => Some(Stage::Split),
         }
     }
 
     /// Requests the split and runs just until it reaches this stage.
     fn split_until(&self, cluster: &Cluster, stage: Stage) {
-        hear(cluster, vec![self.split_request(MIDDLE)]);
+        send_splits(cluster, vec![self.split_request(MIDDLE)]);
         let is_reached = (0..100_000).any(|_| {
             cluster.pass(MOMENT);
             self.stage(cluster) == Some(stage)
@@ -110,30 +110,30 @@ fn led(cluster: &Cluster, id: PartitionId) -> Rc<TestPartition> {
 }
 
 /// Delivers a shard's split requests.
-pub fn hear(cluster: &Cluster, requests: Vec<SplitRequest>) {
-    let heard = cluster.control().handle_split_requests(&ShardWishes { place: place(1), requests });
-    assert!(heard.is_ok(), "{heard:?}");
+pub fn send_splits(cluster: &Cluster, requests: Vec<SplitRequest>) {
+    let handled = cluster.control().handle_split_requests(&ShardWishes { place: place(1), requests });
+    assert!(handled.is_ok(), "{handled:?}");
 }
 
 /// Waits for a split and checks that the children have the parent's data.
 fn check_children(cluster: &Cluster, whole: &Parent) -> [PartitionRow; 2] {
-    let took = cluster.until(TIMEOUT, |cluster| whole.halves(cluster).is_some());
+    let took = cluster.until(TIMEOUT, |cluster| whole.children(cluster).is_some());
     assert!(took.is_some(), "{:?}, {:?}", cluster.row(whole.id), cluster.groups());
-    let halves = whole.halves(cluster).expect("they were there a moment ago");
-    let [left, right] = &halves;
+    let children = whole.children(cluster).expect("they were there a moment ago");
+    let [left, right] = &children;
     assert_eq!((&left.lower, &left.upper), (&whole.lower, &Some(whole.key(MIDDLE))));
     assert_eq!((&right.lower, right.upper.is_some()), (&whole.key(MIDDLE), true));
-    for (half, end) in halves.iter().zip(ENDS) {
+    for (half, end) in children.iter().zip(ENDS) {
         let found = cluster.run(led(cluster, half.id).get(&whole.key(end)));
         assert!(found.is_ok_and(|found| found.is_some()), "{half:?}");
     }
-    halves
+    children
 }
 
 #[test]
 fn the_children_take_the_place_of_a_partition_and_are_led_by_two_nodes() {
     let (cluster, whole) = with_table();
-    hear(&cluster, vec![whole.split_request(MIDDLE)]);
+    send_splits(&cluster, vec![whole.split_request(MIDDLE)]);
     let [left, right] = check_children(&cluster, &whole).map(|half| half.id);
     let are_apart = |cluster: &Cluster| {
         cluster.led_by(left).zip(cluster.led_by(right)).is_some_and(|(one, other)| one != other)
@@ -142,7 +142,7 @@ fn the_children_take_the_place_of_a_partition_and_are_led_by_two_nodes() {
 }
 
 #[test]
-fn a_split_goes_on_when_the_leader_of_the_catalogue_is_lost_however_far_it_has_come() {
+fn a_split_survives_catalogue_failover_at_every_stage() {
     for stage in [Stage::Planned, Stage::Split, Stage::Listed] {
         println!("{stage:?}");
         let (mut cluster, whole) = with_table();
@@ -184,8 +184,8 @@ fn a_split_completes_if_its_table_is_deleted_with_a_stream() {
         cluster.run(cluster.control().update_full_table(request, 10 * SECOND)).unwrap();
         parent.split_until(&cluster, stage);
         cluster.run(cluster.control().delete_table("orders", 10 * SECOND)).unwrap();
-        assert!(cluster.until(TIMEOUT, |cluster| parent.halves(cluster).is_some()).is_some(), "{stage:?}");
-        for child in parent.halves(&cluster).unwrap() {
+        assert!(cluster.until(TIMEOUT, |cluster| parent.children(cluster).is_some()).is_some(), "{stage:?}");
+        for child in parent.children(&cluster).unwrap() {
             assert!(led(&cluster, child.id).is_deleted(), "{stage:?}");
         }
     }
@@ -194,8 +194,8 @@ fn a_split_completes_if_its_table_is_deleted_with_a_stream() {
 #[test]
 fn the_first_of_two_split_requests_for_a_partition_is_granted() {
     let (cluster, whole) = with_table();
-    hear(&cluster, vec![whole.split_request(MIDDLE), whole.split_request(MIDDLE + 1)]);
-    hear(&cluster, vec![whole.split_request(MIDDLE - 1)]);
+    send_splits(&cluster, vec![whole.split_request(MIDDLE), whole.split_request(MIDDLE + 1)]);
+    send_splits(&cluster, vec![whole.split_request(MIDDLE - 1)]);
     check_children(&cluster, &whole);
     cluster.pass(3 * SECOND);
     assert_eq!(cluster.groups().len(), 5);
@@ -209,7 +209,7 @@ fn a_split_request_that_cannot_be_granted_now_changes_nothing() {
         cluster.row(whole.id).is_some_and(|row| row.split.is_none())
     };
     let split_request = || whole.split_request(MIDDLE);
-    hear(
+    send_splits(
         &cluster,
         vec![
             SplitRequest { key: whole.lower.clone(), ..split_request() },
@@ -226,11 +226,11 @@ fn a_split_request_that_cannot_be_granted_now_changes_nothing() {
     let away = catalogue % 3 + 1;
     cluster.kill(away);
     cluster.pass(5 * SECOND);
-    hear(&cluster, vec![split_request()]);
+    send_splits(&cluster, vec![split_request()]);
     assert!(is_untouched(&cluster), "the group lacks a copy");
     cluster.start(away);
     let is_granted = |cluster: &Cluster| {
-        hear(cluster, vec![split_request()]);
+        send_splits(cluster, vec![split_request()]);
         !is_untouched(cluster)
     };
     assert!(cluster.until(TIMEOUT, is_granted).is_some());

@@ -55,7 +55,7 @@ fn a_remnant_goes_with_its_last_stream_and_spares_the_next_table_of_its_name() {
 fn a_remnant_is_kept_and_expires_whenever_the_control_plane_is_lost() {
     let begin = |world: &World| {
         let control = world.control.clone();
-        world.life.spawn(async move { drop(control.delete_table(TABLE, TIMEOUT).await.unwrap()) });
+        world.process.spawn(async move { drop(control.delete_table(TABLE, TIMEOUT).await.unwrap()) });
     };
     let expires = |world: &World| {
         assert_eq!((world.table(TABLE), partitions(world)), (None, 2));
@@ -71,7 +71,7 @@ fn streams_go_early_if_the_remnant_is_deleted_or_partitions_take_no_writes() {
     for takes_writes in [true, false] {
         let world = World::apart();
         let table = create(&world);
-        world.node.groups.are_deaf.set(!takes_writes);
+        world.node.groups.drop_updates.set(!takes_writes);
         delete(&world, TABLE);
         if takes_writes {
             delete(&world, &remnant_name(&table));
@@ -100,7 +100,7 @@ fn remnants_are_evicted_from_a_full_disk() {
             upto: 0,
             led: Vec::new(),
         };
-        world.run(world.control.hear(&report)).unwrap();
+        world.run(world.control.on_report(&report)).unwrap();
     }
     delete(&world, TABLE);
     world.runtime.pass(&world.disk, Duration::from_secs(2));

@@ -23,7 +23,7 @@ const TABLE: &str = "orders";
 
 impl World {
     /// The node state in its row.
-    fn life(&self) -> NodeStatus {
+    fn node_status(&self) -> NodeStatus {
         NodeRow::from_attributes(&self.row(&node_key(NodeId(1))).unwrap()).unwrap().life
     }
 
@@ -57,7 +57,7 @@ impl World {
         self.runtime.block_on(&self.disk, created).unwrap();
     }
 
-    fn pay_for(&self, read_units: u64) {
+    fn provision(&self, read_units: u64) {
         let billing = Some(Billing::Provisioned(read_units, 1));
         let update = UpdateTable { name: TABLE.to_owned(), billing, ..UpdateTable::default() };
         let update = frame::open(encode(&update, 0, 0)).unwrap();
@@ -72,7 +72,7 @@ impl World {
 }
 
 /// A heartbeat from a shard with this map version.
-fn word(shard: u16, map_version: u64) -> ShardReport {
+fn shard_report(shard: u16, map_version: u64) -> ShardReport {
     ShardReport {
         place: place(shard),
         incarnation: 1,
@@ -85,7 +85,7 @@ fn word(shard: u16, map_version: u64) -> ShardReport {
 }
 
 #[test]
-fn a_table_is_made_as_soon_as_its_shards_can_be_reached_and_is_dropped_from_all() {
+fn a_table_is_created_once_its_shards_are_reachable_and_dropped_from_all() {
     let world = World::new();
     world.node.is_away.set(true);
     world.create_table();
@@ -107,8 +107,8 @@ fn table_settings_are_resent_until_all_partitions_have_them() {
     assert_eq!((world.known(), world.told()), ([first; 2], Some(FIRST_VERSION)));
 
     world.node.is_away.set(true);
-    world.pay_for(5);
-    world.pay_for(6);
+    world.provision(5);
+    world.provision(6);
     world.pass();
     let units = |known: PartitionSettings| known.throughput.map(|units| units.read_units);
     let mut known = world.known().map(units);
@@ -159,19 +159,23 @@ fn a_table_is_split_for_its_traffic_only_as_far_as_shards_can_share_that() {
 fn a_node_is_up_while_all_its_shards_report_and_down_when_they_have_long_been_silent() {
     let world = World::new();
     let World { runtime, disk, control, .. } = &world;
-    let hear = |shard, version| runtime.block_on(disk, control.hear(&word(shard, version))).unwrap();
-    let joining = hear(0, 0).map.unwrap();
-    assert_eq!((world.life(), joining.nodes[0].life), (NodeStatus::Joining, NodeStatus::Joining));
-    let up = hear(1, joining.version).map.unwrap();
-    assert_eq!((world.life(), up.nodes[0].life), (NodeStatus::Up, NodeStatus::Up));
-    assert_eq!((up.catalogue, hear(0, up.version).map), (vec![place(0)], None));
+    let on_report =
+        |shard, version| runtime.block_on(disk, control.on_report(&shard_report(shard, version))).unwrap();
+    let joining = on_report(0, 0).map.unwrap();
+    assert_eq!((world.node_status(), joining.nodes[0].life), (NodeStatus::Joining, NodeStatus::Joining));
+    let up = on_report(1, joining.version).map.unwrap();
+    assert_eq!((world.node_status(), up.nodes[0].life), (NodeStatus::Up, NodeStatus::Up));
+    assert_eq!((up.catalogue, on_report(0, up.version).map), (vec![place(0)], None));
     runtime.pass(disk, Duration::from_secs(5));
-    assert_eq!((world.life(), hear(0, 0).map.unwrap().nodes[0].life), (NodeStatus::Up, NodeStatus::Suspect));
+    assert_eq!(
+        (world.node_status(), on_report(0, 0).map.unwrap().nodes[0].life),
+        (NodeStatus::Up, NodeStatus::Suspect)
+    );
     runtime.pass(disk, Duration::from_secs(8));
-    assert_eq!(world.life(), NodeStatus::Down, "one shard was heard, the other one was not");
-    (0..2).for_each(|shard| drop(hear(shard, 0)));
+    assert_eq!(world.node_status(), NodeStatus::Down, "one shard was heard, the other one was not");
+    (0..2).for_each(|shard| drop(on_report(shard, 0)));
     runtime.pass(disk, Duration::from_secs(2));
-    assert_eq!(world.life(), NodeStatus::Up);
+    assert_eq!(world.node_status(), NodeStatus::Up);
 }
 
 #[test]
@@ -180,13 +184,13 @@ fn a_node_whose_heartbeat_arrives_during_its_registration_is_up_at_once() {
     let id = NodeId(2);
     let node = NodeAddress { id, shards: 1, ..nodes.all().remove(0) };
     let request = frame::open(encode(&RegisterNode { node, store: 8, replaces: None }, 0, 0)).unwrap();
-    let heartbeat = ShardReport { place: ShardAddr { node: id, ..place(0) }, ..word(0, 0) };
+    let heartbeat = ShardReport { place: ShardAddr { node: id, ..place(0) }, ..shard_report(0, 0) };
     let step = async |registers| match registers {
         true => control.register_node(decode::<RegisterNode>(&request).unwrap()).await.unwrap(),
-        false => drop(control.hear(&heartbeat).await.unwrap()),
+        false => drop(control.on_report(&heartbeat).await.unwrap()),
     };
     runtime.block_on(disk, evenkeel_host::join::all([step(true), step(false)]));
-    let map = runtime.block_on(disk, control.hear(&word(0, 0))).unwrap().map.unwrap();
+    let map = runtime.block_on(disk, control.on_report(&shard_report(0, 0))).unwrap().map.unwrap();
     assert_eq!(map.nodes[1].life, NodeStatus::Up);
 }
 
@@ -194,30 +198,32 @@ fn a_node_whose_heartbeat_arrives_during_its_registration_is_up_at_once() {
 fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
     let world = World::new();
     let World { runtime, disk, control, .. } = &world;
-    (0..2).for_each(|shard| drop(runtime.block_on(disk, control.hear(&word(shard, 0))).unwrap()));
+    (0..2)
+        .for_each(|shard| drop(runtime.block_on(disk, control.on_report(&shard_report(shard, 0))).unwrap()));
     let describe = || runtime.block_on(disk, control.describe_cluster()).unwrap();
     let whole = describe();
     assert_eq!((whole.copies_wanted, whole.partitions, whole.nodes[0].copies), (1, [0, 1, 0, 0], 1));
     assert_eq!((whole.healing, whole.replace_after_ms), (None, 300_000));
     let overview = control.overview().unwrap();
     assert_eq!((overview.partitions, overview.copies_missing), (whole.partitions, 0));
-    assert_eq!(overview.nodes, NodeStatus::ALL.map(|life| u64::from(life == NodeStatus::Up)));
+    assert_eq!(overview.nodes, NodeStatus::ALL.map(|status| u64::from(status == NodeStatus::Up)));
 
     world.change(1, NodeChange::Drain).unwrap();
     let draining = describe();
-    assert_eq!((world.life(), draining.nodes[0].life), (NodeStatus::Draining, NodeStatus::Draining));
+    assert_eq!((world.node_status(), draining.nodes[0].life), (NodeStatus::Draining, NodeStatus::Draining));
     assert_eq!(draining.healing.map(|healing| (healing.left, healing.total)), Some((1, 1)));
     let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
     assert!(refused.starts_with("node 1 cannot be removed: it holds 1 replica"), "{refused}");
     world.change(1, NodeChange::KeepOn).unwrap();
-    assert_eq!((world.life(), describe().healing), (NodeStatus::Up, None));
+    assert_eq!((world.node_status(), describe().healing), (NodeStatus::Up, None));
 
     runtime.pass(disk, Duration::from_secs(12));
     let refused = world.change(1, NodeChange::Remove).unwrap_err().to_string();
     assert!(refused.contains("the last replica of 1 partition"), "{refused}");
     assert!(matches!(world.change(9, NodeChange::Drain), Err(ControlError::NodeNotFound(NodeId(9)))));
 
-    (0..2).for_each(|shard| drop(runtime.block_on(disk, control.hear(&word(shard, 0))).unwrap()));
+    (0..2)
+        .for_each(|shard| drop(runtime.block_on(disk, control.on_report(&shard_report(shard, 0))).unwrap()));
     world.change(1, NodeChange::Drain).unwrap();
     assert_eq!(describe().partitions, [0, 1, 0, 0]);
     runtime.pass(disk, Duration::from_secs(12));
@@ -225,25 +231,25 @@ fn a_node_is_drained_and_kept_on_and_not_removed_while_it_is_needed() {
 }
 
 #[test]
-fn a_shard_says_once_a_second_what_it_leads_and_learns_the_map() {
+fn a_shard_sends_a_heartbeat_per_second_and_learns_the_map() {
     let world = World::new();
     let World { runtime, disk, node, nodes, catalogue, control, .. } = &world;
-    let (is_heard, said) = (Cell::new(false), RefCell::new(Vec::new()));
+    let (is_acked, sent) = (Cell::new(false), RefCell::new(Vec::new()));
     let ask = |at: ShardAddr, report: Rc<ShardReport>| {
-        said.borrow_mut().push((at, report.clone()));
+        sent.borrow_mut().push((at, report.clone()));
         let control = control.clone();
-        async move { HeartbeatOutcome::from(control.hear(&report).await) }
+        async move { HeartbeatOutcome::from(control.on_report(&report).await) }
     };
     let reporter = Reporter::new(place(0), 5);
-    let reporting = report(runtime, &node.shards[0], nodes, reporter, || 99, ask, &is_heard);
+    let reporting = report(runtime, &node.shards[0], nodes, reporter, || 99, ask, &is_acked);
     let ended = runtime.block_on(disk, runtime.within(Duration::from_millis(2500), reporting));
-    assert!(ended.is_none() && is_heard.get());
-    let said = said.borrow();
-    let (at, first) = &said[0];
-    assert_eq!((said.len(), *at, first.incarnation, first.map_version), (3, place(0), 5, 0));
+    assert!(ended.is_none() && is_acked.get());
+    let sent = sent.borrow();
+    let (at, first) = &sent[0];
+    assert_eq!((sent.len(), *at, first.incarnation, first.map_version), (3, place(0), 5, 0));
     assert_eq!((first.load.partitions, first.load.leaders, first.load.free_bytes), (1, 1, 99));
     assert_eq!((first.changed.len(), first.led[0].partition), (0, catalogue.row().id));
-    assert_eq!((said[1].1.map_version, nodes.map().nodes.len()), (nodes.map().version, 1));
+    assert_eq!((sent[1].1.map_version, nodes.map().nodes.len()), (nodes.map().version, 1));
     let group = control.reports().group(catalogue.row().id).unwrap();
     assert_eq!((group.leader, group.descriptors), (MemberId(1), catalogue.row().replicas.clone()));
 }
@@ -252,12 +258,12 @@ fn a_shard_says_once_a_second_what_it_leads_and_learns_the_map() {
 fn an_unacknowledged_shard_tries_the_nodes_in_turn() {
     let world = World::new();
     let World { runtime, disk, node, .. } = &world;
-    let (is_heard, asked) = (Cell::new(false), RefCell::new(Vec::new()));
+    let (is_acked, request) = (Cell::new(false), RefCell::new(Vec::new()));
     let ask = |at: ShardAddr, _: Rc<ShardReport>| {
-        asked.borrow_mut().push(at.node.0);
+        request.borrow_mut().push(at.node.0);
         // Node 2 has just started too.
         let told = match at.node.0 {
-            3 => HeartbeatOutcome::Heard(ShardReportAck { upto: 0, map: None }),
+            3 => HeartbeatOutcome::Acked(ShardReportAck { upto: 0, map: None }),
             _ => HeartbeatOutcome::Elsewhere(None),
         };
         async move { told }
@@ -268,10 +274,10 @@ fn an_unacknowledged_shard_tries_the_nodes_in_turn() {
     };
     let nodes = Nodes::new([1, 2, 3].map(address).to_vec(), Vec::new());
     let reporter = Reporter::new(place(0), 5);
-    let reporting = report(runtime, &node.shards[0], &nodes, reporter, || 99, ask, &is_heard);
+    let reporting = report(runtime, &node.shards[0], &nodes, reporter, || 99, ask, &is_acked);
     let ended = runtime.block_on(disk, runtime.within(Duration::from_secs(1), reporting));
-    assert!(ended.is_none() && is_heard.get());
-    assert_eq!(asked.borrow()[..2], [2, 3]);
+    assert!(ended.is_none() && is_acked.get());
+    assert_eq!(request.borrow()[..2], [2, 3]);
 }
 
 /// An access key of this id.
@@ -280,13 +286,13 @@ fn key(id: &str) -> NewAccessKey {
 }
 
 #[test]
-fn a_user_keeps_its_rights_and_its_pass_when_its_access_keys_change() {
+fn a_user_keeps_permissions_and_password_when_access_keys_change() {
     let world = World::new();
     let set = |name: &str, create: Option<NewAccessKey>, rights: Option<&str>, pass: Option<[u8; 32]>| {
         let rights = rights.map(|rights| vec![rights.to_owned()]);
-        let asked = encode(&SetUser { name: name.to_owned(), create, rights, pass }, 0, 0);
-        let asked = frame::open(asked).unwrap();
-        world.runtime.block_on(&world.disk, world.control.set_user(decode::<SetUser>(&asked).unwrap()))
+        let request = encode(&SetUser { name: name.to_owned(), create, rights, pass }, 0, 0);
+        let request = frame::open(request).unwrap();
+        world.runtime.block_on(&world.disk, world.control.set_user(decode::<SetUser>(&request).unwrap()))
     };
     set("ann", Some(key("A1")), Some("read:orders"), None).unwrap();
     set("ann", None, None, Some([7; 32])).unwrap();

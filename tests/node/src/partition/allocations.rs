@@ -47,7 +47,7 @@ fn a_put_allocates_for_its_key_and_its_item_and_for_nothing_else() {
     const FEW: usize = 50;
     const MANY: usize = 250;
     let mut world = World::new(1, 64 << 10);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     let (leader, mut written) = (world.leader(), 0);
     for _ in 0..10 {
         // Every list grows to its usual length.

@@ -29,7 +29,7 @@ async fn keep_writing(partition: Rc<TestPartition>) {
 }
 
 #[test]
-fn readers_see_all_that_an_entry_changes_or_nothing_of_it() {
+fn readers_see_an_entry_atomically() {
     for seed in seeds(6) {
         let (mut world, leader) = World::with_leader(seed);
         let (partition, is_over) = (world.partition(leader), Rc::new(Cell::new(false)));

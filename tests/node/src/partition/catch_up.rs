@@ -36,7 +36,7 @@ fn a_follower_catches_up_by_the_log_or_by_a_snapshot() {
 }
 
 /// Writes without a pause until `over` says so.
-async fn write_on(partition: Rc<TestPartition>, over: Rc<Cell<bool>>) {
+async fn keep_writing(partition: Rc<TestPartition>, over: Rc<Cell<bool>>) {
     let item = item(&"x".repeat(1000));
     for count in 0u32.. {
         if over.get() {
@@ -62,7 +62,7 @@ fn a_member_returning_under_load_takes_at_most_one_snapshot_without_disruption()
         }
         let ballot = world.partition(leader).report().ballot;
         let over: Rc<Cell<bool>> = Rc::default();
-        world.runtime.spawn(write_on(world.partition(leader), over.clone()));
+        world.runtime.spawn(keep_writing(world.partition(leader), over.clone()));
         world.start(behind);
         let is_level = |world: &World| {
             let (ahead, own) = (world.partition(leader).applied().0, world.partition(behind).applied().0);
@@ -87,7 +87,7 @@ fn a_member_returning_under_load_takes_at_most_one_snapshot_without_disruption()
 }
 
 #[test]
-fn a_crash_in_the_middle_of_a_copy_leaves_what_was_there() {
+fn a_crash_during_a_snapshot_transfer_keeps_the_old_data() {
     for seed in seeds(12) {
         let mut world = World::new(seed, 0);
         let leader = world.leader();

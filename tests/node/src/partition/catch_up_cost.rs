@@ -14,7 +14,7 @@ const KIB: u64 = 1024;
 const RECEIVER: usize = 2;
 
 fn large_wal(_: &mut EngineConfig, core: &mut CoreConfig) {
-    (core.mark_interval_ns, core.piece_bytes) = (1 << 50, 128 << 10);
+    (core.check_interval_ns, core.piece_bytes) = (1 << 50, 128 << 10);
 }
 
 fn small_wal(engine: &mut EngineConfig, core: &mut CoreConfig) {
@@ -37,7 +37,7 @@ struct Cluster {
 impl Cluster {
     fn new(partitions: u64, tail_bytes: u64, tuning: Tuning) -> Cluster {
         let mut world = World::tuned(1, tail_bytes, None, tuning);
-        world.are_disks_prompt = true;
+        world.instant_disks = true;
         let ids: Vec<_> = (100..100 + partitions).map(PartitionId).collect();
         for core in 0..3 {
             ids.iter().for_each(|&id| world.create_of(id, core, descriptor(core).into()));
@@ -58,7 +58,7 @@ impl Cluster {
     fn write(&mut self, keys: impl Iterator<Item = u64> + 'static, bytes: u64, clients: usize) {
         let shards: Vec<_> =
             (0..3).filter(|&core| self.world.is_up(core)).map(|core| self.world.shard(core)).collect();
-        let leader = |&id: &PartitionId| shards.iter().find_map(|shard| shard.led_one(id)).unwrap();
+        let leader = |&id: &PartitionId| shards.iter().find_map(|shard| shard.get_led(id)).unwrap();
         let (leaders, runtime): (Vec<_>, _) =
             (self.ids.iter().map(leader).collect(), self.world.runtime.clone());
         let writes = async move {
@@ -269,7 +269,7 @@ fn old_peers_and_divergent_or_corrupt_replicas_get_full_snapshots() {
         cluster.write(0..300, KIB, 32);
         cluster.recycle_wal();
         if case == "divergent" {
-            cluster.world.falsify(RECEIVER, &key(200), &item("wrong"));
+            cluster.world.tamper(RECEIVER, &key(200), &item("wrong"));
         }
         cluster.stop_receiver();
         cluster.write(0..5, KIB, 1);
@@ -277,7 +277,7 @@ fn old_peers_and_divergent_or_corrupt_replicas_get_full_snapshots() {
         let leader = cluster.world.leader();
         cluster.world.network.old.set((case == "old").then_some(leader));
         if case == "corrupt" {
-            cluster.world.rot_leaves(RECEIVER);
+            cluster.world.corrupt_leaves(RECEIVER);
         }
         assert!(cluster.catch_up(0, Duration::ZERO) >= 300 * KIB, "{case}");
         assert_eq!(cluster.counts(RECEIVER).mismatches, mismatches, "{case}");

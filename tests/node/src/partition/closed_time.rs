@@ -68,7 +68,7 @@ fn a_time_is_closed_once_and_only_by_the_leader() {
 }
 
 #[test]
-fn content_is_given_out_as_of_its_place_in_the_log() {
+fn content_is_exported_as_of_its_slot() {
     let (mut world, leader) = World::with_leader(2);
     put(&mut world, leader, 11, "first").unwrap().unwrap();
     let (pinned, at, time) = world.partition(leader).content().unwrap();

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long after its acknowledgement a write may be missing on a follower.
-const SHOWN_WITHIN: Duration = Duration::from_millis(50);
+const VISIBLE_WITHIN: Duration = Duration::from_millis(50);
 
 /// A group that has been idle for a while, and the core that leads it.
 fn idle_world(seed: u64) -> (World, usize) {
     let mut world = World::new(seed, 1 << 20);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     let leader = world.leader();
     world.pass(SECOND);
     (world, leader)
@@ -29,29 +29,29 @@ fn an_acknowledged_write_is_soon_on_all_members_and_an_idle_group_says_nothing()
         println!("seed={seed}");
         let (mut world, leader) = idle_world(seed);
         let partition = world.partition(leader);
-        let (said, applied) = (world.network.notices.get(), partition.applied().0);
+        let (sent, applied) = (world.network.notices.get(), partition.applied().0);
         world.run(5 * SECOND, write(partition.clone(), 1)).unwrap();
         let written = partition.applied();
         let is_shown = |world: &World| (0..3).all(|core| world.partition(core).applied() >= written);
-        assert!(world.until(SHOWN_WITHIN, is_shown), "{}", world.describe((leader + 1) % 3));
+        assert!(world.until(VISIBLE_WITHIN, is_shown), "{}", world.describe((leader + 1) % 3));
 
         // A consistency point follows later, which is an entry too.
         world.pass(3 * MARK_INTERVAL);
         let entries = partition.applied().0 - applied;
-        let notices = world.network.notices.get() - said;
+        let notices = world.network.notices.get() - sent;
         assert_eq!(notices, 2 * entries, "each follower is told once of an entry that stands alone");
         world.pass(3 * MARK_INTERVAL);
-        assert_eq!(world.network.notices.get() - said, notices);
+        assert_eq!(world.network.notices.get() - sent, notices);
     }
 }
 
 #[test]
-fn as_long_as_writes_follow_each_other_they_say_themselves_what_is_chosen() {
+fn consecutive_writes_piggyback_commit_notices() {
     let (mut world, leader) = idle_world(3);
-    let said = world.network.notices.get();
+    let sent = world.network.notices.get();
     world.run(30 * SECOND, write(world.partition(leader), 250)).unwrap();
-    world.pass(SHOWN_WITHIN);
-    let notices = world.network.notices.get() - said;
+    world.pass(VISIBLE_WITHIN);
+    let notices = world.network.notices.get() - sent;
     assert!(
         (2..=4).contains(&notices),
         "{notices} notices: the last write, and perhaps a mark, need two each"

@@ -23,10 +23,10 @@ fn filled(seed: u64) -> (World, usize) {
     (world, leader)
 }
 
-fn falsify(world: &mut World, core: usize, number: u8) {
+fn tamper(world: &mut World, core: usize, number: u8) {
     let (_, items) = world.content(core);
     let wrong = items.iter().find(|item| item.0 == key(number + 1)).unwrap().1.clone();
-    world.falsify(core, &key(number), &wrong);
+    world.tamper(core, &key(number), &wrong);
 }
 
 /// Runs a comparison and returns its result.
@@ -40,7 +40,7 @@ fn compared(world: &mut World, leader: usize) -> Comparison {
 }
 
 #[test]
-fn members_that_hold_the_same_are_found_to() {
+fn identical_replicas_compare_equal() {
     let (mut world, leader) = filled(1);
     let found = compared(&mut world, leader);
     assert_eq!((found.sums.len(), found.member_count, found.failure), (3, 3, None));
@@ -56,7 +56,7 @@ fn a_divergent_replica_is_found_with_its_range_and_rebuilt() {
         let (mut world, leader) = filled(seed);
         // The leader itself in every third seed.
         let wrong = (leader + (seed % 3) as usize) % 3;
-        falsify(&mut world, wrong, 77);
+        tamper(&mut world, wrong, 77);
         let found = compared(&mut world, leader);
         assert_eq!((found.failure.as_deref(), &found.copying[..]), (None, &[descriptor(wrong).member][..]));
         for difference in &found.differences {
@@ -84,23 +84,23 @@ fn replicas_with_different_keys_or_none_compare_their_pages() {
     let leader = world.leader();
     (0..KEYS).for_each(|number| write(&mut world, leader, number, "first"));
     world.settle(&[0, 1, 2]);
-    falsify(&mut world, leader, 77);
+    tamper(&mut world, leader, 77);
     let found = compared(&mut world, leader);
     let ranges: Vec<_> = found.differences.iter().map(|difference| difference.ranges.len()).collect();
     assert_eq!((found.failure, ranges), (None, vec![1, 1]));
 }
 
 #[test]
-fn a_difference_is_found_at_the_next_mark_without_being_asked_for() {
+fn divergence_is_detected_at_the_next_consistency_point() {
     for seed in seeds(3) {
         let (mut world, leader) = filled(seed);
         let wrong = (leader + 1) % 3;
-        falsify(&mut world, wrong, 5);
+        tamper(&mut world, wrong, 5);
         write(&mut world, leader, 9, "second");
         let is_repaired = |world: &World| world.shard(wrong).repaired_count() == 1;
         assert!(world.until(30 * SECOND, is_repaired), "{:?}", world.partition(leader).scrub().comparison());
-        let told = world.shard(leader).take_differences();
-        assert_eq!(told.len(), 1, "{told:?}");
+        let reported = world.shard(leader).take_differences();
+        assert_eq!(reported.len(), 1, "{reported:?}");
         assert_eq!(world.shard(leader).comparison_counts().1, 1);
         world.settle(&[0, 1, 2]);
     }

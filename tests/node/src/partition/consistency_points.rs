@@ -4,7 +4,7 @@ use crate::partition::world::*;
 use evenkeel_storage::ConsistencyPoint;
 
 /// The consistency point of all members' last flushes, if it is the same.
-pub fn common_mark(world: &World) -> Option<ConsistencyPoint> {
+pub fn common_point(world: &World) -> Option<ConsistencyPoint> {
     let marks = [0, 1, 2].map(|core| world.partition(core).report().mark);
     let first =
         marks[0].filter(|first| marks.iter().all(|mark| mark.is_some_and(|mark| mark.slot == first.slot)))?;
@@ -13,15 +13,15 @@ pub fn common_mark(world: &World) -> Option<ConsistencyPoint> {
 }
 
 #[test]
-fn merges_of_all_members_end_at_the_same_marks_with_the_same_content() {
+fn all_members_flush_equal_content_at_the_same_points() {
     for seed in 0..10 {
         let mut world = World::new(seed, 16 << 10);
         let leader = world.leader();
         for key in 10..20 {
             put(&mut world, leader, key, "a").unwrap().unwrap();
         }
-        assert!(world.until(3 * MARK_INTERVAL, |world| common_mark(world).is_some()));
-        let first = common_mark(&world).unwrap();
+        assert!(world.until(3 * MARK_INTERVAL, |world| common_point(world).is_some()));
+        let first = common_point(&world).unwrap();
         world.settle(&[0, 1, 2]);
         let quiet = world.partition(leader).applied();
         world.pass(3 * MARK_INTERVAL);
@@ -34,9 +34,9 @@ fn merges_of_all_members_end_at_the_same_marks_with_the_same_content() {
         world.pass(2 * MARK_INTERVAL);
         assert_eq!(world.partition(behind).report().mark, Some(first));
         world.cut_off(behind, false);
-        let later = |world: &World| common_mark(world).is_some_and(|mark| mark.slot > first.slot);
+        let later = |world: &World| common_point(world).is_some_and(|mark| mark.slot > first.slot);
         assert!(world.until(3 * MARK_INTERVAL, later), "{}", world.describe(behind));
-        let second = common_mark(&world).unwrap();
+        let second = common_point(&world).unwrap();
         assert_ne!(second.content_hash, first.content_hash);
 
         // Recovery skips unflushed consistency points, and the log continues.
@@ -45,7 +45,7 @@ fn merges_of_all_members_end_at_the_same_marks_with_the_same_content() {
         world.start(behind);
         let leader = world.leader();
         put(&mut world, leader, 17, "d").unwrap().unwrap();
-        let later = |world: &World| common_mark(world).is_some_and(|mark| mark.slot > second.slot);
+        let later = |world: &World| common_point(world).is_some_and(|mark| mark.slot > second.slot);
         assert!(world.until(4 * MARK_INTERVAL, later), "{}", world.describe(behind));
     }
 }

@@ -20,13 +20,13 @@ async fn take(partition: &TestPartition, (after, upto): (u64, u64), value: &str)
     let rows = keys.iter().map(|key| (&key[..], Some(&row[..]))).collect();
     partition
         .index_writer()
-        .take_changes(&Batch { feed: 7, after: Slot(after), upto: Slot(upto), rows })
+        .apply_changes(&Batch { feed: 7, after: Slot(after), upto: Slot(upto), rows })
         .await
 }
 
 /// Kills the leader when a follower has only the first entry of a batch, then sends the next leader a late duplicate of
 /// an earlier batch. Returns whether that restores an old row.
-fn goes_back(mutants: &'static [Mutant]) -> bool {
+fn regresses(mutants: &'static [Mutant]) -> bool {
     let mut world = World::new(3, 16 << 20);
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
@@ -49,8 +49,8 @@ fn goes_back(mutants: &'static [Mutant]) -> bool {
 
 #[test]
 fn a_late_batch_changes_nothing_under_any_leader() {
-    assert!(!goes_back(&[]));
-    assert!(goes_back(&[CURSOR_APART]));
+    assert!(!regresses(&[]));
+    assert!(regresses(&[CURSOR_APART]));
 }
 
 fn index() -> TableFeatures {
@@ -64,7 +64,7 @@ fn a_new_leader_has_the_features_of_the_entries_that_it_adopts() {
         world.runtime.set_mutants(mutants);
         let partition = world.partition(leader);
         let next = world.fail_over_during(leader, async move {
-            drop(partition.changelog().renew_table(&table(5, index())).await)
+            drop(partition.changelog().update_features(&table(5, index())).await)
         });
         let partition = world.partition(next);
         world.run(5 * SECOND, async move { take(&partition, (0, 5), "new").await }).unwrap().is_ok()
@@ -100,7 +100,8 @@ fn both_children_of_a_split_have_the_cursors() {
         (0..2).all(|side| {
             let child = half(&mut world, side);
             let late = Batch { feed: 7, after: Slot(0), upto: Slot(3), rows: Vec::new() };
-            let cursor = world.run(5 * SECOND, async move { child.index_writer().take_changes(&late).await });
+            let cursor =
+                world.run(5 * SECOND, async move { child.index_writer().apply_changes(&late).await });
             cursor.unwrap().unwrap() == Slot(5)
         })
     });

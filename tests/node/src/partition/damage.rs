@@ -29,7 +29,7 @@ fn write(world: &mut World, core: usize, number: u8, value: &str) -> Result<(), 
 }
 
 /// Writes like a client, retrying until acknowledged.
-fn insist(world: &mut World, number: u8, value: &str) {
+fn retry_put(world: &mut World, number: u8, value: &str) {
     let tried = (0..5).any(|_| {
         let leader = world.leader();
         write(world, leader, number, value).is_ok()
@@ -40,11 +40,11 @@ fn insist(world: &mut World, number: u8, value: &str) {
 /// Stops a core, damages its content and starts it.
 fn damage(world: &mut World, core: usize) {
     world.crash(core);
-    world.rot_leaves(core);
+    world.corrupt_leaves(core);
     world.start(core);
 }
 
-fn have_lead(world: &mut World, core: usize) {
+fn make_leader(world: &mut World, core: usize) {
     let leads = |world: &World| world.partition(core).serves();
     while !leads(world) {
         let leader = world.leader();
@@ -54,7 +54,7 @@ fn have_lead(world: &mut World, core: usize) {
 }
 
 /// What a client sees if it starts at its known leader and follows redirects.
-fn ask(world: &mut World, first: usize, number: u8) -> (String, u32) {
+fn client_get(world: &mut World, first: usize, number: u8) -> (String, u32) {
     let (mut core, mut retries) = (first, 0);
     loop {
         let partition = world.partition(core);
@@ -78,31 +78,31 @@ fn ask(world: &mut World, first: usize, number: u8) -> (String, u32) {
     }
 }
 
-fn is_whole(world: &World, core: usize) -> bool {
+fn is_intact(world: &World, core: usize) -> bool {
     !world.partition(core).is_damaged()
 }
 
 #[test]
-fn a_leader_that_meets_damage_has_another_one_lead_and_copies_again() {
+fn a_damaged_leader_steps_down_and_is_rebuilt() {
     for seed in seeds(10) {
         let mut world = filled(seed);
         let damaged = (seed % 3) as usize;
         damage(&mut world, damaged);
-        have_lead(&mut world, damaged);
+        make_leader(&mut world, damaged);
         let member = world.partition(damaged).member();
-        let (found, retries) = ask(&mut world, damaged, 7);
+        let (found, retries) = client_get(&mut world, damaged, 7);
         assert!(found.starts_with("first") && retries <= 1, "{found} after {retries} retries");
         assert_ne!(world.leader(), damaged);
-        assert!(world.until(10 * SECOND, |world| is_whole(world, damaged)), "{}", world.describe(damaged));
+        assert!(world.until(10 * SECOND, |world| is_intact(world, damaged)), "{}", world.describe(damaged));
         assert_eq!(world.partition(damaged).member(), member, "it keeps its number");
         world.settle(&[0, 1, 2]);
         // It may lead again, and its data survives a restart.
         world.crash(damaged);
         world.start(damaged);
         world.settle(&[0, 1, 2]);
-        have_lead(&mut world, damaged);
+        make_leader(&mut world, damaged);
         for number in 0..KEYS {
-            assert_eq!(ask(&mut world, damaged, number).1, 0);
+            assert_eq!(client_get(&mut world, damaged, number).1, 0);
         }
     }
 }
@@ -115,7 +115,7 @@ fn a_damaged_member_votes_while_it_copies_what_is_written_meanwhile() {
         let away = (damaged + 1) % 3;
         damage(&mut world, damaged);
         if world.leader() == damaged {
-            have_lead(&mut world, away);
+            make_leader(&mut world, away);
         }
         // Without this core there is no majority.
         world.crash(away);
@@ -123,29 +123,29 @@ fn a_damaged_member_votes_while_it_copies_what_is_written_meanwhile() {
         let read = world.run(5 * SECOND, async move { partition.get_eventual(&key(3)).await });
         assert!(matches!(read, Some(Err(ReadError::NotLeader(_)))), "{read:?}");
         let leader = world.leader();
-        assert!(leader != damaged || is_whole(&world, damaged), "it leads again only once it is whole");
+        assert!(leader != damaged || is_intact(&world, damaged), "it leads again only once it is whole");
         for number in 0..KEYS {
             write(&mut world, leader, number, "second").unwrap();
         }
-        assert!(world.until(10 * SECOND, |world| is_whole(world, damaged)), "{}", world.describe(damaged));
+        assert!(world.until(10 * SECOND, |world| is_intact(world, damaged)), "{}", world.describe(damaged));
         world.start(away);
         world.settle(&[0, 1, 2]);
-        assert!(ask(&mut world, leader, 3).0.starts_with("second"));
+        assert!(client_get(&mut world, leader, 3).0.starts_with("second"));
     }
 }
 
 #[test]
-fn a_member_that_is_behind_copies_from_one_that_is_whole() {
+fn a_lagging_member_copies_from_an_intact_one() {
     for seed in seeds(10) {
         let mut world = filled(seed);
         let damaged = (seed % 3) as usize;
         let (behind, third) = ((damaged + 1) % 3, (damaged + 2) % 3);
         world.crash(behind);
         damage(&mut world, damaged);
-        have_lead(&mut world, damaged);
+        make_leader(&mut world, damaged);
         // More than the log's tail keeps.
         for number in 0..KEYS {
-            insist(&mut world, number, "second");
+            retry_put(&mut world, number, "second");
         }
         world.start(behind);
         let is_level = |world: &World| {
@@ -156,9 +156,9 @@ fn a_member_that_is_behind_copies_from_one_that_is_whole() {
         assert!(world.network.snapshots.get() > 0, "the log alone did not do");
         // Now the member that was behind makes a majority with the one that is left.
         world.crash(third);
-        insist(&mut world, 3, "third");
+        retry_put(&mut world, 3, "third");
         let leader = world.leader();
-        assert!(ask(&mut world, leader, 3).0.starts_with("third"));
+        assert!(client_get(&mut world, leader, 3).0.starts_with("third"));
     }
 }
 
@@ -167,7 +167,7 @@ fn without_an_intact_replica_readable_keys_are_served_and_the_rest_rejected() {
     let mut world = filled(1);
     for core in 0..3 {
         world.crash(core);
-        world.rot_leaves(core);
+        world.corrupt_leaves(core);
     }
     (0..3).for_each(|core| world.start(core));
     for _ in 0..3 {
@@ -179,7 +179,7 @@ fn without_an_intact_replica_readable_keys_are_served_and_the_rest_rejected() {
         let partition = world.partition(leader.unwrap());
         world.run(5 * SECOND, async move { partition.get(&key(3)).await });
     }
-    let all_know = |world: &World| (0..3).all(|core| !is_whole(world, core));
+    let all_know = |world: &World| (0..3).all(|core| !is_intact(world, core));
     assert!(world.until(10 * SECOND, all_know));
     let leads = |world: &World| (0..3).any(|core| world.partition(core).serves());
     assert!(world.until(10 * SECOND, leads), "there is still a leader");
@@ -189,5 +189,5 @@ fn without_an_intact_replica_readable_keys_are_served_and_the_rest_rejected() {
     let error = read.unwrap_err();
     assert!(matches!(error, ReadError::Engine(_)) && error.to_string().contains("corrupt"), "{error}");
     write(&mut world, leader, 3, "new").unwrap();
-    assert!(ask(&mut world, leader, 3).0.starts_with("new"));
+    assert!(client_get(&mut world, leader, 3).0.starts_with("new"));
 }

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn start() -> (World, usize) {
     let mut world = World::new(5, 1 << 20);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     let leader = world.leader();
     (world, leader)
 }

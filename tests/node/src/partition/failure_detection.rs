@@ -12,7 +12,7 @@ fn failing(world: &World, leader: usize) -> Vec<ReplicaDescriptor> {
 }
 
 #[test]
-fn a_member_that_is_silent_for_long_is_failing_until_it_is_heard_again() {
+fn an_unreachable_member_is_failing_until_it_responds() {
     let (mut world, leader) = World::with_leader(31);
     let lost = (leader + 1) % 3;
     world.pass(2 * SECOND);
@@ -31,7 +31,7 @@ fn a_member_that_is_silent_for_long_is_failing_until_it_is_heard_again() {
 }
 
 #[test]
-fn a_member_that_is_cut_off_again_and_again_is_failing_although_it_is_there() {
+fn a_flapping_member_is_failing_even_while_reachable() {
     let (mut world, leader) = World::with_leader(32);
     let degraded = (leader + 1) % 3;
     let mut rounds = 0;

@@ -19,7 +19,7 @@ struct Client {
     stop: Cell<bool>,
 }
 
-async fn live(client: Rc<Client>, network: Rc<Network>, runtime: TestRuntime) {
+async fn run_client(client: Rc<Client>, network: Rc<Network>, runtime: TestRuntime) {
     let mut random = Random(client.session as u64);
     let max_wait = Duration::from_millis(400);
     let someone = |random: &mut Random| network.serving(random.below(3) as usize);
@@ -67,8 +67,8 @@ fn random_faults_lose_nothing_repeat_nothing_and_leave_equal_replicas() {
             })
             .collect();
         for client in &clients {
-            let life = live(client.clone(), world.network.clone(), world.runtime.clone());
-            world.runtime.spawn(life);
+            let task = run_client(client.clone(), world.network.clone(), world.runtime.clone());
+            world.runtime.spawn(task);
         }
         for _ in 0..12 {
             let span = 50 + world.random.below(1200);

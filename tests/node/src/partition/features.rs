@@ -163,7 +163,7 @@ fn clients_cannot_write_system_rows() {
 }
 
 #[test]
-fn it_is_written_down_when_an_item_is_due() {
+fn the_expiry_time_of_an_item_is_recorded() {
     let (mut world, leader) = World::with_leader(6);
     renew(&mut world, leader, 5, expiry()).unwrap();
     let late = 10_000_000_000;

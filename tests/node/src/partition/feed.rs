@@ -56,7 +56,7 @@ fn changes_are_read_in_pages_and_gone_when_they_are_trimmed() {
 }
 
 #[test]
-fn a_leader_says_what_indexes_have_once_it_has_read_the_head() {
+fn a_leader_reports_index_progress_after_reading_the_head() {
     let (mut world, leader) = World::with_leader(2);
     let partition = world.partition(leader);
     assert_eq!(partition.changelog().feed_report().unwrap(), None);
@@ -67,10 +67,10 @@ fn a_leader_says_what_indexes_have_once_it_has_read_the_head() {
     let changed = partition.clone();
     let fill = async move {
         let fill = |head: &mut Head| (head.sent[0].filled, head.walks) = (Slot(begins.0 + 1), Vec::new());
-        changed.changelog().change_head(changed.term().unwrap(), fill).await
+        changed.changelog().update_head(changed.term().unwrap(), fill).await
     };
     world.run(5 * SECOND, fill).unwrap().unwrap();
-    partition.changelog().note_sent(TableId(9), begins.next(), 0);
+    partition.changelog().record_sent(TableId(9), begins.next(), 0);
     let report = partition.changelog().feed_report().unwrap().unwrap();
     assert_eq!(report.sent, [(TableId(9), begins.next(), true)]);
 
@@ -117,20 +117,20 @@ fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
             whole.is_split()
         });
         assert!(is_split, "not all members get ready");
-        let (end, halves) = (whole.applied(), [0, 1].map(|at| half(&mut world, at)));
-        for (half, key) in halves.iter().zip([11, 18]) {
+        let (end, children) = (whole.applied(), [0, 1].map(|at| half(&mut world, at)));
+        for (half, key) in children.iter().zip([11, 18]) {
             let (half, item) = (half.clone(), item("half"));
             world.run(5 * SECOND, async move { half.put(&[key], &item).await }).unwrap().unwrap();
         }
 
-        let [left, right] = [0, 1].map(|at| head(&mut world, &halves[at]).unwrap());
+        let [left, right] = [0, 1].map(|at| head(&mut world, &children[at]).unwrap());
         assert_eq!((left.feed, left.sent, left.walks), (before.feed, before.sent, before.walks));
         assert_eq!(left.shards[0].ends, Some(end));
         assert_eq!((right.feed, right.begins), (12, end));
         assert_eq!(right.parent, Some(Origin { feed: ID.0, lower: vec![10] }));
         let from = |index| Backfill { index: TableId(index), from: split.key.clone() };
         assert_eq!(right.walks, [from(9), from(0)]);
-        for (half, expected) in halves.iter().zip([&[11, 18, 11][..], &[18][..]]) {
+        for (half, expected) in children.iter().zip([&[11, 18, 11][..], &[18][..]]) {
             let page = changes(&mut world, half, FeedPosition::default(), 10);
             let keys = page.rows.iter().map(|(_, image)| Change::parse(image).unwrap().1.key[0]);
             assert_eq!(keys.collect::<Vec<_>>(), expected);
@@ -142,7 +142,7 @@ fn a_split_leaves_the_feed_to_the_left_half_and_begins_another_one() {
 fn readers_of_items_pass_over_a_hundred_thousand_changes_without_reading_them() {
     const CHANGES: u64 = 100_000;
     let mut world = World::new(4, 1 << 20);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     let single = PartitionId(8);
     let (shard, engine) = (world.shard(0), world.engines[0].clone().unwrap());
     let stored = encode_item(&PartitionRow { id: single, ..row() }.to_attributes());
@@ -151,7 +151,7 @@ fn readers_of_items_pass_over_a_hundred_thousand_changes_without_reading_them() 
     let partition = shard.serving(single, GENERATION).unwrap();
     let told = partition.clone();
     let table = table(5, stream(5));
-    world.run(5 * SECOND, async move { told.changelog().renew_table(&table).await }).unwrap().unwrap();
+    world.run(5 * SECOND, async move { told.changelog().update_features(&table).await }).unwrap().unwrap();
 
     let change = Change {
         cause: Cause::Request,

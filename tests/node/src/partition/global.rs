@@ -40,7 +40,7 @@ fn config() -> ReplicationConfig {
 /// A group of a global table with these features and a stream, and its leader's core.
 fn start(features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) {
     let mut world = World::new(5, 0);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
     renew(&mut world, leader, 2, TableFeatures { stream: stream(2).stream, ..features }).unwrap();
@@ -271,7 +271,7 @@ fn deleting_the_table_ends_its_replication() {
         let stored = table(3, TableFeatures::default());
         let row = TableRow::from_attributes(&ItemView::check(&stored).unwrap().to_attributes()).unwrap();
         let remnant = TableRow { name: remnant_name(&row), ..row };
-        partition.changelog().renew_table(&encode_item(&remnant.to_attributes())).await.unwrap();
+        partition.changelog().update_features(&encode_item(&remnant.to_attributes())).await.unwrap();
         assert!(partition.global().configure(&config()).await.is_err());
         assert!(partition.global().scan(&[], None, 1, 1).await.is_err());
         assert!(merge(partition, 1, 1, None).await.is_err());

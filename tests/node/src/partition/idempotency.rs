@@ -107,18 +107,22 @@ fn unanswered_updates_of_large_items_are_made_once_however_many_there_are() {
     assert!((1..64).contains(&forgotten), "{forgotten} get an unknown outcome");
     let (old, new) = (|answer: &Written| answer.old.clone(), |answer: &Written| answer.new.clone());
     for answer in &answers[forgotten..] {
-        let told = [old, new].map(|of| count_of(&of(answer.as_ref().unwrap()).unwrap()));
-        assert_eq!(told, [0, 1]);
+        let reported = [old, new].map(|of| count_of(&of(answer.as_ref().unwrap()).unwrap()));
+        assert_eq!(reported, [0, 1]);
     }
 }
 
 #[test]
-fn where_only_sizes_are_wanted_all_outcomes_are_known() {
+fn size_only_outcomes_are_all_retained() {
     let mut world = World::new(8, 1 << 20);
     let answers = repeat_updates_of_large_items(&mut world, ReturnContent::Size);
     for answer in answers.into_iter().map(Result::unwrap) {
-        for told in [answer.old.unwrap(), answer.new.unwrap()] {
-            assert!(told.len() < 100 && stored_item_bytes(&told) > 100 << 10, "{} bytes", told.len());
+        for reported in [answer.old.unwrap(), answer.new.unwrap()] {
+            assert!(
+                reported.len() < 100 && stored_item_bytes(&reported) > 100 << 10,
+                "{} bytes",
+                reported.len()
+            );
         }
     }
 }
@@ -153,7 +157,7 @@ fn attempt(sequence: u64, is_repeated: bool) -> WriteOptions<'static> {
 }
 
 /// A group that keeps 16 outcomes.
-fn forgetful_world(mutants: &'static [evenkeel_host::Mutant]) -> World {
+fn evicting_world(mutants: &'static [evenkeel_host::Mutant]) -> World {
     let world = World::tuned(5, 0, None, |_, core| core.outcomes_bytes_max = 1024);
     world.runtime.set_mutants(mutants);
     world
@@ -170,7 +174,7 @@ fn increment(world: &mut World, sequence: u64, is_repeated: bool) -> Result<Writ
 #[test]
 fn after_evictions_a_new_retry_succeeds_and_an_old_one_is_not_applied_again() {
     holds_unless(&[mutants::EVICTED_TOKENS_DROPPED], |mutants| {
-        let mut world = forgetful_world(mutants);
+        let mut world = evicting_world(mutants);
         let holds = |world: &mut World, unknown| {
             assert!(matches!(increment(world, 1, true), Err(WriteError::Forgotten)));
             increment(world, unknown, true).is_ok()
@@ -199,7 +203,7 @@ fn after_evictions_a_new_retry_succeeds_and_an_old_one_is_not_applied_again() {
 #[test]
 fn a_first_attempt_that_arrives_after_its_retry_was_evicted_is_not_applied() {
     fn holds(mutants: &'static [evenkeel_host::Mutant], lowest: u64) -> bool {
-        let mut world = forgetful_world(mutants);
+        let mut world = evicting_world(mutants);
         let send = |world: &mut World, is_repeated| {
             let (leader, token) = (world.leader(), RequestToken { session: 8, sequence: 1, lowest });
             let options = WriteOptions { token: Some(token), is_repeated, ..WriteOptions::default() };
@@ -223,7 +227,7 @@ fn a_first_attempt_that_arrives_after_its_retry_was_evicted_is_not_applied() {
 #[test]
 fn a_rejected_retry_is_final_for_its_delayed_first_attempt() {
     holds_unless(&[mutants::RETRY_NOT_MARKED], |mutants| {
-        let mut world = forgetful_world(mutants);
+        let mut world = evicting_world(mutants);
         // Returns the holder that made the condition fail.
         let take_lock = |world: &mut World, core, is_repeated| {
             let partition = world.partition(core);

@@ -14,21 +14,21 @@ fn a_follower_names_the_keys_that_were_changed_unless_there_are_too_many() {
     put(&mut world, leader, &[11], "before");
     world.settle(&[0, 1, 2]);
     let follower = world.partition((leader + 1) % 3);
-    assert!(follower.shows_content());
-    assert_eq!(follower.take_noted(), (follower.applied(), None), "they were not requested");
+    assert!(follower.serves_eventual());
+    assert_eq!(follower.take_keys(), (follower.applied(), None), "they were not requested");
 
-    follower.note_keys(2);
+    follower.watch_keys(2);
     [13, 12].iter().for_each(|&key| put(&mut world, leader, &[key], "a"));
     world.settle(&[0, 1, 2]);
-    assert_eq!(follower.take_noted(), (follower.applied(), Some(vec![vec![13], vec![12]])));
-    assert_eq!(follower.take_noted().1, Some(Vec::new()));
+    assert_eq!(follower.take_keys(), (follower.applied(), Some(vec![vec![13], vec![12]])));
+    assert_eq!(follower.take_keys().1, Some(Vec::new()));
 
     [11, 12, 13].iter().for_each(|&key| put(&mut world, leader, &[key], "b"));
     world.settle(&[0, 1, 2]);
-    assert_eq!(follower.take_noted().1, None);
+    assert_eq!(follower.take_keys().1, None);
     put(&mut world, leader, &[11], "c");
     world.settle(&[0, 1, 2]);
-    assert_eq!(follower.take_noted().1, None, "some are missing until it is asked anew");
+    assert_eq!(follower.take_keys().1, None, "some are missing until it is asked anew");
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn a_follower_does_not_name_the_keys_of_what_it_has_copied() {
     world.settle(&[0, 1, 2]);
     let behind = (leader + 1) % 3;
     let follower = world.partition(behind);
-    follower.note_keys(usize::MAX);
+    follower.watch_keys(usize::MAX);
     world.cut_off(behind, true);
     for count in 0..300u32 {
         put(&mut world, leader, &[12, count as u8], &"x".repeat(2000));
@@ -47,5 +47,5 @@ fn a_follower_does_not_name_the_keys_of_what_it_has_copied() {
     world.cut_off(behind, false);
     world.settle(&[0, 1, 2]);
     assert!(world.network.snapshots.get() > 0);
-    assert_eq!(follower.take_noted(), (follower.applied(), None));
+    assert_eq!(follower.take_keys(), (follower.applied(), None));
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 #[test]
-fn a_follower_says_who_leads_and_answers_eventual_reads_only() {
+fn a_follower_redirects_and_serves_only_eventual_reads() {
     let (mut world, leader) = World::with_leader(1);
     put(&mut world, leader, 11, "a").unwrap().unwrap();
     world.settle(&[0, 1, 2]);
@@ -28,7 +28,7 @@ fn a_follower_says_who_leads_and_answers_eventual_reads_only() {
 }
 
 #[test]
-fn who_follows_a_lost_leader_names_none_until_there_is_another() {
+fn followers_of_a_lost_leader_name_none_until_an_election() {
     for seed in seeds(4) {
         let (mut world, leader) = World::with_leader(seed);
         let follower = world.partition((leader + 1) % 3);
@@ -62,7 +62,7 @@ fn an_orderly_stop_hands_leadership_over_within_milliseconds() {
         let (mut world, leader) = World::with_leader(seed);
         let term = world.partition(leader).term();
         assert!(term.is_some(), "seed={seed}");
-        world.are_disks_prompt = true;
+        world.instant_disks = true;
         assert_eq!(world.shard(leader).hand_over(), 1, "seed={seed}");
         let asked = world.partition(leader);
         let led = async move { asked.until_led(Duration::from_millis(20)).await.leader };
@@ -116,8 +116,8 @@ fn a_group_whose_disks_take_long_to_make_its_members_elects_a_leader() {
     for core in 0..3 {
         let (shard, stored) = (world.shard(core), stored.clone());
         world.runtime.spawn(async move {
-            let founders = [descriptor(0), descriptor(1), descriptor(2)];
-            shard.create_member(id, &stored, &founders, descriptor(core).into()).await.unwrap();
+            let initial_members = [descriptor(0), descriptor(1), descriptor(2)];
+            shard.create_member(id, &stored, &initial_members, descriptor(core).into()).await.unwrap();
         });
     }
     let written_ns = world.runtime.now_ns() + 3_000_000_000;

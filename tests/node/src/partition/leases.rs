@@ -65,7 +65,7 @@ fn get_within(world: &mut World, core: usize, max_wait: Duration) -> Option<bool
 }
 
 #[test]
-fn after_a_pause_that_the_clock_has_not_counted_a_leader_asks_the_others_before_it_answers() {
+fn a_leader_confirms_its_lease_after_a_clock_pause() {
     const SOON: Duration = Duration::from_millis(5);
     for seed in seeds(20) {
         let (mut world, leader) = World::with_leader(seed);

@@ -5,31 +5,34 @@ use crate::partition::world::*;
 use evenkeel_partition::LeadershipWatch;
 
 /// Whether a core reports a change for the group, and whether it leads it.
-fn heard(world: &World, news: &[LeadershipWatch], core: usize) -> (bool, bool) {
-    let (is_news, led) = (news[core].take().contains(&ID), world.shard(core).led_one(ID));
+fn reported(world: &World, watches: &[LeadershipWatch], core: usize) -> (bool, bool) {
+    let (is_news, led) = (watches[core].take().contains(&ID), world.shard(core).get_led(ID));
     assert_eq!(world.shard(core).leader_count(), usize::from(led.is_some()));
     (is_news, led.is_some())
 }
 
 #[test]
-fn a_core_says_what_it_leads_once_and_again_when_that_changes() {
+fn a_core_reports_each_leadership_change_once() {
     let (mut world, leader) = World::with_leader(41);
-    let news: Vec<LeadershipWatch> = (0..3).map(|core| world.shard(core).led_changes()).collect();
+    let watches: Vec<LeadershipWatch> = (0..3).map(|core| world.shard(core).watch_led()).collect();
     for core in 0..3 {
-        assert_eq!(heard(&world, &news, core), (core == leader, core == leader));
+        assert_eq!(reported(&world, &watches, core), (core == leader, core == leader));
     }
     world.pass(3 * SECOND);
-    assert_eq!(heard(&world, &news, leader), (false, true), "nothing has changed");
+    assert_eq!(reported(&world, &watches, leader), (false, true), "nothing has changed");
 
     assert_eq!(world.shard(leader).hand_over(), 1);
     let next = world.leader();
-    assert_eq!((heard(&world, &news, leader), heard(&world, &news, next)), ((true, false), (true, true)));
+    assert_eq!(
+        (reported(&world, &watches, leader), reported(&world, &watches, next)),
+        ((true, false), (true, true))
+    );
 
-    let (shard, copies) = (world.shard(next), world.shard(next).copy_count());
+    let (shard, copies) = (world.shard(next), world.shard(next).replica_count());
     let dropping = async move { shard.drop_partition(ID, GENERATION, None).await };
     world.run(5 * SECOND, dropping).unwrap().unwrap();
-    assert_eq!(heard(&world, &news, next), (true, false));
-    assert_eq!((copies, world.shard(next).copy_count()), (1, 0));
+    assert_eq!(reported(&world, &watches, next), (true, false));
+    assert_eq!((copies, world.shard(next).replica_count()), (1, 0));
     assert!(world.shard(next).in_turn(None, 9).is_empty());
 }
 

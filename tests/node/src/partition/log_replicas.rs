@@ -15,7 +15,7 @@ fn put(world: &mut World, core: usize, key: [u8; 2], value: &str) -> Result<(), 
 }
 
 /// Writes like a client, retrying until acknowledged.
-fn insist(world: &mut World, key: [u8; 2], value: &str) {
+fn retry_put(world: &mut World, key: [u8; 2], value: &str) {
     let tried = (0..5).any(|_| {
         let leader = world.leader();
         put(world, leader, key, value).is_ok()
@@ -66,7 +66,7 @@ fn a_new_log_replica_is_sent_nothing_that_two_others_hold() {
 }
 
 #[test]
-fn a_log_replica_holds_no_items_and_lets_go_of_what_two_others_hold() {
+fn a_log_replica_has_no_items_and_truncates_replicated_entries() {
     for seed in seeds(6) {
         let (mut world, leader, _) = with_log_replica(seed);
         for number in 0..40 {
@@ -74,7 +74,7 @@ fn a_log_replica_holds_no_items_and_lets_go_of_what_two_others_hold() {
         }
         assert!(world.until(2 * SECOND, |world| held_bytes(world) == 0), "{} bytes", held_bytes(&world));
         let statistics = world.engines[SPARE].as_ref().unwrap().statistics();
-        assert_eq!((statistics.table_bytes, statistics.table_items), (0, 0));
+        assert_eq!((statistics.memtable_bytes, statistics.memtable_items), (0, 0));
         let partition = world.partition(SPARE);
         assert_eq!(partition.applied(), world.partition(leader).applied());
         let read = world.run(SECOND, async move { partition.get_eventual(&[12, 1]).await }).unwrap();
@@ -97,17 +97,17 @@ fn the_log_is_not_read_for_a_log_replica_that_was_away() {
         assert_eq!(world.engines[leader].as_ref().unwrap().statistics().entries_read_back, 0);
         // It votes again.
         world.crash(other);
-        insist(&mut world, [12, 1], "later");
+        retry_put(&mut world, [12, 1], "later");
     }
 }
 
 #[test]
-fn what_only_one_member_with_a_tree_has_is_found_in_the_log_replica() {
+fn entries_of_a_single_full_replica_survive_in_the_log_replica() {
     for seed in seeds(12) {
         let (mut world, leader, other) = with_log_replica(seed);
         world.crash(other);
         for number in 0..60 {
-            insist(&mut world, [13, number], &"x".repeat(1000));
+            retry_put(&mut world, [13, number], &"x".repeat(1000));
             if number == 30 {
                 world.crash(SPARE);
                 world.start(SPARE);
@@ -122,23 +122,23 @@ fn what_only_one_member_with_a_tree_has_is_found_in_the_log_replica() {
         for number in 0..60 {
             assert_eq!(get(&mut world, other, [13, number]).len(), 1000);
         }
-        insist(&mut world, [13, 0], "later");
+        retry_put(&mut world, [13, 0], "later");
         assert_eq!(get(&mut world, other, [13, 0]), "later");
     }
 }
 
 #[test]
-fn writes_are_held_up_before_a_log_replica_has_no_room_left() {
+fn writes_stall_before_a_log_replica_is_full() {
     let (mut world, leader, other) = with_log_replica(1);
     world.crash(other);
     let large = "x".repeat(300_000);
-    let is_urgent = |world: &World| world.partition(leader).needs_copy_soon();
+    let is_urgent = |world: &World| world.partition(leader).needs_replica();
     let mut was_urgent = false;
     let refused = (0..60).find_map(|number| {
         was_urgent |= is_urgent(&world);
         put(&mut world, leader, [14, number], &large).err()
     });
-    assert!(matches!(refused, Some(WriteError::LacksCopy { .. })), "{refused:?}");
+    assert!(matches!(refused, Some(WriteError::LacksReplica { .. })), "{refused:?}");
     assert!(was_urgent && is_urgent(&world), "that was known before");
     world.start(other);
     assert!(world.until(20 * SECOND, |world| held_bytes(world) == 0), "{} bytes", held_bytes(&world));
@@ -154,11 +154,11 @@ fn a_member_behind_a_damaged_leader_catches_up_from_the_log_replica() {
         world.runtime.set_mutants(mutants);
         world.crash(other);
         for number in 0..60 {
-            insist(&mut world, [13, number], &"x".repeat(1000));
+            retry_put(&mut world, [13, number], &"x".repeat(1000));
         }
         world.pass(4 * MARK_INTERVAL);
         world.crash(leader);
-        world.rot_leaves(leader);
+        world.corrupt_leaves(leader);
         world.start(leader);
         assert!(world.until(10 * SECOND, |world| world.partition(leader).serves()));
         let applied = world.partition(leader).applied();

@@ -7,23 +7,23 @@ use std::time::Duration;
 const GROUPS: u64 = 1500;
 /// About the time that a busy core takes for a message in an unoptimised build.
 const WORK: Duration = Duration::from_micros(100);
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Waits until all groups have leaders. Returns the elapsed time, or `None` on timeout.
 fn until_led(world: &mut World) -> Option<Duration> {
     let looks = (1..100).find(|_| {
-        world.pass(LOOK_PAUSE);
+        world.pass(POLL_PERIOD);
         let up = (0..3).filter(|&core| world.is_up(core));
         up.map(|core| world.shard(core).leader_count() as u64).sum::<u64>() == GROUPS + 1
     });
-    looks.map(|looks| looks * LOOK_PAUSE)
+    looks.map(|looks| looks * POLL_PERIOD)
 }
 
 #[test]
 fn many_groups_find_their_leaders_after_a_start_and_after_a_failure() {
     for seed in seeds(1) {
         let mut world = World::new(seed, 1 << 20);
-        world.are_disks_prompt = true;
+        world.instant_disks = true;
         for core in 0..3 {
             (100..100 + GROUPS)
                 .for_each(|id| world.create_of(PartitionId(id), core, descriptor(core).into()));

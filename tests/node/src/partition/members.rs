@@ -56,8 +56,8 @@ fn create(world: &mut World) -> [ReplicaDescriptor; 2] {
             place: place(core),
         };
         let shard = world.shard(core);
-        let made = async move { shard.create_member(SINGLE, &row(), &[descriptor(0)], add.into()).await };
-        world.run(5 * SECOND, made).unwrap().unwrap();
+        let created = async move { shard.create_member(SINGLE, &row(), &[descriptor(0)], add.into()).await };
+        world.run(5 * SECOND, created).unwrap().unwrap();
         add
     })
 }
@@ -86,7 +86,7 @@ fn a_number_is_assigned_once_across_failovers() {
 }
 
 #[test]
-fn a_follower_gives_no_number_and_none_comes_in_that_was_not_given() {
+fn only_leaders_reserve_member_ids_and_unreserved_ones_are_rejected() {
     let (mut world, leader) = World::with_leader(1);
     let other = (leader + 1) % 3;
     let follower = world.partition(other);
@@ -116,7 +116,7 @@ fn a_write_behind_an_unchosen_change_reports_it() {
 }
 
 /// An idle group with a new replica on the spare core. Returns the world, the leader and that replica.
-fn with_newcomer(seed: u64) -> (World, usize, ReplicaDescriptor) {
+fn with_new_replica(seed: u64) -> (World, usize, ReplicaDescriptor) {
     let (mut world, leader) = World::with_leader(seed);
     world.start(3);
     let add = ReplicaDescriptor {
@@ -130,7 +130,7 @@ fn with_newcomer(seed: u64) -> (World, usize, ReplicaDescriptor) {
 }
 
 /// Starts admitting the new member, which at first receives no messages.
-fn swap_unheard(world: &mut World, leader: usize, add: ReplicaDescriptor) {
+fn swap_isolated(world: &mut World, leader: usize, add: ReplicaDescriptor) {
     world.cut_off(3, true);
     world.partition(leader).membership().swap(descriptor((leader + 1) % 3).member, add).unwrap();
     world.pass(Duration::from_millis(20));
@@ -142,16 +142,16 @@ fn is_listed(world: &World, leader: usize, descriptor: ReplicaDescriptor) -> boo
 }
 
 #[test]
-fn a_new_member_comes_in_although_the_first_message_to_it_is_lost() {
-    let (mut world, leader, add) = with_newcomer(2);
-    swap_unheard(&mut world, leader, add);
+fn a_new_member_joins_despite_a_lost_first_message() {
+    let (mut world, leader, add) = with_new_replica(2);
+    swap_isolated(&mut world, leader, add);
     assert!(world.until(10 * SECOND, |world| is_listed(world, leader, add)), "{}", world.describe(leader));
 }
 
 #[test]
-fn a_new_member_that_was_given_up_does_not_come_in() {
-    let (mut world, leader, add) = with_newcomer(3);
-    swap_unheard(&mut world, leader, add);
+fn an_abandoned_new_member_does_not_join() {
+    let (mut world, leader, add) = with_new_replica(3);
+    swap_isolated(&mut world, leader, add);
     world.partition(leader).membership().abandon(&[add]);
     assert!(!world.until(5 * SECOND, |world| is_listed(world, leader, add)));
     world.partition(leader).membership().swap(descriptor((leader + 1) % 3).member, add).unwrap();

@@ -58,7 +58,7 @@ fn a_rejected_write_is_not_logged_as_the_no_op_of_a_new_leader() {
 fn catch_up_on_a_failed_wal(mutants: &'static [Mutant]) {
     let (mut world, leader) = World::with_leader(1);
     world.runtime.set_mutants(mutants);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     world.settle(&[0, 1, 2]);
     let behind = (leader + 1) % 3;
     let applied = world.partition(behind).applied();

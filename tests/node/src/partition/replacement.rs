@@ -1,7 +1,7 @@
 //! Replacing members that are lost or whose WAL lost records.
 
 use crate::harness::SECOND;
-use crate::partition::{consistency_points::common_mark, world::*};
+use crate::partition::{consistency_points::common_point, world::*};
 use evenkeel_model::{ReplicaDescriptor, encode_item};
 use evenkeel_partition::CreateError;
 use evenkeel_paxos::{Member, MemberKind};
@@ -46,7 +46,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
             put(&mut world, leader, 11 + count % 8, &format!("{count}")).unwrap().unwrap();
         }
         // The next flush is an interval away, so the write below is only in the WAL and no checkpoint saves it.
-        assert!(world.until(4 * MARK_INTERVAL, |world| common_mark(world).is_some()), "seed={seed}");
+        assert!(world.until(4 * MARK_INTERVAL, |world| common_point(world).is_some()), "seed={seed}");
         put(&mut world, leader, 19, "in the log only").unwrap().unwrap();
         world.settle(&[0, 1, 2]);
         world.pass(SECOND / 20);
@@ -54,9 +54,10 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         let lost = seed as usize % 3;
         let former = Member::from(descriptor(lost));
         world.crash(lost);
-        world.rot_log(lost);
+        world.corrupt_log(lost);
         world.start(lost);
-        let broken = world.shard(lost).broken_copy(ID).unwrap_or_else(|| panic!("seed={seed}: it is whole"));
+        let broken =
+            world.shard(lost).broken_replica(ID).unwrap_or_else(|| panic!("seed={seed}: it is whole"));
         assert_eq!((broken.member, broken.is_only), (Some(former.id), false), "seed={seed}");
         assert!(world.shard(lost).serving(ID, GENERATION).is_none(), "seed={seed}");
         let leader = world.leader();
@@ -74,7 +75,7 @@ fn a_member_whose_log_lost_records_is_silent_and_another_one_takes_its_place_the
         // It stays inactive after another restart, and a member with a fresh id replaces it.
         world.crash(lost);
         world.start(lost);
-        assert!(world.shard(lost).broken_copy(ID).is_some(), "seed={seed}");
+        assert!(world.shard(lost).broken_replica(ID).is_some(), "seed={seed}");
         let leader = world.leader();
         let member = world.reserve_number(leader);
         let add = ReplicaDescriptor { member, kind: MemberKind::Storage, place: place(lost) };

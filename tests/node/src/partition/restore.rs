@@ -74,7 +74,7 @@ fn open(runtime: &TestRuntime, disk: &MemoryDisk) -> Rc<TestShard> {
 #[test]
 fn a_partition_that_begins_with_content_survives_a_crash_at_every_checkpoint() {
     let mut disk = MemoryDisk::faulty(Faults::crashes_only(1));
-    let (mut unmade, mut made) = (0, 0);
+    let (mut unmade, mut created) = (0, 0);
     // The power fails one operation of the disk later each time.
     for steps in 0.. {
         assert!(steps < 1000, "it is never made");
@@ -84,7 +84,7 @@ fn a_partition_that_begins_with_content_survives_a_crash_at_every_checkpoint() {
         runtime.spawn(async move { told.set(begin(shard, id, true).await.is_ok()) });
         for _ in 0..steps {
             runtime.run_ready();
-            runtime.move_on(&disk);
+            runtime.step(&disk);
         }
         disk = disk.power_off();
         runtime.stop();
@@ -93,7 +93,7 @@ fn a_partition_that_begins_with_content_survives_a_crash_at_every_checkpoint() {
         let shard = open(&runtime, &disk);
         let is_here = shard.serving(id, RESTORED).is_some();
         assert!(is_here || !is_over.get(), "it was durable after {steps} steps");
-        *(if is_here { &mut made } else { &mut unmade }) += 1;
+        *(if is_here { &mut created } else { &mut unmade }) += 1;
         for _ in 0..2 {
             runtime.block_on(&disk, begin(shard.clone(), id, true)).unwrap();
             let member = shard.serving(id, RESTORED).unwrap();
@@ -107,7 +107,7 @@ fn a_partition_that_begins_with_content_survives_a_crash_at_every_checkpoint() {
             break;
         }
     }
-    assert!(unmade > 3, "{unmade} crashes came before it was made, {made} later");
+    assert!(unmade > 3, "{unmade} crashes came before it was made, {created} later");
 }
 
 fn member(world: &World, core: usize) -> Option<Rc<TestPartition>> {
@@ -136,9 +136,9 @@ fn it_grows_to_three_members_that_have_its_content() {
                 place: place(core),
             };
             let shard = world.shard(core);
-            let made =
+            let created =
                 async move { shard.create_member(ID, &stored(ID), &[descriptor(FIRST)], add.into()).await };
-            world.run(5 * SECOND, made).unwrap().unwrap();
+            world.run(5 * SECOND, created).unwrap().unwrap();
             add
         });
         member(&world, FIRST).unwrap().membership().grow(add).unwrap();
@@ -146,7 +146,7 @@ fn it_grows_to_three_members_that_have_its_content() {
             let members = [0, 1, 2].map(|core| member(world, core).unwrap());
             let applied = members.each_ref().map(|member| member.applied());
             // A joining member has a log position before it has the data.
-            let have_content = members.iter().all(|member| member.shows_content());
+            let have_content = members.iter().all(|member| member.serves_eventual());
             have_content && applied[0] > BASE.slot && applied == [applied[0]; 3]
         };
         assert!(world.until(30 * SECOND, are_level));
@@ -170,9 +170,10 @@ fn of_three() -> Vec<u8> {
 
 /// An ordinary create command for one of three initial members.
 fn create_initial_member(world: &mut World, core: usize) -> Result<(), CreateError> {
-    let (shard, founders) = (world.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
-    let made = async move { shard.create_member(ID, &of_three(), &founders, descriptor(core).into()).await };
-    world.run(5 * SECOND, made).unwrap()
+    let (shard, initial_members) = (world.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
+    let created =
+        async move { shard.create_member(ID, &of_three(), &initial_members, descriptor(core).into()).await };
+    world.run(5 * SECOND, created).unwrap()
 }
 
 #[test]
@@ -195,7 +196,7 @@ fn two_initial_members_begin_with_content_and_the_third_copies_it_on_return() {
 
         world.start(2);
         create_initial_member(&mut world, 2).unwrap();
-        let has_content = |world: &World| member(world, 2).unwrap().shows_content();
+        let has_content = |world: &World| member(world, 2).unwrap().serves_eventual();
         assert!(world.until(30 * SECOND, has_content));
         for core in 0..3 {
             let reading = content(member(&world, core).unwrap());
@@ -216,7 +217,7 @@ fn create(world: &mut World) -> Result<(), CreateError> {
 }
 
 #[test]
-fn a_late_order_makes_no_empty_partition() {
+fn a_late_command_creates_no_empty_partition() {
     let mut world = World::new(1, 1 << 20);
     let refused = create(&mut world);
     assert!(matches!(refused, Err(CreateError::NeedsContent { .. })), "{refused:?}");

@@ -81,7 +81,7 @@ fn a_new_member_knows_the_settings_whatever_it_keeps() {
 }
 
 #[test]
-fn a_log_replica_that_begins_anew_knows_the_settings_whatever_is_lost_on_the_way() {
+fn a_reset_log_replica_gets_the_settings_despite_message_loss() {
     for seed in seeds(8) {
         let (mut world, leader) = World::with_leader(seed);
         renew(&mut world, leader, 3).unwrap();

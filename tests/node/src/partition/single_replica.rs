@@ -111,7 +111,7 @@ fn writes_are_read_back_with_their_slot_and_a_rising_timestamp() {
 }
 
 #[test]
-fn a_shard_says_what_it_leads_and_how_much_it_is_asked_for() {
+fn a_shard_reports_its_leaders_and_their_load() {
     let (runtime, disk, shard, partition) = with_partition(1 << 20);
     let led: Vec<PartitionId> = shard.led().iter().map(|led| led.row().id).collect();
     assert_eq!(led, [ID]);
@@ -264,7 +264,7 @@ fn a_watcher_is_woken_by_a_change_or_its_timeout() {
 }
 
 #[test]
-fn a_write_tells_the_sizes_that_it_is_charged_by() {
+fn a_write_returns_its_billed_sizes() {
     let (runtime, disk, _shard, partition) = with_partition(1 << 20);
     let (short, long) = (item("a"), item("abc"));
     let sizes = |change, return_old| {
@@ -277,7 +277,7 @@ fn a_write_tells_the_sizes_that_it_is_charged_by() {
 }
 
 #[test]
-fn a_condition_is_held_against_the_newest_proposed_item_and_its_failure_waits_for_it() {
+fn a_condition_sees_the_newest_proposed_item_and_its_failure_waits_for_it() {
     let (runtime, disk, _shard, partition) = with_partition(1 << 20);
     disk.set_automatic(false);
     let answers: Rc<RefCell<Vec<String>>> = Rc::default();
@@ -389,7 +389,7 @@ fn with_a_lost_frame(lost: usize) -> (TestRuntime, MemoryDisk, TestShard) {
 }
 
 #[test]
-fn the_only_copy_is_refused_when_it_lacks_something_until_the_loss_is_accepted() {
+fn a_sole_replica_with_lost_records_is_rejected_until_the_loss_is_accepted() {
     let (runtime, disk, shard) = with_a_lost_frame(3);
     assert!(shard.serving(ID, GENERATION).is_none());
     let [broken] = shard.broken()[..] else { panic!("{:?}", shard.broken()) };
@@ -418,14 +418,14 @@ fn the_only_copy_is_refused_when_it_lacks_something_until_the_loss_is_accepted()
 }
 
 #[test]
-fn the_only_copy_that_has_lost_its_description_is_reminded_of_it() {
+fn a_sole_replica_recovers_its_lost_description() {
     let (runtime, disk, shard) = with_a_lost_frame(0);
     let [broken] = shard.broken()[..] else { panic!("{:?}", shard.broken()) };
     assert_eq!((broken.member, broken.is_only), (None, false));
     let refused = runtime.block_on(&disk, shard.accept_loss(ID));
     assert!(matches!(refused, Err(RecoverError::HasOthers(ID))), "{refused:?}");
 
-    shard.remind(ID, &encode_item(&row().to_attributes()), descriptor(0));
+    shard.restore_row(ID, &encode_item(&row().to_attributes()), descriptor(0));
     runtime.block_on(&disk, shard.accept_loss(ID)).unwrap();
     let partition = shard.serving(ID, GENERATION).unwrap();
     for key in 11..17 {
@@ -434,16 +434,16 @@ fn the_only_copy_that_has_lost_its_description_is_reminded_of_it() {
 }
 
 #[test]
-fn a_member_that_no_group_has_taken_in_gives_way_to_a_later_one() {
+fn an_unadmitted_member_is_replaced_by_a_later_one() {
     let member = |number| Member { id: MemberId(number), kind: MemberKind::Storage };
-    let founders = [0, 1, 2].map(descriptor);
+    let initial_members = [0, 1, 2].map(descriptor);
     let stored = encode_item(&row().to_attributes());
     for (made, stays) in [([4, 4, 7, 4], [4, 4, 7, 7]), ([1, 4, 7, 1], [1, 1, 1, 1])] {
         let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
         let shard = open(&runtime, &disk, 1 << 20);
         let here = made.map(|number| {
             let created =
-                runtime.block_on(&disk, shard.create_member(ID, &stored, &founders, member(number)));
+                runtime.block_on(&disk, shard.create_member(ID, &stored, &initial_members, member(number)));
             let here = shard.serving(ID, GENERATION).unwrap().member();
             let is_refused = matches!(created, Err(CreateError::Present { asked, .. }) if asked > here);
             assert_eq!(is_refused, number > here.0, "{created:?}");
@@ -454,7 +454,7 @@ fn a_member_that_no_group_has_taken_in_gives_way_to_a_later_one() {
 }
 
 /// A disk with a WAL in the earliest format version.
-fn disk_of_the_earliest_program() -> MemoryDisk {
+fn disk_of_first_release() -> MemoryDisk {
     let (runtime, disk) = (TestRuntime::new(2), MemoryDisk::automatic());
     drop(open(&runtime, &disk, 1 << 20));
     runtime.stop();
@@ -473,7 +473,7 @@ fn disk_of_the_earliest_program() -> MemoryDisk {
 
 #[test]
 fn no_split_is_proposed_while_the_own_log_is_older() {
-    let (runtime, disk, shard, partition) = with_partition_on(disk_of_the_earliest_program(), 1 << 20);
+    let (runtime, disk, shard, partition) = with_partition_on(disk_of_first_release(), 1 << 20);
     let plan = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
     let split = || runtime.block_on(&disk, partition.splitter().split(&plan));
     let refused = split();
@@ -507,9 +507,9 @@ fn a_quarantined_replica_is_saved_at_the_start_and_replaced_only_on_request() {
 
     let (stored, member) =
         (encode_item(&row().to_attributes()), Member { id: MemberId(9), kind: MemberKind::Storage });
-    let founders =
+    let initial_members =
         [evenkeel_model::ReplicaDescriptor { member: MemberId(1), kind: member.kind, place: place(0) }];
-    let replace = || runtime.block_on(&disk, shard.create_member(ID, &stored, &founders, member));
+    let replace = || runtime.block_on(&disk, shard.create_member(ID, &stored, &initial_members, member));
     assert!(matches!(replace(), Err(CreateError::Quarantined { .. })));
     shard.allow_rebuild(ID);
     replace().unwrap();

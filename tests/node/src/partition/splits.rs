@@ -74,10 +74,10 @@ fn write_each(world: &mut World, value: &str, sequence: u64) -> Vec<Slot> {
 
 /// A core's items in both children.
 fn content(world: &mut World, core: usize) -> Items {
-    let halves = world.shard(core).children(ID);
+    let children = world.shard(core).children(ID);
     let read = async move {
         let mut items = Vec::new();
-        for half in halves {
+        for half in children {
             let (items_max, bytes_max) = (usize::MAX, usize::MAX);
             let all =
                 RangeRequest { lower: &[0], upper: None, reverse: false, items_max, bytes_max, filter: None };
@@ -118,13 +118,13 @@ fn a_partition_that_is_split_goes_on_in_its_children() {
         let shard = world.shard(leader);
         assert!(shard.serving(ID, GENERATION).is_none());
         assert_eq!(shard.split_count(), 1);
-        let halves = shard.children(ID);
+        let children = shard.children(ID);
         let range = |half: &Rc<TestPartition>| (half.row().lower.clone(), half.row().upper.clone());
-        assert_eq!(halves[0].row().id, plan().left);
-        assert_eq!(range(&halves[0]), (vec![10], Some(vec![15])));
-        assert_eq!(range(&halves[1]), (vec![15], Some(vec![20])));
-        assert!(halves.iter().all(|half| half.settings() == settings));
-        assert!(halves.iter().all(|half| half.report().timestamp >= before.timestamp));
+        assert_eq!(children[0].row().id, plan().left);
+        assert_eq!(range(&children[0]), (vec![10], Some(vec![15])));
+        assert_eq!(range(&children[1]), (vec![15], Some(vec![20])));
+        assert!(children.iter().all(|half| half.settings() == settings));
+        assert!(children.iter().all(|half| half.report().timestamp >= before.timestamp));
 
         assert_eq!(write_each(&mut world, "first", 0), slots, "repeated writes have their first outcome");
         for key in KEYS.step_by(2) {
@@ -159,29 +159,29 @@ fn a_split_outside_the_range_or_that_a_member_cannot_follow_is_refused() {
 }
 
 /// Creates a child's replica on a core, unless it exists.
-fn make(world: &mut World, core: usize, row: &PartitionRow) -> Result<(), CreateError> {
+fn create_child(world: &mut World, core: usize, row: &PartitionRow) -> Result<(), CreateError> {
     let founder = *row.founders.iter().find(|descriptor| descriptor.place == place(core)).unwrap();
     let (shard, row) = (world.shard(core), row.clone());
-    let made = async move {
+    let created = async move {
         let stored = encode_item(&row.to_attributes());
         shard.create_member(row.id, &stored, &row.founders, founder.into()).await
     };
-    world.run(5 * SECOND, made).expect("it is answered")
+    world.run(5 * SECOND, created).expect("it is answered")
 }
 
 /// Acts as the control plane: splits the partition, then creates missing child replicas until all cores have both.
 fn finish(world: &mut World) {
     for _ in 0..60 {
-        let halves = [0, 1, 2].map(|core| world.shard(core).children(ID));
-        if halves.iter().all(|halves| halves.len() == 2) {
+        let children = [0, 1, 2].map(|core| world.shard(core).children(ID));
+        if children.iter().all(|children| children.len() == 2) {
             return;
         }
         let serves = |partition: Rc<TestPartition>| partition.serves();
         let leader = (0..3).find(|&core| world.network.serving(core).is_some_and(serves));
-        if let Some(halves) = halves.iter().find(|halves| halves.len() == 2) {
-            for (core, half) in (0..3).flat_map(|core| halves.iter().map(move |half| (core, half))) {
+        if let Some(children) = children.iter().find(|children| children.len() == 2) {
+            for (core, half) in (0..3).flat_map(|core| children.iter().map(move |half| (core, half))) {
                 // Temporarily rejected where the split was missed.
-                let _ = make(world, core, half.row());
+                let _ = create_child(world, core, half.row());
             }
         } else if let Some(leader) = leader {
             let partition = world.partition(leader);
@@ -264,25 +264,25 @@ fn a_member_that_missed_the_split_gives_way_to_the_children_after_a_while() {
     let rows: Vec<PartitionRow> =
         world.shard(leader).children(ID).iter().map(|half| half.row().clone()).collect();
     for _ in 0..2 {
-        let refused = make(&mut world, behind, &rows[0]);
+        let refused = create_child(&mut world, behind, &rows[0]);
         assert!(matches!(refused, Err(CreateError::Present { partition: ID, .. })), "{refused:?}");
         world.pass(2 * SECOND);
     }
     world.pass(2 * SECOND);
-    rows.iter().for_each(|row| make(&mut world, behind, row).unwrap());
+    rows.iter().for_each(|row| create_child(&mut world, behind, row).unwrap());
     assert!(world.shard(behind).serving(ID, GENERATION).is_none());
     assert_eq!(settle(&mut world), all_are("second"));
 }
 
 #[test]
-fn a_half_that_is_said_to_be_made_survives_a_crash() {
+fn a_child_reported_as_created_survives_a_crash() {
     for seed in seeds(20) {
         let (mut world, leader) = World::with_leader(seed);
         split(&mut world, leader);
         let follower = (leader + 1) % 3;
-        let halves = world.shard(leader).children(ID);
-        for row in halves.iter().map(|half| half.row()) {
-            while make(&mut world, follower, row).is_err() {
+        let children = world.shard(leader).children(ID);
+        for row in children.iter().map(|half| half.row()) {
+            while create_child(&mut world, follower, row).is_err() {
                 world.pass(SECOND / 10);
             }
         }
@@ -296,7 +296,7 @@ fn a_half_that_is_said_to_be_made_survives_a_crash() {
 fn a_split_holds_up_clients_for_less_than_50_ms() {
     for seed in seeds(20) {
         let mut world = World::new(seed, 1 << 20);
-        world.are_disks_prompt = true;
+        world.instant_disks = true;
         let leader = world.leader();
         write(&mut world, 11, "first", 1);
         world.settle(&[0, 1, 2]);
@@ -345,8 +345,8 @@ fn the_only_member_of_a_group_splits_alone() {
     world.run(5 * SECOND, splitting).unwrap().unwrap();
     for _ in 0..2 {
         let serve = |world: &World| {
-            let halves = world.shard(0).children(single);
-            halves.len() == 2 && halves.iter().all(|half| half.serves())
+            let children = world.shard(0).children(single);
+            children.len() == 2 && children.iter().all(|half| half.serves())
         };
         assert!(world.until(5 * SECOND, serve));
         let left = world.shard(0).children(single)[0].clone();
@@ -360,7 +360,7 @@ fn the_only_member_of_a_group_splits_alone() {
 }
 
 #[test]
-fn a_half_can_be_split_at_once_and_what_comes_of_it_survives_a_restart() {
+fn a_child_can_split_at_once_and_its_children_survive_a_restart() {
     let again = || PlannedSplit { key: vec![13], left: PartitionId(21), right: PartitionId(22) };
     for seed in seeds(6) {
         let (mut world, leader) = World::with_leader(seed);
@@ -403,12 +403,12 @@ fn a_damaged_member_that_missed_the_split_gives_way_at_once() {
         order(&mut world, leader).unwrap();
         write_each(&mut world, "second", 100);
         world.crash(behind);
-        world.rot_leaves(behind);
+        world.corrupt_leaves(behind);
         world.start(behind);
         let parent = world.partition(behind);
         world.run(5 * SECOND, async move { parent.get_eventual(&[KEYS.start]).await });
         assert!(world.partition(behind).is_damaged());
         let child = world.shard(leader).children(ID)[0].row().clone();
-        make(&mut world, behind, &child).is_ok()
+        create_child(&mut world, behind, &child).is_ok()
     });
 }

@@ -7,7 +7,7 @@ use evenkeel_partition::{Stopped, mutants};
 
 const KEYS: std::ops::Range<u8> = 0..40;
 const NONE: &[Mutant] = &[];
-const TAKEN_IN: &[Mutant] = &[mutants::OLD_COPY_TAKEN_IN];
+const ACCEPT_STALE: &[Mutant] = &[mutants::OLD_COPY_TAKEN_IN];
 
 /// How many of the writes are still there.
 fn found(world: &mut World) -> usize {
@@ -25,7 +25,7 @@ fn found(world: &mut World) -> usize {
 
 /// Three members, returned in this order. The first has lost acknowledged writes. The second knows the first's WAL
 /// position but not the writes. The third has the writes and is down.
-fn with_an_old_copy(seed: u64, mutants: &'static [Mutant]) -> (World, [usize; 3]) {
+fn with_stale_disk(seed: u64, mutants: &'static [Mutant]) -> (World, [usize; 3]) {
     let mut world = World::new(seed, 1 << 20);
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
@@ -45,7 +45,7 @@ fn with_an_old_copy(seed: u64, mutants: &'static [Mutant]) -> (World, [usize; 3]
     // WAL positions are reported five times per second.
     world.pass(SECOND / 2);
     world.crash(old);
-    world.put_back(old, copy);
+    world.restore_disk(old, copy);
     // A peer's position is persisted when it becomes unreachable.
     world.pass(2 * SECOND);
     world.crash(leader);
@@ -54,10 +54,10 @@ fn with_an_old_copy(seed: u64, mutants: &'static [Mutant]) -> (World, [usize; 3]
 }
 
 #[test]
-fn an_older_copy_is_refused_and_nothing_acknowledged_is_lost() {
+fn a_stale_disk_is_rejected_and_no_acknowledged_write_is_lost() {
     for seed in seeds(10) {
         println!("seed={seed}");
-        let (mut world, [old, other, away]) = with_an_old_copy(seed, NONE);
+        let (mut world, [old, other, away]) = with_stale_disk(seed, NONE);
         if seed % 2 == 0 {
             world.crash(other);
             world.start(other);
@@ -86,13 +86,13 @@ fn an_older_copy_is_refused_and_nothing_acknowledged_is_lost() {
 
 #[test]
 fn without_the_check_what_was_acknowledged_is_lost() {
-    let (mut world, [old, ..]) = with_an_old_copy(1, TAKEN_IN);
+    let (mut world, [old, ..]) = with_stale_disk(1, ACCEPT_STALE);
     world.start(old);
     assert_eq!(found(&mut world), 0);
 }
 
 #[test]
-fn copies_of_all_disks_of_one_moment_are_taken_in() {
+fn simultaneous_images_of_all_disks_are_accepted() {
     for seed in seeds(10) {
         let (mut world, leader) = World::with_leader(seed);
         let (partition, before) = (world.partition(leader), item("before"));
@@ -106,7 +106,7 @@ fn copies_of_all_disks_of_one_moment_are_taken_in() {
         world.pass(3 * SECOND);
         (0..3).for_each(|core| world.crash(core));
         for (core, copy) in copies.into_iter().enumerate() {
-            world.put_back(core, copy);
+            world.restore_disk(core, copy);
             world.start(core);
         }
         assert_eq!(found(&mut world), 1);

@@ -26,7 +26,7 @@ fn storage(member: MemberId, core: usize) -> ReplicaDescriptor {
 
 /// Replaces a member while its core is down. Returns the leader, the restarted core with the orphan, and the new
 /// member.
-fn with_a_copy_left(seed: u64) -> (World, usize, usize, MemberId) {
+fn with_orphan(seed: u64) -> (World, usize, usize, MemberId) {
     let mut world = World::new(seed, 64 << 10);
     let leader = world.leader();
     // A log does not show that its last entry is chosen, so a successor gets that one from the group.
@@ -50,9 +50,9 @@ fn with_a_copy_left(seed: u64) -> (World, usize, usize, MemberId) {
 }
 
 #[test]
-fn a_new_member_goes_on_with_the_copy_that_a_replaced_one_has_left() {
+fn a_new_member_reuses_the_data_of_a_replaced_one() {
     for seed in seeds(8) {
-        let (mut world, leader, back, present) = with_a_copy_left(seed);
+        let (mut world, leader, back, present) = with_orphan(seed);
         assert!(world.until(20 * SECOND, |world| world.partition(back).is_removed()), "it hears of it");
         let replaced = world.partition(back);
         let read = world.run(SECOND, async move { replaced.get_eventual(&[11, 1]).await }).unwrap();

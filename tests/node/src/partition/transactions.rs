@@ -49,20 +49,20 @@ fn put_all(keys: impl Iterator<Item = u8>, text: &str) -> Vec<Intent> {
 }
 
 async fn send(partition: &TestPartition, message: &Message) -> Result<PrepareOutcome, WriteError> {
-    let part = |wish: &Intent| match wish {
+    let part = |intent: &Intent| match intent {
         Put(key, text) => ([*key], item(text)),
         Delete(key) => ([*key], Vec::new()),
         Check(key, text) => ([*key], Condition::equals("text", AttributeValue::S((*text).into())).encode()),
     };
     let parts: Vec<([u8; 1], Vec<u8>)> = message.intents.iter().map(part).collect();
-    let actions = message.intents.iter().zip(&parts).map(|(wish, (key, bytes))| Action {
+    let actions = message.intents.iter().zip(&parts).map(|(intent, (key, bytes))| Action {
         key,
-        change: match wish {
+        change: match intent {
             Put(..) => Some(Change::Put(bytes)),
             Delete(_) => Some(Change::Delete),
             Check(..) => None,
         },
-        condition: matches!(wish, Check(..)).then(|| ConditionView::check(bytes).unwrap()),
+        condition: matches!(intent, Check(..)).then(|| ConditionView::check(bytes).unwrap()),
         return_old_on_failure: true,
     });
     let preparation = Preparation {
@@ -101,7 +101,7 @@ fn read_together(
 }
 
 /// A group with these mutants enabled, and its leader.
-fn careless(mutants: &'static [Mutant]) -> (World, usize) {
+fn with_mutants(mutants: &'static [Mutant]) -> (World, usize) {
     let mut world = World::new(11, 1 << 20);
     world.runtime.set_mutants(mutants);
     let leader = world.leader();
@@ -125,7 +125,7 @@ fn begin_split(world: &World, leader: usize) -> Rc<Cell<bool>> {
 }
 
 /// Waits for a split to finish. Returns the children's leaders.
-fn halves(world: &mut World, is_split: &Cell<bool>) -> [Rc<TestPartition>; 2] {
+fn children(world: &mut World, is_split: &Cell<bool>) -> [Rc<TestPartition>; 2] {
     assert!(world.until(5 * SECOND, |_| is_split.get()));
     [0, 1].map(|at| half(world, at))
 }
@@ -251,7 +251,7 @@ fn the_next_leader_knows_what_is_prepared() {
 }
 
 #[test]
-fn a_late_copy_of_a_message_prepares_nothing() {
+fn a_late_duplicate_prepares_nothing() {
     let mut world = World::new(7, 1 << 20);
     let mut leader = world.leader();
     let [committed, overtaken, slow] =
@@ -295,7 +295,7 @@ fn a_request_that_is_in_flight_is_not_begun_again() {
 
 #[test]
 fn a_partition_is_split_when_nothing_is_prepared() {
-    let (mut world, leader) = careless(&[]);
+    let (mut world, leader) = with_mutants(&[]);
     let open = Message::new(&world, 2, false, put_all(11..12, "new"));
     assert!(matches!(prepare(&mut world, leader, &open), Ok(PrepareOutcome::Ready(_))));
 
@@ -306,14 +306,14 @@ fn a_partition_is_split_when_nothing_is_prepared() {
     let refused = prepare(&mut world, leader, &another);
     assert!(matches!(refused, Err(WriteError::Refused(Refused::Busy))), "{refused:?}");
     finish(&mut world, leader, 2, true);
-    let [left, _] = halves(&mut world, &is_split);
+    let [left, _] = children(&mut world, &is_split);
     let new = world.run(SECOND, async move { left.get(&[11]).await }).unwrap().unwrap();
     assert_eq!(new.as_deref().map(text).as_deref(), Some("new"));
 }
 
 #[test]
 fn a_partition_becomes_a_remnant_when_nothing_is_prepared() {
-    let (mut world, leader) = careless(&[]);
+    let (mut world, leader) = with_mutants(&[]);
     let open = Message::new(&world, 2, false, put_all(11..12, "new"));
     assert!(matches!(prepare(&mut world, leader, &open), Ok(PrepareOutcome::Ready(_))));
 
@@ -321,7 +321,7 @@ fn a_partition_becomes_a_remnant_when_nothing_is_prepared() {
     let live = TableRow::from_attributes(&ItemView::check(&stored).unwrap().to_attributes()).unwrap();
     let remnant = encode_item(&TableRow { name: remnant_name(&live), ..live }.to_attributes());
     let (sealing, partition) = (world.partition(leader), world.partition(leader));
-    world.runtime.spawn(async move { sealing.changelog().renew_table(&remnant).await.unwrap() });
+    world.runtime.spawn(async move { sealing.changelog().update_features(&remnant).await.unwrap() });
     world.pass(SECOND);
     assert!(!partition.is_deleted());
     let another = Message::new(&world, 3, false, put_all(12..13, "new"));
@@ -333,7 +333,7 @@ fn a_partition_becomes_a_remnant_when_nothing_is_prepared() {
 
 /// Commits a transaction prepared before a split request. Returns the item in the right child.
 fn committed_around_a_split(mutants: &'static [Mutant]) -> Option<String> {
-    let (mut world, leader) = careless(mutants);
+    let (mut world, leader) = with_mutants(mutants);
     let open = Message::new(&world, 1, false, put_all(16..17, "new"));
     assert!(matches!(prepare(&mut world, leader, &open), Ok(PrepareOutcome::Ready(_))));
     let is_split = begin_split(&world, leader);
@@ -344,7 +344,7 @@ fn committed_around_a_split(mutants: &'static [Mutant]) -> Option<String> {
         .run(5 * SECOND, async move { owner.transactions().finish(1, true, decided).await })
         .unwrap()
         .unwrap();
-    let [_, right] = halves(&mut world, &is_split);
+    let [_, right] = children(&mut world, &is_split);
     let found = world.run(SECOND, async move { right.get(&[16]).await }).unwrap().unwrap();
     found.as_deref().map(text)
 }
@@ -358,23 +358,23 @@ fn a_split_loses_nothing_that_is_prepared() {
 
 /// Commits a request, splits the partition and retries the request. Returns the right child's response.
 fn repeated_behind_a_split(mutants: &'static [Mutant]) -> PrepareOutcome {
-    let (mut world, leader) = careless(mutants);
+    let (mut world, leader) = with_mutants(mutants);
     let first = Message::new(&world, 1, true, put_all(16..17, "a"));
     assert!(matches!(prepare(&mut world, leader, &first), Ok(PrepareOutcome::Done(_))));
     let is_split = begin_split(&world, leader);
-    let [_, right] = halves(&mut world, &is_split);
+    let [_, right] = children(&mut world, &is_split);
     // A client without a response retries with the same token and a new transaction id.
     let again = Message { number: 2, time: world.runtime.wall_ns(), ..first };
     world.run(5 * SECOND, async move { send(&right, &again).await }).unwrap().unwrap()
 }
 
 #[test]
-fn a_half_knows_the_requests_that_were_carried_out_for_its_items() {
-    let said = repeated_behind_a_split(&[]);
-    assert!(matches!(said, PrepareOutcome::Before), "{said:?}");
+fn a_child_inherits_the_request_tokens_of_its_items() {
+    let result = repeated_behind_a_split(&[]);
+    assert!(matches!(result, PrepareOutcome::Before), "{result:?}");
     // It is written twice.
-    let said = repeated_behind_a_split(&[mutants::TOKEN_LEFT_BEHIND]);
-    assert!(matches!(said, PrepareOutcome::Done(_)), "{said:?}");
+    let result = repeated_behind_a_split(&[mutants::TOKEN_LEFT_BEHIND]);
+    assert!(matches!(result, PrepareOutcome::Done(_)), "{result:?}");
 }
 
 #[test]
@@ -396,7 +396,7 @@ fn transactions_go_on_while_a_split_waits_for_a_copy() {
 }
 
 #[test]
-fn what_one_entry_cannot_hold_is_written_by_several() {
+fn a_large_transaction_spans_several_entries() {
     let mut world = World::new(13, 16 << 20);
     let leader = world.leader();
     let partition = world.partition(leader);
@@ -414,7 +414,7 @@ fn what_one_entry_cannot_hold_is_written_by_several() {
 
 /// Reads an item transactionally while its commit is proposed but not applied.
 fn read_during_commit(mutants: &'static [Mutant]) -> Result<TransactionalRead, ReadError> {
-    let (mut world, leader) = careless(mutants);
+    let (mut world, leader) = with_mutants(mutants);
     put(&mut world, leader, 11, "old").unwrap().unwrap();
     let message = Message::new(&world, 1, false, put_all(11..12, "new"));
     assert!(matches!(prepare(&mut world, leader, &message), Ok(PrepareOutcome::Ready(_))));
@@ -438,7 +438,7 @@ fn an_item_is_not_read_together_with_others_before_its_commit_is_applied() {
 
 /// Sends an unknowingly deposed leader the commit for a transaction that its successor prepared.
 fn finish_at_deposed_leader(mutants: &'static [Mutant]) -> Result<(), WriteError> {
-    let (mut world, deposed) = careless(mutants);
+    let (mut world, deposed) = with_mutants(mutants);
     world.cut_off(deposed, true);
     let next = |world: &World| (0..3).find(|&core| core != deposed && world.partition(core).serves());
     assert!(world.until(5 * SECOND, |world| next(world).is_some()));
@@ -453,14 +453,14 @@ fn finish_at_deposed_leader(mutants: &'static [Mutant]) -> Result<(), WriteError
 }
 
 #[test]
-fn only_a_leader_that_is_sure_says_that_nothing_is_prepared() {
+fn only_a_confirmed_leader_reports_nothing_prepared() {
     assert!(finish_at_deposed_leader(&[]).is_err());
     // After this response the coordinator deletes the ledger row, and the item is never written.
     finish_at_deposed_leader(&[mutants::NOTHING_PREPARED_UNSURE]).unwrap();
 }
 
 #[test]
-fn what_is_late_of_an_attempt_does_not_touch_the_next_one_which_has_another_number() {
+fn late_messages_of_an_attempt_do_not_affect_the_next() {
     // With the same id the commit finds nothing here, while the other partitions write their part.
     for (next, expected) in [(2, "new"), (1, "old")] {
         let mut world = World::new(17, 1 << 20);
@@ -508,7 +508,7 @@ fn the_version_of_an_absent_key_changes_with_its_own_writes_only() {
         assert_eq!(absent_version(world, partition), version);
         version
     }
-    let (mut world, mut leader) = careless(&[]);
+    let (mut world, mut leader) = with_mutants(&[]);
     let mut version = 0;
     for _ in 0..3 {
         let partition = world.partition(leader);
@@ -523,18 +523,18 @@ fn the_version_of_an_absent_key_changes_with_its_own_writes_only() {
         assert!(absent_version(&mut world, &partition) > version);
     }
     let is_split = begin_split(&world, leader);
-    let [left, _] = halves(&mut world, &is_split);
+    let [left, _] = children(&mut world, &is_split);
     assert!(absent_version(&mut world, &left) > version);
     check(&mut world, &left, version);
 }
 
 #[test]
 fn writes_in_flight_during_the_first_round_change_the_version_of_an_absent_key() {
-    let (mut world, leader) = careless(&[]);
+    let (mut world, leader) = with_mutants(&[]);
     let partition = world.partition(leader);
     world.cut_off(leader, true);
-    for (number, wish) in [(1, Put(11, "x".into())), (2, Delete(11))] {
-        let (partition, message) = (partition.clone(), Message::new(&world, number, true, [wish]));
+    for (number, intent) in [(1, Put(11, "x".into())), (2, Delete(11))] {
+        let (partition, message) = (partition.clone(), Message::new(&world, number, true, [intent]));
         world.runtime.spawn(async move { drop(send(&partition, &message).await.unwrap()) });
         world.pass(SECOND / 100);
     }
@@ -546,7 +546,7 @@ fn writes_in_flight_during_the_first_round_change_the_version_of_an_absent_key()
 
 #[test]
 fn later_deletes_of_other_keys_do_not_cancel_a_write_transaction_on_absent_keys() {
-    let (mut world, leader) = careless(&[]);
+    let (mut world, leader) = with_mutants(&[]);
     let message = Message::new(&world, 1, false, [Put(11, "x".into()), Delete(13)]);
     let partition = world.partition(leader);
     put_and_delete(&mut world, &partition, 12);

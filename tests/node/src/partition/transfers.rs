@@ -24,7 +24,7 @@ fn small(engine: &mut EngineConfig, core: &mut CoreConfig) {
     (engine.wal.segment_bytes, engine.wal.wal_bytes_max) = (WAL_BYTES / 8, WAL_BYTES);
     (engine.wal.frame_bytes, engine.wal.frame_bytes_max) = (32 << 10, 64 << 10);
     engine.table_bytes_max = 512 << 10;
-    (core.piece_bytes, core.copy_tail_bytes_max) = (16 << 10, BACKLOG_BYTES);
+    (core.piece_bytes, core.catch_up_bytes_max) = (16 << 10, BACKLOG_BYTES);
 }
 
 type MessageFilter = fn(&Body) -> bool;
@@ -97,7 +97,7 @@ impl Transfer {
     fn new(seed: u64, mutants: &'static [Mutant]) -> Transfer {
         println!("seed={seed} mutants={mutants:?}");
         let mut world = World::tuned(seed, 64 << 10, None, small);
-        world.are_disks_prompt = true;
+        world.instant_disks = true;
         world.runtime.set_mutants(mutants);
         let leader = world.leader();
         let (receiver, link) = ((leader + 1) % 3, Rc::new(Link::default()));

@@ -16,7 +16,7 @@ const KEYS: u8 = 100;
 #[derive(Default)]
 struct TestVerifier {
     right: RefCell<Option<Engine<MemoryDisk, TestRuntime>>>,
-    put_away: Cell<u64>,
+    preserve: Cell<u64>,
 }
 
 impl Verifier for TestVerifier {
@@ -27,8 +27,8 @@ impl Verifier for TestVerifier {
         Box::pin(std::future::ready(sure))
     }
 
-    fn put_away<'a>(&'a self, _row: &'a PartitionRow) -> Answer<'a, ()> {
-        self.put_away.set(self.put_away.get() + 1);
+    fn preserve<'a>(&'a self, _row: &'a PartitionRow) -> Answer<'a, ()> {
+        self.preserve.set(self.preserve.get() + 1);
         Box::pin(std::future::ready(()))
     }
 }
@@ -48,7 +48,7 @@ fn filled(seed: u64) -> (World, Rc<TestVerifier>, usize) {
 }
 
 #[test]
-fn one_right_copy_against_two() {
+fn one_correct_replica_against_two() {
     for seed in seeds(9) {
         let (mut world, judge, leader) = filled(seed);
         // The leader itself in every third seed.
@@ -58,7 +58,7 @@ fn one_right_copy_against_two() {
         // Members may also be compared while this is being done.
         judge.right.replace(world.engines[right].clone());
         // Both get the same wrong item, so the majority is wrong.
-        wrong.into_iter().for_each(|core| world.falsify(core, &items[50].0, &items[51].1));
+        wrong.into_iter().for_each(|core| world.tamper(core, &items[50].0, &items[51].1));
         // A leader that such a comparison found wrong has stepped down, and starts no other.
         try_begin_comparison(&mut world, leader);
         let are_repaired =
@@ -66,7 +66,7 @@ fn one_right_copy_against_two() {
         assert!(world.until(60 * SECOND, are_repaired), "{:?}", world.partition(leader).scrub().comparison());
         world.settle(&[0, 1, 2]);
         assert!(world.content(wrong[0]).1 == items, "what is right was replaced");
-        assert!(judge.put_away.get() >= 2, "what was wrong is kept first");
+        assert!(judge.preserve.get() >= 2, "what was wrong is kept first");
     }
 }
 
@@ -75,14 +75,14 @@ fn replicas_that_agree_at_a_consistency_point_are_reported_once() {
     let (mut world, _, leader) = filled(1);
     begin_comparison(&mut world, leader);
     assert!(world.until(60 * SECOND, |world| world.partition(leader).scrub().comparison().is_over));
-    let agreed = world.shard(leader).take_agreed();
+    let agreed = world.shard(leader).take_agreements();
     let [agreed] = agreed[..] else { panic!("{agreed:?}") };
     assert_eq!((agreed.partition, agreed.generation, agreed.copies), (ID, GENERATION, 3));
     assert_eq!(Some(agreed.mark), world.partition(leader).report().mark);
-    assert_eq!(world.shard(leader).take_agreed(), []);
+    assert_eq!(world.shard(leader).take_agreements(), []);
 
     let (mut world, leader) = World::with_leader(1);
     begin_comparison(&mut world, leader);
     assert!(world.until(60 * SECOND, |world| world.partition(leader).scrub().comparison().is_over));
-    assert_eq!(world.shard(leader).take_agreed(), [], "it was not requested");
+    assert_eq!(world.shard(leader).take_agreements(), [], "it was not requested");
 }

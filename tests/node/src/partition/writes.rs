@@ -48,7 +48,7 @@ fn writes_that_are_made_together_are_sent_and_acknowledged_together() {
     const GROUPS: [PartitionId; 2] = [ID, PartitionId(8)];
     const WRITES: u8 = 50;
     let mut world = World::new(5, 1 << 20);
-    world.are_disks_prompt = true;
+    world.instant_disks = true;
     (0..3).for_each(|core| world.create_of(GROUPS[1], core, descriptor(core).into()));
     // With this, messages arrive in the order in which they were sent.
     world.network.work.set(Duration::from_micros(1));
@@ -82,7 +82,7 @@ fn writes_that_are_made_together_are_sent_and_acknowledged_together() {
 }
 
 #[test]
-fn a_failed_condition_waits_for_the_pending_write_it_was_held_against() {
+fn a_failed_condition_waits_for_the_pending_write_it_read() {
     for comes_back in [true, false] {
         let (mut world, leader) = World::with_leader(8);
         put(&mut world, leader, 11, "a").unwrap().unwrap();

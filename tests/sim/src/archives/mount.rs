@@ -26,7 +26,7 @@ impl Mount {
         match self.is_replaced.get() {
             false => Ok(&self.store),
             true if self.runtime.mutant_enabled(EMPTY_STORE_USED) => Ok(&self.empty),
-            true => Err(ObjectError::Away(format!("{} is missing", marker(CLUSTER)))),
+            true => Err(ObjectError::Transient(format!("{} is missing", marker(CLUSTER)))),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! One operation of the workload: its encoding, its execution by the real client code, and its outcome.
 
-use super::SILENCE;
+use super::REPLY_TIMEOUT;
 use super::transport::SimTransport;
 use crate::cluster::{CLIENTS_TABLE, Shape};
 use crate::items::{self, VALUE};
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The timeout of an operation.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The same for restless applications.
-const RESTLESS_TIMEOUT: Duration = Duration::from_secs(6);
+const EAGER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A request of the workload, encoded.
 pub struct Operation {
@@ -77,7 +77,7 @@ impl Operation {
         client.unresolved.take();
         let may_write = || self.request.writes() && !client.unresolved.borrow().is_empty();
         let result = match is_restless {
-            true => self.invoke_restlessly(client).await,
+            true => self.invoke_eagerly(client).await,
             false => self.invoke(client, Attempt::Unnamed, client.now() + TIMEOUT).await,
         };
         match result.inspect_err(|error| client.check_error(error)) {
@@ -85,7 +85,7 @@ impl Operation {
             Err(Error::ConditionFailed { old, .. }) => {
                 // Only the failed condition of a retry is logged, so another attempt in flight may still pass.
                 if may_write() {
-                    client.sleep(SILENCE).await;
+                    client.sleep(REPLY_TIMEOUT).await;
                 }
                 if may_write() {
                     Outcome::Unknown
@@ -100,8 +100,8 @@ impl Operation {
     }
 
     /// Acts like an SDK with a very short timeout: cancels the call and invokes it again with the same token.
-    async fn invoke_restlessly(&self, client: &SimTransport) -> Result<Option<Image>, Error> {
-        let (guard, deadline) = (client.state().tokens.begin(), client.now() + RESTLESS_TIMEOUT);
+    async fn invoke_eagerly(&self, client: &SimTransport) -> Result<Option<Image>, Error> {
+        let (guard, deadline) = (client.state().tokens.begin(), client.now() + EAGER_TIMEOUT);
         let (mut attempt, mut timeout) = (Attempt::First(guard.token()), Duration::from_millis(1));
         loop {
             if let Ok(result) =

@@ -5,7 +5,7 @@
 use super::transport::SimTransport;
 use crate::cluster::CLIENTS_TABLE;
 use crate::focus::EventRates;
-use crate::items::{self, Items, MARK, UNTIL, VALUE, mark_in};
+use crate::items::{self, Items, MARK, UNTIL, VALUE, writer_of};
 use crate::names::table_name;
 use crate::transactions::{ClientMode, TransactionPlan, draw};
 use evenkeel_caller::{
@@ -94,7 +94,7 @@ impl Host {
         self.fault.set(Fault::None);
         self.client.env.seen.note("coordinator stood still");
         self.client.sleep(pause).await;
-        self.has_crashed.set(self.client.env.watch.transactions().mood() != ClientMode::Busy);
+        self.has_crashed.set(self.client.env.watch.transactions().mode() != ClientMode::Busy);
     }
 }
 
@@ -154,12 +154,12 @@ pub fn options(client: &SimTransport) -> Options<'static, SimTransport> {
 pub async fn run(client: Rc<SimTransport>, items: Rc<Items>) {
     let mut random = Random(client.random());
     let (transactions, shape) = (client.env.watch.transactions(), &client.env.shape);
-    let EventRates { pause_ns_max, sessions, reads, .. } = transactions.habits();
+    let EventRates { pause_ns_max, sessions, reads, .. } = transactions.rates();
     loop {
         client.sleep(Duration::from_nanos(random.below(pause_ns_max))).await;
         let opened = client.open_table(&table_name(CLIENTS_TABLE), b"", client.now() + TIMEOUT).await;
         let Ok((table, _)) = opened else { continue };
-        match (transactions.mood(), random.below(8)) {
+        match (transactions.mode(), random.below(8)) {
             (ClientMode::Busy, drawn) if drawn < sessions => {
                 renew_session(&client, &table, &mut random).await
             }
@@ -226,12 +226,12 @@ async fn coordinate(
     random: &mut Random,
 ) {
     let transactions = client.env.watch.transactions();
-    let fault = match txn.is_left {
+    let fault = match txn.is_abandoned {
         true => Fault::PartialCommit,
-        false if random.once_in(transactions.habits().halts_once_in) => Fault::draw(txn, random),
+        false if random.once_in(transactions.rates().halts_once_in) => Fault::draw(txn, random),
         false => Fault::None,
     };
-    let name = txn.is_asked_again().then(|| TransactName::new(txn.number.into(), actions));
+    let name = txn.is_retried().then(|| TransactName::new(txn.number.into(), actions));
     let result = run_with_fault(client, actions, name, fault);
     let verdict = match result.await.inspect_err(|error| client.check_error(error)) {
         Ok(TransactOutcome::Done { .. } | TransactOutcome::Before) => Verdict::Committed,
@@ -242,8 +242,8 @@ async fn coordinate(
         }
     };
     tracing::debug!(transaction = txn.number, ?verdict, "transaction ended");
-    transactions.hear(txn.number, verdict);
-    if txn.is_left {
+    transactions.record(txn.number, verdict);
+    if txn.is_abandoned {
         transactions.leave();
     }
 }
@@ -276,8 +276,11 @@ async fn read_snapshot(client: &SimTransport, table: &Arc<TableRow>, items: &Ite
     match Caller(client).get_together(&encoded, options(client)).await {
         Ok(TransactGetOutcome::Items(found)) => {
             client.env.seen.note("items read together");
-            transactions.see(
-                keys.into_iter().zip(found).filter_map(|(key, item)| Some((key, mark_in(&item?)?))).collect(),
+            transactions.record_read(
+                keys.into_iter()
+                    .zip(found)
+                    .filter_map(|(key, item)| Some((key, writer_of(&item?)?)))
+                    .collect(),
             );
         }
         Ok(TransactGetOutcome::Conflict(_)) => {}

@@ -4,7 +4,7 @@
 
 use crate::cluster::{CLIENTS_TABLE, CoreAddr, Shape};
 use crate::coverage::Coverage;
-use crate::names::{place, table_name, there};
+use crate::names::{core_of, place, table_name};
 use crate::watch::PromiseChecker;
 use bytes::BytesMut;
 use evenkeel_caller::{
@@ -170,7 +170,7 @@ impl SimTransport {
     }
 
     pub fn drop_cache(&self) {
-        lock(&self.cache).forget_tables();
+        lock(&self.cache).clear_tables();
         self.versions.take();
     }
 
@@ -211,7 +211,7 @@ impl SimTransport {
         if self.outage.replace(self.outage.get().saturating_sub(1)) > 0 {
             return Err("network outage".to_owned());
         }
-        let (to, id) = (there(link.place), self.random());
+        let (to, id) = (core_of(link.place), self.random());
         let mut buffer = BytesMut::new();
         encode(RequestWriter { buffer: &mut buffer, request_id: id, timeout_us });
         let request = frame::open(buffer.freeze()).expect("the client encodes valid frames");
@@ -255,7 +255,7 @@ impl SimTransport {
         let found = decode::<LookupResponse>(reply).ok()?;
         self.check_route_version(key);
         if self.mutant_enabled(OLDER_ANSWER_TAKEN) {
-            lock(&self.cache).forget_tables();
+            lock(&self.cache).clear_tables();
         }
         let answered = lock(&self.cache).take([table], found).pop();
         self.check_route_version(key);
@@ -317,7 +317,7 @@ impl Transport for SimTransport {
     }
 
     fn address(&self, place: evenkeel_model::ShardAddr) -> Option<Target> {
-        Some(Target { place, ..target(there(place)) })
+        Some(Target { place, ..target(core_of(place)) })
     }
 
     fn link(&self, wanted: &Target) -> Target {
@@ -334,11 +334,11 @@ impl Transport for SimTransport {
 
     fn is_usable(&self, target: &Target) -> bool {
         let pretends = self.id % 4 == 1 && self.once_in(self.faults.detour_once_in);
-        !pretends && !self.suspected.borrow().contains(&there(target.place))
+        !pretends && !self.suspected.borrow().contains(&core_of(target.place))
     }
 
     fn suspect(&self, link: &Target) {
-        self.suspected.borrow_mut().extend(self.faults.remembers_losses.then(|| there(link.place)));
+        self.suspected.borrow_mut().extend(self.faults.remembers_losses.then(|| core_of(link.place)));
     }
 
     async fn exchange(
@@ -360,7 +360,7 @@ impl Transport for SimTransport {
         self.first_lookups.update(|count| count + u64::from(is_first));
         let servers = self.env.shape.servers();
         let index = match mode {
-            LookupMode::OtherThan(Some(tried)) => usize::from(there(tried.place) == servers[0]),
+            LookupMode::OtherThan(Some(tried)) => usize::from(core_of(tried.place) == servers[0]),
             LookupMode::OtherThan(None) => 1 - self.server.get(),
             _ => self.server.get(),
         };

@@ -130,7 +130,7 @@ impl Simulation {
         let started =
             evenkeel_host::join::all((0..self.regions.len()).map(|region| self.bootstrap(region))).await;
         started.into_iter().collect::<Checked>()?;
-        let mut features = self.items.duties();
+        let mut features = self.items.table_features();
         features.global.retain(|_| self.setup.has_indexes);
         features.stream.take_if(|_| !self.setup.has_stream);
         let table = CreateTable {
@@ -178,7 +178,7 @@ impl Simulation {
     }
 
     /// Repeats a request until it succeeds, or until the status shows that an earlier attempt did.
-    async fn insist<M: Message>(
+    async fn retry<M: Message>(
         &self,
         region: usize,
         message: &M,
@@ -201,7 +201,7 @@ impl Simulation {
         is_done: impl Fn(&GlobalTableRow) -> bool,
     ) -> Checked {
         self.trace(region, format_args!("{change:?}"));
-        self.insist(region, &ChangeReplicas { table: TABLE.to_owned(), change }, is_done).await
+        self.retry(region, &ChangeReplicas { table: TABLE.to_owned(), change }, is_done).await
     }
 
     /// Asks the member `via` to create a replica. Applications may try to write there at once.
@@ -266,7 +266,7 @@ impl Simulation {
         self.close_replica(region, Fate::Lost);
         self.trace(via, format_args!("expels {}", NAMES[region]));
         let expel = ExpelReplica { table: TABLE.to_owned(), region: NAMES[region].to_owned() };
-        self.insist(via, &expel, |row| row.descriptor.member_in(NAMES[region]).is_none()).await?;
+        self.retry(via, &expel, |row| row.descriptor.member_in(NAMES[region]).is_none()).await?;
         self.until_removed(region, 0).await
     }
 
@@ -345,7 +345,7 @@ impl Simulation {
         }];
         self.on_core(region, self.catalogue_leader(region)?, async |core| {
             let place = core.service.context.identity.place;
-            core.service.context.ask_shard(place, &ShardWishes { place, requests }).await
+            core.service.context.call_shard(place, &ShardWishes { place, requests }).await
         })
         .await;
         Err("the partition is not split yet".to_owned())

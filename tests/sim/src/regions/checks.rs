@@ -3,7 +3,7 @@
 use super::oracle::Read;
 use super::simulation::Simulation;
 use super::{Checked, KEYS, MS, NAMES};
-use crate::items::{UNTIL, mark_in, number_in};
+use crate::items::{UNTIL, number_in, writer_of};
 use crate::names::part;
 use crate::replicas::contents::all_rows;
 use crate::tables::Tables;
@@ -118,7 +118,7 @@ impl Simulation {
             let (encoded, mut found) = (self.items.encoded(key), Vec::new());
             for &(replica, ref tables) in &contents {
                 let item = tables.items().get(&encoded[..]);
-                let value = item.and_then(|item| mark_in(item));
+                let value = item.and_then(|item| writer_of(item));
                 oracle.reads.push(Read {
                     replica,
                     key,

@@ -7,7 +7,7 @@ use super::simulation::Simulation;
 use super::{Checked, MS, SECOND, TABLE};
 use crate::client::transactions::{Fault, run_with_fault};
 use crate::client::transport::SimTransport;
-use crate::items::{self, MARK, UNTIL, VALUE, mark_in};
+use crate::items::{self, MARK, UNTIL, VALUE, writer_of};
 use evenkeel_caller::{
     Caller, Change, Consistency, Error, GetItem, Options, Transact, TransactKind, TransactOutcome, Transport,
     WriteItem,
@@ -155,7 +155,7 @@ impl Simulation {
         })?;
         self.acknowledge(index);
         if returns_old {
-            let old = written.old.as_deref().and_then(mark_in);
+            let old = written.old.as_deref().and_then(writer_of);
             self.oracle.borrow_mut().writes[index].replaced = old;
             self.observe(region, replica, key, old, start_ns);
         }
@@ -195,7 +195,7 @@ impl Simulation {
         let start_ns = self.now_ns();
         let item =
             Caller(client).get(get, options(client)).await.map_err(|error| self.failed(region, &error))?;
-        let value = item.as_deref().and_then(mark_in);
+        let value = item.as_deref().and_then(writer_of);
         self.observe(region, replica, key, value, start_ns);
         Ok(value)
     }

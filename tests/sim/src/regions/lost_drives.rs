@@ -8,7 +8,7 @@ use super::simulation::{Simulation, run};
 use super::{Checked, KEYS, MS, SECOND, Setup, rules};
 use crate::cluster::CoreAddr;
 use crate::machine::Crash;
-use crate::names::there;
+use crate::names::core_of;
 use evenkeel_model::{MemberKind, PartitionId};
 use evenkeel_wire::message::AcceptLoss;
 
@@ -54,7 +54,7 @@ async fn schedule(sim: &Simulation) -> Checked {
     for node in (0..NODES).filter(|&node| node != survivor) {
         let mut world = sim.world(REGION);
         // Other runs damage one node at a time.
-        world.harm = None;
+        world.disk_fault = None;
         world.lose_drive(CoreAddr { node, core: LOST_CORE }, sim.below(2 * SECOND));
     }
     sim.sleep(10_000).await;
@@ -88,7 +88,7 @@ async fn write_all(sim: &Simulation) -> Checked<Vec<u64>> {
 fn last_replicas(sim: &Simulation, survivor: usize) -> Vec<(PartitionId, CoreAddr)> {
     let mut found = Vec::new();
     for (_, leader) in sim.leaders(REGION) {
-        let mut kept: Vec<CoreAddr> = leader.redirect().members.places.iter().copied().map(there).collect();
+        let mut kept: Vec<CoreAddr> = leader.redirect().members.places.iter().copied().map(core_of).collect();
         kept.retain(|place| place.node == survivor || place.core != LOST_CORE);
         if let [last] = kept[..] {
             found.push((leader.row().id, last));

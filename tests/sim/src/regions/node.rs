@@ -87,7 +87,7 @@ fn region_settings(setup: &Setup) -> evenkeel_regions::Settings {
 
 /// Recovers the shard and starts its service.
 async fn open(links: &Rc<Links>) -> Running {
-    let Start { shape, disk, runtime, node, incarnations, life, .. } = &links.start;
+    let Start { shape, disk, runtime, node, incarnations, boot, .. } = &links.start;
     let own = place(links.start.place, 0);
     let opened = Engine::open(disk.clone(), runtime.clone(), config(own, shape, false, None)).await;
     let (engine, recovery) = opened.expect("these runs damage no disk");
@@ -104,9 +104,9 @@ async fn open(links: &Rc<Links>) -> Running {
         store: own.node.0.into(),
         replaces: None,
         nodes: links.nodes.clone(),
-        founders: catalogue_replicas(incarnations),
+        initial_members: catalogue_replicas(incarnations),
     };
-    while *life == 1 && bootstrap_catalogue(&shard, &identity).await.is_err() {
+    while *boot == 1 && bootstrap_catalogue(&shard, &identity).await.is_err() {
         runtime.sleep(Duration::from_millis(20)).await;
     }
     let relay = Relay::start(&identity, node, links.clone(), runtime.clone());
@@ -173,9 +173,9 @@ impl Core for RegionCore {
         core
     }
 
-    fn receive(&self, _: CoreAddr, Envelope { from, said, .. }: Envelope) {
+    fn receive(&self, _: CoreAddr, Envelope { from, payload, .. }: Envelope) {
         let (Some(running), links) = (self.running(), self.links.clone()) else { return };
-        match said {
+        match payload {
             Payload::Link(frame) => {
                 links
                     .framed
@@ -207,7 +207,7 @@ impl Core for RegionCore {
         let _ = call.filter(|_| hop.kind == HopKind::Response).map(|call| call.send(frame));
     }
 
-    fn obey(&self, _: Command) {
+    fn execute(&self, _: Command) {
         unreachable!("the operator of regions sends requests");
     }
 
@@ -219,7 +219,7 @@ impl Core for RegionCore {
         None
     }
 
-    fn residents(&self) -> Option<Vec<HostedReplica>> {
+    fn hosted(&self) -> Option<Vec<HostedReplica>> {
         None
     }
 

@@ -10,7 +10,7 @@ use crate::cluster::{CoreAddr, Shape, Throttle};
 use crate::coverage::Coverage;
 use crate::items::Items;
 use crate::replicas::Local;
-use crate::run::{Report, said};
+use crate::run::{Report, panic_text};
 use crate::swarm::Swarm;
 use crate::world::{Occurrence, World};
 use evenkeel_host::memory::{Random, TestRuntime};
@@ -91,7 +91,7 @@ pub fn run(
         sim.runtime.stop();
         Ok(sim.report(seed, steps?))
     });
-    catch_unwind(run).unwrap_or_else(|panic| Err(format!("panic: {}", said(&*panic))))
+    catch_unwind(run).unwrap_or_else(|panic| Err(format!("panic: {}", panic_text(&*panic))))
 }
 
 impl Region {

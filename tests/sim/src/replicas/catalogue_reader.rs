@@ -4,7 +4,7 @@
 
 use super::Local;
 use crate::cluster::{CLIENTS_TABLE, Catalogue, PlannedPartition, Table};
-use crate::names::{node_number, part, partition_number, sitting, table_name, table_number};
+use crate::names::{location, node_number, part, partition_number, table_name, table_number};
 use evenkeel_model::catalogue::{
     NodeRow, PartitionRow, TableFeatures, TableRow, TableStatus, nodes_prefix, partitions_prefix,
     tables_prefix,
@@ -29,7 +29,7 @@ pub struct Listing {
 
 impl Listing {
     /// Goes on to read; returns what was read when that has ended.
-    pub fn look(&mut self, partition: &Rc<Local>) -> Option<Catalogue> {
+    pub fn poll(&mut self, partition: &Rc<Local>) -> Option<Catalogue> {
         let reading = self.reading.get_or_insert_with(|| Box::pin(read(Rc::clone(partition))));
         match reading.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => None,
@@ -47,14 +47,14 @@ async fn read(partition: Rc<Local>) -> Result<Catalogue, ReadError> {
     let nodes = rows(&partition, nodes_prefix()).await?;
     let planned = |row: &Attributes| {
         let row = PartitionRow::from_attributes(row).expect(WHOLE);
-        let (part, members) = (part(&row), row.replicas.into_iter().map(sitting).collect());
+        let (part, members) = (part(&row), row.replicas.into_iter().map(location).collect());
         let (is_made, is_splitting) = (row.unmade.is_empty(), row.split.is_some());
         (partition_number(row.id), PlannedPartition { part, members, is_made, is_splitting })
     };
     let of_clients = |row: &TableRow| row.name == table_name(CLIENTS_TABLE);
     let mut rows = tables.iter().map(|row| TableRow::from_attributes(row).expect(WHOLE));
     Ok(Catalogue {
-        duties: rows.find(of_clients).map_or_else(TableFeatures::default, |row| row.duties),
+        features: rows.find(of_clients).map_or_else(TableFeatures::default, |row| row.duties),
         tables: tables.iter().map(table).collect(),
         partitions: partitions.iter().map(planned).collect(),
         nodes: nodes.iter().map(node).collect(),

@@ -28,7 +28,7 @@ fn requested_table(table: u32) -> CreateTable {
 
 impl Node {
     /// Sends the request of an order, if this core can carry it out.
-    pub async fn obey(&self, order: Command) -> Option<Frame> {
+    pub async fn execute(&self, order: Command) -> Option<Frame> {
         let shape = &self.start.shape;
         Some(match order {
             Command::Drop { partition, member, at } if at == self.start.place => {
@@ -69,7 +69,7 @@ impl Node {
             Command::CutTable { time_ns } => {
                 let (table, time) = (table_name(CLIENTS_TABLE), Some(Timestamp(time_ns)));
                 let response = self.request(&CutTable { table, time }).await;
-                self.start.archive.as_ref()?.note_cut(decode::<TableRestorePoint>(&response).ok()?.into());
+                self.start.archive.as_ref()?.record_cut(decode::<TableRestorePoint>(&response).ok()?.into());
                 response
             }
             Command::RestoreTable => {
@@ -103,7 +103,7 @@ impl Node {
             return self.request(&CreateTableWith { table, settings }).await;
         };
         table.schema = items::schema();
-        let duties = &items.duties().encode();
+        let duties = &items.table_features().encode();
         self.request(&CreateFullTable { table, settings, duties, billings: Vec::new() }).await
     }
 }

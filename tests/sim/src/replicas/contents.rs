@@ -29,7 +29,7 @@ struct Content {
 
 impl Contents {
     /// Returns what a partition holds, or goes on to read it; see [`Core::rows`](crate::Core::rows).
-    pub fn look(
+    pub fn poll(
         &mut self,
         number: usize,
         partition: &Rc<Local>,

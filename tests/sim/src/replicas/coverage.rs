@@ -31,7 +31,7 @@ pub struct CountedEvents {
 
 impl Replicas {
     /// Records what arrives, if it is worth counting or remembering.
-    pub(super) fn note_arrival(&self, from: ShardAddr, message: &CoreMessage) {
+    pub(super) fn record_arrival(&self, from: ShardAddr, message: &CoreMessage) {
         match message {
             // Without items it only tells a log replica where to begin.
             CoreMessage::Group(GroupMessage { body: Body::Piece(piece), .. })
@@ -40,8 +40,8 @@ impl Replicas {
                 self.outbox.note("snapshot install");
             }
             CoreMessage::Log(WalReport::Report(end)) => {
-                let mut told = self.told.borrow_mut();
-                let frame = told.entry(from).or_default();
+                let mut reported = self.reported.borrow_mut();
+                let frame = reported.entry(from).or_default();
                 *frame = end.frame.max(*frame);
             }
             _ => {}
@@ -60,7 +60,7 @@ impl Replicas {
                 .watch()
                 .report(format!("an incremental snapshot does not match the data of {}", self.at));
         }
-        let mut noticed = self.noticed.borrow_mut();
+        let mut counted = self.counted.borrow_mut();
         let compared = shard.comparison_counts().0;
         let (recycled, read_back) =
             (shard.statistics().segments_recycled, shard.statistics().entries_read_back);
@@ -68,24 +68,24 @@ impl Replicas {
         let repaired = self
             .node
             .get()
-            .and_then(|node| node.with_keeper(|map_updater| map_updater.counts().repaired))
+            .and_then(|node| node.with_updater(|map_updater| map_updater.counts().repaired))
             .unwrap_or(0);
         for (event, now, before) in [
-            ("segment wrap", recycled, std::mem::replace(&mut noticed.segments_recycled, recycled)),
-            ("entry read back", read_back, std::mem::replace(&mut noticed.read_back, read_back)),
-            ("incremental snapshot", incremental, std::mem::replace(&mut noticed.incremental, incremental)),
-            ("checkpoint", checkpoints, std::mem::replace(&mut noticed.checkpoints, checkpoints)),
+            ("segment wrap", recycled, std::mem::replace(&mut counted.segments_recycled, recycled)),
+            ("entry read back", read_back, std::mem::replace(&mut counted.read_back, read_back)),
+            ("incremental snapshot", incremental, std::mem::replace(&mut counted.incremental, incremental)),
+            ("checkpoint", checkpoints, std::mem::replace(&mut counted.checkpoints, checkpoints)),
             (
                 "members compared by their leader",
                 compared,
-                std::mem::replace(&mut noticed.compared, compared),
+                std::mem::replace(&mut counted.compared, compared),
             ),
-            ("mark passed over", marks_passed, std::mem::replace(&mut noticed.marks_passed, marks_passed)),
-            ("map repaired by its hash", repaired, std::mem::replace(&mut noticed.repaired, repaired)),
+            ("mark passed over", marks_passed, std::mem::replace(&mut counted.marks_passed, marks_passed)),
+            ("map repaired by its hash", repaired, std::mem::replace(&mut counted.repaired, repaired)),
         ] {
             (before..now).for_each(|_| self.outbox.note(event));
         }
-        self.notice_archive(&mut noticed);
+        self.count_archive(&mut counted);
         for local in shard.partitions() {
             let partition = partition_number(local.row().id);
             let members = local.redirect().members;
@@ -93,7 +93,7 @@ impl Replicas {
                 .descriptors()
                 .max_by_key(|descriptor| descriptor.member)
                 .expect("a group has members");
-            let before = noticed.newest.insert(partition, newest.member.0);
+            let before = counted.newest.insert(partition, newest.member.0);
             if local.serves() && before.is_some_and(|before| before < newest.member.0) {
                 self.outbox.note("swap");
                 if newest.kind == MemberKind::Log {
@@ -101,20 +101,20 @@ impl Replicas {
                 }
             }
             if local.is_damaged() {
-                noticed.damaged.insert(partition);
-            } else if noticed.damaged.remove(&partition) {
+                counted.damaged.insert(partition);
+            } else if counted.damaged.remove(&partition) {
                 self.outbox.note("damaged content copied again");
             }
             if local.serves() {
-                noticed.serving.insert(partition);
-            } else if noticed.serving.remove(&partition) && local.standing() == ReplicaRole::Leader {
+                counted.serving.insert(partition);
+            } else if counted.serving.remove(&partition) && local.standing() == ReplicaRole::Leader {
                 self.outbox.note("lease lapse");
             }
         }
     }
 
     /// Counts archive events. The archive must never differ from all replicas.
-    fn notice_archive(&self, noticed: &mut CountedEvents) {
+    fn count_archive(&self, counted: &mut CountedEvents) {
         let Some(archiver) = self.node.get().and_then(|node| node.service.context.archive.archiver().ok())
         else {
             return;
@@ -124,7 +124,7 @@ impl Replicas {
             self.outbox.watch().report(format!("{} differs from the archive, and so do all copies", self.at));
         }
         let (objects, references) = (counts.objects.get(), counts.references.get());
-        let before = std::mem::replace(&mut noticed.archived, (objects, references));
+        let before = std::mem::replace(&mut counted.archived, (objects, references));
         (before.0..objects).for_each(|_| self.outbox.note("object archived"));
         (before.1..references).for_each(|_| self.outbox.note("copies held against the archive"));
     }

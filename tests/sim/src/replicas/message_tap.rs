@@ -18,7 +18,7 @@ use std::fmt;
 pub struct Envelope {
     pub from: ShardAddr,
     pub to: ShardAddr,
-    pub said: Payload,
+    pub payload: Payload,
 }
 
 /// What cores say to each other.
@@ -44,8 +44,8 @@ pub struct ObservedOutbox {
 
 impl Outbox for ObservedOutbox {
     fn send(&self, to: ShardAddr, message: CoreMessage) {
-        note_promises(self.outbox.watch(), &message);
-        note_rows(self.outbox.watch(), &message);
+        record_promises(self.outbox.watch(), &message);
+        record_rows(self.outbox.watch(), &message);
         if self.is_old && matches!(message, CoreMessage::Group(_)) {
             let from = self.from;
             self.outbox.watch().report(format!("{from} takes part with an older copy of its disk"));
@@ -58,7 +58,7 @@ impl Outbox for ObservedOutbox {
     }
 }
 
-fn note_promises(watch: &PromiseChecker, message: &CoreMessage) {
+fn record_promises(watch: &PromiseChecker, message: &CoreMessage) {
     let CoreMessage::Group(GroupMessage { partition, from, to, body, .. }) = message else { return };
     let Body::Consensus { message, .. } = body else { return };
     let partition = partition_number(*partition);
@@ -72,7 +72,7 @@ fn note_promises(watch: &PromiseChecker, message: &CoreMessage) {
 }
 
 /// Records the partitions that the leader of the catalogue writes down.
-fn note_rows(watch: &PromiseChecker, message: &CoreMessage) {
+fn record_rows(watch: &PromiseChecker, message: &CoreMessage) {
     let CoreMessage::Group(GroupMessage { partition, body: Body::Consensus { entries, .. }, .. }) = message
     else {
         return;
@@ -111,7 +111,7 @@ pub fn check_read(member: &Local, item: Option<&[u8]>, watch: &PromiseChecker) {
 
 impl fmt::Display for Envelope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.said {
+        match &self.payload {
             Payload::Link(frame) => messages(frame).iter().try_for_each(|message| match message {
                 CoreMessage::Support { support, chosen } => {
                     write!(f, "support {support:?}")?;

@@ -7,7 +7,7 @@ use super::transport::{Connections, ShardTransport};
 use crate::archives::CLUSTER;
 use crate::cluster::{Start, Table};
 use crate::maps::{ClusterView, LocatedPartition};
-use crate::names::{node_number, partition_number, there};
+use crate::names::{core_of, node_number, partition_number};
 use evenkeel_control::Nodes;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::Runtime;
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Reads the keeper of the dedicated server, or else that of the shard.
-    pub fn with_keeper<T>(&self, read: impl FnOnce(&MapUpdater<TestRuntime>) -> T) -> Option<T> {
+    pub fn with_updater<T>(&self, read: impl FnOnce(&MapUpdater<TestRuntime>) -> T) -> Option<T> {
         match &*self.dedicated.borrow() {
             Some(server) => Some(read(&server.service.map_updater)),
             None => self.service.maps.map_updater().map(|map_updater| read(&map_updater)),
@@ -83,7 +83,7 @@ impl Node {
 
     /// The content of that keeper's map.
     pub fn mapped(&self) -> Option<ClusterView> {
-        self.with_keeper(|map_updater| {
+        self.with_updater(|map_updater| {
             if map_updater.is_whole() { map_updater.read(mapped) } else { ClusterView::default() }
         })
     }
@@ -107,14 +107,14 @@ fn mapped(map: &Map) -> ClusterView {
 }
 
 fn located(found: &PartitionLocation) -> LocatedPartition {
-    let member = |place: &ShardAddr, is_log| (there(*place), node_number(place.node).1, is_log);
+    let member = |place: &ShardAddr, is_log| (core_of(*place), node_number(place.node).1, is_log);
     let copies = found.copies.iter().map(|place| member(place, false));
     LocatedPartition {
         generation: found.word.generation.0,
         lower: found.lower.clone(),
         upper: found.upper.clone(),
         ballot: (found.word.ballot.round, found.word.ballot.replica),
-        leader: found.copies.first().copied().map(there),
+        leader: found.copies.first().copied().map(core_of),
         members: copies.chain(found.logs.iter().map(|place| member(place, true))).collect(),
     }
 }

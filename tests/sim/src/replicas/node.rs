@@ -45,7 +45,7 @@ pub struct Node {
     /// The dedicated metadata server that runs beside this core, if any.
     pub dedicated: RefCell<Option<DedicatedServer>>,
     /// Partitions that were split before the restart, and whose pages are still shared.
-    pub uncut: RefCell<Vec<PendingTreeSplit>>,
+    pub unsplit: RefCell<Vec<PendingTreeSplit>>,
     /// The feeds whose state this core has requested.
     pub awaited: RefCell<BTreeSet<PartitionId>>,
     pub throughput: RefCell<Throughput>,
@@ -120,8 +120,8 @@ impl Node {
         config.verifier = archive.verifier();
         let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
         let shard = Rc::new(shard.expect("what was written can be read"));
-        let founders = catalogue_replicas(&start.incarnations);
-        let holders = founders.iter().map(|founder| founder.place).collect();
+        let initial_members = catalogue_replicas(&start.incarnations);
+        let holders = initial_members.iter().map(|founder| founder.place).collect();
         let mut configured = addresses(&start.shape, &start.incarnations);
         configured.iter_mut().zip(&start.shards).for_each(|(node, &shards)| node.shards = shards);
         let nodes = Rc::new(Nodes::new(configured, holders));
@@ -132,11 +132,11 @@ impl Node {
             store: own.node.0.into(),
             replaces: former.filter(|_| start.announces).map(|former| place(start.place, former).node),
             nodes: nodes.clone(),
-            founders,
+            initial_members,
         };
         // The cluster is bootstrapped once: a member that was removed must not come back. A shard that lost its drive
         // tries again, as if `form` were still set.
-        let is_first = start.life == 1 && former.is_none();
+        let is_first = start.boot == 1 && former.is_none();
         while is_first && bootstrap_catalogue(&shard, &identity).await.is_err() {
             outbox.note("creation refused");
             runtime.sleep(RETRY).await;
@@ -157,7 +157,7 @@ impl Node {
                 calls: Rc::new(Calls::new(own, runtime.clone(), outbox.clone())),
                 links,
                 dedicated: RefCell::default(),
-                uncut: RefCell::new(engine.trees().uncut()),
+                unsplit: RefCell::new(engine.trees().unsplit()),
                 awaited: RefCell::default(),
                 throughput: RefCell::default(),
                 shard,
@@ -209,7 +209,7 @@ impl Node {
     pub async fn request(&self, message: &impl Message) -> Frame {
         self.service
             .context
-            .ask_shard(self.service.context.identity.place, message)
+            .call_shard(self.service.context.identity.place, message)
             .await
             .expect("a local request is never lost")
     }

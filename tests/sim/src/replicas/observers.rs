@@ -45,7 +45,7 @@ impl Node {
             Kind::CreatePartition => {
                 let create = decode::<CreatePartition>(request).ok()?;
                 let (partition, member) = ((&create.partition).into(), (&create.member).into());
-                Some(Box::new(move |_| node.note_initial_member(partition, member)))
+                Some(Box::new(move |_| node.count_initial_member(partition, member)))
             }
             Kind::SplitPartition => {
                 let parent = self.local((&decode::<SplitPartition>(request).ok()?.partition).into())?;
@@ -144,7 +144,7 @@ impl Node {
     /// Whether the map here has an older route of the same partition.
     fn is_newer(&self, route: &PartitionLocation) -> bool {
         let known =
-            self.with_keeper(|map_updater| map_updater.read(|map| map.owner(route.table, &route.lower)));
+            self.with_updater(|map_updater| map_updater.read(|map| map.owner(route.table, &route.lower)));
         known
             .flatten()
             .is_some_and(|known| known.word.partition == route.word.partition && known.word < route.word)

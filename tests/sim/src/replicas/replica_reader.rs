@@ -18,7 +18,7 @@ type PendingRead = Pin<Box<dyn Future<Output = Result<Page, ReadError>>>>;
 /// One core's reads, by partition and member, since a replaced member is still checked.
 #[derive(Default)]
 pub struct ReplicaReads {
-    looks: BTreeMap<(usize, u32), ReplicaRead>,
+    reads: BTreeMap<(usize, u32), ReplicaRead>,
 }
 
 #[derive(Default)]
@@ -33,35 +33,35 @@ struct ReplicaRead {
 impl ReplicaReads {
     /// Returns the last result, and starts a new read if the replica has advanced. Also rereads after a flush, which
     /// must not change the content, and after a repair at the same slot.
-    pub fn look(
+    pub fn poll(
         &mut self,
         partition: usize,
         member: &Rc<Local>,
         shard: &LocalShard,
         watch: &PromiseChecker,
     ) -> Option<(u64, u128)> {
-        let look = self.looks.entry((partition, member.member().0)).or_default();
+        let poll = self.reads.entry((partition, member.member().0)).or_default();
         let now = (member.applied().0, shard.checkpoints().merges + shard.repaired_count());
-        if look.reading.is_none() && (look.seen.is_none() || look.begun != now) {
-            look.begun = now;
-            look.reading = Some(Box::pin(all_items(Rc::clone(member))));
+        if poll.reading.is_none() && (poll.seen.is_none() || poll.begun != now) {
+            poll.begun = now;
+            poll.reading = Some(Box::pin(all_items(Rc::clone(member))));
         }
-        if let Some(reading) = &mut look.reading
+        if let Some(reading) = &mut poll.reading
             && let Poll::Ready(read) = reading.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         {
-            look.reading = None;
+            poll.reading = None;
             // A page names the slot at which its reading began, but each leaf is read at its own moment.
             let page = read.ok().filter(|page| page.applied == member.applied());
             if let Some(page) = page {
                 if !is_in_order(&page) {
                     watch.report(format!("later writes of partition {partition} have earlier timestamps"));
                 }
-                look.seen = Some((page.applied.0, hash(&page)));
+                poll.seen = Some((page.applied.0, hash(&page)));
             } else {
-                look.begun = (u64::MAX, 0);
+                poll.begun = (u64::MAX, 0);
             }
         }
-        look.seen
+        poll.seen
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Splits {
 
 impl Splits {
     /// Returns whether a turn's outgoing messages first propose a split.
-    pub fn look_for_ends(&mut self, node: &Node, sent: &[Outgoing<Envelope>]) -> bool {
+    pub fn proposes_split(&mut self, node: &Node, sent: &[Outgoing<Envelope>]) -> bool {
         let before = self.ending.len();
         for partition in sent.iter().flat_map(link_messages).filter_map(changed_for_long) {
             let whole = node.local(partition).filter(|whole| whole.children_in_log().is_some());
@@ -36,19 +36,19 @@ impl Splits {
 
     /// Reads a parent when only its split entry is in flight, and its children's initial content. Both are transient,
     /// so call this after every turn.
-    pub fn compare(&mut self, node: &Node, looks: &mut ReplicaReads) {
+    pub fn compare(&mut self, node: &Node, reads: &mut ReplicaReads) {
         let (shard, outbox) = (&node.shard, &node.outbox);
         let count = shard.split_count();
         if std::mem::replace(&mut self.count, count) != count {
             let begun = |half: Rc<Local>| (half.applied(), half);
-            let halves = shard.partitions().into_iter().filter(|half| half.row().parent.is_some());
-            self.young = halves.map(begun).collect();
+            let children = shard.partitions().into_iter().filter(|half| half.row().parent.is_some());
+            self.young = children.map(begun).collect();
         }
         if self.ending.is_empty() && self.young.is_empty() {
             return;
         }
         let mut content = |member: &Rc<Local>| {
-            let seen = looks.look(partition_number(member.row().id), member, shard, outbox.watch());
+            let seen = reads.poll(partition_number(member.row().id), member, shard, outbox.watch());
             seen.filter(|(slot, _)| *slot == member.applied().0).map(|(_, content)| content)
         };
         self.ending.retain(|whole| {
@@ -76,7 +76,7 @@ impl Splits {
 
 fn link_messages(sent: &Outgoing<Envelope>) -> Vec<CoreMessage> {
     match sent {
-        Outgoing::Message { message: Envelope { said: Payload::Link(frame), .. }, .. } => {
+        Outgoing::Message { message: Envelope { payload: Payload::Link(frame), .. }, .. } => {
             crate::links::messages(frame)
         }
         _ => Vec::new(),
@@ -92,32 +92,32 @@ fn changed_for_long(message: CoreMessage) -> Option<PartitionId> {
 
 impl Node {
     /// Counts the partitions that an earlier incarnation has split, as soon as this one cuts them.
-    pub fn note_cuts(&self) {
-        let mut left = self.uncut.borrow_mut();
+    pub fn count_cuts(&self) {
+        let mut left = self.unsplit.borrow_mut();
         if left.is_empty() {
             return;
         }
-        let (count, uncut) = (left.len(), self.engine.trees().uncut());
-        left.retain(|left| uncut.iter().any(|uncut| uncut.parent == left.parent));
+        let (count, unsplit) = (left.len(), self.engine.trees().unsplit());
+        left.retain(|left| unsplit.iter().any(|unsplit| unsplit.parent == left.parent));
         (left.len()..count).for_each(|_| self.outbox.note("cut after a restart"));
     }
 
     /// Counts a child's message that shows this core that the split was chosen.
-    pub fn note_half(&self, message: &CoreMessage) {
+    pub fn count_child(&self, message: &CoreMessage) {
         let CoreMessage::Group(GroupMessage { partition, generation, .. }) = message else { return };
         if self.engine.generation(*partition).is_some() {
             return;
         }
         let half = (*partition, *generation);
         let wholes = self.shard.partitions().into_iter().filter(|whole| !whole.is_split());
-        let mut halves = wholes.filter_map(|whole| whole.children_in_log());
-        if halves.any(|halves| halves.contains(&half)) {
+        let mut children = wholes.filter_map(|whole| whole.children_in_log());
+        if children.any(|children| children.contains(&half)) {
             self.outbox.note("split learned from a half");
         }
     }
 
     /// Counts a child's initial member that starts empty because its core missed the split.
-    pub fn note_initial_member(&self, partition: PartitionId, member: MemberId) {
+    pub fn count_initial_member(&self, partition: PartitionId, member: MemberId) {
         let half = self.local(partition).filter(|half| half.row().parent.is_some());
         let is_empty = half.is_some_and(|half| half.member() == member && half.applied() == Slot(0));
         if is_empty && may_be_initial(member.0) {

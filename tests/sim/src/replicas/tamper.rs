@@ -11,7 +11,7 @@ impl Replicas {
     ///
     /// # Panics
     /// If the copy is not here.
-    pub fn falsify(&self, partition: usize, key: Vec<u8>) {
+    pub fn tamper(&self, partition: usize, key: Vec<u8>) {
         let (engine, id) = (self.node.get().expect("the core is up").engine.clone(), partition_id(partition));
         self.runtime.spawn(async move {
             let query = RangeQuery {
@@ -34,7 +34,7 @@ impl Replicas {
     }
 
     /// The members that this core's last comparison marked for rebuild.
-    pub fn found_wrong(&self, partition: usize) -> Vec<u32> {
+    pub fn divergent(&self, partition: usize) -> Vec<u32> {
         let wrong = self.local(partition).map(|member| member.scrub().comparison().copying);
         wrong.into_iter().flatten().map(|member| member.0).collect()
     }

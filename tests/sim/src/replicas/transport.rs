@@ -7,7 +7,7 @@ use super::message_tap::{Envelope, Payload};
 use super::node::Node;
 use crate::archives::CLUSTER;
 use crate::cluster::{CoreAddr, Outbox};
-use crate::names::{place, there};
+use crate::names::{core_of, place};
 use crate::swarm::RouteUpdates;
 use crate::transactions::ClientMode;
 use bytes::Bytes;
@@ -80,8 +80,8 @@ impl Calls {
         let _ = waiting.map(|waiting| waiting.send(response));
     }
 
-    pub fn send(&self, to: ShardAddr, said: Payload) {
-        self.outbox.send(there(to), Envelope { from: self.own, to, said });
+    pub fn send(&self, to: ShardAddr, payload: Payload) {
+        self.outbox.send(core_of(to), Envelope { from: self.own, to, payload });
     }
 }
 
@@ -104,7 +104,7 @@ impl ShardTransport {
 
     /// Some runs block one of the two sources of route updates, so that the other one has to suffice.
     fn is_blocked(&self, request: &Frame) -> bool {
-        match self.node().start.news {
+        match self.node().start.updates {
             RouteUpdates::All => false,
             RouteUpdates::Reported => decode::<CompareMaps>(request)
                 .is_ok_and(|asked| CompareMaps::from(asked).part == MapPart::Words),
@@ -116,8 +116,8 @@ impl ShardTransport {
     async fn disturb_batch(&self, to: ShardAddr, batch: Encoder<'_>) {
         let node = self.node();
         let transactions = node.outbox.watch().transactions();
-        let delay_ns_max = transactions.habits().batch_delay_ns_max;
-        if delay_ns_max == 0 || transactions.mood() != ClientMode::Busy {
+        let delay_ns_max = transactions.rates().batch_delay_ns_max;
+        if delay_ns_max == 0 || transactions.mode() != ClientMode::Busy {
             return;
         }
         let delay = Duration::from_nanos(node.runtime.random() % delay_ns_max);

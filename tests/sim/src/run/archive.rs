@@ -35,11 +35,11 @@ const ARCHIVED_NS_MAX: u64 = 120_000_000_000;
 /// Timeout for a restored table to be fully replicated.
 const RESTORED_NS_MAX: u64 = 300_000_000_000;
 /// The poll and retry interval.
-const LOOK_PAUSE_NS: u64 = 500_000_000;
+const POLL_NS: u64 = 500_000_000;
 /// Time to finish comparisons that date from before healing.
-const REST_NS: u64 = 10_000_000_000;
+const SETTLE_NS: u64 = 10_000_000_000;
 /// Downtime of the catalogue's leader during the restore.
-const AWAY_NS: u64 = 1_000_000_000;
+const DOWN_NS: u64 = 1_000_000_000;
 /// The number of earlier consistency points checked.
 const MARKS: usize = 20;
 
@@ -68,16 +68,16 @@ pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) 
 
 impl<C: Core> Simulation<C> {
     /// Records a partition.
-    pub(super) fn note_part(&mut self, replica: &ReplicaState) {
+    pub(super) fn record_part(&mut self, replica: &ReplicaState) {
         if self.world.archive.is_some() {
             self.archived.parts.entry(replica.partition).or_insert_with(|| replica.part.clone());
         }
     }
 
     /// Injects or clears an object store fault.
-    pub(super) fn make_trouble_for_archive(&mut self) {
+    pub(super) fn inject_archive_fault(&mut self) {
         if let Some(archive) = &self.world.archive {
-            self.world.seen.note(archive.make_trouble());
+            self.world.seen.note(archive.inject_faults());
             let now_ns = self.wall_ns();
             self.archived.moments.push(now_ns);
         }
@@ -93,12 +93,12 @@ impl<C: Core> Simulation<C> {
         // Consistency points reached while waiting need not be archived yet.
         let marks = self.marks.clone();
         self.compare_present(&archive)?;
-        self.compare_former(&archive, &marks)?;
-        self.pass(REST_NS)?;
+        self.compare_past(&archive, &marks)?;
+        self.pass(SETTLE_NS)?;
         let gaps = archive.gaps();
         for request in [Request::Increment { by: 1 }, Request::Get { consistency: Consistency::Strong }] {
             for key in self.world.routes.first_keys() {
-                self.clients.send_on_required_operation(key, request);
+                self.clients.require_operation(key, request);
             }
             let are_idle = |simulation: &Self| simulation.clients.are_idle();
             self.until("a partition does not answer", LIVENESS_NS_MAX, are_idle)?;
@@ -146,7 +146,7 @@ impl<C: Core> Simulation<C> {
                     Some(lacking) if self.world.now_ns() > end_ns => {
                         return Err(Violation::ArchiveLacks(lacking));
                     }
-                    Some(_) => self.pass(LOOK_PAUSE_NS)?,
+                    Some(_) => self.pass(POLL_NS)?,
                 }
             }
         }
@@ -154,7 +154,7 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Compares the archive with the replicas at some of these consistency points.
-    fn compare_former(&self, archive: &Archive, marks: &Marks) -> Result<(), Violation> {
+    fn compare_past(&self, archive: &Archive, marks: &Marks) -> Result<(), Violation> {
         let tables = self.operator.catalogue().tables.values().map(|table| table.id);
         let tables: BTreeSet<u64> = tables.chain([TableId::CATALOGUE.0]).collect();
         let marks = marks.iter().filter_map(|((partition, slot), (hash, _))| {
@@ -171,7 +171,7 @@ impl<C: Core> Simulation<C> {
                 }
                 Ok(_) => return Err(Violation::ArchiveDiffers { partition, slot }),
                 // A parent's gap also affects its children.
-                Err(_) if gaps.iter().any(|gap| self.comes_from(*gap, partition)) => {}
+                Err(_) if gaps.iter().any(|gap| self.descends_from(*gap, partition)) => {}
                 Err(error) => return Err(Violation::ArchiveLacks(format!("mark at slot {slot}: {error}"))),
             }
         }
@@ -179,13 +179,13 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Whether a partition is another one, or has come of that by splits.
-    fn comes_from(&self, partition: usize, other: usize) -> bool {
+    fn descends_from(&self, partition: usize, other: usize) -> bool {
         let parent = |partition: &usize| self.archived.parts.get(partition)?.parent;
         successors(Some(partition), parent).any(|whole| whole == other)
     }
 
     /// Retries a command until it takes effect.
-    fn insist(&mut self, order: Command, what: &str, done: impl Fn(&Self) -> bool) -> Result<(), Violation> {
+    fn retry(&mut self, order: Command, what: &str, done: impl Fn(&Self) -> bool) -> Result<(), Violation> {
         let end_ns = self.world.now_ns() + RESTORED_NS_MAX;
         while !done(self) {
             if self.world.now_ns() > end_ns {
@@ -193,7 +193,7 @@ impl<C: Core> Simulation<C> {
                 return Err(Violation::NoRecovery { what, after_s });
             }
             self.world.order(order);
-            self.pass(LOOK_PAUSE_NS)?;
+            self.pass(POLL_NS)?;
         }
         Ok(())
     }
@@ -204,7 +204,7 @@ impl<C: Core> Simulation<C> {
     }
 
     /// A restorable time: that of a fault, or else now.
-    fn restorable_moment(&mut self, archive: &Archive) -> u64 {
+    fn restorable_time(&mut self, archive: &Archive) -> u64 {
         let gaps = archive.missing();
         let is_there = |time_ns: &u64| {
             let time = Timestamp(*time_ns);
@@ -217,10 +217,10 @@ impl<C: Core> Simulation<C> {
 
     /// Restores the clients' table to a point in time and verifies it.
     fn restore(&mut self, archive: &Archive) -> Result<(), Violation> {
-        let time_ns = self.restorable_moment(archive);
-        self.insist(Command::CutTable { time_ns }, "a table is not cut", |_| archive.cut().is_some())?;
+        let time_ns = self.restorable_time(archive);
+        self.retry(Command::CutTable { time_ns }, "a table is not cut", |_| archive.cut().is_some())?;
         let is_begun = |simulation: &Self| simulation.table(RESTORED_TABLE).is_some();
-        self.insist(Command::RestoreTable, "no table is made of the archive", is_begun)?;
+        self.retry(Command::RestoreTable, "no table is made of the archive", is_begun)?;
         self.depose();
         let is_ready = |simulation: &Self| {
             let is_ready = simulation.table(RESTORED_TABLE).is_some_and(|table| table.is_ready);
@@ -256,7 +256,7 @@ impl<C: Core> Simulation<C> {
         let leader = self.world.cores().find_map(leads);
         let is_made = self.table(RESTORED_TABLE).is_some_and(|table| table.is_ready);
         if let Some(leader) = leader.filter(|_| !is_made) {
-            self.world.crash(leader.node, Crash::Kill, AWAY_NS);
+            self.world.crash(leader.node, Crash::Kill, DOWN_NS);
             self.world.seen.note("restore resumed by another leader");
         }
     }

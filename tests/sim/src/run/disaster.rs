@@ -12,7 +12,7 @@ use crate::machine::Crash;
 use crate::swarm::Swarm;
 use crate::violation::Violation;
 use crate::world::Occurrence;
-use evenkeel_archive::gaps::{Gap, lacking};
+use evenkeel_archive::gaps::{Gap, gap_spans};
 use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, StoreProxy, Watermarks};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
@@ -43,7 +43,7 @@ pub(super) fn begin<C: Core>(plan: &Plan, shape: &mut Shape, swarm: &mut Swarm) 
     }
     (shape.cores, shape.partitions) = (1, shape.nodes);
     // Pauses stop clocks for an unbounded time. Older disks are detected only while the tables stay the same.
-    (swarm.pauses, swarm.old_copies, swarm.duties, swarm.fault_pause_ns) =
+    (swarm.pauses, swarm.old_copies, swarm.features, swarm.fault_pause_ns) =
         (false, false, false, 2 * SECOND_NS);
     true
 }
@@ -96,7 +96,7 @@ impl<C: Core> Simulation<C> {
         let end_ns = self.world.now_ns() + for_ns;
         while self.world.now_ns() < end_ns {
             if self.step()? {
-                self.make_fault();
+                self.inject_fault();
             }
         }
         Ok(())
@@ -116,7 +116,7 @@ impl<C: Core> Simulation<C> {
             let (closed, parts): (Vec<Timestamp>, Vec<RebuildRequest>) =
                 covers.into_iter().flatten().flatten().unzip();
             let gaps = archive.ask(async |store_proxy: StoreProxy| {
-                lacking((CLUSTER, table), async |folder, after| store_proxy.list(folder, after).await).await
+                gap_spans((CLUSTER, table), async |folder, after| store_proxy.list(folder, after).await).await
             });
             if let Some(latest) = closed.into_iter().min().filter(|latest| *latest >= earliest) {
                 windows.push((earliest.0..=latest.0, gaps.map_err(|error| error.to_string())?, parts));
@@ -187,7 +187,7 @@ impl Checker<'_> {
     ) -> Result<(), String> {
         let wanted = RebuildRequest { until: RebuildLimit::Time(time), ..all.clone() };
         match self.archive.ask(async |store_proxy: StoreProxy| store_proxy.plan(wanted.clone()).await) {
-            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => self.restore(all, into),
+            Err(RebuildError::Missing(MissingData::NotYet { .. })) => self.restore(all, into),
             _ => self.restore(&wanted, into),
         }
     }

@@ -23,7 +23,7 @@ use std::rc::Rc;
 /// Just over a day, the longest retention of anything but items.
 const DAY_NS: i64 = 25 * 3_600 * 1_000_000_000;
 /// How long all nodes are away then: long enough for each partition to get a new leader, and too short for new members.
-const AWAY_NS: u64 = 2_000_000_000;
+const DOWN_NS: u64 = 2_000_000_000;
 
 /// End of the fault phase: late enough for transaction recovery and index backfills.
 pub(super) const BUSY_UNTIL_NS: u64 = 12_000_000_000;
@@ -34,7 +34,7 @@ const KEYS_MIN: usize = 4;
 /// Clients think for longer, so that they work until then.
 const THINK_NS_MIN: u64 = 80_000_000;
 /// The poll interval for table contents.
-const LOOK_PAUSE_NS: u64 = 20_000_000;
+const POLL_NS: u64 = 20_000_000;
 
 type Keys = BTreeSet<Rc<[u8]>>;
 
@@ -45,8 +45,8 @@ pub(super) fn begin<C: Core>(
     swarm: &mut Swarm,
     workload: &mut Workload,
 ) -> Focus {
-    swarm.duties = C::HAS_FEATURES && (swarm.duties || plan.has_features);
-    if !swarm.duties {
+    swarm.features = C::HAS_FEATURES && (swarm.features || plan.has_features);
+    if !swarm.features {
         return Focus::default();
     }
     let focus = plan.focus.unwrap_or_else(|| Focus::draw(&mut Random(plan.seed)));
@@ -57,7 +57,7 @@ pub(super) fn begin<C: Core>(
     let items = Items::find(shape.partitions, shape.keys, plan.seed.is_multiple_of(2));
     let items = if focus == Focus::Trimming { items.without_stream() } else { items };
     shape.items = Some(Rc::new(items));
-    focus.suit(swarm);
+    focus.adapt(swarm);
     // Transactions fail under minutes of clock skew. Index tables come and go, so peers may forget a core's WAL
     // position.
     (swarm.wall_jumps, swarm.old_copies) = (false, false);
@@ -95,7 +95,7 @@ impl<C: Core> Simulation<C> {
     }
 
     /// Checks feeds and new indexes.
-    pub(super) fn look_at_features(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_features(&mut self) -> Result<(), Violation> {
         if self.world.shape.items.is_none() {
             return Ok(());
         }
@@ -114,13 +114,13 @@ impl<C: Core> Simulation<C> {
                 self.world.seen.note("new leader went on to fill an index");
             }
         }
-        self.look_at_filled()
+        self.check_backfill()
     }
 
     /// Reads a newly active index, then the items. It must contain every item unchanged since its creation.
-    fn look_at_filled(&mut self) -> Result<(), Violation> {
-        let Catalogue { tables, duties, .. } = self.operator.catalogue();
-        let active = || duties.global.iter().filter(|index| index.status == IndexStatus::Active);
+    fn check_backfill(&mut self) -> Result<(), Violation> {
+        let Catalogue { tables, features, .. } = self.operator.catalogue();
+        let active = || features.global.iter().filter(|index| index.status == IndexStatus::Active);
         let BackfillCheck { seen, ticket, index, .. } = &mut self.filling;
         if index.as_ref().is_none_or(|(index, _)| active().all(|active| active.table != index.table)) {
             let new = active().find(|index| seen.insert(index.table.0));
@@ -172,7 +172,7 @@ impl<C: Core> Simulation<C> {
         let (found, looked_ns) = (RefCell::new(Err(String::new())), Cell::new(0));
         let are_there = |simulation: &Self| {
             let now_ns = simulation.world.now_ns();
-            if now_ns < looked_ns.get() + LOOK_PAUSE_NS {
+            if now_ns < looked_ns.get() + POLL_NS {
                 return false;
             }
             looked_ns.set(now_ns);
@@ -205,22 +205,22 @@ impl<C: Core> Simulation<C> {
         for txn in transactions.all().iter().filter(|txn| !tables.has(&items, txn)) {
             self.clients.end_transaction(self.world.now_ns(), txn.number, false);
         }
-        self.let_a_day_pass(&items, &transactions)
+        self.advance_a_day(&items, &transactions)
     }
 
     /// Abandons decided transactions and advances a day before recovery. Each must stay atomic and leave no state
     /// behind.
-    fn let_a_day_pass(&mut self, items: &Items, transactions: &Transactions) -> Result<(), Violation> {
-        transactions.change_mood(ClientMode::Leaving);
+    fn advance_a_day(&mut self, items: &Items, transactions: &Transactions) -> Result<(), Violation> {
+        transactions.set_mode(ClientMode::Leaving);
         let count = self.world.shape.partitions / 2;
         let are_left = |simulation: &Self| simulation.world.watch.transactions().left() >= count;
         self.until("the last transactions do not end", LIVENESS_NS_MAX, are_left)?;
-        transactions.change_mood(ClientMode::Resting);
+        transactions.set_mode(ClientMode::Resting);
         for node in 0..self.world.shape.nodes {
             self.world.jump_wall(node, DAY_NS);
-            self.world.crash(node, Crash::Kill, AWAY_NS);
+            self.world.crash(node, Crash::Kill, DOWN_NS);
         }
-        let tables = self.tables_when("something is left of transactions after a day", Tables::are_tidy)?;
-        tables.check_left(items, transactions).map_err(Violation::TablesDiffer)
+        let tables = self.tables_when("something is left of transactions after a day", Tables::are_clean)?;
+        tables.check_abandoned(items, transactions).map_err(Violation::TablesDiffer)
     }
 }

@@ -44,8 +44,9 @@ pub fn drops_a_replica_with_an_unapplied_split(mutants: &'static [Mutant]) -> bo
     scene.world.order(Command::Split { partition, generation: scene.partition(key).1.generation, key });
     scene.step_until(|scene| scene.holders(partition) < REPLICAS);
     // The split is chosen, so the follower that has acknowledged most has the entry.
-    let voters = scene.copies_of(partition).into_iter().filter(|(place, _)| followers.contains(&place.node));
-    let voter = voters.max_by_key(|(_, copy)| scene.world.watch.word(partition, copy.member).upto);
+    let voters =
+        scene.replicas_of(partition).into_iter().filter(|(place, _)| followers.contains(&place.node));
+    let voter = voters.max_by_key(|(_, copy)| scene.world.watch.promise(partition, copy.member).upto);
     let node = voter.expect("the followers have not split yet").0.node;
     scene.crash(node, FOREVER);
     scene.until("that it is replaced", |scene| {
@@ -76,10 +77,10 @@ impl Subject {
         let Subject { ref mut scene, partition, .. } = *self;
         scene.world.heal();
         scene.until("that the orphans are back", |scene| scene.holders(partition) == count);
-        if !scene.comes(DROP_TIMEOUT, |scene| scene.holders(partition) == 0) {
+        if !scene.reaches(DROP_TIMEOUT, |scene| scene.holders(partition) == 0) {
             return false;
         }
-        scene.until("that no orphan is left", |scene| convergence::is_tidy(&scene.world, &scene.operator));
+        scene.until("that no orphan is left", |scene| convergence::is_clean(&scene.world, &scene.operator));
         for (key, value) in (0..NODES * KEYS).zip(0..) {
             assert_eq!(scene.read(key), value);
         }
@@ -112,7 +113,7 @@ impl ScriptedCluster {
 
     /// The number of running cores with a replica of a partition.
     fn holders(&self, partition: usize) -> usize {
-        let residents = self.world.cores().flat_map(|(_, core)| core.residents().unwrap_or_default());
-        residents.filter(|resident| resident.partition == partition).count()
+        let hosted = self.world.cores().flat_map(|(_, core)| core.hosted().unwrap_or_default());
+        hosted.filter(|resident| resident.partition == partition).count()
     }
 }

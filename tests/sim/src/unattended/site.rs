@@ -226,10 +226,10 @@ impl Process {
     async fn open(self: &Rc<Self>, Assignment { id, initial_members }: Assignment) -> Rc<LocalService> {
         let (place, runtime) = (ShardAddr { node: id, shard: ShardId(0) }, &self.runtime);
         let Volume { nonce, disk, has_started, .. } = self.site.volumes[self.machine].borrow().clone();
-        let founders = catalogue_members(initial_members.iter().map(|member| member.address.id));
+        let replicas = catalogue_members(initial_members.iter().map(|member| member.address.id));
         self.nodes.learn(self.own.borrow().address.clone());
-        initial_members.iter().for_each(|member| self.nodes.hear_of(member.address.clone()));
-        founders.iter().for_each(|member| self.nodes.record_holder(member.place));
+        initial_members.iter().for_each(|member| self.nodes.add_hint(member.address.clone()));
+        replicas.iter().for_each(|member| self.nodes.record_holder(member.place));
         let settings =
             Settings { replace_after_seconds: 3_600, metadata: Vec::new(), ..settings(&shape(), None) };
         let mut node = NodeState::new(runtime.random(), 1, &settings).without_users();
@@ -245,7 +245,7 @@ impl Process {
             store: nonce.into(),
             replaces: None,
             nodes: self.nodes.clone(),
-            founders,
+            initial_members: replicas,
         };
         while !has_started && bootstrap_catalogue(&shard, &identity).await.is_err() {
             runtime.sleep(Duration::from_millis(20)).await;

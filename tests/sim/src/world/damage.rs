@@ -9,46 +9,50 @@ use evenkeel_host::memory::{Append, DamageKind};
 
 impl<C: Core> World<C> {
     /// Whether a disk of this node may be damaged now: chosen entries must stay intact on two of three.
-    pub fn may_harm(&self, node: usize) -> bool {
-        let is_healing = |harm: DiskDamage| {
-            matches!(harm.kind, DiskDamageKind::Replaced | DiskDamageKind::OldCopy | DiskDamageKind::Frame)
+    pub fn may_damage(&self, node: usize) -> bool {
+        let is_healing = |disk_fault: DiskDamage| {
+            matches!(
+                disk_fault.kind,
+                DiskDamageKind::Replaced | DiskDamageKind::OldCopy | DiskDamageKind::Frame
+            )
         };
-        C::OUTLIVES_A_DISK && self.harm.is_none_or(|harm| harm.node == node && !is_healing(harm))
+        C::OUTLIVES_A_DISK
+            && self.disk_fault.is_none_or(|disk_fault| disk_fault.node == node && !is_healing(disk_fault))
     }
 
     /// Changes a bit of a page in some tree, if there is one. The core that holds it must copy the partition
     /// again.
-    pub fn rot_page(&mut self, place: CoreAddr) -> bool {
+    pub fn corrupt_page(&mut self, place: CoreAddr) -> bool {
         let random = self.fault_random.bits();
         let Some(page) = CorruptPage::make(place, &self.slot_mut(place).disk, random) else { return false };
         self.corrupt.push(page);
         self.rots += 1;
-        if self.harm.is_none_or(|harm| harm.kind != DiskDamageKind::Disk) {
-            self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Pages(self.rots) });
+        if self.disk_fault.is_none_or(|disk_fault| disk_fault.kind != DiskDamageKind::Disk) {
+            self.disk_fault = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Pages(self.rots) });
         }
         true
     }
 
     /// Records that no disk is damaged any more.
-    pub fn end_harm(&mut self) {
+    pub fn clear_damage(&mut self) {
         for page in std::mem::take(&mut self.corrupt) {
             page.restore(&self.slots[self.index(page.place())].disk);
         }
-        self.harm = None;
+        self.disk_fault = None;
     }
 
     /// Lets the next append to the log, or the next write of a page, be lost or go elsewhere.
     pub fn damage_next(&mut self, place: CoreAddr, append: bool, kind: DamageKind) {
         let random = self.fault_random.bits();
         let slot = self.slot_mut(place);
-        if slot.core.is_none() || append && !slot.is_covered() {
+        if slot.core.is_none() || append && !slot.is_detectable() {
             return;
         }
         slot.disk.damage_next(append, kind, random);
         if append {
             slot.damages_next_append();
         }
-        self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Disk });
+        self.disk_fault = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Disk });
     }
 
     /// Lets the next append to the log fail.
@@ -82,25 +86,25 @@ impl<C: Core> World<C> {
         };
         let Some(at) = at.checked_rem(bytes * 8) else { return false };
         slot.disk.rot(file, from + at / 8, u32::try_from(at % 8).expect("it is below eight"));
-        self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Disk });
+        self.disk_fault = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Disk });
         true
     }
 
     /// Changes a bit of a frame that is known to be durable, and ends the node, so that it finds out.
-    pub fn rot_frame(&mut self, place: CoreAddr, down_ns: u64) {
-        if self.harm.is_some() || !self.is_covered(place.node) {
+    pub fn corrupt_frame(&mut self, place: CoreAddr, down_ns: u64) {
+        if self.disk_fault.is_some() || !self.is_detectable(place.node) {
             return;
         }
         self.rot(place, true);
-        if self.harm.is_some() {
-            self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Frame });
+        if self.disk_fault.is_some() {
+            self.disk_fault = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Frame });
             self.machines[place.node].has_corrupt_frames = true;
             self.crash(place.node, Crash::Kill, down_ns);
         }
     }
 
     /// Makes a disk slow, or lets it complete nothing, for a while.
-    pub fn hamper_disk(&mut self, place: CoreAddr, stuck: bool, for_ns: u64) {
+    pub fn degrade_disk(&mut self, place: CoreAddr, stuck: bool, for_ns: u64) {
         let until = self.now_ns + for_ns;
         let slot = self.slot_mut(place);
         *(if stuck { &mut slot.stuck_until } else { &mut slot.slow_until }) = until;

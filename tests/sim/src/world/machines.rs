@@ -30,7 +30,7 @@ impl<C: Core> World<C> {
             self.seen.note("crash put off: a node that knows of more than an older copy");
             return;
         }
-        if !self.is_covered(node) {
+        if !self.is_detectable(node) {
             // Recovery could not distinguish the corruption from the end of the WAL.
             self.seen.note("crash put off: damage that no start could find");
             return;
@@ -44,7 +44,7 @@ impl<C: Core> World<C> {
             self.slots[index].crash(crash, &mut self.random);
         }
         if crash == Crash::PowerCut {
-            self.renew_clock(node);
+            self.reset_clock(node);
         }
         self.queue(down_ns, Event::Restart { node });
     }
@@ -82,7 +82,7 @@ impl<C: Core> World<C> {
         });
         self.seen.note(if announces { "replaced node" } else { "lost node and new node" });
         self.crashes += u64::from(self.machines[node].up);
-        self.renew_clock(node);
+        self.reset_clock(node);
         let machine = &mut self.machines[node];
         (machine.up, machine.announces) = (false, announces);
         machine.has_corrupt_frames = false;
@@ -91,13 +91,13 @@ impl<C: Core> World<C> {
         }
         self.slots_of(node).for_each(|index| self.slots[index].empty());
         self.corrupt.clear();
-        self.harm = Some(DiskDamage { node, kind: DiskDamageKind::Replaced });
+        self.disk_fault = Some(DiskDamage { node, kind: DiskDamageKind::Replaced });
         self.queue(down_ns, Event::Restart { node });
     }
 
     /// Destroys a core's disk. The node restarts with that shard empty and in its next epoch.
     pub fn lose_drive(&mut self, place: CoreAddr, down_ns: u64) {
-        if self.harm.is_some() {
+        if self.disk_fault.is_some() {
             return;
         }
         self.crash(place.node, Crash::Kill, down_ns);
@@ -105,7 +105,7 @@ impl<C: Core> World<C> {
         slot.empty();
         slot.epoch += 1;
         // For the checkers, the WAL has lost all its frames.
-        self.harm = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Frame });
+        self.disk_fault = Some(DiskDamage { node: place.node, kind: DiskDamageKind::Frame });
         self.machines[place.node].has_corrupt_frames = true;
     }
 
@@ -137,8 +137,8 @@ impl<C: Core> World<C> {
     }
 
     /// Whether a start of this node would find all the damage on its disks.
-    pub fn is_covered(&self, node: usize) -> bool {
-        self.slots_of(node).all(|index| self.slots[index].is_covered())
+    pub fn is_detectable(&self, node: usize) -> bool {
+        self.slots_of(node).all(|index| self.slots[index].is_detectable())
     }
 
     /// Lets a core do nothing for a while. Its disk and its clock go on.
@@ -152,7 +152,7 @@ impl<C: Core> World<C> {
     /// Stops a machine for a while, as a hypervisor does: it does nothing, and its clock does not notice.
     pub fn pause(&mut self, node: usize, for_ns: u64) {
         let now_ns = self.now_ns;
-        let until_ns = self.machines[node].clock.stand_still(now_ns, for_ns);
+        let until_ns = self.machines[node].clock.pause(now_ns, for_ns);
         for index in self.slots_of(node) {
             let slot = &mut self.slots[index];
             slot.stalled_until = slot.stalled_until.max(until_ns);
@@ -190,11 +190,11 @@ impl<C: Core> World<C> {
             return;
         }
         self.trace(|| format!("node {node} starts"));
-        self.machines[node].clock.go_on(self.now_ns);
+        self.machines[node].clock.resume(self.now_ns);
         let incarnations: Vec<u32> = self.machines.iter().map(|machine| machine.incarnation).collect();
         let Machine { clock, wall_ahead_ns, announces, has_corrupt_frames, .. } = self.machines[node];
         let salvages =
-            has_corrupt_frames && self.harm != Some(DiskDamage { node, kind: DiskDamageKind::Disk });
+            has_corrupt_frames && self.disk_fault != Some(DiskDamage { node, kind: DiskDamageKind::Disk });
         let shape = Rc::clone(&self.shape);
         let shards: Vec<u16> = self.machines.iter().map(|machine| machine.shards).collect();
         let state = NodeState::new(self.random.bits(), shards[node], &settings(&shape, None)).without_users();
@@ -207,7 +207,7 @@ impl<C: Core> World<C> {
                 announces,
                 salvages,
                 node: &state,
-                news: self.news,
+                updates: self.updates,
                 archive: &self.archive,
                 local_ns: clock.local_ns(self.now_ns),
                 wall_ahead_ns,
@@ -218,7 +218,7 @@ impl<C: Core> World<C> {
     }
 
     /// Starts a machine's clock anew, with another rate. Its wall clock goes on.
-    fn renew_clock(&mut self, node: usize) {
+    fn reset_clock(&mut self, node: usize) {
         let (fast_ppm, now_ns) = (self.draw_drift(), self.now_ns);
         let machine = &mut self.machines[node];
         let shown_ns = machine.clock.local_ns(now_ns).saturating_sub(1);

@@ -14,17 +14,17 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Long enough for a cluster to do whatever it still had to.
-const REST: Duration = Duration::from_secs(10);
+const SETTLE: Duration = Duration::from_secs(10);
 /// The first key of the partition under test.
 const KEY: usize = 0;
 /// A value not written elsewhere.
 const ODD: i64 = 987_654_321;
 
 /// Checks that a scenario passes, and fails with this mutant.
-fn ends_well_unless(mutant: &'static [Mutant; 1], story: fn(&'static [Mutant]) -> bool) {
-    assert!(story(&[]), "it fails without a mutant");
+fn passes_unless(mutant: &'static [Mutant; 1], script: fn(&'static [Mutant]) -> bool) {
+    assert!(script(&[]), "it fails without a mutant");
     let [Mutant(name)] = mutant;
-    assert!(!story(mutant), "mutant not caught: {name}");
+    assert!(!script(mutant), "mutant not caught: {name}");
 }
 
 /// A cluster whose archive has all that was written.
@@ -32,7 +32,7 @@ fn archived(mutants: &'static [Mutant]) -> ScriptedCluster {
     let mut scene = ScriptedCluster::new(mutants);
     scene.write_all(0);
     scene.until_archived();
-    scene.pass(REST);
+    scene.pass(SETTLE);
     scene
 }
 
@@ -49,15 +49,15 @@ fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
         let copies = scene.copies(KEY);
         let wrong: Vec<(CoreAddr, u32)> =
             copies.iter().rev().take(count).map(|(place, copy)| (*place, copy.member)).collect();
-        wrong.iter().for_each(|(place, _)| scene.falsify(*place, KEY));
+        wrong.iter().for_each(|(place, _)| scene.tamper(*place, KEY));
         // Replicas are compared only after a write.
         scene.write(KEY + 1, 7);
         scene.until("that it is named", |scene| {
-            let found = scene.found_wrong(KEY);
+            let found = scene.divergent(KEY);
             found.len() == count && wrong.iter().all(|(_, member)| found.contains(member))
         });
         scene.until("that it is repaired", |scene| {
-            wrong.iter().all(|(place, _)| scene.repaired(*place) > 0) && scene.is_level(KEY)
+            wrong.iter().all(|(place, _)| scene.repaired(*place) > 0) && scene.is_synced(KEY)
         });
         assert_eq!((scene.read(KEY), scene.read(KEY + 1)), (0, 7));
         let names = scene.archive().store().names();
@@ -68,79 +68,79 @@ fn an_item_that_a_bug_has_changed_is_found_named_and_repaired() {
 }
 
 /// A leader accepts a write that is never replicated.
-fn what_is_not_chosen_stays_here(mutants: &'static [Mutant]) -> bool {
+fn unchosen_is_not_archived(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
     let leader = leader(&mut scene);
     for node in (0..3).filter(|node| *node != leader.node) {
         scene.crash(node, 60 * SECOND);
     }
-    scene.tell(leader, KEY, Request::Put { value: ODD });
+    scene.submit(leader, KEY, Request::Put { value: ODD });
     let is_odd = |image: &[u8]| number_in(image, VALUE).is_some_and(|value| i64::try_from(value) == Ok(ODD));
     let is_archived = |scene: &ScriptedCluster| {
         let rebuilt = scene.archive().rebuild(&scene.wanted(KEY, RebuildLimit::End));
         rebuilt.is_ok_and(|(_, items)| items.iter().any(|item| is_odd(&item.image)))
     };
-    !scene.comes(REST, is_archived)
+    !scene.reaches(SETTLE, is_archived)
 }
 
 #[test]
 fn an_entry_is_archived_once_it_is_chosen() {
-    ends_well_unless(&[mutants::UNCHOSEN_SENT], what_is_not_chosen_stays_here);
+    passes_unless(&[mutants::UNCHOSEN_SENT], unchosen_is_not_archived);
 }
 
 /// During a store outage, a leader's unreplicated entry is overwritten. When the store returns, it is the only node
 /// left.
 fn the_last_node_archives_what_it_has_learned(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
-    scene.set_away(true);
+    scene.set_down(true);
     let leader = leader(&mut scene);
     scene.cut_off(leader.node);
-    scene.tell(leader, KEY, Request::Put { value: ODD });
+    scene.submit(leader, KEY, Request::Put { value: ODD });
     scene.until("that another one leads", |scene| scene.leader(KEY).is_some_and(|now| now != leader));
     scene.write(KEY, 5);
     scene.join();
-    scene.until("that all have it", |scene| scene.is_level(KEY));
+    scene.until("that all have it", |scene| scene.is_synced(KEY));
     let slot = Slot(scene.copies(KEY)[0].1.applied);
     for node in (0..3).filter(|node| *node != leader.node) {
         scene.crash(node, 120 * SECOND);
     }
-    scene.set_away(false);
+    scene.set_down(false);
     let is_there = |scene: &ScriptedCluster| {
         scene.archive().rebuild(&scene.wanted(KEY, RebuildLimit::Slot(slot))).is_ok()
     };
-    scene.comes(60 * SECOND, is_there)
+    scene.reaches(60 * SECOND, is_there)
 }
 
 #[test]
 fn an_entry_that_has_lost_its_slot_blocks_nothing() {
-    ends_well_unless(&[mutants::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
+    passes_unless(&[mutants::RIVAL_KEPT], the_last_node_archives_what_it_has_learned);
 }
 
 /// All nodes crash twice before uploading the writes of a store outage.
 fn unsent_data_is_sent_after_a_restart(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
-    scene.set_away(true);
+    scene.set_down(true);
     (1..=5).for_each(|round| scene.write_all(100 * round));
     // An idle partition pins the WAL regardless of the archive. Startup flushes all partitions, so the second start
     // does not need it.
     for _ in 0..2 {
         (0..3).for_each(|node| scene.crash(node, SECOND));
-        scene.pass(REST);
+        scene.pass(SETTLE);
     }
-    scene.set_away(false);
+    scene.set_down(false);
     scene.until_archived();
     scene.archive().gaps().is_empty()
 }
 
 #[test]
 fn the_log_stays_until_the_archive_has_it() {
-    ends_well_unless(&[mutants::WAL_RELEASED_EARLY], unsent_data_is_sent_after_a_restart);
+    passes_unless(&[mutants::WAL_RELEASED_EARLY], unsent_data_is_sent_after_a_restart);
 }
 
 /// A partition's archive is lost and restarts from a divergent leader.
-fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
+fn divergence_is_outvoted(mutants: &'static [Mutant]) -> bool {
     let mut scene = archived(mutants);
-    scene.set_away(true);
+    scene.set_down(true);
     let folder = scene.wanted(KEY, RebuildLimit::End).folder;
     let store = scene.archive().store().clone();
     let lost = store.names().into_iter().filter(|name| name.starts_with(&folder.to_string()));
@@ -148,14 +148,14 @@ fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
     // The next leader did not upload it, and checks the archive once replicas agree on a new write.
     scene.hand_over(KEY);
     scene.write(KEY + 2, 9);
-    scene.pass(REST);
+    scene.pass(SETTLE);
     let leader = leader(&mut scene);
-    scene.falsify(leader, KEY);
-    scene.set_away(false);
+    scene.tamper(leader, KEY);
+    scene.set_down(false);
     scene.until("that the archive begins anew", |scene| has_unsure_base(scene, folder));
     scene.write(KEY + 1, 7);
-    scene.until("that copies are compared", |scene| !scene.found_wrong(KEY).is_empty());
-    scene.until("that they are repaired", |scene| scene.is_level(KEY));
+    scene.until("that copies are compared", |scene| !scene.divergent(KEY).is_empty());
+    scene.until("that they are repaired", |scene| scene.is_synced(KEY));
     scene.read(KEY) == 0
 }
 
@@ -163,45 +163,45 @@ fn a_wrong_copy_is_outvoted(mutants: &'static [Mutant]) -> bool {
 fn has_unsure_base(scene: &ScriptedCluster, folder: Folder) -> bool {
     let names = scene.archive().store().names();
     let mut bases = names.iter().filter(|name| name.starts_with(&folder.bases()));
-    bases.any(|name| SnapshotName::parse(name).is_some_and(|base| !base.is_sure))
+    bases.any(|name| SnapshotName::parse(name).is_some_and(|base| !base.is_verified))
 }
 
 #[test]
-fn a_base_that_nothing_has_confirmed_is_no_judge() {
-    ends_well_unless(&[mutants::UNCONFIRMED_TRUSTED], a_wrong_copy_is_outvoted);
+fn an_unverified_snapshot_does_not_arbitrate() {
+    passes_unless(&[mutants::UNCONFIRMED_TRUSTED], divergence_is_outvoted);
 }
 
 #[test]
 fn a_table_is_restored_while_a_zone_is_away_and_gets_its_third_copies_later() {
     let mut scene = archived(&[]);
     scene.crash(2, 200 * SECOND);
-    scene.pass(REST);
+    scene.pass(SETTLE);
     scene.restore();
-    let has_two = |scene: &ScriptedCluster| scene.is_restored() && scene.restored_copies() == 2;
-    assert!(scene.comes(60 * SECOND, has_two), "it waits for the third node");
-    scene.until("that the third copies are made", |scene| scene.restored_copies() == 3);
-    assert!(scene.comes(REST, ScriptedCluster::is_restored));
+    let has_two = |scene: &ScriptedCluster| scene.is_restored() && scene.restored_replicas() == 2;
+    assert!(scene.reaches(60 * SECOND, has_two), "it waits for the third node");
+    scene.until("that the third copies are made", |scene| scene.restored_replicas() == 3);
+    assert!(scene.reaches(SETTLE, ScriptedCluster::is_restored));
 }
 
 /// A partition was split before the recovery window began.
-fn children_outlive_the_whole(mutants: &'static [Mutant]) -> bool {
+fn children_outlive_parent(mutants: &'static [Mutant]) -> bool {
     const DAY_MS: u64 = 24 * 3600 * 1000;
     let mut scene = archived(mutants);
     let halves = [KEY, KEY + KEYS / 2];
     scene.split(halves[1]);
     scene.write_all(100);
     scene.until_archived();
-    scene.pass(REST);
+    scene.pass(SETTLE);
     // Data is retained for a day after it leaves the window.
     let from_ms = scene.wall_ns() / 1_000_000 + DAY_MS;
     let collected = scene
         .archive()
         .ask(async |store_proxy: StoreProxy| store_proxy.collect_garbage(Vec::new(), from_ms).await);
     assert!(collected.is_ok(), "{collected:?}");
-    halves.into_iter().all(|key| scene.comes(SECOND, |scene| scene.is_archived(key)))
+    halves.into_iter().all(|key| scene.reaches(SECOND, |scene| scene.is_archived(key)))
 }
 
 #[test]
 fn a_partition_that_was_split_stays_until_its_children_can_do_without() {
-    ends_well_unless(&[mutants::PARENT_COLLECTED], children_outlive_the_whole);
+    passes_unless(&[mutants::PARENT_COLLECTED], children_outlive_parent);
 }

@@ -13,7 +13,7 @@ use model::{Model, mutants};
 const SEEDS: u64 = 48;
 
 #[test]
-fn a_right_model_passes_every_seed_and_each_seed_counts() {
+fn a_correct_model_passes_every_seed_and_each_seed_counts() {
     let one = std::env::var("EVENKEEL_SEED").ok().map(|text| text.parse::<u64>().unwrap());
     let seeds = one.map_or(0..SEEDS, |seed| seed..seed + 1);
     let start = std::time::Instant::now();
@@ -107,13 +107,13 @@ fn a_repeated_attempt_that_is_applied_again_is_found() {
 }
 
 #[test]
-fn a_strong_read_from_a_copy_is_found() {
+fn a_strong_read_from_a_follower_is_found() {
     let violation = found(&[mutants::STRONG_READ_FROM_COPY]);
     assert!(matches!(violation, Violation::NotLinearizable(_)), "{violation}");
 }
 
 #[test]
-fn a_copy_that_differs_is_found() {
+fn a_divergent_replica_is_found() {
     let violation = found(&[mutants::COPY_DIFFERS]);
     assert!(matches!(violation, Violation::CopiesDiffer { .. } | Violation::Unchosen(_)), "{violation}");
 }
@@ -127,7 +127,10 @@ fn a_core_that_does_not_come_back_is_found() {
 #[test]
 fn an_assertion_that_fails_is_a_violation_of_its_seed() {
     let violation = found(&[mutants::PANIC]);
-    assert!(matches!(&violation, Violation::Panic(said) if said == "slot 40 is too much"), "{violation}");
+    assert!(
+        matches!(&violation, Violation::Panic(payload) if payload == "slot 40 is too much"),
+        "{violation}"
+    );
 }
 
 #[test]
@@ -155,13 +158,13 @@ fn a_map_with_a_partition_that_the_catalogue_never_had_is_found() {
 }
 
 #[test]
-fn a_map_that_does_not_hear_who_leads_is_found() {
+fn a_map_with_stale_leaders_is_found() {
     let violation = found(&[mutants::MAP_OUTDATED]);
     assert!(matches!(&violation, Violation::NoRecovery { what, .. } if what.contains("map")), "{violation}");
 }
 
 #[test]
-fn a_number_that_two_members_have_is_found() {
+fn a_reused_member_id_is_found() {
     let violation = found(&[mutants::NUMBER_REUSED]);
     assert!(matches!(violation, Violation::NumberReused { .. }), "{violation}");
 }
@@ -173,7 +176,7 @@ fn a_member_that_is_gone_and_counted_on_is_found() {
 }
 
 #[test]
-fn a_log_that_is_believed_before_it_is_synced_is_found() {
+fn trusting_an_unsynced_log_is_found() {
     let violation = found_in(Some(Scenario::PowerCuts), &[mutants::NO_SYNC_AT_START]);
     let lost = matches!(violation, Violation::Lost(_) | Violation::NotLinearizable(_));
     assert!(lost || matches!(violation, Violation::CopiesDiffer { .. }), "{violation}");

@@ -138,13 +138,13 @@ impl DisplayUnit {
 }
 
 /// Expands the placeholders in an alarm template.
-pub(crate) fn filled(text: &str, by: impl Fn(&str) -> String) -> String {
+pub(crate) fn expand(text: &str, by: impl Fn(&str) -> String) -> String {
     let mut parts = text.split('{');
-    let mut filled = parts.next().unwrap_or_default().to_owned();
+    let mut expand = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (name, rest) = part.split_once('}').unwrap_or((part, ""));
-        filled.push_str(&by(name));
-        filled.push_str(rest);
+        expand.push_str(&by(name));
+        expand.push_str(rest);
     }
-    filled
+    expand
 }

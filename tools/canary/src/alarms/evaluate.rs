@@ -12,9 +12,9 @@ use std::mem;
 /// Series limit per metric, so that per-table metrics cannot crowd out others.
 const SERIES_MAX: usize = 10_000;
 /// Samples per series: one hour at 30-second intervals.
-const MOMENTS_MAX: usize = 121;
+const SAMPLES_MAX: usize = 121;
 /// An alarm resolves after this many consecutive false evaluations.
-const LOOKS_TO_END: u32 = 2;
+const POLLS_TO_RESOLVE: u32 = 2;
 
 /// Names and values of labels.
 pub type Labels = BTreeMap<String, String>;
@@ -52,7 +52,7 @@ type SeriesStore = BTreeMap<&'static str, BTreeMap<Labels, Series>>;
 /// A series' recent samples.
 #[derive(Debug, Default)]
 struct Series {
-    moments: VecDeque<(u64, f64)>,
+    points: VecDeque<(u64, f64)>,
     is_shared: bool,
 }
 
@@ -61,9 +61,9 @@ struct Series {
 struct ActiveCondition {
     lasting: FiringAlarm,
     /// Whether it has held for long enough.
-    is_told: bool,
+    is_firing: bool,
     /// Consecutive false evaluations.
-    looks_without: u32,
+    missed_polls: u32,
     /// Evaluations before this time lack the samples to resolve it.
     unknown_until_s: u64,
 }
@@ -80,40 +80,47 @@ struct Evaluation {
 pub struct Evaluator {
     alarms: &'static [Alarm],
     /// Retention of each metric that alarms use, in seconds.
-    kept_s: BTreeMap<&'static str, u64>,
-    memory: SeriesStore,
+    retention_s: BTreeMap<&'static str, u64>,
+    store: SeriesStore,
     /// Series dropped since the last evaluation, by metric.
-    left_out: BTreeMap<&'static str, usize>,
+    dropped: BTreeMap<&'static str, usize>,
     /// Metrics that had already dropped series before.
     were_full: BTreeSet<&'static str>,
-    held: BTreeMap<AlarmKey, ActiveCondition>,
+    active: BTreeMap<AlarmKey, ActiveCondition>,
 }
 
 impl Evaluator {
     /// Creates an evaluator. Alarm names must be unique.
     pub fn new(alarms: &'static [Alarm]) -> Evaluator {
-        let mut kept_s = BTreeMap::new();
+        let mut retention_s = BTreeMap::new();
         for term in alarms.iter().flat_map(terms) {
-            let longest = kept_s.entry(term.metric).or_insert(0);
+            let longest = retention_s.entry(term.metric).or_insert(0);
             *longest = span_s(term.over).max(*longest);
         }
-        let (left_out, were_full) = (BTreeMap::new(), BTreeSet::new());
-        Evaluator { alarms, kept_s, memory: SeriesStore::new(), left_out, were_full, held: BTreeMap::new() }
+        let (dropped, were_full) = (BTreeMap::new(), BTreeSet::new());
+        Evaluator {
+            alarms,
+            retention_s,
+            store: SeriesStore::new(),
+            dropped,
+            were_full,
+            active: BTreeMap::new(),
+        }
     }
 
     /// Ingests samples taken at `now_s` (Unix seconds). `is_shared` means that all canaries see the same.
     pub fn take(&mut self, now_s: u64, samples: Samples, is_shared: bool) {
         for Sample { metric, labels, value } in samples.into_series() {
-            let Some((&metric, _)) = self.kept_s.get_key_value(&*metric) else { continue };
+            let Some((&metric, _)) = self.retention_s.get_key_value(&*metric) else { continue };
             let labels: Labels = labels.into_iter().collect();
-            let known = self.memory.entry(metric).or_default();
+            let known = self.store.entry(metric).or_default();
             if known.len() >= SERIES_MAX && !known.contains_key(&labels) {
-                *self.left_out.entry(metric).or_default() += 1;
+                *self.dropped.entry(metric).or_default() += 1;
                 continue;
             }
             let series = known.entry(labels).or_default();
             series.is_shared = is_shared;
-            series.moments.push_back((now_s, value));
+            series.points.push_back((now_s, value));
         }
     }
 
@@ -121,30 +128,33 @@ impl Evaluator {
     /// until samples cover its range.
     pub fn restore(&mut self, now_s: u64, lasting: FiringAlarm) {
         let unknown_until_s = now_s + terms(lasting.alarm).map(|term| span_s(term.over)).max().unwrap_or(0);
-        self.held.insert(
+        self.active.insert(
             lasting.key(),
-            ActiveCondition { lasting, is_told: true, looks_without: 0, unknown_until_s },
+            ActiveCondition { lasting, is_firing: true, missed_polls: 0, unknown_until_s },
         );
     }
 
     /// Keeps alarms firing at `now_s` if their source is unreachable, for at most a day.
     pub fn keep_firing(&mut self, now_s: u64, is_unreachable: impl Fn(&FiringAlarm) -> bool) {
-        for held in self.held.values_mut() {
-            if held.is_told && now_s < held.lasting.observed_s + DAY_S && is_unreachable(&held.lasting) {
-                held.unknown_until_s = held.unknown_until_s.max(now_s + 1);
+        for active in self.active.values_mut() {
+            if active.is_firing
+                && now_s < active.lasting.observed_s + DAY_S
+                && is_unreachable(&active.lasting)
+            {
+                active.unknown_until_s = active.unknown_until_s.max(now_s + 1);
             }
         }
     }
 
     /// Returns the firing alarms. Call it after ingesting all samples for `now_s`.
-    pub fn look(&mut self, now_s: u64) -> Vec<FiringAlarm> {
-        self.newly_left_out().iter().for_each(|text| tracing::warn!("{text}"));
-        self.forget(now_s);
-        self.held
+    pub fn poll(&mut self, now_s: u64) -> Vec<FiringAlarm> {
+        self.drop_warnings().iter().for_each(|text| tracing::warn!("{text}"));
+        self.expire(now_s);
+        self.active
             .values_mut()
-            .for_each(|held| held.looks_without += u32::from(now_s >= held.unknown_until_s));
+            .for_each(|active| active.missed_polls += u32::from(now_s >= active.unknown_until_s));
         for alarm in self.alarms {
-            for (labels, Evaluation { value, is_shared }) in reasons(&self.memory, alarm, now_s) {
+            for (labels, Evaluation { value, is_shared }) in breaches(&self.store, alarm, now_s) {
                 let new = || ActiveCondition {
                     lasting: FiringAlarm {
                         alarm,
@@ -154,25 +164,26 @@ impl Evaluator {
                         is_shared,
                         observed_s: now_s,
                     },
-                    is_told: false,
-                    looks_without: 0,
+                    is_firing: false,
+                    missed_polls: 0,
                     unknown_until_s: 0,
                 };
-                let held = self.held.entry((alarm.name, labels.clone())).or_insert_with(new);
-                (held.looks_without, held.lasting.observed_s) = (0, now_s);
-                (held.lasting.value, held.lasting.is_shared) = (value, is_shared);
-                held.is_told |= now_s.saturating_sub(held.lasting.since_s) >= u64::from(alarm.lasts_s);
+                let active = self.active.entry((alarm.name, labels.clone())).or_insert_with(new);
+                (active.missed_polls, active.lasting.observed_s) = (0, now_s);
+                (active.lasting.value, active.lasting.is_shared) = (value, is_shared);
+                active.is_firing |= now_s.saturating_sub(active.lasting.since_s) >= u64::from(alarm.lasts_s);
             }
         }
-        self.held.retain(|_, held| held.looks_without < if held.is_told { LOOKS_TO_END } else { 1 });
-        self.held.values().filter(|held| held.is_told).map(|held| held.lasting.clone()).collect()
+        self.active
+            .retain(|_, active| active.missed_polls < if active.is_firing { POLLS_TO_RESOLVE } else { 1 });
+        self.active.values().filter(|active| active.is_firing).map(|active| active.lasting.clone()).collect()
     }
 
     /// Warnings, with advice, for metrics that have newly exceeded the series limit.
-    fn newly_left_out(&mut self) -> Vec<String> {
-        let (alarms, left_out) = (self.alarms, mem::take(&mut self.left_out));
-        let were_full = mem::replace(&mut self.were_full, left_out.keys().copied().collect());
-        let new = left_out.into_iter().filter(|(metric, _)| !were_full.contains(metric));
+    fn drop_warnings(&mut self) -> Vec<String> {
+        let (alarms, dropped) = (self.alarms, mem::take(&mut self.dropped));
+        let were_full = mem::replace(&mut self.were_full, dropped.keys().copied().collect());
+        let new = dropped.into_iter().filter(|(metric, _)| !were_full.contains(metric));
         let text = |(metric, count): (&str, usize)| {
             let blind = alarms.iter().filter(|alarm| terms(alarm).any(|term| term.metric == metric));
             let blind = blind.map(|alarm| alarm.name).collect::<Vec<_>>().join(", ");
@@ -186,21 +197,21 @@ impl Evaluator {
     }
 
     /// Drops expired samples.
-    fn forget(&mut self, now_s: u64) {
-        for (metric, known) in &mut self.memory {
-            let from_s = now_s.saturating_sub(self.kept_s[metric]);
-            known.retain(|_, Series { moments, .. }| {
-                while moments.len() > MOMENTS_MAX || moments.front().is_some_and(|(at_s, _)| *at_s < from_s) {
-                    moments.pop_front();
+    fn expire(&mut self, now_s: u64) {
+        for (metric, known) in &mut self.store {
+            let from_s = now_s.saturating_sub(self.retention_s[metric]);
+            known.retain(|_, Series { points, .. }| {
+                while points.len() > SAMPLES_MAX || points.front().is_some_and(|(at_s, _)| *at_s < from_s) {
+                    points.pop_front();
                 }
-                !moments.is_empty()
+                !points.is_empty()
             });
         }
     }
 }
 
 /// Whether any of the [`ALARMS`] uses a metric.
-pub fn is_looked_at(metric: &str) -> bool {
+pub fn is_used(metric: &str) -> bool {
     ALARMS.iter().flat_map(terms).any(|term| term.metric == metric)
 }
 
@@ -217,14 +228,14 @@ fn span_s(over: TimeRange) -> u64 {
 }
 
 /// The values that meet an alarm's condition, by labels.
-fn reasons(memory: &SeriesStore, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Evaluation> {
-    let mut found = numbers(memory, &alarm.value, now_s);
+fn breaches(store: &SeriesStore, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, Evaluation> {
+    let mut found = eval_value(store, &alarm.value, now_s);
     if let Some(per) = &alarm.per {
-        let all = numbers(memory, per, now_s);
+        let all = eval_value(store, per, now_s);
         let share = |(labels, part): (Labels, Evaluation)| {
-            let whole = *all.get(&labels)?;
-            let is_shared = part.is_shared && whole.is_shared;
-            Some((labels, Evaluation { value: part.value / whole.value, is_shared }))
+            let total = *all.get(&labels)?;
+            let is_shared = part.is_shared && total.is_shared;
+            Some((labels, Evaluation { value: part.value / total.value, is_shared }))
         };
         found = found.into_iter().filter_map(share).collect();
     }
@@ -234,24 +245,24 @@ fn reasons(memory: &SeriesStore, alarm: &Alarm, now_s: u64) -> BTreeMap<Labels, 
 }
 
 /// Evaluates each group of series.
-fn numbers(memory: &SeriesStore, value: &Value, now_s: u64) -> BTreeMap<Labels, Evaluation> {
+fn eval_value(store: &SeriesStore, value: &Value, now_s: u64) -> BTreeMap<Labels, Evaluation> {
     let mut groups: BTreeMap<Labels, Vec<(Labels, Evaluation)>> = BTreeMap::new();
-    for (labels, found) in added_up(memory, value.terms, now_s) {
+    for (labels, found) in sum_terms(store, value.terms, now_s) {
         let mut group = labels.clone();
         if value.how != Aggregation::Each {
             group.retain(|name, _| value.by.contains(&name.as_str()));
         }
         groups.entry(group).or_default().push((labels, found));
     }
-    groups.into_iter().filter_map(|(group, members)| Some((group, together(value.how, &members)?))).collect()
+    groups.into_iter().filter_map(|(group, members)| Some((group, aggregate(value.how, &members)?))).collect()
 }
 
 /// The sums of terms, by labels. Series that lack one of the terms are left out.
-fn added_up(memory: &SeriesStore, terms: &[Term], now_s: u64) -> BTreeMap<Labels, Evaluation> {
+fn sum_terms(store: &SeriesStore, terms: &[Term], now_s: u64) -> BTreeMap<Labels, Evaluation> {
     let mut sums: BTreeMap<&Labels, (usize, Evaluation)> = BTreeMap::new();
     for term in terms {
-        for (labels, series) in memory.get(term.metric).into_iter().flatten() {
-            let Some(value) = series.over(term.over, now_s).filter(|_| is_meant(term, labels)) else {
+        for (labels, series) in store.get(term.metric).into_iter().flatten() {
+            let Some(value) = series.over(term.over, now_s).filter(|_| is_selected(term, labels)) else {
                 continue;
             };
             let (count, sum) = sums.entry(labels).or_insert((0, Evaluation { value: 0.0, is_shared: true }));
@@ -260,18 +271,18 @@ fn added_up(memory: &SeriesStore, terms: &[Term], now_s: u64) -> BTreeMap<Labels
             sum.is_shared &= series.is_shared;
         }
     }
-    let whole = sums.into_iter().filter(|(_, (count, _))| *count == terms.len());
-    whole.map(|(labels, (_, sum))| (labels.clone(), sum)).collect()
+    let total = sums.into_iter().filter(|(_, (count, _))| *count == terms.len());
+    total.map(|(labels, (_, sum))| (labels.clone(), sum)).collect()
 }
 
-fn is_meant(term: &Term, labels: &Labels) -> bool {
+fn is_selected(term: &Term, labels: &Labels) -> bool {
     let fits = |(name, values): &(&str, &[&str])| {
         labels.get(*name).is_some_and(|value| values.contains(&value.as_str()))
     };
     term.labels.iter().all(fits)
 }
 
-fn together(how: Aggregation, members: &[(Labels, Evaluation)]) -> Option<Evaluation> {
+fn aggregate(how: Aggregation, members: &[(Labels, Evaluation)]) -> Option<Evaluation> {
     let values = members.iter().map(|(_, found)| found.value);
     let value = match how {
         Aggregation::Each | Aggregation::Sum => values.sum::<f64>(),
@@ -307,22 +318,22 @@ impl Series {
     fn over(&self, over: TimeRange, now_s: u64) -> Option<f64> {
         let from_s = now_s.saturating_sub(span_s(over));
         match over {
-            TimeRange::Now => self.moments.back().filter(|(at_s, _)| *at_s == now_s).map(|(_, value)| *value),
-            TimeRange::Rate { .. } => self.rise(from_s).map(|rise| rise / span_s(over) as f64),
-            TimeRange::Increase { .. } => self.rise(from_s),
+            TimeRange::Now => self.points.back().filter(|(at_s, _)| *at_s == now_s).map(|(_, value)| *value),
+            TimeRange::Rate { .. } => self.increase(from_s).map(|increase| increase / span_s(over) as f64),
+            TimeRange::Increase { .. } => self.increase(from_s),
         }
     }
 
     /// A counter's increase since `from_s`; needs two samples. A reset counts from 0.
-    fn rise(&self, from_s: u64) -> Option<f64> {
-        let seen = self.moments.iter().filter(|(at_s, _)| *at_s >= from_s);
+    fn increase(&self, from_s: u64) -> Option<f64> {
+        let seen = self.points.iter().filter(|(at_s, _)| *at_s >= from_s);
         let mut values = seen.map(|(_, value)| *value);
-        let (mut last, mut rise) = (values.next()?, None);
+        let (mut last, mut increase) = (values.next()?, None);
         for value in values {
-            *rise.get_or_insert(0.0) += if value < last { value } else { value - last };
+            *increase.get_or_insert(0.0) += if value < last { value } else { value - last };
             last = value;
         }
-        rise
+        increase
     }
 }
 
@@ -330,7 +341,7 @@ impl Series {
 mod tests {
     use super::*;
 
-    const LOOK_S: u64 = 30;
+    const POLL_S: u64 = 30;
 
     /// Evaluates a value after these scrapes, 30 seconds apart.
     fn after(value: Value, texts: &[&str]) -> Vec<(String, f64)> {
@@ -338,10 +349,10 @@ mod tests {
         let mut evaluator = Evaluator::new(Box::leak(Box::new([alarm])));
         let mut now_s = 1_800_000_000;
         for text in texts {
-            now_s += LOOK_S;
+            now_s += POLL_S;
             evaluator.take(now_s, Samples::parse(text), false);
         }
-        let found = numbers(&evaluator.memory, &value, now_s).into_iter();
+        let found = eval_value(&evaluator.store, &value, now_s).into_iter();
         let named = |labels: Labels| labels.into_values().collect::<Vec<_>>().join(" ");
         found.map(|(labels, found)| (named(labels), found.value)).collect()
     }
@@ -351,12 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn series_become_numbers_as_in_prometheus() {
+    fn series_evaluate_as_in_prometheus() {
         const HITS: &[Term] = &[Term { metric: "hits", labels: &[], over: TimeRange::Now }];
         const OF_A: &[Term] =
             &[Term { metric: "hits", labels: &[("at", &["a", "c"])], over: TimeRange::Now }];
         const BOTH: &[Term] = &[HITS[0], Term { metric: "misses", labels: &[], over: TimeRange::Now }];
-        const RISE: &[Term] =
+        const INCREASE: &[Term] =
             &[Term { metric: "hits", labels: &[], over: TimeRange::Increase { minutes: 1 } }];
         const RATE: &[Term] = &[Term { metric: "hits", labels: &[], over: TimeRange::Rate { minutes: 1 } }];
         let now = "hits{at=\"a\",by=\"1\"} 3\nhits{at=\"a\",by=\"2\"} 5\nhits{at=\"b\",by=\"1\"} 7\n\
@@ -371,11 +382,15 @@ mod tests {
             (value(Aggregation::Min, &[], HITS), &[now], &[("", 3.0)]),
             // The series has disappeared.
             (value(Aggregation::Sum, &[], HITS), &[now, ""], &[]),
-            (value(Aggregation::Each, &[], RISE), &["hits 9", "hits 1", "hits 4", "hits 6"], &[("", 5.0)]),
+            (
+                value(Aggregation::Each, &[], INCREASE),
+                &["hits 9", "hits 1", "hits 4", "hits 6"],
+                &[("", 5.0)],
+            ),
             (value(Aggregation::Each, &[], RATE), &["hits 1", "hits 4", "hits 7"], &[("", 0.1)]),
-            (value(Aggregation::Each, &[], RISE), &["hits 7"], &[]),
+            (value(Aggregation::Each, &[], INCREASE), &["hits 7"], &[]),
             // A reset is not an increase, but later counts are.
-            (value(Aggregation::Each, &[], RISE), &["hits 7", "hits 0", "hits 2"], &[("", 2.0)]),
+            (value(Aggregation::Each, &[], INCREASE), &["hits 7", "hits 0", "hits 2"], &[("", 2.0)]),
         ];
         for (value, texts, expected) in cases {
             let found = after(value, texts);
@@ -399,27 +414,27 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_lasts_from_when_its_condition_has_held_for_long_until_it_has_not_for_two_looks() {
+    fn an_alarm_fires_after_its_duration_and_resolves_after_two_polls() {
         let mut evaluator = Evaluator::new(ALARMS);
         let mut now_s = 1_800_000_000;
-        let mut look = |ready: u32| {
-            now_s += LOOK_S;
+        let mut poll = |ready: u32| {
+            now_s += POLL_S;
             evaluator.take(
                 now_s,
                 Samples::parse(&format!("evenkeel_ready{{instance=\"db1\"}} {ready}")),
                 false,
             );
             evaluator
-                .look(now_s)
+                .poll(now_s)
                 .iter()
                 .map(|lasting| (lasting.alarm.name, lasting.since_s))
                 .collect::<Vec<_>>()
         };
-        let is_told = vec![("EvenkeelNotReady", 1_800_000_000 + 4 * LOOK_S)];
+        let is_firing = vec![("EvenkeelNotReady", 1_800_000_000 + 4 * POLL_S)];
         let seen =
             [(0, false), (0, false), (1, false), (0, false), (0, false), (0, true), (1, true), (0, true)];
         for (ready, expected) in seen.into_iter().chain([(1, true), (1, false), (1, false)]) {
-            assert_eq!(look(ready), if expected { is_told.clone() } else { Vec::new() });
+            assert_eq!(poll(ready), if expected { is_firing.clone() } else { Vec::new() });
         }
     }
 
@@ -428,44 +443,47 @@ mod tests {
         let resolved_after_s = |name, samples, is_unreachable| {
             let mut evaluator = Evaluator::new(ALARMS);
             evaluator.restore(0, crate::testing::firing(name, "db1", 0));
-            (0..2 * DAY_S).step_by(LOOK_S as usize).find(|&now_s| {
+            (0..2 * DAY_S).step_by(POLL_S as usize).find(|&now_s| {
                 evaluator.take(now_s, Samples::parse(samples), false);
                 evaluator.keep_firing(now_s, |_| is_unreachable);
-                evaluator.look(now_s).is_empty()
+                evaluator.poll(now_s).is_empty()
             })
         };
         let expired = "evenkeel_certificate_urgency{instance=\"db1\"} 4";
         assert_eq!(resolved_after_s("EvenkeelCertificateEnds", expired, false), None);
-        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", false), Some(LOOK_S));
-        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", true), Some(DAY_S + LOOK_S));
-        assert_eq!(resolved_after_s("EvenkeelWrongAnswer", "", false), Some(600 + LOOK_S));
+        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", false), Some(POLL_S));
+        assert_eq!(resolved_after_s("EvenkeelCertificateEnds", "", true), Some(DAY_S + POLL_S));
+        assert_eq!(resolved_after_s("EvenkeelWrongAnswer", "", false), Some(600 + POLL_S));
     }
 
     #[test]
     fn series_are_kept_for_as_long_as_alarms_look_back() {
         let furthest_s = ALARMS.iter().flat_map(terms).map(|term| span_s(term.over)).max();
-        assert_eq!(furthest_s, Some((MOMENTS_MAX as u64 - 1) * LOOK_S));
+        assert_eq!(furthest_s, Some((SAMPLES_MAX as u64 - 1) * POLL_S));
     }
 
     #[test]
-    fn of_too_many_series_of_a_metric_the_first_ones_are_kept_and_the_others_are_told() {
+    fn excess_series_are_dropped_with_a_warning() {
         let mut evaluator = Evaluator::new(ALARMS);
         let series = |number: usize| format!("evenkeel_ready{{instance=\"{number}\"}} 1\n");
         let all = Samples::parse(&(0..SERIES_MAX + 10).map(series).collect::<String>());
         evaluator.take(1, all.clone(), false);
-        let told = evaluator.newly_left_out();
+        let warnings = evaluator.drop_warnings();
         let begins = "10 series of evenkeel_ready are dropped";
-        assert!(told.len() == 1 && told[0].starts_with(begins), "{told:?}");
-        assert!(told[0].contains("so EvenkeelNotReady may not fire: list fewer endpoints"), "{told:?}");
+        assert!(warnings.len() == 1 && warnings[0].starts_with(begins), "{warnings:?}");
+        assert!(
+            warnings[0].contains("so EvenkeelNotReady may not fire: list fewer endpoints"),
+            "{warnings:?}"
+        );
 
         evaluator.take(2, all, false);
-        assert!(evaluator.newly_left_out().is_empty(), "that was told");
-        let kept = &evaluator.memory["evenkeel_ready"];
+        assert!(evaluator.drop_warnings().is_empty(), "that was told");
+        let kept = &evaluator.store["evenkeel_ready"];
         assert_eq!(kept.len(), SERIES_MAX);
-        assert!(kept.values().all(|series| series.moments.len() == 2));
+        assert!(kept.values().all(|series| series.points.len() == 2));
         evaluator.take(2, Samples::parse("evenkeel_disk_full{node=\"1\"} 1\n"), false);
-        assert_eq!(evaluator.memory["evenkeel_disk_full"].len(), 1, "it has room of its own");
-        evaluator.look(3);
-        assert!(evaluator.memory["evenkeel_ready"].is_empty(), "no alarm looks back to it");
+        assert_eq!(evaluator.store["evenkeel_disk_full"].len(), 1, "it has room of its own");
+        evaluator.poll(3);
+        assert!(evaluator.store["evenkeel_ready"].is_empty(), "no alarm looks back to it");
     }
 }

@@ -1,12 +1,12 @@
 //! Alarm notifications: firing, repeated and resolved.
 
-use super::alarm::filled;
+use super::alarm::expand;
 use super::evaluate::{AlarmKey, FiringAlarm};
 use evenkeel_availability::DAY_S;
 use std::collections::BTreeMap;
 
 /// Repeat interval of a firing alarm or an undelivered resolution, in seconds.
-const AGAIN_AFTER_S: u64 = 3600;
+const REPEAT_S: u64 = 3600;
 
 /// An alarm notification.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +23,7 @@ impl Notification {
     /// The expanded summary.
     pub fn summary(&self) -> String {
         let FiringAlarm { alarm, labels, value, .. } = &self.lasting;
-        filled(alarm.summary, |name| match name {
+        expand(alarm.summary, |name| match name {
             "value" => alarm.shown.text(*value),
             label => labels.get(label).cloned().unwrap_or_default(),
         })
@@ -71,7 +71,7 @@ impl Notifications {
             }
             open.lasting.observed_s = now_s;
             due.push(open.clone());
-            (open.is_repeated, *due_s) = (true, now_s + AGAIN_AFTER_S);
+            (open.is_repeated, *due_s) = (true, now_s + REPEAT_S);
             open.until_s.is_none_or(|until_s| now_s < until_s + DAY_S)
         });
         due

@@ -3,30 +3,30 @@
 //! `EVENKEEL_WRITE=1 cargo test --package evenkeel-canary alarms::page` regenerates the part below its marker.
 
 use super::ALARMS;
-use super::alarm::{Alarm, DisplayUnit, Severity, filled};
+use super::alarm::{Alarm, DisplayUnit, Severity, expand};
 use super::rules::condition;
 use evenkeel_model::text::duration;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const MARK: &str = "<!-- made from the table of alarms -->\n";
+const MARKER: &str = "<!-- made from the table of alarms -->\n";
 
 fn manual(page: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page)
 }
 
 fn section(alarm: &Alarm) -> String {
-    let summary = filled(alarm.summary, |name| match (name, alarm.shown) {
+    let summary = expand(alarm.summary, |name| match (name, alarm.shown) {
         ("value", DisplayUnit::Number) => "N".to_owned(),
         ("value", DisplayUnit::Share) => "N %".to_owned(),
         (label, _) => label.to_uppercase(),
     });
-    let told = match alarm.lasts_s {
+    let delay = match alarm.lasts_s {
         0 => "immediately".to_owned(),
         seconds => format!("after {}", duration::prometheus(seconds)),
     };
     format!(
-        "\n### {}\n\n**{summary}.** {} See [{}]({}).\n\nFires {told}: `{}`\n",
+        "\n### {}\n\n**{summary}.** {} See [{}]({}).\n\nFires {delay}: `{}`\n",
         alarm.name,
         alarm.remedy,
         alarm.page.split('#').next().unwrap_or_default(),
@@ -53,11 +53,11 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn every_alarm_stands_in_the_manual() {
+fn every_alarm_is_documented() {
     let path = manual("alarms.md");
     let page = fs::read_to_string(&path).unwrap();
-    let (head, _) = page.split_once(MARK).unwrap();
-    let wanted = format!("{head}{MARK}{}", sections());
+    let (head, _) = page.split_once(MARKER).unwrap();
+    let wanted = format!("{head}{MARKER}{}", sections());
     if std::env::var_os("EVENKEEL_WRITE").is_some() {
         return fs::write(&path, wanted).unwrap();
     }
@@ -68,7 +68,7 @@ fn every_alarm_stands_in_the_manual() {
 }
 
 #[test]
-fn the_pages_that_alarms_name_are_there() {
+fn alarm_links_resolve() {
     for alarm in ALARMS {
         let (page, part) = alarm.page.split_once('#').unwrap_or((alarm.page, ""));
         let text = fs::read_to_string(manual(page)).unwrap_or_else(|error| panic!("{page}: {error}"));

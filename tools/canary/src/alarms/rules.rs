@@ -1,6 +1,6 @@
 //! Renders the alarms as Prometheus rules.
 
-use super::alarm::{Aggregation, Alarm, DisplayUnit, Term, Threshold, TimeRange, Value, filled};
+use super::alarm::{Aggregation, Alarm, DisplayUnit, Term, Threshold, TimeRange, Value, expand};
 use evenkeel_model::text::duration;
 
 /// The rules as Prometheus reads them: `evenkeel dashboard --rules`.
@@ -21,7 +21,7 @@ pub fn prometheus_rules(alarms: &[Alarm]) -> String {
             quoted(&condition(alarm)),
             duration::prometheus(alarm.lasts_s),
             alarm.severity.name(),
-            quoted(&filled(alarm.summary, template)),
+            quoted(&expand(alarm.summary, template)),
             quoted(alarm.remedy),
             quoted(&format!("docs/{}", alarm.page))
         ));
@@ -31,8 +31,8 @@ pub fn prometheus_rules(alarms: &[Alarm]) -> String {
 
 /// An alarm's condition in PromQL.
 pub(super) fn condition(alarm: &Alarm) -> String {
-    let value = asked(&alarm.value);
-    let share = alarm.per.as_ref().map_or_else(String::new, |per| format!(" / {}", asked(per)));
+    let value = promql(&alarm.value);
+    let share = alarm.per.as_ref().map_or_else(String::new, |per| format!(" / {}", promql(per)));
     let bound = match alarm.when {
         Threshold::Above(bound) => format!("> {bound}"),
         Threshold::Below(bound) => format!("< {bound}"),
@@ -41,7 +41,7 @@ pub(super) fn condition(alarm: &Alarm) -> String {
     format!("{value}{share} {bound}")
 }
 
-fn asked(value: &Value) -> String {
+fn promql(value: &Value) -> String {
     let terms = value.terms.iter().map(series).collect::<Vec<_>>().join(" + ");
     let by = match value.by {
         [] => String::new(),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn each_condition_is_what_operators_have_built_on() {
+    fn alarm_conditions_are_stable() {
         let room = "sum by (instance, node) (evenkeel_disk_available_bytes)";
         let fills_up = format!(
             "{room} / sum by (instance, node) (evenkeel_disk_available_bytes + evenkeel_disk_used_bytes) < 0.15"

@@ -8,7 +8,7 @@ const HOUR: u32 = 60 * MINUTE;
 const NODE: &[&str] = &["instance", "node"];
 
 /// Item requests with any outcome.
-const ASKED: Term = rate("evenkeel_router_table_requests_total", 5);
+const REQUESTS: Term = rate("evenkeel_router_table_requests_total", 5);
 const CERTIFICATE: Value = each(&[gauge("evenkeel_certificate_urgency")]);
 
 /// All alarms, the most urgent ones first.
@@ -117,7 +117,7 @@ pub const ALARMS: &[Alarm] = &[
         name: "EvenkeelTableFails",
         value: sum(&[rate("evenkeel_router_table_requests_total", 5).matching(&[("outcome", &["failed"])])])
             .by(&["table"]),
-        per: Some(sum(&[ASKED]).by(&["table"])),
+        per: Some(sum(&[REQUESTS]).by(&["table"])),
         when: Threshold::Above(0.01),
         lasts_s: 10 * MINUTE,
         severity: Critical,
@@ -130,7 +130,7 @@ pub const ALARMS: &[Alarm] = &[
     Alarm {
         name: "EvenkeelApplicationsNotice",
         value: sum(&[rate("evenkeel_router_requests_lost_total", 5)]),
-        per: Some(sum(&[ASKED])),
+        per: Some(sum(&[REQUESTS])),
         when: Threshold::Above(0.001),
         lasts_s: 5 * MINUTE,
         severity: Critical,

@@ -26,10 +26,10 @@ use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;
 
 const WAITING_MAX: usize = 1000;
-const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Initial retry backoff, doubled after each failure.
 pub const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Attempts per message. They span an hour, after which the notification is repeated anyway.
 const ATTEMPTS_MAX: usize = 64;
 /// Advice for a receiver that is not found.
@@ -158,7 +158,7 @@ impl Outbox {
         loop {
             // It stays queued while in flight, so that shutdown can still send it.
             let Some(alert) = self.waiting.borrow().front().cloned() else { return };
-            let result = persist(&message(&alert), &settings, pause).await;
+            let result = send_retrying(&message(&alert), &settings, pause).await;
             if self.waiting.borrow().front() == Some(&alert) {
                 self.waiting.borrow_mut().pop_front();
             }
@@ -177,7 +177,7 @@ impl Outbox {
 ///
 /// # Errors
 /// The reason for giving up.
-async fn persist(
+async fn send_retrying(
     text: &Bytes,
     settings: impl Fn() -> AlarmsSection,
     mut pause: Duration,
@@ -185,13 +185,13 @@ async fn persist(
     for _ in 1..ATTEMPTS_MAX {
         match send(text, &settings()).await {
             Ok(()) => return Ok(()),
-            Err(Refusal { reason, is_final: true }) => return Err(reason),
-            Err(Refusal { reason, .. }) => {
+            Err(SendError { reason, is_final: true }) => return Err(reason),
+            Err(SendError { reason, .. }) => {
                 tracing::warn!("cannot deliver alarms to the webhook; will retry: {reason}")
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
+        pause = (2 * pause).min(BACKOFF_MAX);
     }
     send(text, &settings()).await.map_err(|refusal| refusal.reason)
 }
@@ -217,20 +217,20 @@ fn message(alert: &Alert) -> Bytes {
 
 /// A delivery failure.
 #[derive(Debug)]
-struct Refusal {
+struct SendError {
     reason: String,
     /// Whether the failure is permanent.
     is_final: bool,
 }
 
-impl From<String> for Refusal {
-    fn from(reason: String) -> Refusal {
-        Refusal { reason, is_final: false }
+impl From<String> for SendError {
+    fn from(reason: String) -> SendError {
+        SendError { reason, is_final: false }
     }
 }
 
-impl Refusal {
-    fn new(status: StatusCode, said: &[u8]) -> Refusal {
+impl SendError {
+    fn new(status: StatusCode, said: &[u8]) -> SendError {
         let advice = match status {
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => None,
             _ if status.is_server_error() => None,
@@ -244,14 +244,14 @@ impl Refusal {
         };
         let refusal = web::refusal(status, said);
         match advice {
-            None => Refusal::from(refusal),
-            Some(advice) => Refusal { reason: format!("{refusal}; {advice}"), is_final: true },
+            None => SendError::from(refusal),
+            Some(advice) => SendError { reason: format!("{refusal}; {advice}"), is_final: true },
         }
     }
 }
 
 /// Sends a message to the webhook, if there is still one.
-async fn send(text: &Bytes, settings: &AlarmsSection) -> Result<(), Refusal> {
+async fn send(text: &Bytes, settings: &AlarmsSection) -> Result<(), SendError> {
     let Some(url) = &settings.webhook else { return Ok(()) };
     let mut request = Request::post(url).header(CONTENT_TYPE, "application/json");
     if let Some(file) = &settings.webhook_token_file {
@@ -262,9 +262,9 @@ async fn send(text: &Bytes, settings: &AlarmsSection) -> Result<(), Refusal> {
         request = request.header(AUTHORIZATION, token);
     }
     let request = request.body(Full::new(text.clone())).map_err(|error| error.to_string())?;
-    match web::ask(request, ANSWERED_WITHIN).await? {
+    match web::ask(request, SEND_TIMEOUT).await? {
         (status, _) if status.is_success() => Ok(()),
-        (status, said) => Err(Refusal::new(status, without_credentials(&said, url).as_bytes())),
+        (status, said) => Err(SendError::new(status, without_credentials(&said, url).as_bytes())),
     }
 }
 
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_outbox_gives_up_the_oldest_repetition_first() {
+    fn a_full_outbox_drops_the_oldest_repeat_first() {
         let outbox = Outbox::default();
         let put = |number: usize, is_repeated| {
             outbox.put(Alert::new(&call(&number.to_string(), None, is_repeated), &Sender::default()));
@@ -350,13 +350,13 @@ mod tests {
     }
 
     /// A message's alerts, in order.
-    fn told(message: &Value) -> Vec<String> {
+    fn alerts_of(message: &Value) -> Vec<String> {
         let alerts = message["alerts"].as_array().unwrap().iter();
         alerts.map(|alert| format!("{} {}", alert["labels"]["instance"], alert["status"])).collect()
     }
 
     #[tokio::test]
-    async fn what_a_receiver_refuses_is_told_again_in_the_same_order() {
+    async fn rejected_alerts_are_retried_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let token = directory.path().join("token");
         std::fs::write(&token, "sesame\n").unwrap();
@@ -383,7 +383,7 @@ mod tests {
             () = outbox.deliver(|| settings.clone(), Duration::ZERO, &numbers) => pending().await,
         };
         assert!(head.starts_with("POST /hook?team=1 HTTP/1.1") && head.contains("Bearer sesame"), "{head}");
-        assert_eq!([&first, &second, &third].map(told), [[BEGINS], ["\"db2\" \"firing\""], [ENDS]]);
+        assert_eq!([&first, &second, &third].map(alerts_of), [[BEGINS], ["\"db2\" \"firing\""], [ENDS]]);
         assert_eq!([&first["status"], &third["status"]], ["firing", "resolved"]);
         let key = r#"{}:{alertname="EvenkeelDown", cluster="c1", instance="db1", severity="critical"}"#;
         assert_eq!([&first["groupKey"], &third["groupKey"]], [key, key]);
@@ -423,7 +423,7 @@ mod tests {
         let receiving = async {
             let mut received = Vec::new();
             for status in statuses {
-                received.extend(told(&receive(&listener, status).await.1));
+                received.extend(alerts_of(&receive(&listener, status).await.1));
             }
             received
         };
@@ -439,30 +439,30 @@ mod tests {
     const ENDS: &str = "\"db1\" \"resolved\"";
 
     #[tokio::test]
-    async fn what_is_refused_for_good_keeps_back_nothing_that_comes_later() {
+    async fn a_permanent_failure_does_not_block_later_alerts() {
         let (received, lost) = sent(5, [401, 404, 302, 400, 200].into_iter()).await;
         assert_eq!(received, [BEGINS, ENDS, BEGINS, ENDS, BEGINS]);
         assert_eq!(lost, 4.0);
     }
 
     #[tokio::test]
-    async fn what_is_refused_for_now_is_told_again_until_that_has_taken_an_hour() {
+    async fn transient_failures_are_retried_for_an_hour() {
         let refused = [500, 503, 429, 408].into_iter().cycle().take(ATTEMPTS_MAX);
         let (received, lost) = sent(2, refused.chain([200])).await;
         let (again, last) = received.split_at(ATTEMPTS_MAX);
-        assert!(again.iter().all(|told| told == BEGINS), "{again:?}");
+        assert!(again.iter().all(|alerts_of| alerts_of == BEGINS), "{again:?}");
         assert_eq!(last, [ENDS]);
         assert_eq!(lost, 1.0);
         let pauses = (1..ATTEMPTS_MAX).scan(PAUSE, |next, _| {
             let pause = *next;
-            *next = (2 * pause).min(PAUSE_MAX);
+            *next = (2 * pause).min(BACKOFF_MAX);
             Some(pause)
         });
         assert_eq!(pauses.sum::<Duration>().as_secs() / 60, 58);
     }
 
     #[test]
-    fn a_refusal_for_good_says_what_to_do() {
+    fn a_permanent_failure_includes_advice() {
         let cases = [
             (401, "status 401 Unauthorized: no token; `alarms.webhook_token_file` must name"),
             (301, "status 301 Moved Permanently: no token; `alarms.webhook` must be the URL"),
@@ -470,10 +470,10 @@ mod tests {
             (422, "status 422 Unprocessable Entity: no token; the receiver must accept"),
         ];
         for (status, expected) in cases {
-            let refusal = Refusal::new(StatusCode::from_u16(status).unwrap(), b"no \ntoken");
+            let refusal = SendError::new(StatusCode::from_u16(status).unwrap(), b"no \ntoken");
             assert!(refusal.is_final && refusal.reason.contains(expected), "{refusal:?}");
         }
-        let busy = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, b"");
+        let busy = SendError::new(StatusCode::SERVICE_UNAVAILABLE, b"");
         assert_eq!((&*busy.reason, busy.is_final), ("HTTP status 503 Service Unavailable", false));
     }
 }

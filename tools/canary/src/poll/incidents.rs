@@ -1,6 +1,6 @@
 //! Carries open incidents across restarts, and from a stopped canary to the one on duty.
 
-use super::{ANSWERED_WITHIN, ClusterReport, Poller, event, is_heard};
+use super::{ClusterReport, Poller, REQUEST_TIMEOUT, event, has_sink};
 use crate::alarms::store::{self, Incident};
 use crate::alarms::{Notification, PAUSE};
 use crate::canary::Canary;
@@ -13,14 +13,14 @@ impl Canary {
     /// Sends queued notifications and saves the open incidents at shutdown. Resolves nothing.
     pub async fn suspend_alarms(&self) {
         let settings = self.settings.borrow().clone();
-        let sending = self.state.outbox.send_waiting(|| settings.alarms.clone(), PAUSE, &self.state.numbers);
-        let _ = timeout(ANSWERED_WITHIN, sending).await;
+        let sending = self.state.outbox.send_waiting(|| settings.alarms.clone(), PAUSE, &self.state.counters);
+        let _ = timeout(REQUEST_TIMEOUT, sending).await;
         // Rows that were never loaded belong to the previous run, and must stay.
         self.save_incidents(&self.state.stored_incidents.take()).await;
-        if !is_heard(&settings) {
+        if !has_sink(&settings) {
             // An embedded canary has no successor that would close its events.
             self.state
-                .calls
+                .notified
                 .borrow()
                 .open()
                 .iter()
@@ -31,21 +31,21 @@ impl Canary {
     /// Saves the open incidents in place of the `stored` rows.
     pub(super) async fn save_incidents(&self, stored: &[Incident]) {
         for (key, until_s) in self.state.outbox.take_resolved() {
-            self.state.calls.borrow_mut().acknowledge(&key, until_s);
+            self.state.notified.borrow_mut().acknowledge(&key, until_s);
         }
-        if !is_heard(&self.settings.borrow()) {
+        if !has_sink(&self.settings.borrow()) {
             return;
         }
         let has_webhook = self.settings.borrow().alarms.webhook.is_some();
         let own = |notification| Incident { owner: self.name().to_owned(), has_webhook, notification };
-        let open: Vec<Incident> = self.state.calls.borrow().open().into_iter().map(own).collect();
+        let open: Vec<Incident> = self.state.notified.borrow().open().into_iter().map(own).collect();
         if let Some(file) = self.incident_file()
             && let Err(error) = store::write_file(&file, &open)
         {
             tracing::warn!("cannot save open alarms in {}: {error}", file.display());
         }
         let Some(client) = self.client() else { return };
-        match timeout(ANSWERED_WITHIN, store::replace(&client, stored, &open)).await {
+        match timeout(REQUEST_TIMEOUT, store::replace(&client, stored, &open)).await {
             Ok(Ok(())) => *self.state.stored_incidents.borrow_mut() = open,
             failure => tracing::debug!("cannot save open alarms in the cluster yet: {failure:?}"),
         }
@@ -74,7 +74,7 @@ impl Poller {
     /// the rows that it is now responsible for.
     pub(super) fn adopt(&mut self, canary: &Canary, report: &ClusterReport, now_s: u64) -> Vec<Incident> {
         let settings = canary.settings.borrow();
-        let Some(stored) = report.incidents.as_ref().filter(|_| is_heard(&settings)) else {
+        let Some(stored) = report.incidents.as_ref().filter(|_| has_sink(&settings)) else {
             return Vec::new();
         };
         let may_adopt = |Incident { owner, has_webhook, notification }: &Incident| {
@@ -82,7 +82,7 @@ impl Poller {
             // Only the owner can evaluate the alarms of its machine, so it has a day to return.
             (lasting.is_shared || until_s.is_some() || now_s >= lasting.observed_s + DAY_S)
                 && (settings.alarms.webhook.is_some() || !has_webhook)
-                && canary.state.is_on_duty.get()
+                && canary.state.is_elected.get()
                 && !report.is_running(owner, now_s)
         };
         let mut rows = stored.clone();
@@ -104,7 +104,7 @@ impl Poller {
     }
 
     fn restore(&mut self, canary: &Canary, Incident { notification, .. }: &Incident, now_s: u64) {
-        if canary.state.calls.borrow_mut().restore(notification) && notification.until_s.is_none() {
+        if canary.state.notified.borrow_mut().restore(notification) && notification.until_s.is_none() {
             self.evaluator.restore(now_s, notification.lasting.clone());
         }
     }
@@ -156,10 +156,10 @@ mod tests {
                 let mut poller = Poller::new(&canary, self.now_s);
                 for _ in 0..3 {
                     self.now_s += 60;
-                    poller.look(&canary, self.now_s).await;
+                    poller.poll(&canary, self.now_s).await;
                 }
                 let settings = || canary.settings.borrow().alarms.clone();
-                canary.state.outbox.send_waiting(settings, PAUSE, &canary.state.numbers).await;
+                canary.state.outbox.send_waiting(settings, PAUSE, &canary.state.counters).await;
                 canary.suspend_alarms().await;
             };
             let serve = async {

@@ -2,7 +2,7 @@
 
 use super::{Archive, ArchiveError, ReadArguments, shown_moment};
 use crate::clock::now_ms;
-use crate::output::{Output, columns, print, print_json, size, tell};
+use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
 use evenkeel_host::join::at_most;
@@ -46,7 +46,7 @@ impl StoredBackup {
                 if let Err(error @ ObjectError::Key(_)) = &content
                     && clusters.len() > 1
                 {
-                    tell(format_args!("warning: backups of cluster {cluster} are skipped: {error}"));
+                    eprint(format_args!("warning: backups of cluster {cluster} are skipped: {error}"));
                     key_error = Some(error.clone());
                     break;
                 }
@@ -54,7 +54,7 @@ impl StoredBackup {
                     Ok(found) if found.backup.expires_ms.is_some_and(|ms| ms <= now_ms) => {}
                     Ok(found) => drop(backups.insert(found.backup.id, found)),
                     Err(error) => {
-                        tell(format_args!("warning: backup {} is unreadable: {error}", object.name))
+                        eprint(format_args!("warning: backup {} is unreadable: {error}", object.name))
                     }
                 }
             }

@@ -1,7 +1,7 @@
 //! `evenkeel archive list`: the tables in an archive.
 
-use super::{Archive, ArchiveError, Catalogue, ReadArguments, bases_of, shown_moment};
-use crate::output::{Output, columns, print, print_json, size, tell};
+use super::{Archive, ArchiveError, Catalogue, ReadArguments, shown_moment, snapshots_of};
+use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::names::{GapName, LogName, parent_in, tables};
 use evenkeel_archive::{Group, RebuildLimit, Walk};
 use evenkeel_model::{PartitionId, Slot, TableId, Timestamp};
@@ -53,7 +53,7 @@ async fn names(archive: &Archive) -> BTreeMap<TableId, String> {
     let mut names = BTreeMap::from([(TableId::CATALOGUE, "(catalogue)".to_owned())]);
     match Catalogue::read(archive, RebuildLimit::End).await {
         Ok(catalogue) => names.extend(catalogue.tables.into_iter().map(|table| (table.id, table.name))),
-        Err(error) => tell(format_args!("cannot read table names: {error}")),
+        Err(error) => eprint(format_args!("cannot read table names: {error}")),
     }
     names
 }
@@ -74,7 +74,7 @@ impl Summary {
         };
         let names = || group.objects.iter().map(|object| object.name.as_str());
         let logs = || names().filter_map(LogName::parse);
-        let bases = bases_of(folder, group);
+        let bases = snapshots_of(folder, group);
         let last = logs().map(|log| log.time).chain(bases.iter().map(|base| base.time)).max();
         self.to = self.to.max(last.unwrap_or_default());
         self.partitions += u64::from(!logs().any(|log| log.is_end));
@@ -131,7 +131,7 @@ mod tests {
     use evenkeel_model::ClusterId;
 
     #[test]
-    fn a_table_is_there_from_when_on_all_its_partitions_are() {
+    fn a_table_is_restorable_once_all_its_partitions_are() {
         let folder = |partition| Folder {
             cluster: ClusterId(1),
             table: TableId(3),
@@ -144,7 +144,7 @@ mod tests {
         };
         let base = |folder: Folder, time| {
             let time = second(time);
-            SnapshotName { slot: Slot(5), time, checksum: 0, writer: 0, is_sure: true, key: None }
+            SnapshotName { slot: Slot(5), time, checksum: 0, writer: 0, is_verified: true, key: None }
                 .in_folder(folder)
         };
         let (whole, half, other) = (folder(5), folder(6), folder(7));

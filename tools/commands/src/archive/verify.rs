@@ -1,6 +1,6 @@
 //! `evenkeel archive verify`: checks that every backup and recovery point can be restored.
 
-use super::{Archive, ArchiveError, Catalogue, ReadArguments, bases_of, shown_moment};
+use super::{Archive, ArchiveError, Catalogue, ReadArguments, shown_moment, snapshots_of};
 use crate::clock::now_ms;
 use crate::output::{Output, print, print_json};
 use evenkeel_archive::names::{Folder, GapName, LogName, SnapshotName, backups, table_folder, tables};
@@ -118,8 +118,8 @@ impl VerifyReport<'_> {
                 self.check_begin(folder, from).await?;
             }
             let own = gaps.iter().filter(|gap| gap.partition == folder.partition).copied();
-            let bases = bases_of(folder, group);
-            for (first, last) in unnamed_holes(logs, &bases, &own.collect::<Vec<_>>(), from) {
+            let bases = snapshots_of(folder, group);
+            for (first, last) in unrecorded_holes(logs, &bases, &own.collect::<Vec<_>>(), from) {
                 self.fault(folder, format!("the entries from slot {first} to {last} are missing"));
             }
         }
@@ -151,7 +151,7 @@ impl VerifyReport<'_> {
         let wanted = RebuildRequest::all(folder, RebuildLimit::Time(from));
         match plan(&self.archive.store, &wanted).await {
             // Nothing was written since, so the last state still applies.
-            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => Ok(()),
+            Err(RebuildError::Missing(MissingData::NotYet { .. })) => Ok(()),
             _ => self.check(&wanted, &format!("state at {}", shown_moment(from))).await,
         }
     }
@@ -239,7 +239,7 @@ fn window(row: &RecoveryRow, now_ms: u64) -> Option<Timestamp> {
 
 /// Holes in the log after a given time, except recorded gaps and holes that lose no recovery point (not all entries
 /// have a timestamp).
-fn unnamed_holes(
+fn unrecorded_holes(
     mut logs: Vec<LogName>,
     bases: &[SnapshotName],
     gaps: &[GapName],
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_second_of_a_window_is_there_or_in_a_gap() {
+    async fn a_window_start_is_archived_or_in_a_gap() {
         let directory = tempfile::tempdir().unwrap();
         let (cluster, table, partition) = (ClusterId(1), TableId(2), PartitionId(3));
         let url = format!("file://{}", directory.path().display());
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_a_fault_unless_it_is_older_or_known_to_be_lost() {
+    fn missing_data_is_a_fault_unless_expired_or_a_known_gap() {
         let log = |first: u64, last: u64| LogName {
             last: Slot(last),
             first: Slot(first),
@@ -323,7 +323,7 @@ mod tests {
             key: None,
         };
         let logs = vec![log(9, 12), log(1, 4), log(3, 6), log(20, 22)];
-        let holes = |gaps: &[GapName], from| unnamed_holes(logs.clone(), &[], gaps, Timestamp(from));
+        let holes = |gaps: &[GapName], from| unrecorded_holes(logs.clone(), &[], gaps, Timestamp(from));
         let (first, second) = ((Slot(7), Slot(8)), (Slot(13), Slot(19)));
         assert_eq!(holes(&[], 0), [first, second]);
         assert_eq!(holes(&[], 13), [second]);
@@ -334,13 +334,13 @@ mod tests {
             time: Timestamp(time),
             checksum: 0,
             writer: 0,
-            is_sure: false,
+            is_verified: false,
             key: None,
         };
-        let bridged = |time| unnamed_holes(logs.clone(), &[base(time)], &[], Timestamp(0));
+        let bridged = |time| unrecorded_holes(logs.clone(), &[base(time)], &[], Timestamp(0));
         assert_eq!(bridged(6), [second], "nothing in the first hole has a time of its own");
         assert_eq!(bridged(7), [first, second]);
-        assert!(unnamed_holes(Vec::new(), &[], &[], Timestamp(0)).is_empty());
+        assert!(unrecorded_holes(Vec::new(), &[], &[], Timestamp(0)).is_empty());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::AuditError;
 use super::source::{Source, SourceArguments, parse_time};
 use crate::archive::parse_moment;
-use crate::output::{Output, print, print_part, tell};
+use crate::output::{Output, eprint, print, print_part};
 use clap::Args;
 use evenkeel_audit::{Category, Event, Link, ObjectName, Outcome, Trail, escape};
 use std::collections::VecDeque;
@@ -96,9 +96,9 @@ impl Cursor {
         } else if has_archive && head.trimmed > 0 {
             match source.objects(trail).await {
                 Ok(all) => objects = all.into(),
-                Err(error) => {
-                    tell(format_args!("warning: older events of the {trail} trail are unavailable: {error}"))
-                }
+                Err(error) => eprint(format_args!(
+                    "warning: older events of the {trail} trail are unavailable: {error}"
+                )),
             }
         }
         let mut position = if objects.is_empty() { head.trimmed } else { 0 };
@@ -132,7 +132,7 @@ impl Cursor {
             };
             let (trail, missing) = (self.trail, first.saturating_sub(1).saturating_sub(self.position));
             if self.position > 0 && missing > 0 {
-                tell(format_args!(
+                eprint(format_args!(
                     "warning: {missing} events of the {trail} trail are missing before event {first}"
                 ));
             }
@@ -182,7 +182,7 @@ pub(super) async fn run(source: Source<'_>, arguments: &ShowArguments) -> Result
     }
     print(&String::from_iter(latest))?;
     for Cursor { trail, dropped, .. } in cursors.iter().filter(|cursor| cursor.dropped > 0) {
-        tell(format_args!("warning: the {trail} trail reports {dropped} dropped events in this period"));
+        eprint(format_args!("warning: the {trail} trail reports {dropped} dropped events in this period"));
     }
     match cursors.iter().map(|cursor| cursor.damaged).sum() {
         0 => Ok(()),

@@ -1,7 +1,7 @@
 //! Certificates of applications and administrators.
 
 use super::{CertificateOptions, CertsError, add};
-use crate::output::tell;
+use crate::output::eprint;
 use crate::security::require_upgraded;
 use evenkeel_client::{Client, ClientConfig, ClientFile, Error, TlsFiles};
 use evenkeel_local::bundles::{BundleError, Bundles};
@@ -26,7 +26,7 @@ pub fn add_admin(bundles: &Bundles, wanted: &CertificateOptions) -> Result<(), C
     let after = before.replace("\"client.pem\"", "\"admin.pem\"").replace("\"client.key\"", "\"admin.key\"");
     if after != before {
         fs::write(&path, after).map_err(|source| BundleError::File { path: path.clone(), source })?;
-        tell(format_args!("{} now uses this certificate", path.display()));
+        eprint(format_args!("{} now uses this certificate", path.display()));
     }
     Ok(())
 }
@@ -40,7 +40,7 @@ pub fn add_client(
     let bundles = Bundles::open(directory)?;
     let Some(user) = user else {
         add(&bundles, wanted, "client", &[Owner::Client])?;
-        tell(
+        eprint(
             "warning: this certificate names no user, so new clusters reject it, and upgraded ones give it full access \
              until `evenkeel security enforce`; use --user NAME for an application, or `evenkeel certs admin`",
         );
@@ -54,11 +54,11 @@ pub fn add_client(
     let cluster = cluster.or(found.as_deref());
     match cluster.and_then(|cluster| has_user(cluster, user)) {
         Some(Ok(true)) => {}
-        Some(Ok(false)) => tell(format_args!(
+        Some(Ok(false)) => eprint(format_args!(
             "warning: the certificate is rejected until you run `evenkeel user create {user}`"
         )),
         Some(Err(Error::Invalid { message })) => return Err(CertsError::NotUpgraded(message)),
-        Some(Err(_)) | None => tell(
+        Some(Err(_)) | None => eprint(
             "warning: the cluster was not checked; nodes of earlier releases give this certificate full access, so \
              finish any upgrade before you hand it out",
         ),
@@ -67,7 +67,7 @@ pub fn add_client(
     let path = bundles.bundle(wanted.machine.as_deref().unwrap_or("client"))?.join("client.toml");
     if let Some(text) = cluster.and_then(application_file).filter(|_| !path.exists()) {
         fs::write(&path, text).map_err(|source| BundleError::File { path: path.clone(), source })?;
-        tell(format_args!("{} is the application's configuration", path.display()));
+        eprint(format_args!("{} is the application's configuration", path.display()));
     }
     Ok(())
 }

@@ -31,7 +31,7 @@ pub fn json(stored: &[u8]) -> Result<String, DataError> {
 }
 
 /// Formats an item with one line per attribute.
-pub fn described(item: &Attributes, schema: &KeySchema) -> String {
+pub fn describe(item: &Attributes, schema: &KeySchema) -> String {
     let names = names(std::slice::from_ref(item), schema);
     let row = |name: &&str| {
         let value = item.get(name)?;
@@ -170,24 +170,24 @@ mod tests {
     }
 
     #[test]
-    fn items_stand_in_columns_with_their_keys_first() {
+    fn items_print_in_columns_with_keys_first() {
         let table = table("ship:S", Some("leg:N"));
         let items = [
             item(1, vec![("cargo", AttributeValue::S("tea\nand more".into()))]),
             item(2, vec![("a", AttributeValue::Ss(vec!["x".into(), "y".into()]))]),
         ];
-        let shower = ItemPrinter::new(Output::Table, &table.schema);
+        let printer = ItemPrinter::new(Output::Table, &table.schema);
         assert_eq!(
-            shower.table(&items),
+            printer.table(&items),
             "ship      leg  a          cargo\n\
              Evenkeel  1               tea\\nand more\n\
              Evenkeel  2    [\"x\",\"y\"]\n"
         );
-        assert_eq!(shower.table(&[]), "ship  leg\n");
+        assert_eq!(printer.table(&[]), "ship  leg\n");
         let long = AttributeValue::S("é".repeat(CELL_CHARACTERS_MAX + 1));
         assert_eq!(cell(Some(&long)), "é".repeat(CELL_CHARACTERS_MAX) + "…");
         assert!(
-            described(&item(1, vec![("long", long)]), &table.schema).ends_with("é\n"),
+            describe(&item(1, vec![("long", long)]), &table.schema).ends_with("é\n"),
             "one item is shown whole"
         );
     }
@@ -195,17 +195,17 @@ mod tests {
     #[test]
     fn pages_make_one_array_of_json() {
         let table = table("ship:S", Some("leg:N"));
-        let mut shower = ItemPrinter::new(Output::Json, &table.schema);
-        let first = shower.as_json(&[item(1, vec![]), item(2, vec![])]).unwrap();
-        shower.any = true;
-        let text = first + &shower.as_json(&[item(3, vec![])]).unwrap() + "]";
+        let mut printer = ItemPrinter::new(Output::Json, &table.schema);
+        let first = printer.as_json(&[item(1, vec![]), item(2, vec![])]).unwrap();
+        printer.any = true;
+        let text = first + &printer.as_json(&[item(3, vec![])]).unwrap() + "]";
         let array: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(array.as_array().map(Vec::len), Some(3));
         assert_eq!(array[2], serde_json::json!({ "ship": { "S": "Evenkeel" }, "leg": { "N": "3" } }));
     }
 
     #[test]
-    fn values_are_plain_for_a_person() {
+    fn values_are_human_readable() {
         let entry = |name: &str, value| Attribute { name: name.to_owned(), value };
         let cases = [
             (AttributeValue::S("a \"b\"".into()), "a \"b\""),

@@ -8,7 +8,7 @@ use super::display::write_json;
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::encryption::RootKeyOptions;
-use crate::output::{Output, print, print_json, print_part, tell};
+use crate::output::{Output, eprint, print, print_json, print_part};
 use crate::recover::{self, Plan, Survivors};
 use clap::Args;
 use evenkeel_client::limits::RANGE_BYTES_MAX;
@@ -117,7 +117,7 @@ async fn export_offline(arguments: &ExportArguments) -> Result<(), DataError> {
     table.losses().into_iter().try_for_each(|loss| plan.scanner.report_loss(loss))?;
     for transaction in &plan.transactions {
         if transaction.items.iter().any(|(name, _)| *name == arguments.table) {
-            tell(format_args!("open transaction {transaction}"));
+            eprint(format_args!("open transaction {transaction}"));
         }
     }
     let mut export = Export::begin(arguments, &table.row, table.counts().bytes)?;
@@ -179,7 +179,7 @@ impl Export {
         match self.sink {
             Sink::Stdout => return Ok(()),
             Sink::File(file) => file.finish()?,
-            Sink::Folder(folder) => tell(format_args!("the export is in {}", folder.finish()?.display())),
+            Sink::Folder(folder) => eprint(format_args!("the export is in {}", folder.finish()?.display())),
         }
         let seconds = self.began.elapsed().as_secs_f64();
         match output {
@@ -247,13 +247,13 @@ impl NewFile {
     /// Syncs and renames the file.
     fn finish(mut self) -> Result<(), DataError> {
         let finished = match self.writer.take() {
-            Some(writer) => self.settle(writer),
+            Some(writer) => self.commit(writer),
             None => Ok(()),
         };
         finished.map_err(|source| DataError::File { path: self.path.clone(), source })
     }
 
-    fn settle(&self, writer: Writer) -> io::Result<()> {
+    fn commit(&self, writer: Writer) -> io::Result<()> {
         let buffered = match writer {
             Writer::Plain(file) => file,
             Writer::Gzip(file) => file.finish()?,
@@ -282,7 +282,7 @@ mod tests {
     use std::io::Read;
 
     #[test]
-    fn a_file_takes_its_name_when_it_is_whole() {
+    fn a_file_is_renamed_when_complete() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("items.json");
         fs::write(&path, "before").unwrap();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_says_so_is_compressed() {
+    fn a_gz_suffix_enables_compression() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("items.json.gz");
         let mut file = NewFile::create(&path).unwrap();
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_made_is_named() {
+    fn a_create_error_includes_the_path() {
         let error = NewFile::create(Path::new("/nowhere/items.json")).err().unwrap().to_string();
         assert!(error.starts_with("/nowhere/items.json.part: "), "{error}");
     }

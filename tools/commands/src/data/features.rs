@@ -128,7 +128,7 @@ pub fn stream_change(text: &str) -> Result<StreamChange, String> {
 }
 
 /// The features of a new table with these indexes.
-pub fn duties(global: &[GlobalIndex], local: &[LocalIndex]) -> TableFeatures {
+pub fn table_features(global: &[GlobalIndex], local: &[LocalIndex]) -> TableFeatures {
     let numbered = (1..).zip(local).map(|(id, index)| LocalIndex { id, ..index.clone() });
     TableFeatures { global: global.to_vec(), local: numbered.collect(), ..TableFeatures::default() }
 }
@@ -149,7 +149,7 @@ fn keys<'a>(keys: impl Iterator<Item = &'a KeyAttribute>) -> String {
 }
 
 /// Describes an index's projection.
-fn holds(projection: &Projection) -> String {
+fn projected(projection: &Projection) -> String {
     match projection {
         Projection::All => "all attributes".to_owned(),
         Projection::KeysOnly => "keys only".to_owned(),
@@ -158,26 +158,26 @@ fn holds(projection: &Projection) -> String {
 }
 
 /// A table's features as name and description pairs.
-pub fn described(duties: &TableFeatures) -> Vec<[String; 2]> {
-    let global = duties.global.iter().map(|index| {
+pub fn describe(features: &TableFeatures) -> Vec<[String; 2]> {
+    let global = features.global.iter().map(|index| {
         let keys = keys(index.key.partition.iter().chain(&index.key.sort));
-        let what = format!("{keys}; {}; {}", holds(&index.projection), status(index).0);
+        let what = format!("{keys}; {}; {}", projected(&index.projection), status(index).0);
         [format!("index {}", index.name), what]
     });
-    let local = duties.local.iter().map(|index| {
-        let what = format!("{}; {}", keys([&index.sort].into_iter()), holds(&index.projection));
+    let local = features.local.iter().map(|index| {
+        let what = format!("{}; {}", keys([&index.sort].into_iter()), projected(&index.projection));
         [format!("local index {}", index.name), what]
     });
-    let stream = duties.stream.filter(|stream| stream.is_on);
+    let stream = features.stream.filter(|stream| stream.is_on);
     let stream = stream.map(|stream| ["stream".to_owned(), stream.view.name().to_owned()]);
-    let expiry = duties.expiry.iter().map(|expiry| ["TTL attribute".to_owned(), expiry.attribute.clone()]);
+    let expiry = features.expiry.iter().map(|expiry| ["TTL attribute".to_owned(), expiry.attribute.clone()]);
     global.chain(local).chain(stream).chain(expiry).collect()
 }
 
 /// A table's features as JSON fields.
-pub fn as_json(duties: &TableFeatures) -> [(&'static str, Value); 4] {
+pub fn as_json(features: &TableFeatures) -> [(&'static str, Value); 4] {
     let key = |key: &KeyAttribute| json!({ "name": key.name, "type": key.key_type.name() });
-    let global = duties.global.iter().map(|index| {
+    let global = features.global.iter().map(|index| {
         json!({
             "name": index.name,
             "partition_key": index.key.partition.iter().map(key).collect::<Vec<_>>(),
@@ -186,15 +186,15 @@ pub fn as_json(duties: &TableFeatures) -> [(&'static str, Value); 4] {
             "status": status(index).1,
         })
     });
-    let local = duties.local.iter().map(|index| {
+    let local = features.local.iter().map(|index| {
         json!({ "name": index.name, "sort_key": key(&index.sort), "projection": index.projection.name() })
     });
-    let stream = duties.stream.filter(|stream| stream.is_on).map(|stream| stream.view.name());
+    let stream = features.stream.filter(|stream| stream.is_on).map(|stream| stream.view.name());
     [
         ("indexes", Value::Array(global.collect())),
         ("local_indexes", Value::Array(local.collect())),
         ("stream", json!(stream)),
-        ("expires_by", json!(duties.expiry.as_ref().map(|expiry| &expiry.attribute))),
+        ("expires_by", json!(features.expiry.as_ref().map(|expiry| &expiry.attribute))),
     ]
 }
 
@@ -205,14 +205,14 @@ mod tests {
 
     #[test]
     fn indexes_are_typed_and_read_alike() {
-        let mut duties = duties(
+        let mut duties = table_features(
             &[index("byPort=port,day:N").unwrap(), index("byCargo=cargo").unwrap()],
             &[local_index("byTons=tons:N").unwrap(), local_index("byName=name").unwrap()],
         );
         duties.global[1].projection = Projection::Include(vec!["price".to_owned()]);
         duties.stream = Some(Stream { view: StreamView::KeysOnly, since: 1, made_ms: 0, is_on: true });
         duties.expiry = Some(Expiry { attribute: "until".to_owned() });
-        let lines: Vec<String> = described(&duties).iter().map(|line| line.join(" = ")).collect();
+        let lines: Vec<String> = describe(&duties).iter().map(|line| line.join(" = ")).collect();
         assert_eq!(
             lines,
             [
@@ -225,14 +225,14 @@ mod tests {
             ]
         );
         assert_eq!(duties.local.iter().map(|index| index.id).collect::<Vec<_>>(), [1, 2]);
-        let told: Value = as_json(&duties).into_iter().collect();
-        assert_eq!(told["indexes"][0]["status"], "being made");
-        assert_eq!(told["indexes"][0]["sort_key"][0], json!({ "name": "day", "type": "N" }));
-        assert_eq!((&told["stream"], &told["expires_by"]), (&json!("KEYS_ONLY"), &json!("until")));
+        let actual: Value = as_json(&duties).into_iter().collect();
+        assert_eq!(actual["indexes"][0]["status"], "being made");
+        assert_eq!(actual["indexes"][0]["sort_key"][0], json!({ "name": "day", "type": "N" }));
+        assert_eq!((&actual["stream"], &actual["expires_by"]), (&json!("KEYS_ONLY"), &json!("until")));
     }
 
     #[test]
-    fn what_is_no_index_or_stream_is_refused_with_a_reason() {
+    fn invalid_indexes_and_streams_are_rejected() {
         for text in ["byPort", "byPort=", "byPort=port:X", "byPort=a,b,c"] {
             assert!(index(text).is_err(), "{text}");
         }

@@ -16,7 +16,7 @@ const KEYS_MAX: usize = 10;
 /// Weight of reads against the partition limit: DynamoDB allows three times as many reads as writes.
 const READS_PER_WRITE: f64 = 3.0;
 /// Utilization from which a table may be throttled. Below 1, because the rates are fluctuating averages.
-const REACHED: f64 = 0.8;
+const NEAR_LIMIT: f64 = 0.8;
 
 /// A partition's weighted load; 0 if unreported.
 fn load(partition: &PartitionHeat) -> f64 {
@@ -70,7 +70,7 @@ fn limits(partitions: &[PartitionHeat], table: &TableRow) -> String {
             "The table's limit is {limit} {way} units per second, and {used:.1} are used. If requests are \
              throttled, raise the limit or reduce the load.\n"
         );
-        (used >= limit as f64 * REACHED).then_some(text)
+        (used >= limit as f64 * NEAR_LIMIT).then_some(text)
     };
     let ways = [("read", used.reads, set.read_units), ("write", used.writes, set.write_units)];
     ways.into_iter().filter_map(line).collect()
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_the_most_comes_first_and_is_explained() {
+    fn the_hottest_partition_comes_first_with_advice() {
         let (whole, long) = (key("Evenkeel", 7), key(&"é".repeat(60), 1));
         let mut found = partitions(vec![
             (10, Remedy::Watched, vec![hot(&long[..100], false, 900)]),
@@ -231,9 +231,9 @@ mod tests {
         let mut table = table("ship:S", None);
         assert_eq!(limits(&found, &table), "");
         table.settings.on_demand_max = Rates { read_units: Some(100), write_units: Some(45) };
-        let told = "The table's limit is 45 write units per second, and 40.0 are used. ";
+        let output = "The table's limit is 45 write units per second, and 40.0 are used. ";
         let text = text(&found, &table);
-        assert!(text.lines().last().is_some_and(|line| line.starts_with(told)), "{text}");
+        assert!(text.lines().last().is_some_and(|line| line.starts_with(output)), "{text}");
         table.throughput = Some(Throughput { read_units: 5, write_units: 100 });
         assert!(
             limits(&found, &table).starts_with("The table's limit is 5 read units per second, and 6.0 are")
@@ -241,18 +241,18 @@ mod tests {
     }
 
     #[test]
-    fn programs_get_keys_as_items_have_them() {
+    fn json_keys_use_the_item_format() {
         let whole = key("Evenkeel", 7);
         // The second key lacks its number.
         let keys = vec![hot(&whole, true, 500), hot(&whole[..20], false, 250)];
         let table = table("ship:S", Some("leg:N"));
-        let told = as_json(&partitions(vec![(5, Remedy::Split, keys)]), &table.schema).unwrap();
-        assert_eq!((&told[0]["remedy"], &told[0]["refused"]), (&json!("split"), &json!(0.125)));
+        let output = as_json(&partitions(vec![(5, Remedy::Split, keys)]), &table.schema).unwrap();
+        assert_eq!((&output[0]["remedy"], &output[0]["refused"]), (&json!("split"), &json!(0.125)));
         let expected = json!([
             { "key": { "ship": { "S": "Evenkeel" }, "leg": { "N": "7" } }, "is_whole": true, "part": 0.5 },
             { "key": { "ship": { "S": "Evenkeel" } }, "is_whole": false, "part": 0.25 },
         ]);
-        assert_eq!(told[0]["keys"], expected);
+        assert_eq!(output[0]["keys"], expected);
         let away = PartitionHeat {
             heat: Err("gone".to_owned()),
             ..partitions(vec![(1, Remedy::Moves, vec![])]).remove(0)

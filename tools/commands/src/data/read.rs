@@ -1,6 +1,6 @@
 //! `evenkeel get`, `query` and `scan`: strongly consistent reads.
 
-use super::display::{ItemPrinter, described, json};
+use super::display::{ItemPrinter, describe, json};
 use super::keys::{ItemKey, value};
 use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
@@ -93,7 +93,7 @@ pub fn get(arguments: &GetArguments) -> Result<(), DataError> {
         let found = client.get_encoded(&table, &key, Consistency::Strong).await?;
         let stored = found.ok_or_else(|| DataError::NoItem(table.name.clone()))?;
         let text = match arguments.cluster.output {
-            Output::Table => described(&stored.view()?.to_attributes(), &table.schema),
+            Output::Table => describe(&stored.view()?.to_attributes(), &table.schema),
             Output::Json => json(&stored)? + "\n",
         };
         Ok(print(&text)?)
@@ -132,17 +132,17 @@ async fn show(
     limit: Option<u32>,
     page: impl AsyncFn(Option<u32>, Option<PageKey>) -> Result<ResultPage, Error>,
 ) -> Result<(), DataError> {
-    let mut shower = ItemPrinter::new(output, &table.schema);
+    let mut printer = ItemPrinter::new(output, &table.schema);
     let (mut left, mut begin) = (limit, None);
     loop {
         let ResultPage { items, after } = page(left, begin).await?;
-        if !shower.show(&items)? {
+        if !printer.show(&items)? {
             return Ok(());
         }
         let shown = u32::try_from(items.len()).unwrap_or(u32::MAX);
         left = left.map(|left| left.saturating_sub(shown));
         if after.is_none() || left == Some(0) {
-            return shower.end();
+            return printer.end();
         }
         begin = after;
     }
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sort_keys_wanted_are_given_by_their_ends_or_their_beginning() {
+    fn sort_keys_are_selected_by_range_or_prefix() {
         let table_of_numbers = table("ship:S", Some("leg:N"));
         let leg = |leg: u64| KeyValue::N(Number::from(leg));
         let cases = [

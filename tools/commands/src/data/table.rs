@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// How long a new table is waited for. If it takes longer, it is shown as CREATING.
-const ACTIVE_WITHIN: Duration = Duration::from_secs(30);
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What can be done with tables.
 #[derive(Subcommand, Clone, Debug)]
@@ -141,8 +141,8 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
 pub fn run(command: &TableCommand) -> Result<(), DataError> {
     match command {
         TableCommand::Create(arguments) => ask(&arguments.cluster, async |client| {
-            let made = arguments.make(client).await?;
-            print_one(&until_active(client, made).await?, Some((0, 0)), arguments.cluster.output)
+            let created = arguments.create(client).await?;
+            print_one(&until_active(client, created).await?, Some((0, 0)), arguments.cluster.output)
         }),
         TableCommand::List { cluster } => ask(cluster, async |client| {
             let mut tables = client.tables().await?;
@@ -207,14 +207,14 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
 }
 
 impl CreateArguments {
-    async fn make(&self, client: &Client) -> Result<TableRow, DataError> {
+    async fn create(&self, client: &Client) -> Result<TableRow, DataError> {
         let table = self.table();
         if self.indexes.is_empty() && self.local_indexes.is_empty() {
             return Ok(client.create_table(table).await?);
         }
-        let duties = features::duties(&self.indexes, &self.local_indexes);
+        let features = features::table_features(&self.indexes, &self.local_indexes);
         // Each index gets the throughput of its table, if that has any.
-        Ok(client.create_full_table(table, SettingsChange::default(), &duties, Vec::new()).await?)
+        Ok(client.create_full_table(table, SettingsChange::default(), &features, Vec::new()).await?)
     }
 
     fn table(&self) -> CreateTable {
@@ -230,10 +230,10 @@ impl CreateArguments {
     }
 }
 
-async fn until_active(client: &Client, made: TableRow) -> Result<TableRow, DataError> {
-    let (mut row, began) = (made, Instant::now());
-    while row.status == TableStatus::Creating && began.elapsed() < ACTIVE_WITHIN {
-        tokio::time::sleep(LOOK_PAUSE).await;
+async fn until_active(client: &Client, created: TableRow) -> Result<TableRow, DataError> {
+    let (mut row, began) = (created, Instant::now());
+    while row.status == TableStatus::Creating && began.elapsed() < ACTIVE_TIMEOUT {
+        tokio::time::sleep(POLL_INTERVAL).await;
         row = client.describe_table(&row.name).await?;
     }
     Ok(row)
@@ -288,7 +288,7 @@ fn description(row: &TableRow, counts: Option<(u64, u64)>, now_ms: u64) -> Strin
         ("tags", (!tags.is_empty()).then(|| tags.join(", "))),
     ];
     let present = lines.into_iter().filter_map(|(what, value)| Some([what.to_owned(), value?]));
-    columns(["table", &row.name], &present.chain(features::described(&row.duties)).collect::<Vec<_>>())
+    columns(["table", &row.name], &present.chain(features::describe(&row.duties)).collect::<Vec<_>>())
 }
 
 /// A table as JSON, with its item and byte counts if known.
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_described_by_what_it_has() {
+    fn a_description_lists_enabled_features() {
         let mut row = table("ship:S", None);
         let minutes = |minutes: u64| minutes * 60_000;
         let text = description(&row, Some((2, 3 << 20)), minutes(5));
@@ -343,9 +343,9 @@ mod tests {
             assert!(text.lines().any(|found| found == line), "{line} in {text}");
         }
         assert!(list(&[row.clone()]).ends_with("5 read and 6 write units per second\n"));
-        let told = as_json(&row, Some((2, 9)));
+        let actual = as_json(&row, Some((2, 9)));
         assert_eq!(
-            (&told["sort_key"]["type"], &told["items"], &told["tags"]["team"]),
+            (&actual["sort_key"]["type"], &actual["items"], &actual["tags"]["team"]),
             (&json!("N"), &json!(2), &json!("sea"))
         );
     }

@@ -4,7 +4,7 @@
 
 use super::network::Link;
 use super::{DATA_DEFAULT, DevError};
-use crate::output::{announce, columns, tell};
+use crate::output::{announce, columns, eprint};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ pub fn serve(data: &Path, links: Links) {
     let listener = match with_socket_path(data, |path| UnixListener::bind(path)) {
         Ok(listener) => listener,
         Err(error) => {
-            return tell(format_args!(
+            return eprint(format_args!(
                 "warning: `evenkeel dev link` is unavailable: no socket in {}: {error}",
                 data.display()
             ));

@@ -7,7 +7,7 @@
 //! ```
 
 use super::{DevError, catch_hangup, link, pairing};
-use crate::output::{announce, tell};
+use crate::output::{announce, eprint};
 use crate::signals::StopSignals;
 use clap::Args;
 use clap::error::ErrorKind;
@@ -133,11 +133,11 @@ pub fn nth_port(first: u16, index: u16) -> u16 {
 }
 
 /// Blocks a region's startup until the supervisor has paired it, so that its port opens only when global tables work.
-pub fn await_pairing(is_paired: &AtomicBool, given_up: &AtomicBool) -> Result<(), LocalError> {
+pub fn await_pairing(is_paired: &AtomicBool, cancel: &AtomicBool) -> Result<(), LocalError> {
     announce(UNPAIRED);
     while !is_paired.load(Ordering::Relaxed) {
-        if given_up.load(Ordering::Relaxed) {
-            return Err(LocalError::GivenUp);
+        if cancel.load(Ordering::Relaxed) {
+            return Err(LocalError::Cancelled);
         }
         std::thread::sleep(PAIRING_POLL_INTERVAL);
     }
@@ -203,7 +203,7 @@ pub async fn supervise(
         result = serve(arguments, &data, &mut processes) => result,
     };
     if result.is_ok() {
-        tell("stopping");
+        eprint("stopping");
     }
     result.and(processes.stop().await)
 }
@@ -211,7 +211,7 @@ pub async fn supervise(
 /// Creates and locks the directory, unless it holds anything but regions.
 fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
     let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
-    evenkeel_driver::make_directory(data).map_err(unusable)?;
+    evenkeel_driver::create_dir(data).map_err(unusable)?;
     let is_region = |entry: fs::DirEntry| regions.iter().any(|name| entry.file_name() == name.as_str());
     if fs::read_to_string(data.join("local.toml")).is_ok_and(|settings| settings.contains("\nregions = ")) {
         return Err(
@@ -257,7 +257,7 @@ async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Process
         announce(format_args!("{name}: {}", lines.join("\n")));
     }
     while let Some(Ok((name, _))) = processes.exits.join_next().await {
-        tell(format_args!("region {name} has exited"));
+        eprint(format_args!("region {name} has exited"));
     }
     Err(DevError::Regions("all regions have exited".to_owned()))
 }

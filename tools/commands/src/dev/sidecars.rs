@@ -66,23 +66,23 @@ impl Sidecars {
         cluster: &LocalCluster,
         region_index: u16,
     ) -> Result<Sidecars, SidecarError> {
-        let mut beside = Sidecars::default();
+        let mut sidecars = Sidecars::default();
         if arguments.canary {
             let endpoints = cluster.endpoints().iter().map(|address| format!("http://{address}")).collect();
             let file = ClientFile::read(&cluster.client_file())?;
             let config = CanaryConfig::inside(&file, "dev", endpoints, CANARY_PER_SECOND);
-            beside.canary = Some(evenkeel_canary::start(config)?);
+            sidecars.canary = Some(evenkeel_canary::start(config)?);
         }
         if let Some(port) = arguments.console_port {
             match console(nth_port(port, region_index), cluster).await {
-                Ok(console) => beside.console = Some(console),
+                Ok(console) => sidecars.console = Some(console),
                 Err(error) => {
-                    beside.stop().await;
+                    sidecars.stop().await;
                     return Err(error);
                 }
             }
         }
-        Ok(beside)
+        Ok(sidecars)
     }
 
     /// Where the console is, if there is one.
@@ -103,7 +103,7 @@ impl Sidecars {
 async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client), SidecarError> {
     let address = SocketAddr::new(cluster.endpoint().ip(), port);
     let mut config = ClientConfig::from_file(&cluster.client_file())?;
-    config.follow_users = admin_access::are_asked(address);
+    config.follow_users = admin_access::requires_auth(address);
     let client = Client::connect(config.clone()).await?;
     let users = UserSource::new(client.clone().into());
     let guard = admin_access::guard(address, users.clone());

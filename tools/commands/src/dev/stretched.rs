@@ -3,7 +3,7 @@
 use super::link::Links;
 use super::network::{Link, relay};
 use super::regions::RegionArguments;
-use super::{DevError, until_clear};
+use super::{DevError, retry_unknown};
 use crate::region::stretch::declare;
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_local::{LocalConfig, LocalError, Stretch, region_address};
@@ -45,13 +45,12 @@ pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Resul
     };
     config.stretch = Some(Stretch { regions: regions.clone(), relay: Arc::new(relay) });
     (config.zones, config.routers, config.region) = (Some(3), 3, regions[0].clone());
-    let (runtime, file, given_up) =
-        (Handle::current(), config.data.join("client.toml"), config.given_up.clone());
+    let (runtime, file, cancel) = (Handle::current(), config.data.join("client.toml"), config.cancel.clone());
     config.before_routers = Arc::new(move || {
         let failed = |error: DevError| LocalError::Router(format!("cannot declare the regions: {error}"));
-        while !runtime.block_on(until_clear(async || is_declared(&file, &regions).await)).map_err(failed)? {
-            if given_up.load(Ordering::Relaxed) {
-                return Err(LocalError::GivenUp);
+        while !runtime.block_on(retry_unknown(async || is_declared(&file, &regions).await)).map_err(failed)? {
+            if cancel.load(Ordering::Relaxed) {
+                return Err(LocalError::Cancelled);
             }
             std::thread::sleep(POLL_INTERVAL);
         }

@@ -88,14 +88,14 @@ pub fn start(
 ) -> io::Result<mpsc::Receiver<Event>> {
     let (events, received) = mpsc::channel(EVENTS_MAX);
     let lanes: Lanes<PendingRecord> = Lanes::start(client, Arc::new(table), lanes, events.clone());
-    let mut dealer = Dispatcher { lanes, events, records: 0 };
+    let mut dispatcher = Dispatcher { lanes, events, records: 0 };
     let read = move || {
-        let last = match feed.read(move |bytes| bar.inc(bytes), &mut dealer) {
-            Ok(ControlFlow::Continue(())) => Event::EndOfInput(dealer.records),
+        let last = match feed.read(move |bytes| bar.inc(bytes), &mut dispatcher) {
+            Ok(ControlFlow::Continue(())) => Event::EndOfInput(dispatcher.records),
             Ok(ControlFlow::Break(())) => return,
             Err(fault) => Event::Stopped(fault.into()),
         };
-        dealer.send(last);
+        dispatcher.send(last);
     };
     // A thread of its own and never joined: it may wait on standard input when all else has ended.
     std::thread::Builder::new().name("import".to_owned()).stack_size(READER_STACK_BYTES).spawn(read)?;

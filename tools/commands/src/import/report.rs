@@ -77,12 +77,12 @@ impl Report {
                 if self.items.is_multiple_of(64) {
                     self.bar.set_message(format!("{} items", self.items));
                 }
-                let place = self.place(origin);
-                self.acknowledged.as_mut()?.write(|file| writeln!(file, "{place}")).err()
+                let location = self.location(origin);
+                self.acknowledged.as_mut()?.write(|file| writeln!(file, "{location}")).err()
             }
-            Event::Bad { origin, reason } => self.take_bad(&self.place(origin), &reason).err(),
+            Event::Bad { origin, reason } => self.take_bad(&self.location(origin), &reason).err(),
             Event::Warning(text) => {
-                self.bar.suspend(|| output::tell(format_args!("warning: {text}")));
+                self.bar.suspend(|| output::eprint(format_args!("warning: {text}")));
                 None
             }
             Event::EndOfInput(records) => {
@@ -98,21 +98,21 @@ impl Report {
         }
     }
 
-    fn take_bad(&mut self, place: &str, reason: &str) -> Result<(), Stop> {
+    fn take_bad(&mut self, location: &str, reason: &str) -> Result<(), Stop> {
         self.bad += 1;
         if self.bad <= BAD_SHOWN_MAX {
-            self.bar.suspend(|| output::tell(format_args!("{place}: {reason}")));
+            self.bar.suspend(|| output::eprint(format_args!("{location}: {reason}")));
         } else if self.bad == BAD_SHOWN_MAX + 1 && self.bad_lines.is_none() {
             let all = "more bad lines are counted and not shown; --bad-lines FILE lists all of them";
-            self.bar.suspend(|| output::tell(all));
+            self.bar.suspend(|| output::eprint(all));
         }
         match &mut self.bad_lines {
-            Some(list) => list.write(|file| writeln!(file, "{place}: {reason}")),
+            Some(list) => list.write(|file| writeln!(file, "{location}: {reason}")),
             None => Ok(()),
         }
     }
 
-    fn place(&self, origin: Origin) -> String {
+    fn location(&self, origin: Origin) -> String {
         format!("{}:{}", self.names[origin.source], origin.line)
     }
 

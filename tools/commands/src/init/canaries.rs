@@ -21,8 +21,8 @@ pub fn write_file(
     settings: &Settings,
     host: &str,
 ) -> Result<(), InitError> {
-    let is_it = |machine: &&Machine| machine.host == host && machine.has_router;
-    match cluster.machines.iter().find(is_it) {
+    let is_match = |machine: &&Machine| machine.host == host && machine.has_router;
+    match cluster.machines.iter().find(is_match) {
         Some(machine) if !path(directory, machine).exists() => {
             settings.write(&path(directory, machine), evenkeel_canary::KEYS, cluster.canary_file(machine))
         }

@@ -18,9 +18,9 @@ const ROUTER_ADMIN: &str = "127.0.0.1:9102";
 const METADATA_ADMIN: &str = "127.0.0.1:9103";
 const CANARY_ADMIN: &str = "127.0.0.1:9104";
 /// The packaged canary's spool file.
-const CANARY_UNTOLD: &str = "/var/lib/evenkeel-canary/untold";
+const CANARY_SPOOL: &str = "/var/lib/evenkeel-canary/untold";
 /// Initial members of the catalogue, given enough zones.
-const FOUNDERS: usize = 3;
+const INITIAL_MEMBERS: usize = 3;
 
 /// The topology of a multi-machine cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ impl Machine {
     }
 
     /// The wildcard listen address. IPv6 only if the host is an IPv6 address, since some machines lack it.
-    fn everywhere(&self, port: u16) -> String {
+    fn wildcard(&self, port: u16) -> String {
         let any = if self.host.contains(':') { "[::]" } else { "0.0.0.0" };
         format!("{any}:{port}")
     }
@@ -109,7 +109,7 @@ impl Machine {
 
 /// A topology error.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClusterFault {
+pub enum TopologyError {
     /// It would have two nodes.
     #[error("{host} already has a node; if node {node} is permanently lost, use `--add --replaces {node}`")]
     TwoNodes {
@@ -162,12 +162,12 @@ impl Cluster {
     /// Gives a machine a node.
     ///
     /// # Errors
-    /// [`ClusterFault::TwoNodes`].
-    pub fn add_node(&mut self, host: &str, zone: &str, shards: Option<u16>) -> Result<(), ClusterFault> {
+    /// [`TopologyError::TwoNodes`].
+    pub fn add_node(&mut self, host: &str, zone: &str, shards: Option<u16>) -> Result<(), TopologyError> {
         let id = self.last_node + 1;
         let machine = self.machine(host, zone);
         if let Some(Node { id: node, .. }) = machine.node {
-            return Err(ClusterFault::TwoNodes { host: host.to_owned(), node });
+            return Err(TopologyError::TwoNodes { host: host.to_owned(), node });
         }
         (machine.node, machine.zone) = (Some(Node { id, shards }), zone.to_owned());
         self.last_node = id;
@@ -177,11 +177,11 @@ impl Cluster {
     /// Gives a machine a router.
     ///
     /// # Errors
-    /// [`ClusterFault::TwoRouters`].
-    pub fn add_router(&mut self, host: &str, zone: &str) -> Result<(), ClusterFault> {
+    /// [`TopologyError::TwoRouters`].
+    pub fn add_router(&mut self, host: &str, zone: &str) -> Result<(), TopologyError> {
         let machine = self.machine(host, zone);
         match std::mem::replace(&mut machine.has_router, true) {
-            true => Err(ClusterFault::TwoRouters { host: host.to_owned() }),
+            true => Err(TopologyError::TwoRouters { host: host.to_owned() }),
             false => Ok(()),
         }
     }
@@ -189,11 +189,11 @@ impl Cluster {
     /// Gives a machine a metadata server.
     ///
     /// # Errors
-    /// [`ClusterFault::TwoMetadataServers`].
-    pub fn add_metadata(&mut self, host: &str, zone: &str) -> Result<(), ClusterFault> {
+    /// [`TopologyError::TwoMetadataServers`].
+    pub fn add_metadata(&mut self, host: &str, zone: &str) -> Result<(), TopologyError> {
         let machine = self.machine(host, zone);
         match std::mem::replace(&mut machine.has_metadata, true) {
-            true => Err(ClusterFault::TwoMetadataServers { host: host.to_owned() }),
+            true => Err(TopologyError::TwoMetadataServers { host: host.to_owned() }),
             false => Ok(()),
         }
     }
@@ -201,10 +201,10 @@ impl Cluster {
     /// Removes a permanently lost node.
     ///
     /// # Errors
-    /// [`ClusterFault::NoNode`].
-    pub fn forget_node(&mut self, node: u32) -> Result<(), ClusterFault> {
+    /// [`TopologyError::NoNode`].
+    pub fn forget_node(&mut self, node: u32) -> Result<(), TopologyError> {
         let is_lost = |machine: &&mut Machine| machine.node.is_some_and(|known| known.id == node);
-        let machine = self.machines.iter_mut().find(is_lost).ok_or(ClusterFault::NoNode { node })?;
+        let machine = self.machines.iter_mut().find(is_lost).ok_or(TopologyError::NoNode { node })?;
         machine.node = None;
         self.machines.retain(Machine::has_any);
         Ok(())
@@ -243,14 +243,14 @@ impl Cluster {
     }
 
     /// The nodes that hold the catalogue when the cluster is formed: three in different zones, or one.
-    fn founders(&self) -> Vec<u32> {
+    fn initial_members(&self) -> Vec<u32> {
         let mut zones = HashSet::new();
         let apart = self.nodes().filter(|(machine, _)| zones.insert(machine.zone.as_str()));
-        let mut founders: Vec<u32> = apart.map(|(_, node)| node.id).take(FOUNDERS).collect();
-        if founders.len() < FOUNDERS {
-            founders.truncate(1);
+        let mut initial_members: Vec<u32> = apart.map(|(_, node)| node.id).take(INITIAL_MEMBERS).collect();
+        if initial_members.len() < INITIAL_MEMBERS {
+            initial_members.truncate(1);
         }
-        founders
+        initial_members
     }
 
     /// A node's configuration. `joins` is `None` at bootstrap; otherwise it holds the lost node that this one replaces,
@@ -268,7 +268,7 @@ impl Cluster {
         }
         match joins {
             None => {
-                file["cluster"]["catalogue_nodes"] = json!(self.founders());
+                file["cluster"]["catalogue_nodes"] = json!(self.initial_members());
                 file["cluster"]["form"] = json!(true);
             }
             Some(Some(lost)) => file["node"]["replaces"] = json!(lost),
@@ -299,7 +299,7 @@ impl Cluster {
     /// A metadata server's configuration.
     pub fn metadata_file(&self, machine: &Machine) -> Value {
         json!({
-            "metadata": { "listen": machine.everywhere(METADATA_PORT) },
+            "metadata": { "listen": machine.wildcard(METADATA_PORT) },
             "cluster": { "id": self.id, "nodes": self.entries() },
             "tls": { "ca": "ca.pem", "certificate": "metadata.pem", "key": "metadata.key" },
             "admin": { "listen": METADATA_ADMIN },
@@ -310,7 +310,7 @@ impl Cluster {
     pub fn router_file(&self, machine: &Machine) -> Value {
         json!({
             "http": {
-                "listen": machine.everywhere(HTTP_PORT),
+                "listen": machine.wildcard(HTTP_PORT),
                 "workers": AUTO,
                 "tls": { "certificate": "http.pem", "key": "http.key" },
             },
@@ -338,7 +338,7 @@ impl Cluster {
     pub fn canary_file(&self, machine: &Machine) -> Value {
         let router = self.router_file(machine);
         json!({
-            "canary": { "endpoints": self.endpoints(), "untold": CANARY_UNTOLD },
+            "canary": { "endpoints": self.endpoints(), "untold": CANARY_SPOOL },
             "alarms": { "watch": machine.processes().map(|(_, admin)| admin).collect::<Vec<_>>() },
             "admin": { "listen": CANARY_ADMIN },
             "cluster": router["cluster"],
@@ -377,26 +377,26 @@ mod tests {
     }
 
     #[test]
-    fn three_nodes_in_different_zones_found_the_catalogue_or_one_does() {
-        let founders = |zones: &[&str]| {
+    fn the_catalogue_starts_on_three_zones_or_one_node() {
+        let initial_members = |zones: &[&str]| {
             let hosts: Vec<String> = (0..zones.len()).map(|at| format!("db{at}")).collect();
             let nodes: Vec<_> = hosts.iter().zip(zones).map(|(host, zone)| (host.as_str(), *zone)).collect();
-            cluster(&nodes).founders()
+            cluster(&nodes).initial_members()
         };
-        assert_eq!(founders(&["a", "b", "c"]), [1, 2, 3]);
-        assert_eq!(founders(&["a", "a", "b", "b", "c", "d"]), [1, 3, 5]);
-        assert_eq!(founders(&["a", "b", "a"]), [1]);
+        assert_eq!(initial_members(&["a", "b", "c"]), [1, 2, 3]);
+        assert_eq!(initial_members(&["a", "a", "b", "b", "c", "d"]), [1, 3, 5]);
+        assert_eq!(initial_members(&["a", "b", "a"]), [1]);
     }
 
     #[test]
-    fn a_node_takes_the_place_of_a_lost_one_under_a_new_number() {
+    fn a_replacement_node_gets_a_new_id() {
         let before = cluster(&[("db1", "a"), ("db2", "b"), ("db3", "c")]);
         let mut after = before.clone();
         assert_eq!(
             after.add_node("db2", "b", Some(2)),
-            Err(ClusterFault::TwoNodes { host: "db2".into(), node: 2 })
+            Err(TopologyError::TwoNodes { host: "db2".into(), node: 2 })
         );
-        assert_eq!(after.forget_node(9), Err(ClusterFault::NoNode { node: 9 }));
+        assert_eq!(after.forget_node(9), Err(TopologyError::NoNode { node: 9 }));
         after.forget_node(2).unwrap();
         after.add_node("db2", "b", Some(4)).unwrap();
         let fresh = Node { id: 4, shards: Some(4) };

@@ -18,14 +18,14 @@ struct List {
 }
 
 impl List {
-    fn say(&mut self, line: &str) {
+    fn line(&mut self, line: &str) {
         self.text.push_str(line);
         self.text.push('\n');
     }
 
     fn step(&mut self, what: &str) {
         self.steps += 1;
-        self.say(&format!("\n# {}. {what}:", self.steps));
+        self.line(&format!("\n# {}. {what}:", self.steps));
     }
 }
 
@@ -33,14 +33,14 @@ impl List {
 pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool) -> String {
     let at = quoted(&directory.display().to_string());
     let mut list = List::default();
-    list.say(&format!(
+    list.line(&format!(
         "# The files of cluster {} are in {at}. Keep them safe, and off the machines:",
         cluster.id
     ));
-    list.say("# ca.key can be used to impersonate any node.");
+    list.line("# ca.key can be used to impersonate any node.");
     let zones: HashSet<&str> = cluster.nodes().map(|(machine, _)| machine.zone.as_str()).collect();
     if zones.len() < 3 {
-        list.say("# The nodes are in fewer than three zones, so there is only ONE REPLICA of all data.");
+        list.line("# The nodes are in fewer than three zones, so there is only ONE REPLICA of all data.");
     }
     prepare(&mut list, cluster, added, &at);
     let with_node: Vec<&str> =
@@ -53,7 +53,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         added.iter().filter(|machine| cluster.has_metadata(&machine.host)).collect();
     if !with_metadata.is_empty() {
         list.step("Start the metadata servers");
-        with_metadata.iter().for_each(|machine| list.say(&start(&machine.host, "metadata")));
+        with_metadata.iter().for_each(|machine| list.line(&start(&machine.host, "metadata")));
     }
     if !is_new && added.iter().any(|machine| machine.has_metadata) {
         reconfigure_nodes(&mut list, cluster, &at);
@@ -62,7 +62,7 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         added.iter().filter(|machine| cluster.has_router(&machine.host)).collect();
     if !with_router.is_empty() {
         list.step("Start the routers");
-        with_router.iter().for_each(|machine| list.say(&start(&machine.host, "router")));
+        with_router.iter().for_each(|machine| list.line(&start(&machine.host, "router")));
     }
     let with_canary: Vec<&str> = with_router
         .iter()
@@ -76,12 +76,12 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
         list.step("The cluster is bootstrapped. Turn off `form` in the local and remote node configurations");
         let formed = "sed -i 's/^form = true/form = false/'";
         for host in with_node {
-            list.say(&format!("{formed} {at}/{host}/node.toml"));
-            list.say(&format!("ssh -n root@{host} \"{formed} {ON_MACHINE}/node.toml\""));
+            list.line(&format!("{formed} {at}/{host}/node.toml"));
+            list.line(&format!("ssh -n root@{host} \"{formed} {ON_MACHINE}/node.toml\""));
         }
     }
     list.step("Check the cluster's status");
-    list.say(&format!("evenkeel status --cluster {at}/{OPERATOR}"));
+    list.line(&format!("evenkeel status --cluster {at}/{OPERATOR}"));
     if is_new {
         describe_applications(&mut list, cluster, &at);
     }
@@ -92,28 +92,28 @@ pub fn list(cluster: &Cluster, added: &[Machine], directory: &Path, is_new: bool
 pub fn canaries(hosts: &[&str], directory: &Path) -> String {
     let (at, mut list) = (quoted(&directory.display().to_string()), List::default());
     if hosts.is_empty() {
-        list.say("# Every router has a canary.");
+        list.line("# Every router has a canary.");
         return list.text;
     }
-    list.say("# These machines must run this version: earlier ones have no canaries.");
+    list.line("# These machines must run this version: earlier ones have no canaries.");
     list.step("Copy the canary configuration to each machine");
-    hosts.iter().for_each(|host| bring(&mut list, &format!("{at}/{host}/canary.toml"), host));
+    hosts.iter().for_each(|host| upload(&mut list, &format!("{at}/{host}/canary.toml"), host));
     start_canaries(&mut list, hosts);
     list.text
 }
 
 fn start_canaries(list: &mut List, hosts: &[&str]) {
     list.step("Start the canaries, which probe the cluster");
-    hosts.iter().for_each(|host| list.say(&start(host, "canary")));
+    hosts.iter().for_each(|host| list.line(&start(host, "canary")));
 }
 
 /// Copies files to a machine, readable only by root and the services; users.key not by nodes.
-fn bring(list: &mut List, files: &str, host: &str) {
-    list.say(&format!("scp {files} root@{}:{ON_MACHINE}/", in_url(host)));
+fn upload(list: &mut List, files: &str, host: &str) {
+    list.line(&format!("scp {files} root@{}:{ON_MACHINE}/", in_url(host)));
     let groups = "-name users.key -exec chgrp evenkeel-router {} + -o -exec chgrp evenkeel {} +";
     let own =
         format!("chown root {ON_MACHINE}/* && find {ON_MACHINE}/* {groups} && chmod 640 {ON_MACHINE}/*");
-    list.say(&format!("ssh -n root@{host} '{own}'"));
+    list.line(&format!("ssh -n root@{host} '{own}'"));
 }
 
 /// Copies each machine's files and runs the preflight checks.
@@ -127,7 +127,7 @@ fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
             // The others may have been changed on the machine.
             false => format!("{at}/{host}/ca.pem {at}/{host}/metadata.*"),
         };
-        bring(list, &files, host);
+        upload(list, &files, host);
     }
     list.step("Check that each machine meets the requirements");
     for Machine { host, node, has_router, .. } in added {
@@ -136,7 +136,7 @@ fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
             (None, true) => "router.toml",
             (None, false) => "metadata.toml",
         };
-        list.say(&format!("ssh -n root@{host} evenkeel doctor --config {ON_MACHINE}/{file}"));
+        list.line(&format!("ssh -n root@{host} evenkeel doctor --config {ON_MACHINE}/{file}"));
     }
 }
 
@@ -144,11 +144,11 @@ fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
 fn reconfigure_nodes(list: &mut List, cluster: &Cluster, at: &str) {
     list.step("List the metadata servers in the local and remote node configurations");
     let servers = cluster.metadata_servers().join(r#"\", \""#);
-    let tell = format!(r#"sed -i "/^#*metadata = /d; /^\[cluster\]/a metadata = [\"{servers}\"]""#);
+    let edit = format!(r#"sed -i "/^#*metadata = /d; /^\[cluster\]/a metadata = [\"{servers}\"]""#);
     for (Machine { host, .. }, _) in cluster.nodes() {
-        list.say(&format!("{tell} {at}/{host}/node.toml"));
-        let there = format!("{tell} {ON_MACHINE}/node.toml && systemctl reload evenkeel-node");
-        list.say(&format!("ssh -n root@{host} '{there}' || echo 'the node on {host} was not updated'"));
+        list.line(&format!("{edit} {at}/{host}/node.toml"));
+        let remote = format!("{edit} {ON_MACHINE}/node.toml && systemctl reload evenkeel-node");
+        list.line(&format!("ssh -n root@{host} '{remote}' || echo 'the node on {host} was not updated'"));
     }
 }
 
@@ -156,20 +156,20 @@ fn reconfigure_nodes(list: &mut List, cluster: &Cluster, at: &str) {
 /// showing the reason, if a node fails to start.
 fn start_nodes(list: &mut List, hosts: &[&str], data: &str) {
     list.step(&format!("Start the nodes; {data} must be empty. They wait for each other"));
-    hosts.iter().for_each(|host| list.say(&format!("{} &", start(host, "node"))));
-    list.say("wait");
+    hosts.iter().for_each(|host| list.line(&format!("{} &", start(host, "node"))));
+    list.line("wait");
     list.step("Repeat the start to show any failure; running nodes are unaffected");
-    hosts.iter().for_each(|host| list.say(&format!("ssh -n root@{host} systemctl start evenkeel-node")));
+    hosts.iter().for_each(|host| list.line(&format!("ssh -n root@{host} systemctl start evenkeel-node")));
 }
 
 /// Printed as comments, because users and names are the operator's choice.
 fn describe_applications(list: &mut List, cluster: &Cluster, at: &str) {
-    list.say("\n# Applications need the access key of a user, and these settings:");
-    list.say(&format!("#   evenkeel user create app --cluster {at}/{OPERATOR}"));
+    list.line("\n# Applications need the access key of a user, and these settings:");
+    list.line(&format!("#   evenkeel user create app --cluster {at}/{OPERATOR}"));
     if let Some(endpoint) = cluster.endpoints().first() {
-        list.say(&format!("#   export AWS_ENDPOINT_URL_DYNAMODB={endpoint}"));
+        list.line(&format!("#   export AWS_ENDPOINT_URL_DYNAMODB={endpoint}"));
     }
-    list.say(&format!("#   export AWS_CA_BUNDLE={at}/ca.pem"));
+    list.line(&format!("#   export AWS_CA_BUNDLE={at}/ca.pem"));
 }
 
 fn start(host: &str, what: &str) -> String {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_later_forms_nothing() {
+    fn added_machines_skip_bootstrap() {
         let cluster = cluster(&["a", "b"]);
         let text = list(&cluster, &cluster.machines[1..2], Path::new("c"), false);
         assert!(text.contains("scp c/db1/* root@db1:") && !text.contains("db0"), "{text}");
@@ -228,8 +228,8 @@ mod tests {
         let place = |part: &str| text.find(part).unwrap_or_else(|| panic!("{part}: {text}"));
         assert!(text.contains("scp c/db1/ca.pem c/db1/metadata.* root@db1:"), "{text}");
         assert!(place("root@m systemctl enable --now evenkeel-metadata") < place("sed -i"), "{text}");
-        let told = r#"a metadata = [\"db1:7100\", \"m:7100\"]" /etc/evenkeel/node.toml"#;
-        assert_eq!(text.matches(told).count(), 2, "{text}");
+        let expected = r#"a metadata = [\"db1:7100\", \"m:7100\"]" /etc/evenkeel/node.toml"#;
+        assert_eq!(text.matches(expected).count(), 2, "{text}");
         let text = list(&cluster, &cluster.machines, Path::new("c"), true);
         assert!(text.contains("evenkeel-metadata") && !text.contains("a metadata ="), "{text}");
     }

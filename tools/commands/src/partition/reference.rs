@@ -17,20 +17,20 @@ struct TrackedComparison {
     /// The leader's number for this comparison; `None` if one must be started.
     number: Option<u64>,
     /// Time of the last response from a leader.
-    heard: Instant,
+    last_ok: Instant,
 }
 
 impl TrackedComparison {
     /// Handles a response and returns the result once complete. A new leader restarts the comparison.
-    fn hear(&mut self, said: Result<ReferenceCompared, Error>, now: Instant) -> Option<ReferenceCompared> {
-        match said {
+    fn handle(&mut self, reply: Result<ReferenceCompared, Error>, now: Instant) -> Option<ReferenceCompared> {
+        match reply {
             Ok(compared) => {
-                self.heard = now;
+                self.last_ok = now;
                 let is_other = self.number.is_some_and(|number| number != compared.number);
                 self.number = (!is_other).then_some(compared.number);
                 (compared.is_over && !is_other).then_some(compared)
             }
-            Err(error) if now.duration_since(self.heard) > TIMEOUT => Some(failed(error.to_string())),
+            Err(error) if now.duration_since(self.last_ok) > TIMEOUT => Some(failed(error.to_string())),
             Err(_) => {
                 self.number = None;
                 None
@@ -51,8 +51,8 @@ pub async fn missing(client: &Client) -> Option<String> {
     if cores.iter().any(|core| core.state.as_ref().is_ok_and(|state| state.is_on)) {
         return None;
     }
-    let said = cores.into_iter().find_map(|core| core.state.err());
-    Some(said.unwrap_or_else(|| "archiving has not been enabled yet".to_owned()))
+    let reply = cores.into_iter().find_map(|core| core.state.err());
+    Some(reply.unwrap_or_else(|| "archiving has not been enabled yet".to_owned()))
 }
 
 /// Has the leader compare its replica with the archive, and waits for the result.
@@ -61,13 +61,13 @@ pub async fn compare(
     partition: PartitionId,
     mut progress: impl FnMut(String),
 ) -> ReferenceCompared {
-    let mut followed = TrackedComparison { number: None, heard: Instant::now() };
+    let mut tracked = TrackedComparison { number: None, last_ok: Instant::now() };
     loop {
-        let said = client.compare_reference(partition, followed.number.is_none()).await;
-        if let Ok(now) = &said {
+        let reply = client.compare_reference(partition, tracked.number.is_none()).await;
+        if let Ok(now) = &reply {
             progress(format!("partition {partition}: {} items match the archive", now.items));
         }
-        if let Some(compared) = followed.hear(said, Instant::now()) {
+        if let Some(compared) = tracked.handle(reply, Instant::now()) {
             return compared;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -90,11 +90,11 @@ pub fn text(found: &[ScrubResult]) -> String {
                 continue;
             }
             (None, count) => {
-                let whose = match copies.differences.is_empty() && count > 1 {
+                let subject = match copies.differences.is_empty() && count > 1 {
                     true => format!("{count} identical replicas differ"),
                     false => "the leader's replica differs".to_owned(),
                 };
-                format!("{whose} from the archive in encoded keys from {}", named(&ranges(compared)))
+                format!("{subject} from the archive in encoded keys from {}", named(&ranges(compared)))
             }
         };
         text += &format!("partition {} of table {}: {what}\n", partition.partition, table_name(partition));
@@ -123,27 +123,27 @@ mod tests {
     use evenkeel_model::Slot;
 
     #[test]
-    fn a_comparison_goes_on_while_another_leader_is_elected() {
+    fn a_comparison_survives_a_leader_change() {
         let began = Instant::now();
-        let mut followed = TrackedComparison { number: None, heard: began };
+        let mut tracked = TrackedComparison { number: None, last_ok: began };
         let away = || Err(Error::Unavailable { message: "no leader".to_owned() });
         let compared = |number, is_over| ReferenceCompared { number, is_over, ..Default::default() };
-        assert_eq!(followed.hear(away(), began + TIMEOUT), None, "there never was a leader");
+        assert_eq!(tracked.handle(away(), began + TIMEOUT), None, "there never was a leader");
         let begun = began + TIMEOUT;
-        assert_eq!(followed.hear(Ok(compared(4, false)), begun), None);
-        assert_eq!(followed.number, Some(4));
+        assert_eq!(tracked.handle(Ok(compared(4, false)), begun), None);
+        assert_eq!(tracked.number, Some(4));
         // The next leader has compared something else before.
-        assert_eq!(followed.hear(Ok(compared(2, true)), begun), None);
-        assert_eq!(followed.hear(Ok(compared(3, false)), begun), None);
-        assert_eq!(followed.hear(away(), begun + TIMEOUT), None);
-        assert_eq!(followed.number, None, "the next one begins anew");
-        assert_eq!(followed.hear(Ok(compared(1, true)), begun), Some(compared(1, true)));
-        let late = followed.hear(away(), begun + TIMEOUT + POLL_INTERVAL).expect("it is given up");
+        assert_eq!(tracked.handle(Ok(compared(2, true)), begun), None);
+        assert_eq!(tracked.handle(Ok(compared(3, false)), begun), None);
+        assert_eq!(tracked.handle(away(), begun + TIMEOUT), None);
+        assert_eq!(tracked.number, None, "the next one begins anew");
+        assert_eq!(tracked.handle(Ok(compared(1, true)), begun), Some(compared(1, true)));
+        let late = tracked.handle(away(), begun + TIMEOUT + POLL_INTERVAL).expect("it is given up");
         assert_eq!(late.failure.as_deref(), Some("the cluster cannot be reached: no leader"));
     }
 
     #[test]
-    fn what_differs_from_the_archive_is_reported_with_table_copies_and_keys() {
+    fn archive_differences_show_table_replicas_and_keys() {
         let scrubbed = |number, reference| {
             let copies = ReplicaComparison {
                 is_over: true,

@@ -192,7 +192,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_number_is_a_partition_before_it_is_a_table() {
+    fn partition_ids_take_precedence_over_table_names() {
         let all = || {
             vec![partition(0, ""), partition(1, "a"), partition(2, "a"), partition(3, "2"), partition(4, "9")]
         };
@@ -210,7 +210,7 @@ pub mod tests {
     }
 
     #[test]
-    fn what_differs_is_shown_with_its_range() {
+    fn differences_show_their_key_range() {
         let difference = ReplicaDifference {
             leader: 1,
             member: 3,

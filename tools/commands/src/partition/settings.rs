@@ -68,8 +68,8 @@ mod tests {
             ),
         ] {
             assert_eq!(as_text(&Ok(known)), format!("table settings: {text}"));
-            let told = as_json(&Ok(known));
-            assert_eq!((&told["version"], &told["billing_mode"]), (&json!(known.version), &json!(mode)));
+            let actual = as_json(&Ok(known));
+            assert_eq!((&actual["version"], &actual["billing_mode"]), (&json!(known.version), &json!(mode)));
         }
         let away = Err(Error::Unavailable { message: "no leader".to_owned() });
         assert!(as_text(&away).contains("no leader"));

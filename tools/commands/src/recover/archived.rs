@@ -34,7 +34,7 @@ impl<'a> RecoveryCut<'a> {
     pub async fn find(archive: &'a Archive, survived: Timestamp) -> Result<RecoveryCut<'a>, RecoverError> {
         let complete = match Cut::find(archive).await {
             Ok(Some(cut)) if cut.point.uncovered.is_empty() => cut.point.time,
-            Ok(_) | Err(ArchiveError::Read(RebuildError::Lacking(_) | RebuildError::Corrupt { .. })) => {
+            Ok(_) | Err(ArchiveError::Read(RebuildError::Missing(_) | RebuildError::Corrupt { .. })) => {
                 Timestamp(0)
             }
             Err(error) => return Err(error.into()),
@@ -95,7 +95,7 @@ impl<'a> RecoveryCut<'a> {
         let mut request = RebuildRequest::all(folder, RebuildLimit::Slot(source.end.slot));
         loop {
             let plan = match plan(&self.archive.store, &request).await {
-                Err(RebuildError::Lacking(_)) => return Ok(None),
+                Err(RebuildError::Missing(_)) => return Ok(None),
                 plan => plan?,
             };
             let Some((folder, base)) = plan.base.filter(|(_, base)| base.time > self.time) else {
@@ -109,7 +109,7 @@ impl<'a> RecoveryCut<'a> {
     fn start_of(&self, plan: &Plan) -> (Position, Timestamp) {
         let base =
             plan.base.map(|(_, base)| (Position { slot: base.slot, checksum: base.checksum }, base.time));
-        let skipped = plan.legs.iter().take_while(|(_, log)| log.time <= self.complete).last();
+        let skipped = plan.chain.iter().take_while(|(_, log)| log.time <= self.complete).last();
         skipped
             .map(|(_, log)| (Position { slot: log.last, checksum: log.after }, log.time))
             .or(base)
@@ -135,7 +135,7 @@ pub async fn archived_sources(
         for row in [row.clone()].into_iter().chain(parent) {
             let folder = Folder { cluster: *cluster, table: row.table, partition: row.id };
             let found = match plan(store, &RebuildRequest::all(folder, RebuildLimit::End)).await {
-                Err(RebuildError::Lacking(_)) => continue,
+                Err(RebuildError::Missing(_)) => continue,
                 found => found?,
             };
             sources.push(Source::archived(row, found.end, found.time));

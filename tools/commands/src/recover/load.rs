@@ -8,8 +8,8 @@ use super::plan::{Plan, TablePlan};
 use super::progress::{ProgressFile, TableProgress};
 use super::ranges::KeyRange;
 use super::report::item_name;
-use crate::output::tell;
-use crate::restore::{kept_features, lacks, like, without_unknown_zone};
+use crate::output::eprint;
+use crate::restore::{definition, kept_features, missing_features, without_unknown_zone};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, RecoveryChange, TableChange};
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
@@ -89,12 +89,13 @@ impl Loader<'_> {
         }
         let progress = TableProgress { fingerprint, ..TableProgress::default() };
         self.progress.save(name, &progress)?;
-        let (request, settings) = like(&table.row, false);
+        let (request, settings) = definition(&table.row, false);
         let request = retry(|| without_unknown_zone(self.client, request.clone())).await?;
         let request = CreateTable { throughput: None, deletion_protection: false, ..request };
         let settings = SettingsChange { on_demand_max: Default::default(), ..settings };
-        let duties = TableFeatures { local: table.row.duties.local.clone(), ..TableFeatures::default() };
-        match retry(|| self.client.create_full_table(request.clone(), settings, &duties, Vec::new())).await {
+        let features = TableFeatures { local: table.row.duties.local.clone(), ..TableFeatures::default() };
+        match retry(|| self.client.create_full_table(request.clone(), settings, &features, Vec::new())).await
+        {
             // An attempt with an unknown outcome may have created it.
             Ok(_) | Err(Error::TableExists { .. }) => Ok(progress),
             Err(error) => Err(error.into()),
@@ -135,7 +136,7 @@ impl Loader<'_> {
         let mut index_settings = Vec::new();
         for index in kept_features(old).global {
             if !current.duties.global.iter().any(|existing| existing.name == index.name) {
-                tell(format_args!("table {name}: rebuilding index {}", index.name));
+                eprint(format_args!("table {name}: rebuilding index {}", index.name));
                 let change = FeaturesChange {
                     index: Some(IndexChange::Create(index.encode())),
                     ..FeaturesChange::default()
@@ -146,7 +147,8 @@ impl Loader<'_> {
                 current = self.wait_until_active(name).await?;
             }
             let hidden = catalogue.tables.iter().find(|row| row.name == index_table(name, &index.name));
-            let own = hidden.map(|row| like(row, false).1).filter(|own| *own != SettingsChange::default());
+            let own =
+                hidden.map(|row| definition(row, false).1).filter(|own| *own != SettingsChange::default());
             index_settings.extend(own.map(|own| (index.name.clone(), own)));
             throughputs.extend(hidden.map(|row| (index.name, row.throughput)));
         }
@@ -155,13 +157,15 @@ impl Loader<'_> {
             deletion_protection: Some(old.deletion_protection),
             ..TableChange::default()
         };
-        let duties =
-            FeaturesChange { throughputs, ..lacks(&current.duties, &old.duties).unwrap_or_default() };
+        let features = FeaturesChange {
+            throughputs,
+            ..missing_features(&current.duties, &old.duties).unwrap_or_default()
+        };
         // Leaving on-demand mode raises the warm throughput, and zero resets it.
-        let (_, mut settings) = like(old, false);
+        let (_, mut settings) = definition(old, false);
         settings.warm.read_units.get_or_insert(0);
         settings.warm.write_units.get_or_insert(0);
-        client.update_table_and_indexes(name, change, settings, duties, index_settings).await?;
+        client.update_table_and_indexes(name, change, settings, features, index_settings).await?;
 
         let Some(recovery) = catalogue.recoveries.iter().find(|row| row.table == old.id) else {
             return Ok(());
@@ -174,7 +178,7 @@ impl Loader<'_> {
         {
             client.recovery(name, Some(RecoveryChange::On(Some(recovery.days)))).await?;
         } else {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: table {name}: point-in-time recovery is off, because the new cluster keeps no archive"
             ));
         }

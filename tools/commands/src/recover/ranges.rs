@@ -146,7 +146,7 @@ impl Source {
     /// Whether damage may have removed entries before the last one.
     fn has_holes(&self) -> bool {
         let missing = self.replica.as_ref().and_then(|replica| replica.log.missing);
-        missing.is_some_and(|missing| missing.slots.is_some() || !missing.behind_end)
+        missing.is_some_and(|missing| missing.slots.is_some() || !missing.after_end)
     }
 }
 

@@ -4,7 +4,7 @@ use super::error::RecoverError;
 use super::ranges::{KeyRange, Overlay, Source, apply};
 use super::survivors::Shard;
 use crate::archive::Archive;
-use crate::output::tell;
+use crate::output::eprint;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest, rebuild};
@@ -35,7 +35,7 @@ impl Scanner {
         if !self.accepts_loss {
             return Err(RecoverError::Loss(loss));
         }
-        tell(format_args!("lost: {loss}"));
+        eprint(format_args!("lost: {loss}"));
         Ok(())
     }
 

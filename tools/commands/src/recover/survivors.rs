@@ -3,7 +3,7 @@
 use super::error::RecoverError;
 use super::transactions::History;
 use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, all_shards, keys_of, lock};
-use crate::output::tell;
+use crate::output::eprint;
 use evenkeel_keys::RootKey;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{ClusterId, ShardAddr, TableId};
@@ -60,7 +60,7 @@ impl Survivors {
             .await;
             let (files, recovery) = match opened {
                 Err(error @ OpenError::Corrupt { .. }) => {
-                    tell(format_args!("warning: skipping {}: {error}", path.display()));
+                    eprint(format_args!("warning: skipping {}: {error}", path.display()));
                     continue;
                 }
                 opened => opened.map_err(|source| InspectError::Device { shard: path.clone(), source })?,
@@ -71,7 +71,7 @@ impl Survivors {
             }
             for log in recovery.partitions {
                 let Some(row) = row_of(&log.meta) else {
-                    tell(format_args!(
+                    eprint(format_args!(
                         "warning: skipping partition {} in {}: its key range is lost",
                         log.id,
                         path.display()

@@ -4,7 +4,7 @@ mod file;
 mod gateways;
 
 use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, print, print_json, tell};
+use crate::output::{Output, eprint, print, print_json};
 use crate::security::require_upgraded;
 use clap::{ArgGroup, Args};
 use evenkeel_client::{Client, ClientFile, Error};
@@ -203,7 +203,7 @@ fn summary(region: &PeerRegion) -> String {
 async fn warn_of_excluded_tables(client: &Client, peer: &PeerRegion) -> Result<(), Error> {
     for table in client.global_tables().await? {
         if !peer.allows(table.name()) && table.peers().any(|member| member.region == peer.name) {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: table {} has a replica in {} but is not in --tables; its replication is stopped",
                 table.name(),
                 peer.name

@@ -2,7 +2,7 @@
 
 use super::{CommandError, global_tables};
 use crate::cluster::ClusterArguments;
-use crate::output::{Output, print, print_json, tell};
+use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client::Client;
 use evenkeel_client::global_tables::{FaultKind, GlobalTableRow, Link};
@@ -116,7 +116,7 @@ impl RemoveArguments {
             .into());
         }
         for (table, link) in replicas {
-            tell(match link.received {
+            eprint(match link.received {
                 Some(time) => format!(
                     "table {table}: writes made in {region} after {} (its last watermark) may be lost",
                     date::shown(time)
@@ -129,7 +129,7 @@ impl RemoveArguments {
         if self.yes {
             return Ok(());
         }
-        tell(format_args!(
+        eprint(format_args!(
             "Region {region} can return only with new, empty replicas. Type yes to remove it:"
         ));
         // The client's connections must stay alive meanwhile.

@@ -8,12 +8,12 @@ use super::point::{RestorePoint, check_resolved, complete_until, gap_at, source_
 use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
-use super::{NS_PER_MS, RestoreError, kept_features, like, order, until_active};
+use super::{NS_PER_MS, RestoreError, definition, kept_features, order, until_active};
 use crate::archive::{
     Archive, ArchiveError, Catalogue, LocationArguments, exact_moment, parse_moment, shown_moment,
 };
 use crate::cluster::ClusterArguments;
-use crate::output::{Output, print, print_json, tell};
+use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, children, plan};
@@ -61,7 +61,7 @@ type LostPartition = (PartitionRow, Option<Source>);
 
 /// Table features to enable once the items are restored.
 struct DeferredFeatures {
-    duties: Option<FeaturesChange>,
+    features: Option<FeaturesChange>,
     /// The recovery window in days.
     days: Option<u16>,
 }
@@ -79,12 +79,12 @@ impl DeferredFeatures {
             // Point-in-time recovery is enabled last, so anything still missing was disabled deliberately.
             return Ok(None);
         }
-        let (duties, days) = (lacks(&now.duties, &then.duties), recovery.map(|row| row.days));
-        Ok((duties.is_some() || days.is_some()).then_some(DeferredFeatures { duties, days }))
+        let (features, days) = (missing_features(&now.duties, &then.duties), recovery.map(|row| row.days));
+        Ok((features.is_some() || days.is_some()).then_some(DeferredFeatures { features, days }))
     }
 
-    async fn give(self, client: &Client, table: &str) -> Result<(), Error> {
-        if let Some(change) = self.duties {
+    async fn apply(self, client: &Client, table: &str) -> Result<(), Error> {
+        if let Some(change) = self.features {
             let (others, settings) = (TableChange::default(), SettingsChange::default());
             client.update_full_table(table, others, settings, change).await?;
         }
@@ -96,7 +96,7 @@ impl DeferredFeatures {
 }
 
 /// The stream and TTL settings still to restore, if any. They are applied together, so either one shows that both were.
-pub fn lacks(now: &TableFeatures, then: &TableFeatures) -> Option<FeaturesChange> {
+pub fn missing_features(now: &TableFeatures, then: &TableFeatures) -> Option<FeaturesChange> {
     if now.stream.is_some() || now.expiry.is_some() {
         return None;
     }
@@ -134,7 +134,7 @@ impl ClusterRestore {
         let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, self.at).await?;
         let mut catalogue = read_catalogue(archive, until).await?;
         let unchecked = |catalogue, cause: &str| {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: {cause}, so partitions may end at different times, with parts of transactions"
             ));
             Ok(Snapshot {
@@ -156,12 +156,12 @@ impl ClusterRestore {
             return Err(RestoreError::TooLate(point.time));
         }
         for table in &point.uncovered {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: table {table} has partitions without a watermark, which may end earlier"
             ));
         }
         if self.at.is_none() && point.newest > point.time {
-            tell(format_args!(
+            eprint(format_args!(
                 "table {} is complete up to {}; the logs continue to {}, and any writes in between need --salvage",
                 point.limited_by,
                 exact_moment(point.time),
@@ -189,7 +189,7 @@ impl ClusterRestore {
             }
         }
         catalogue.tables.retain(|table| !gone.contains(&table.id));
-        notes.iter().for_each(|note| tell(format_args!("warning: {note}")));
+        notes.iter().for_each(|note| eprint(format_args!("warning: {note}")));
         Ok(Snapshot { catalogue, time: Some(time), point: Some(point), deleted, notes })
     }
 
@@ -205,7 +205,7 @@ impl ClusterRestore {
             newest => with_newest_access(&mut snapshot.catalogue, newest?),
         };
         if self.table.is_none() {
-            notes.iter().for_each(|note| tell(format_args!("warning: {note}")));
+            notes.iter().for_each(|note| eprint(format_args!("warning: {note}")));
             snapshot.notes.extend(notes);
         }
         Ok(())
@@ -226,18 +226,18 @@ impl ClusterRestore {
             None => self.users.missing(client, self.cluster.file(), catalogue).await?,
         };
         let target = self.target.open(client, &self.cluster, &archive).await?;
-        let mut there = client.tables().await?;
-        there.retain(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name));
-        let there: BTreeMap<String, TableRow> =
-            there.into_iter().map(|table| (table.name.clone(), table)).collect();
-        let due = self.tables_due(client, &archive, &snapshot, &there).await?;
-        tell(format_args!(
+        let mut existing = client.tables().await?;
+        existing.retain(|table| table.status != TableStatus::Deleting && !is_hidden(&table.name));
+        let existing: BTreeMap<String, TableRow> =
+            existing.into_iter().map(|table| (table.name.clone(), table)).collect();
+        let due = self.tables_due(client, &archive, &snapshot, &existing).await?;
+        eprint(format_args!(
             "cluster {}, {}: {} users and {} tables to restore; {} tables already exist",
             archive.cluster,
             at.as_deref().unwrap_or("up to the end of its archive"),
             users.len(),
             due.len(),
-            there.len() - due.iter().filter(|due| due.is_begun).count(),
+            existing.len() - due.iter().filter(|due| due.is_begun).count(),
         ));
         if self.table.is_none() {
             restore_cluster_settings(client, catalogue).await?;
@@ -246,7 +246,7 @@ impl ClusterRestore {
         for table in
             catalogue.tables.iter().filter(|table| self.table.as_ref().is_none_or(|name| *name == table.name))
         {
-            if there
+            if existing
                 .get(&table.name)
                 .and_then(|now| now.settings.restored)
                 .is_some_and(|from| from.source == table.id)
@@ -260,11 +260,11 @@ impl ClusterRestore {
         let mut failed = Vec::new();
         for PendingTable { table, is_begun } in &due {
             match self.restore(client, (&archive, &target), &snapshot, table, *is_begun).await {
-                Ok(()) => tell(format_args!("table {} is restored", table.name)),
+                Ok(()) => eprint(format_args!("table {} is restored", table.name)),
                 Err(error) => {
                     match error {
-                        RestoreError::Failed { .. } => tell(error),
-                        _ => tell(format_args!("table {}: {error}", table.name)),
+                        RestoreError::Failed { .. } => eprint(error),
+                        _ => eprint(format_args!("table {}: {error}", table.name)),
                     }
                     failed.push(&table.name);
                 }
@@ -272,7 +272,7 @@ impl ClusterRestore {
         }
         let backups = target.adopt_backups(self.table.as_deref()).await?;
         if backups > 0 {
-            tell(format_args!("{backups} backups are available in the new cluster"));
+            eprint(format_args!("{backups} backups are available in the new cluster"));
         }
         let done = due.len() - failed.len();
         match self.cluster.output {
@@ -296,7 +296,7 @@ impl ClusterRestore {
         client: &Client,
         archive: &Archive,
         snapshot: &'a Snapshot,
-        there: &BTreeMap<String, TableRow>,
+        existing: &BTreeMap<String, TableRow>,
     ) -> Result<Vec<PendingTable<'a>>, RestoreError> {
         let is_wanted = |table: &&TableRow| {
             let is_named = self.table.as_ref().is_none_or(|name| *name == table.name);
@@ -304,10 +304,10 @@ impl ClusterRestore {
         };
         let (catalogue, mut due) = (&snapshot.catalogue, Vec::new());
         for table in catalogue.tables.iter().filter(is_wanted) {
-            let Some(now) = there.get(&table.name) else {
+            let Some(now) = existing.get(&table.name) else {
                 // Other errors recur in the table's own restore, where they stop no other table.
                 if matches!(is_unfinished_copy(archive, snapshot, table, self.at).await, Ok(true)) {
-                    tell(format_args!(
+                    eprint(format_args!(
                         "warning: table {} is skipped: it was still being restored; restore it from its source again",
                         table.name
                     ));
@@ -322,7 +322,7 @@ impl ClusterRestore {
                 due.push(PendingTable { table, is_begun });
             } else if lacks_some {
                 let name = &table.name;
-                tell(format_args!(
+                eprint(format_args!(
                     "table {name} already exists, but without its stream, TTL or point-in-time recovery settings"
                 ));
             }
@@ -338,27 +338,27 @@ impl ClusterRestore {
         table: &TableRow,
         is_begun: bool,
     ) -> Result<(), RestoreError> {
-        let parts = if is_begun { Vec::new() } else { self.make(client, stores, snapshot, table).await? };
+        let parts = if is_begun { Vec::new() } else { self.start(client, stores, snapshot, table).await? };
         restore_table_policies(client, &snapshot.catalogue, table).await?;
         // Enable features that act on items only after all items are restored.
         let now = until_active(client, &table.name).await?;
         if snapshot.time.is_some() && has_grown(stores.0, &parts, snapshot).await? {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: table {} may include later writes, because its cluster is still running",
                 table.name
             ));
         }
         let given = match DeferredFeatures::of(client, &snapshot.catalogue, &now, table).await {
-            Ok(Some(rest)) => rest.give(client, &table.name).await,
+            Ok(Some(rest)) => rest.apply(client, &table.name).await,
             rest => rest.map(drop),
         };
-        given.map_err(RestoreError::Bare)?;
+        given.map_err(RestoreError::Features)?;
         // Now its stream exists too.
         Ok(restore_table_policies(client, &snapshot.catalogue, table).await?)
     }
 
     /// Starts restoring a table and returns its sources.
-    async fn make(
+    async fn start(
         &self,
         client: &Client,
         (archive, target): (&Archive, &Target<'_>),
@@ -390,13 +390,13 @@ impl ClusterRestore {
                 let source = match source_of(archive, table, &successor, snapshot.time_in(successor.id)).await
                 {
                     // The archive of a restored table begins with a snapshot, which idle tables may not have reached.
-                    Err(RebuildError::Lacking(MissingData::Earlier { from: Some(from), .. }))
+                    Err(RebuildError::Missing(MissingData::Earlier { from: Some(from), .. }))
                         if self.at.is_none() && table.settings.restored.is_some() =>
                     {
                         first_snapshot = first_snapshot.max(Some(from));
                         source_of(archive, table, &successor, Some(from)).await?
                     }
-                    Err(RebuildError::Lacking(early @ MissingData::Earlier { from: Some(_), .. })) => {
+                    Err(RebuildError::Missing(early @ MissingData::Earlier { from: Some(_), .. })) => {
                         return Err(failed(format!(
                             "{early}; --salvage without --at restores its newest state"
                         )));
@@ -406,11 +406,11 @@ impl ClusterRestore {
                 found.push((successor, source));
             }
         }
-        if !are_all_keys(&found) {
+        if !covers_all_keys(&found) {
             return Err(failed("some of its partitions are missing from the archive".to_owned()));
         }
         if let Some(time) = first_snapshot {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: table {} was first archived after the restore point; it may include writes up to {}, with \
                  parts of transactions",
                 table.name,
@@ -419,9 +419,9 @@ impl ClusterRestore {
         }
         let (new, all) = (found.iter().filter(|(_, source)| source.is_none()).count(), found.len());
         if new > 0 {
-            let made = shown_moment(Timestamp(table.created_ms.saturating_mul(NS_PER_MS)));
-            tell(format_args!(
-                "table {} was created at {made}; {new} of its {all} partitions were not archived yet and \
+            let created = shown_moment(Timestamp(table.created_ms.saturating_mul(NS_PER_MS)));
+            eprint(format_args!(
+                "table {} was created at {created}; {new} of its {all} partitions were not archived yet and \
                  are restored empty",
                 table.name
             ));
@@ -430,7 +430,7 @@ impl ClusterRestore {
             |(row, source): &&LostPartition| source.is_some_and(|source| source.partition != row.id);
         let older = found.iter().filter(is_older).count();
         if older > 0 && point.is_none() {
-            tell(format_args!(
+            eprint(format_args!(
                 "table {}: {older} of its {all} partitions were not archived after their split and are \
                  restored as of the split",
                 table.name
@@ -438,11 +438,11 @@ impl ClusterRestore {
         }
         let (parts, capacity) = (parts_of(found), index_tables::capacity(table, &catalogue.tables));
         if parts.is_empty() {
-            let (asked, settings) = like(table, false);
-            let asked = super::without_unknown_zone(client, asked).await?;
-            let mut duties = kept_features(table);
-            duties.stream = duties.stream.filter(|stream| stream.is_on);
-            client.create_table_with_policy(asked, settings, &duties, capacity, Vec::new(), None).await?;
+            let (request, settings) = definition(table, false);
+            let request = super::without_unknown_zone(client, request).await?;
+            let mut features = kept_features(table);
+            features.stream = features.stream.filter(|stream| stream.is_on);
+            client.create_table_with_policy(request, settings, &features, capacity, Vec::new(), None).await?;
         } else {
             let time = time.unwrap_or(catalogue.time);
             // The operator has not chosen the default time, so a note must do.
@@ -467,7 +467,7 @@ async fn is_unfinished_copy(
         return Ok(false);
     }
     for row in snapshot.catalogue.partitions_of(table.id) {
-        if let Err(RebuildError::Lacking(MissingData::Earlier { .. })) =
+        if let Err(RebuildError::Missing(MissingData::Earlier { .. })) =
             source_of(archive, table, row, at).await
         {
             let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, snapshot.time).await?;
@@ -482,7 +482,7 @@ async fn is_unfinished_copy(
 async fn has_grown(archive: &Archive, parts: &[Part], snapshot: &Snapshot) -> Result<bool, RebuildError> {
     for Part { source, .. } in parts.iter().filter(|part| part.source.time == Source::NEWEST) {
         match as_of(archive, source.table, source.partition, snapshot.time_in(source.partition)).await {
-            Ok(RebuildLimit::End) | Err(RebuildError::Lacking(MissingData::Earlier { .. })) => {}
+            Ok(RebuildLimit::End) | Err(RebuildError::Missing(MissingData::Earlier { .. })) => {}
             until => return until.map(|_| true),
         }
     }
@@ -503,13 +503,13 @@ pub(crate) async fn is_new(
         Folder { cluster: archive.cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     let before = Timestamp(table.created_ms.saturating_sub(1).saturating_mul(NS_PER_MS));
     match plan(&archive.store, &RebuildRequest::all(catalogue, RebuildLimit::Time(before))).await {
-        Err(RebuildError::Lacking(_)) => Ok(false),
+        Err(RebuildError::Missing(_)) => Ok(false),
         planned => planned.map(|_| true),
     }
 }
 
 /// Whether these sorted partitions cover the key space exactly once.
-fn are_all_keys(found: &[LostPartition]) -> bool {
+fn covers_all_keys(found: &[LostPartition]) -> bool {
     let ends = found.iter().map(|(row, _)| row.upper.as_deref());
     let begins = found.iter().skip(1).map(|(row, _)| Some(&row.lower[..])).chain([None]);
     found.first().is_some_and(|(first, _)| first.lower.is_empty()) && ends.eq(begins)

@@ -51,7 +51,7 @@ pub async fn tables_as_of(
 ) -> Result<Vec<String>, ArchiveError> {
     match as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, Some(time)).await {
         Ok(RebuildLimit::End) => Ok(Vec::new()),
-        Err(RebuildError::Lacking(_)) => Ok(vec![format!(
+        Err(RebuildError::Missing(_)) => Ok(vec![format!(
             "the archive has no catalogue of {}, so any table that was deleted later is left out",
             exact_moment(time)
         )]),
@@ -71,10 +71,10 @@ fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
         });
         let is_part = |table: &TableRow| table.id == *id || table.name.starts_with(&index_table(name, ""));
         let prefix = table_security_name(*id, "");
-        take_over(&mut newer.tables, &then.tables, is_part);
-        take_over(&mut newer.partitions, &then.partitions, |row| row.table == *id);
-        take_over(&mut newer.recoveries, &then.recoveries, |row| row.table == *id);
-        take_over(&mut newer.security, &then.security, |row| row.name.starts_with(&prefix));
+        replace_rows(&mut newer.tables, &then.tables, is_part);
+        replace_rows(&mut newer.partitions, &then.partitions, |row| row.table == *id);
+        replace_rows(&mut newer.recoveries, &then.recoveries, |row| row.table == *id);
+        replace_rows(&mut newer.security, &then.security, |row| row.name.starts_with(&prefix));
     }
     let created = live_tables(newer).filter(|table| !existed.contains(&table.id));
     notes.extend(created.map(|table| {
@@ -90,7 +90,7 @@ pub(super) fn with_newest_access(then: &mut Catalogue, newest: Catalogue) -> Vec
         |catalogue: &Catalogue| catalogue.users.iter().map(|user| user.name.clone()).collect::<BTreeSet<_>>();
     let (existed, exists) = (names(then), names(&newest));
     let tables: BTreeSet<TableId> = live_tables(&newest).map(|table| table.id).collect();
-    take_over(&mut then.security, &newest.security, |row| {
+    replace_rows(&mut then.security, &newest.security, |row| {
         split_table_security_name(&row.name)
             .is_none_or(|(table, part)| part.ends_with("policy") && tables.contains(&table))
     });
@@ -103,7 +103,7 @@ pub(super) fn with_newest_access(then: &mut Catalogue, newest: Catalogue) -> Vec
 }
 
 /// Replaces the matching rows by those of another catalogue.
-fn take_over<T: Clone>(rows: &mut Vec<T>, others: &[T], matches: impl Fn(&T) -> bool) {
+fn replace_rows<T: Clone>(rows: &mut Vec<T>, others: &[T], matches: impl Fn(&T) -> bool) {
     rows.retain(|row| !matches(row));
     rows.extend(others.iter().filter(|row| matches(row)).cloned());
 }
@@ -124,7 +124,7 @@ pub(super) async fn read_catalogue(
                 match Catalogue::read(archive, RebuildLimit::Time(Timestamp(catalogue.time.0 - back_ns)))
                     .await
                 {
-                    Err(ArchiveError::Read(RebuildError::Lacking(_))) => break,
+                    Err(ArchiveError::Read(RebuildError::Missing(_))) => break,
                     earlier => earlier?.partitions,
                 };
             rows.retain(|row| row.table == table.id);
@@ -163,7 +163,7 @@ pub(super) async fn as_of(
     if let Some(time) = at {
         let until = RebuildLimit::Time(time);
         match plan(&archive.store, &RebuildRequest::all(folder, until)).await {
-            Err(RebuildError::Lacking(MissingData::NotYet { .. })) => {}
+            Err(RebuildError::Missing(MissingData::NotYet { .. })) => {}
             planned => return planned.map(|_| until),
         }
     }

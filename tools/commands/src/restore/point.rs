@@ -8,7 +8,7 @@ use super::cluster::is_new;
 use super::cut::{as_of, has_nothing};
 use super::{NS_PER_MS, RestoreError};
 use crate::archive::{Archive, Catalogue};
-use evenkeel_archive::gaps::{Gap, Span, lacking};
+use evenkeel_archive::gaps::{Gap, Span, gap_spans};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{
@@ -251,7 +251,7 @@ async fn resolved_until(
 
 fn unless_damaged<T>(result: Result<T, RebuildError>) -> Result<Option<T>, RebuildError> {
     match result {
-        Err(RebuildError::Lacking(_) | RebuildError::Corrupt { .. }) => Ok(None),
+        Err(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => Ok(None),
         result => result.map(Some),
     }
 }
@@ -263,7 +263,7 @@ pub async fn gap_at(archive: &Archive, table: TableId, at: Timestamp) -> Result<
 
 async fn gaps_of(archive: &Archive, table: TableId) -> Result<Vec<Span>, RebuildError> {
     let list = async |folder: String, after: String| archive.store.list(&folder, &after).await;
-    let mut spans = lacking((archive.cluster, table), list).await?;
+    let mut spans = gap_spans((archive.cluster, table), list).await?;
     spans.retain(|(from_ms, _)| *from_ms > 0);
     Ok(spans)
 }
@@ -297,7 +297,7 @@ pub(super) async fn source_of(
 ) -> Result<Option<Source>, RebuildError> {
     let mut partition = row.id;
     let mut until = as_of(archive, table.id, partition, at).await;
-    if matches!(until, Err(RebuildError::Lacking(_))) && has_nothing(archive, table.id, row.id).await? {
+    if matches!(until, Err(RebuildError::Missing(_))) && has_nothing(archive, table.id, row.id).await? {
         if let Some(whole) = row.parent {
             // The split was so recent that the parent has the newest archived state.
             partition = whole;

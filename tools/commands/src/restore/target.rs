@@ -1,10 +1,10 @@
 //! The object store of the cluster that is restored into. Its nodes read from no other store.
 
-use super::{ANSWERED_WITHIN, RestoreError};
+use super::{RETRY_TIMEOUT, RestoreError};
 use crate::archive::{Archive, ArchiveError, RetryingStore, StoredBackup, list_all, open_store, section_of};
 use crate::cluster::ClusterArguments;
 use crate::encryption::RootKeyOptions;
-use crate::output::{size, tell};
+use crate::output::{eprint, size};
 use clap::Args;
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
@@ -74,7 +74,7 @@ impl Target<'_> {
         let is_off = |core: &CoreArchive| core.state.as_ref().is_ok_and(|state| !state.is_on);
         let began = Instant::now();
         while client.archive_states().await?.iter().any(is_off) {
-            let cluster = self.cluster.filter(|_| began.elapsed() < ANSWERED_WITHIN);
+            let cluster = self.cluster.filter(|_| began.elapsed() < RETRY_TIMEOUT);
             self.store
                 .put(&names::switch(cluster.ok_or(RestoreError::ArchiveOff)?), Default::default())
                 .await?;
@@ -97,11 +97,11 @@ impl Target<'_> {
         missing.retain(|object| !present.contains(names::split_key(&object.name).0));
         let is_encrypted = |object: &ObjectInfo| names::split_key(&object.name).1.is_some();
         if missing.iter().any(is_encrypted) && !store.encrypts().await? {
-            tell("warning: the target cluster is not encrypted, so the table is stored in plaintext there");
+            eprint("warning: the target cluster is not encrypted, so the table is stored in plaintext there");
         }
         if !missing.is_empty() {
             let bytes = size(missing.iter().map(|object| object.bytes).sum());
-            tell(format_args!("copying {} objects ({bytes}) to the target cluster's store", missing.len()));
+            eprint(format_args!("copying {} objects ({bytes}) to the target cluster's store", missing.len()));
         }
         let copy = async |object: &ObjectInfo| match self.source.store.get(&object.name).await {
             // Retention has deleted it since it was listed.
@@ -117,7 +117,7 @@ impl Target<'_> {
     /// Adds the source cluster's backups, or those of one table, to the target's. Returns how many were new.
     pub async fn adopt_backups(&self, only: Option<&str>) -> Result<usize, ObjectError> {
         let Some(cluster) = self.cluster else {
-            tell(format_args!(
+            eprint(format_args!(
                 "warning: backups are skipped, because the client configuration has no cluster id"
             ));
             return Ok(0);

@@ -3,7 +3,7 @@
 use super::RestoreError;
 use super::policies::restore_user_policies;
 use crate::archive::Catalogue;
-use crate::output::tell;
+use crate::output::eprint;
 use crate::user::{UserError, is_key_of, read_key_file};
 use clap::Args;
 use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
@@ -47,7 +47,7 @@ impl UserArguments {
             Ok((file, key)) if !is_key_of(&key, &present) => return Err(UserError::WrongKeyFile(file).into()),
             Ok(_) => {}
             Err(error @ UserError::NoKeyFile(_)) => {
-                tell(format_args!("warning: secrets are not checked: {error}"))
+                eprint(format_args!("warning: secrets are not checked: {error}"))
             }
             Err(error) => return Err(error.into()),
         }
@@ -61,7 +61,7 @@ pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> 
     let mut keys =
         known.map(|key| NewAccessKey { id: key.id.clone(), sealed_secret: key.sealed_secret.clone() });
     let Some(first) = keys.next() else {
-        tell(format_args!("user {} had no access key and is skipped", user.name));
+        eprint(format_args!("user {} had no access key and is skipped", user.name));
         return Ok(());
     };
     // First, so that the user never exists without a Deny, even if the run is interrupted.
@@ -76,7 +76,7 @@ pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> 
         if !client.users().await?.iter().any(is_namesake) {
             return Err(error.into());
         }
-        tell(format_args!("user {} was created meanwhile; only its policies were restored", user.name));
+        eprint(format_args!("user {} was created meanwhile; only its policies were restored", user.name));
         return Ok(());
     }
     for key in keys {

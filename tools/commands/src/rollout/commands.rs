@@ -26,7 +26,7 @@ pub fn of_one(
 pub fn of_all(fleet: &Fleet, mut steps: Steps, packages: &Packages) -> Result<String, FleetError> {
     let mut lines = String::new();
     loop {
-        match steps.next(StepOutcome::Well) {
+        match steps.next(StepOutcome::Succeeded) {
             Step::Replace(machines, package) => {
                 for machine in &machines {
                     lines += &format!("# {}, zone {}\n", machine.host, machine.zone);

@@ -35,7 +35,7 @@ pub enum RolloutError {
     Stopped(String),
     /// It was rolled back.
     #[error("{reason}\nall upgraded machines were rolled back to {former}")]
-    Beaten {
+    RolledBack {
         /// The cause.
         reason: String,
         /// The version that the machines run again.

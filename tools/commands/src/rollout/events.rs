@@ -1,6 +1,6 @@
 //! Records rollouts as cluster events for `evenkeel availability`, and checks for conflicting operations.
 
-use crate::output::tell;
+use crate::output::eprint;
 use evenkeel_client::{Client, Error, EventKind, EventRow, now_s};
 
 /// Records the start of a rollout. A resumed rollout closes the interrupted one's event.
@@ -8,9 +8,9 @@ use evenkeel_client::{Client, Error, EventKind, EventRow, now_s};
 /// # Errors
 /// If another operation is in progress or the event cannot be written.
 pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<EventRow, String> {
-    let told = |error: Error| format!("cannot record the rollout in the cluster: {error}");
+    let describe = |error: Error| format!("cannot record the rollout in the cluster: {error}");
     let now_s = now_s();
-    for event in client.planned_now(now_s).await.map_err(told)? {
+    for event in client.planned_now(now_s).await.map_err(describe)? {
         match event.kind {
             EventKind::Rollout if is_continued => end(client, &event).await,
             EventKind::Rollout => {
@@ -21,7 +21,7 @@ pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<Ev
         }
     }
     let event = EventRow::new(EventKind::Rollout, now_s, None, text);
-    client.tell_event(&event).await.map_err(told)?;
+    client.tell_event(&event).await.map_err(describe)?;
     Ok(event)
 }
 
@@ -29,6 +29,6 @@ pub async fn begin(client: &Client, text: &str, is_continued: bool) -> Result<Ev
 pub async fn end(client: &Client, event: &EventRow) {
     let ended = EventRow::new(event.kind, event.from_s, Some(now_s()), &event.text);
     if let Err(error) = client.tell_event(&ended).await {
-        tell(format_args!("cannot record the end of the {}: {error}", event.text));
+        eprint(format_args!("cannot record the end of the {}: {error}", event.text));
     }
 }

@@ -17,13 +17,13 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 /// How long the canary may take to get its key and its first answers.
-const CANARY_WITHIN: Duration = Duration::from_secs(60);
+const CANARY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the cluster is watched before anything is touched.
-const WATCHED_BEFORE: Duration = Duration::from_secs(10);
+const PREFLIGHT_WATCH: Duration = Duration::from_secs(10);
 /// Consecutive healthy polls required, since nodes report once per second.
 const HEALTHY_POLLS: u32 = 3;
 /// Why a small cluster has no rollouts.
-const ONE_COPY: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
+const ONE_REPLICA: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
      install the package by hand";
 
 /// A rollout's context and state.
@@ -63,27 +63,27 @@ impl<D: Driver> Executor<D> {
     ///
     /// # Errors
     /// If the rollout is rejected, interrupted or rolled back.
-    pub async fn carry_out(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
+    pub async fn execute(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
         self.preflight().await.map_err(RolloutError::Refused)?;
         let version = self.driver.version(Package::Next);
         let text = format!("rollout of {}", Path::new(&version).file_name().unwrap_or_default().display());
         let event = events::begin(&self.client, &text, is_continued).await.map_err(RolloutError::Refused)?;
-        let done = self.take(steps).await;
+        let done = self.run_steps(steps).await;
         events::end(&self.client, &event).await;
         done
     }
 
-    async fn take(&mut self, mut steps: Steps) -> Result<(), RolloutError> {
+    async fn run_steps(&mut self, mut steps: Steps) -> Result<(), RolloutError> {
         let mut done = Ok(());
         loop {
-            let seen = seen(done, &self.interrupted);
-            let step = steps.next(seen.clone());
-            if let (StepOutcome::Ill(reason), Step::Replace(..)) = (&seen, &step) {
+            let outcome = outcome(done, &self.interrupted);
+            let step = steps.next(outcome.clone());
+            if let (StepOutcome::Failed(reason), Step::Replace(..)) = (&outcome, &step) {
                 announce(format_args!("{reason}\nrolling back the upgraded machines"));
             }
             done = match step {
-                Step::Replace(machines, Package::Next) => self.bring(machines).await,
-                Step::Replace(machines, Package::Former) => self.take_back(&machines).await,
+                Step::Replace(machines, Package::Next) => self.upgrade(machines).await,
+                Step::Replace(machines, Package::Former) => self.roll_back(&machines).await,
                 Step::Watch(lasts) => self.watch(lasts).await,
                 Step::Done => {
                     let nodes = self.client.node_versions().await.unwrap_or_default();
@@ -95,8 +95,8 @@ impl<D: Driver> Executor<D> {
                     return Ok(());
                 }
                 Step::Stopped(from) => return Err(RolloutError::Stopped(from)),
-                Step::Beaten(reason) => {
-                    return Err(RolloutError::Beaten {
+                Step::RolledBack(reason) => {
+                    return Err(RolloutError::RolledBack {
                         reason,
                         former: self.driver.version(Package::Former),
                     });
@@ -112,16 +112,16 @@ impl<D: Driver> Executor<D> {
     /// Runs the preflight checks.
     async fn preflight(&mut self) -> Result<(), String> {
         let state = self.health().await?.state;
-        health_check::of_cluster(&state).map_err(|reason| format!("{reason}; see `evenkeel status`"))?;
+        health_check::check_cluster(&state).map_err(|reason| format!("{reason}; see `evenkeel status`"))?;
         if state.copies_wanted < 2 {
-            return Err(ONE_COPY.to_owned());
+            return Err(ONE_REPLICA.to_owned());
         }
         self.driver.ready(self.driver.machines()).await?;
-        until(CANARY_WITHIN, async || self.canary.health())
+        until(CANARY_TIMEOUT, async || self.canary.health())
             .await
             .map_err(|reason| format!("the rollout's canary gets no responses: {reason}"))?;
-        sleep(WATCHED_BEFORE).await;
-        health_check::of_canary(&self.canary.noticed(WATCHED_BEFORE))?;
+        sleep(PREFLIGHT_WATCH).await;
+        health_check::check_canary(&self.canary.noticed(PREFLIGHT_WATCH))?;
         self.counted = self.count().await?;
         if self.counted.values().any(Option::is_none) {
             announce(
@@ -132,13 +132,13 @@ impl<D: Driver> Executor<D> {
     }
 
     /// Upgrades machines and waits until they and the cluster are healthy.
-    async fn bring(&mut self, machines: Vec<Machine>) -> Result<(), String> {
+    async fn upgrade(&mut self, machines: Vec<Machine>) -> Result<(), String> {
         self.since = Instant::now();
         self.touched.extend_from_slice(&machines);
         self.install(&machines, Package::Next).await?;
         let restarted = async {
             self.driver.restart(&machines, Package::Next, self.max_wait).await?;
-            until(self.max_wait, async || self.whole().await).await
+            until(self.max_wait, async || self.healthy().await).await
         };
         tokio::select! {
             done = restarted => done?,
@@ -150,12 +150,12 @@ impl<D: Driver> Executor<D> {
 
     /// Rolls machines back, waiting a bounded time for the cluster to recover. Fails if replicas are still catching up
     /// by then: another restart would cost their partitions the quorum.
-    async fn take_back(&self, machines: &[Machine]) -> Result<(), String> {
+    async fn roll_back(&self, machines: &[Machine]) -> Result<(), String> {
         self.install(machines, Package::Former).await?;
         self.driver.restart(machines, Package::Former, self.max_wait).await?;
-        if let Err(reason) = until(self.max_wait, async || self.whole().await).await {
+        if let Err(reason) = until(self.max_wait, async || self.healthy().await).await {
             if let Ok(health) = self.health().await {
-                health_check::of_catching_up(&health.problems)?;
+                health_check::check_catch_up(&health.problems)?;
             }
             announce(format_args!("    {reason}; continuing anyway"));
         }
@@ -174,10 +174,10 @@ impl<D: Driver> Executor<D> {
         health::describe(&self.client).await.map_err(|error| error.to_string())
     }
 
-    async fn whole(&self) -> Result<(), String> {
+    async fn healthy(&self) -> Result<(), String> {
         for _ in 0..HEALTHY_POLLS {
             sleep(POLL_INTERVAL).await;
-            health_check::of_cluster(&self.health().await?.state)?;
+            health_check::check_cluster(&self.health().await?.state)?;
         }
         Ok(())
     }
@@ -187,7 +187,7 @@ impl<D: Driver> Executor<D> {
         loop {
             sleep(POLL_INTERVAL).await;
             let noticed = self.canary.noticed(self.since.elapsed());
-            if let (1.., Err(reason)) = (noticed.asked, health_check::of_canary(&noticed)) {
+            if let (1.., Err(reason)) = (noticed.asked, health_check::check_canary(&noticed)) {
                 return reason;
             }
         }
@@ -198,22 +198,22 @@ impl<D: Driver> Executor<D> {
         let (began, mut interrupted) = (Instant::now(), self.interrupted.subscribe());
         tokio::select! {
             () = sleep(lasts) => {}
-            _ = interrupted.wait_for(|is_it| *is_it) => {}
+            _ = interrupted.wait_for(|is_match| *is_match) => {}
             reason = self.observed() => return Err(reason),
         }
         let (all, recent) = (self.canary.noticed(self.since.elapsed()), self.canary.noticed(began.elapsed()));
-        health_check::of_canary(&all)?;
+        health_check::check_canary(&all)?;
         self.driver.ready(&self.touched).await?;
         // A replica may have fallen behind meanwhile, and the next machines are about to be restarted.
-        until(self.max_wait, async || health_check::of_catching_up(&self.health().await?.problems)).await?;
+        until(self.max_wait, async || health_check::check_catch_up(&self.health().await?.problems)).await?;
         for machine in self.touched.iter().filter(|machine| machine.has_router()) {
-            health_check::of_ready_router(&recent, &self.driver.addresses(machine).await)
+            health_check::check_ready_router(&recent, &self.driver.addresses(machine).await)
                 .map_err(|reason| format!("{}: {reason}", machine.host))?;
         }
         let counted = self.count().await?;
         for (host, now) in &counted {
             let before = self.counted.get(host).copied().flatten();
-            health_check::of_router(before, *now).map_err(|reason| format!("{host}: {reason}"))?;
+            health_check::check_router(before, *now).map_err(|reason| format!("{host}: {reason}"))?;
         }
         self.counted = counted;
         announce(format_args!(
@@ -235,14 +235,14 @@ impl<D: Driver> Executor<D> {
 }
 
 /// A step's outcome. Failure overrides an interrupt, so that the rollback completes.
-fn seen(done: Result<(), String>, interrupted: &watch::Sender<bool>) -> StepOutcome {
+fn outcome(done: Result<(), String>, interrupted: &watch::Sender<bool>) -> StepOutcome {
     match done {
         Err(reason) => {
             interrupted.send_replace(false);
-            StepOutcome::Ill(reason)
+            StepOutcome::Failed(reason)
         }
         Ok(()) if *interrupted.borrow() => StepOutcome::Interrupted,
-        Ok(()) => StepOutcome::Well,
+        Ok(()) => StepOutcome::Succeeded,
     }
 }
 
@@ -251,12 +251,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rollout_that_was_interrupted_and_fails_goes_back_to_its_first_machine() {
+    fn a_failed_resumed_rollout_rolls_back_all_machines() {
         let interrupted = watch::Sender::new(true);
-        assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Interrupted);
-        assert_eq!(seen(Err("it fails".to_owned()), &interrupted), StepOutcome::Ill("it fails".to_owned()));
-        assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Well, "the first machine is gone back to, too");
+        assert_eq!(outcome(Ok(()), &interrupted), StepOutcome::Interrupted);
+        assert_eq!(
+            outcome(Err("it fails".to_owned()), &interrupted),
+            StepOutcome::Failed("it fails".to_owned())
+        );
+        assert_eq!(
+            outcome(Ok(()), &interrupted),
+            StepOutcome::Succeeded,
+            "the first machine is gone back to, too"
+        );
         interrupted.send_replace(true);
-        assert_eq!(seen(Ok(()), &interrupted), StepOutcome::Interrupted, "the operator interrupts it");
+        assert_eq!(outcome(Ok(()), &interrupted), StepOutcome::Interrupted, "the operator interrupts it");
     }
 }

@@ -29,8 +29,8 @@ async fn finish(client: &Client) -> Result<(), RolloutError> {
         Error::Invalid { message } => RolloutError::Refused(message),
         error => error.into(),
     })?;
-    match left(&adoptions) {
-        Some(left) => Err(RolloutError::Unfinished(left)),
+    match not_upgraded(&adoptions) {
+        Some(not_upgraded) => Err(RolloutError::Unfinished(not_upgraded)),
         None => {
             announce(format_args!("all {} cores write the latest WAL format", adoptions.len()));
             Ok(())
@@ -49,7 +49,7 @@ fn check_one_release<'a>(programs: impl Iterator<Item = &'a str>) -> Result<(), 
 }
 
 /// The cores that were not upgraded, with reasons.
-fn left(adoptions: &[Adoption]) -> Option<String> {
+fn not_upgraded(adoptions: &[Adoption]) -> Option<String> {
     let fault = |adoption: &Adoption| {
         let reason = adoption.result.as_ref().err()?;
         Some(format!("{} still writes the previous WAL format: {reason}", adoption.core))
@@ -70,13 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn each_core_that_did_not_follow_is_named() {
+    fn cores_that_were_not_upgraded_are_listed() {
         let adoption = |shard: u16, result: Result<(), String>| Adoption {
             core: ShardAddr { node: NodeId(3), shard: ShardId(shard) },
             result,
         };
-        assert_eq!(left(&[adoption(0, Ok(()))]), None);
-        let said = left(&[adoption(0, Ok(())), adoption(1, Err("the disk is full".to_owned()))]).unwrap();
-        assert!(said.starts_with("shard 1 of node 3 still writes the previous"), "{said}");
+        assert_eq!(not_upgraded(&[adoption(0, Ok(()))]), None);
+        let message =
+            not_upgraded(&[adoption(0, Ok(())), adoption(1, Err("the disk is full".to_owned()))]).unwrap();
+        assert!(message.starts_with("shard 1 of node 3 still writes the previous"), "{message}");
     }
 }

@@ -7,7 +7,7 @@ use evenkeel_model::NodeStatus;
 use std::net::IpAddr;
 
 /// One in this many application requests may be lost.
-const REQUESTS_A_LOST_ONE: f64 = 1000.0;
+const REQUESTS_PER_ERROR: f64 = 1000.0;
 /// Attempts of the canary that may fail at a router that is ready. The first may have begun before.
 const FAILED_MAX: u64 = 1;
 /// Failed application requests that the client will not retry.
@@ -42,10 +42,10 @@ impl RouterCounts {
 ///
 /// # Errors
 /// A description of the impact.
-pub fn of_router(before: Option<RouterCounts>, now: Option<RouterCounts>) -> Result<(), String> {
+pub fn check_router(before: Option<RouterCounts>, now: Option<RouterCounts>) -> Result<(), String> {
     let Some(now) = now else { return Ok(()) };
     let RouterCounts { lost, all } = now.since(before.unwrap_or(RouterCounts { lost: 0.0, all: 0.0 }));
-    match lost * REQUESTS_A_LOST_ONE > all {
+    match lost * REQUESTS_PER_ERROR > all {
         true => Err(format!("{lost} of {all} application requests failed there")),
         false => Ok(()),
     }
@@ -55,8 +55,8 @@ pub fn of_router(before: Option<RouterCounts>, now: Option<RouterCounts>) -> Res
 ///
 /// # Errors
 /// A description of the impact.
-pub fn of_canary(noticed: &Observations) -> Result<(), String> {
-    let Observations { asked, lost, wrong, last_fault, .. } = noticed;
+pub fn check_canary(observed: &Observations) -> Result<(), String> {
+    let Observations { asked, lost, wrong, last_fault, .. } = observed;
     let why = last_fault.as_ref().map_or(String::new(), |fault| format!("; last error: {fault}"));
     match (asked, wrong, lost) {
         (0, ..) => Err(format!("the rollout's canary sent no requests{why}")),
@@ -70,12 +70,12 @@ pub fn of_canary(noticed: &Observations) -> Result<(), String> {
 ///
 /// # Errors
 /// The number of failed attempts.
-pub fn of_ready_router(noticed: &Observations, addresses: &[IpAddr]) -> Result<(), String> {
-    let there = noticed.failed_at.iter().filter(|(router, _)| addresses.contains(&router.ip()));
-    match there.map(|(_, failed)| failed).sum::<u64>() {
+pub fn check_ready_router(observed: &Observations, addresses: &[IpAddr]) -> Result<(), String> {
+    let local = observed.failed_at.iter().filter(|(router, _)| addresses.contains(&router.ip()));
+    match local.map(|(_, failed)| failed).sum::<u64>() {
         0..=FAILED_MAX => Ok(()),
         failed => {
-            let why = noticed.last_fault.as_ref().map_or(String::new(), |fault| format!(": {fault}"));
+            let why = observed.last_fault.as_ref().map_or(String::new(), |fault| format!(": {fault}"));
             Err(format!("its router reports ready but failed {failed} times{why}"))
         }
     }
@@ -85,14 +85,14 @@ pub fn of_ready_router(noticed: &Observations, addresses: &[IpAddr]) -> Result<(
 ///
 /// # Errors
 /// What is missing.
-pub fn of_cluster(state: &ClusterState) -> Result<(), String> {
-    let is_well = |node: &NodeState| match node.life {
+pub fn check_cluster(state: &ClusterState) -> Result<(), String> {
+    let is_healthy = |node: &NodeState| match node.life {
         NodeStatus::Up | NodeStatus::Gone => true,
         // A drained node may be off.
         NodeStatus::Draining => node.copies == 0,
         _ => false,
     };
-    if let Some(node) = state.nodes.iter().find(|node| !is_well(node)) {
+    if let Some(node) = state.nodes.iter().find(|node| !is_healthy(node)) {
         return Err(format!("node {} is {}", node.address.id, node.life.name()));
     }
     let enough = usize::from(state.copies_wanted).min(state.partitions.len() - 1);
@@ -107,7 +107,7 @@ pub fn of_cluster(state: &ClusterState) -> Result<(), String> {
 ///
 /// # Errors
 /// One that is.
-pub fn of_catching_up(problems: &Problems) -> Result<(), String> {
+pub fn check_catch_up(problems: &Problems) -> Result<(), String> {
     let lagging = [ReplicaCondition::Snapshot, ReplicaCondition::Behind];
     match problems.replicas.iter().find(|replica| lagging.contains(&replica.condition)) {
         Some(one) => {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_may_lose_one_request_in_a_thousand_and_begins_anew_when_it_is_restarted() {
+    fn a_router_may_fail_one_request_in_a_thousand_and_reset_its_counters() {
         let metrics = |lost: u32| {
             format!(
                 "{LOST} {lost}\n{ALL}{{table=\"a\",way=\"read\"}} 1500\n{ALL}{{table=\"b\",way=\"read\"}} 500\n"
@@ -135,7 +135,7 @@ mod tests {
         };
         assert_eq!(RouterCounts::of(&metrics(3)), counted(3.0, 2000.0));
         assert_eq!(RouterCounts::of("evenkeel_ready 1\n"), None);
-        for (before, now, is_well) in [
+        for (before, now, is_healthy) in [
             (counted(3.0, 2000.0), counted(4.0, 3000.0), true),
             (counted(3.0, 2000.0), counted(5.0, 3000.0), false),
             (counted(3.0, 2000.0), counted(2.0, 100.0), false),
@@ -144,16 +144,16 @@ mod tests {
             (None, counted(1.0, 0.0), false),
             (counted(3.0, 2000.0), None, true),
         ] {
-            assert_eq!(of_router(before, now).is_ok(), is_well, "{before:?} {now:?}");
+            assert_eq!(check_router(before, now).is_ok(), is_healthy, "{before:?} {now:?}");
         }
     }
 
     #[test]
-    fn a_canary_that_lost_something_or_asked_nothing_says_so() {
+    fn failed_or_absent_probes_fail_the_check() {
         let good = Observations { asked: 100, attempts: 103, ..Observations::default() };
-        assert_eq!(of_canary(&good), Ok(()));
+        assert_eq!(check_canary(&good), Ok(()));
         let fault = Some("10.0.0.1:8000: 503".to_owned());
-        for (noticed, said) in [
+        for (observed, expected) in [
             (
                 Observations { lost: 2, last_fault: fault.clone(), ..good.clone() },
                 "2 of 100 canary requests failed after retries; last",
@@ -161,30 +161,30 @@ mod tests {
             (Observations { wrong: 1, lost: 2, ..good.clone() }, "1 incorrect responses"),
             (Observations::default(), "sent no requests"),
         ] {
-            let error = of_canary(&noticed).unwrap_err();
-            assert!(error.contains(said), "{error}");
+            let error = check_canary(&observed).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
         let failed_at = vec![("10.0.0.1:8000".parse().unwrap(), 1), ("10.0.0.2:8000".parse().unwrap(), 2)];
-        let noticed = Observations { failed_at, last_fault: fault, ..good };
-        let at = |address: &str| of_ready_router(&noticed, &[address.parse().unwrap()]);
+        let observed = Observations { failed_at, last_fault: fault, ..good };
+        let at = |address: &str| check_ready_router(&observed, &[address.parse().unwrap()]);
         assert_eq!((at("10.0.0.1"), at("10.0.0.3")), (Ok(()), Ok(())));
         assert!(at("10.0.0.2").unwrap_err().contains("failed 2 times: 10.0.0.1:8000: 503"));
     }
 
     #[test]
-    fn a_cluster_is_whole_when_all_nodes_are_up_and_all_copies_there() {
+    fn a_healthy_cluster_has_all_nodes_and_replicas() {
         let nodes = vec![
             node(1, "a", NodeStatus::Up, 7),
             node(2, "b", NodeStatus::Gone, 0),
             node(3, "c", NodeStatus::Draining, 0),
         ];
-        let whole = state(nodes);
-        assert_eq!(of_cluster(&whole), Ok(()));
-        let mut ill = whole.clone();
-        ill.nodes[2].life = NodeStatus::Suspect;
-        assert_eq!(of_cluster(&ill), Err("node 3 is suspect".to_owned()));
-        let ill = ClusterState { partitions: [0, 1, 2, 4], ..whole.clone() };
-        assert_eq!(of_cluster(&ill), Err("3 partitions are under-replicated".to_owned()));
-        assert!(of_cluster(&ClusterState { stand_ins: 1, ..whole }).is_err());
+        let healthy = state(nodes);
+        assert_eq!(check_cluster(&healthy), Ok(()));
+        let mut degraded = healthy.clone();
+        degraded.nodes[2].life = NodeStatus::Suspect;
+        assert_eq!(check_cluster(&degraded), Err("node 3 is suspect".to_owned()));
+        let degraded = ClusterState { partitions: [0, 1, 2, 4], ..healthy.clone() };
+        assert_eq!(check_cluster(&degraded), Err("3 partitions are under-replicated".to_owned()));
+        assert!(check_cluster(&ClusterState { stand_ins: 1, ..healthy }).is_err());
     }
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 /// Timeout of read-only commands.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
-const INSTALLED_WITHIN: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The machines, and the packages to install there.
 pub(super) struct Shell {
@@ -31,8 +31,8 @@ impl Driver for Shell {
 
     async fn install(&self, machines: &[Machine], package: Package) -> Result<(), String> {
         let package = self.packages.of(package);
-        self.on_all(machines, Action::Bring, Some(package), INSTALLED_WITHIN).await?;
-        self.on_all(machines, Action::Install, None, INSTALLED_WITHIN).await.map(drop)
+        self.on_all(machines, Action::Bring, Some(package), INSTALL_TIMEOUT).await?;
+        self.on_all(machines, Action::Install, None, INSTALL_TIMEOUT).await.map(drop)
     }
 
     async fn restart(&self, machines: &[Machine], _: Package, timeout: Duration) -> Result<(), String> {
@@ -92,8 +92,8 @@ impl Shell {
             let (fleet, input) = (self.fleet.clone(), input.map(Path::to_owned));
             in_flight.spawn(async move {
                 let command = fleet.command(action, &machine, &[])?;
-                let said = fleet.run(&machine, &command, input.as_deref(), within).await?;
-                Ok::<_, FleetError>((machine, said))
+                let output = fleet.run(&machine, &command, input.as_deref(), within).await?;
+                Ok::<_, FleetError>((machine, output))
             });
         }
         let ended = in_flight.join_all().await.into_iter().collect::<Result<Vec<_>, _>>();

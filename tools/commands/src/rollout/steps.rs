@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How long the cluster is watched after each machine; after a zone at least as long.
-pub const MACHINE_WATCHED: Duration = Duration::from_secs(10);
+pub const MACHINE_WATCH: Duration = Duration::from_secs(10);
 
 /// Which version a machine gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub enum Package {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepOutcome {
     /// The step succeeded.
-    Well,
+    Succeeded,
     /// The step failed, or applications would notice.
-    Ill(String),
+    Failed(String),
     /// The step succeeded, but the operator interrupted the rollout.
     Interrupted,
 }
@@ -39,14 +39,14 @@ pub enum Step {
     /// Interrupted; can resume from this machine.
     Stopped(String),
     /// Rolled back for this reason.
-    Beaten(String),
+    RolledBack(String),
     /// The rollback failed on these machines.
     Stuck(String, Vec<Machine>),
 }
 
 /// A rollout's progress.
 pub struct Steps {
-    ahead: VecDeque<Step>,
+    pending: VecDeque<Step>,
     /// Machines that are upgraded or being upgraded.
     begun: Vec<Machine>,
     /// The machines of the step under way.
@@ -68,62 +68,62 @@ impl Steps {
             None => 0,
         };
         let left = machines.split_off(first);
-        let mut ahead = VecDeque::new();
+        let mut pending = VecDeque::new();
         for zone in left.chunk_by(|one, other| one.zone == other.zone) {
             for some in zone.chunks(at_once) {
-                ahead.push_back(Step::Replace(some.to_vec(), Package::Next));
-                ahead.push_back(Step::Watch(MACHINE_WATCHED));
+                pending.push_back(Step::Replace(some.to_vec(), Package::Next));
+                pending.push_back(Step::Watch(MACHINE_WATCH));
             }
-            ahead.pop_back();
-            ahead.push_back(Step::Watch(watch.max(MACHINE_WATCHED)));
+            pending.pop_back();
+            pending.push_back(Step::Watch(watch.max(MACHINE_WATCH)));
         }
-        Some(Steps { ahead, begun: machines, in_flight: Vec::new(), at_once, reason: None })
+        Some(Steps { pending, begun: machines, in_flight: Vec::new(), at_once, reason: None })
     }
 
-    /// Returns the next step, given the last one's outcome. Pass [`StepOutcome::Well`] for the first.
+    /// Returns the next step, given the last one's outcome. Pass [`StepOutcome::Succeeded`] for the first.
     pub fn next(&mut self, seen: StepOutcome) -> Step {
         match (seen, self.reason.take()) {
-            (StepOutcome::Well, reason) => self.reason = reason,
-            (StepOutcome::Ill(reason), None) => self.turn_back(&reason),
-            (StepOutcome::Ill(again), Some(first)) => {
-                let left = self.in_flight.iter().cloned().chain(self.machines_ahead()).collect();
+            (StepOutcome::Succeeded, reason) => self.reason = reason,
+            (StepOutcome::Failed(reason), None) => self.start_rollback(&reason),
+            (StepOutcome::Failed(again), Some(first)) => {
+                let left = self.in_flight.iter().cloned().chain(self.machines_left()).collect();
                 return Step::Stuck(format!("{first}\nand during the rollback: {again}"), left);
             }
             (StepOutcome::Interrupted, None) => {
-                if let Some(next) = self.machines_ahead().next() {
+                if let Some(next) = self.machines_left().next() {
                     return Step::Stopped(next.host);
                 }
             }
             (StepOutcome::Interrupted, Some(reason)) => {
-                let left: Vec<Machine> = self.machines_ahead().collect();
+                let left: Vec<Machine> = self.machines_left().collect();
                 if !left.is_empty() {
                     return Step::Stuck(reason, left);
                 }
                 self.reason = Some(reason);
             }
         }
-        let step = self.ahead.pop_front();
+        let step = self.pending.pop_front();
         if let Some(Step::Replace(machines, package)) = &step {
             self.in_flight = machines.clone();
             if *package == Package::Next {
                 self.begun.extend_from_slice(machines);
             }
         }
-        step.unwrap_or_else(|| self.reason.take().map_or(Step::Done, Step::Beaten))
+        step.unwrap_or_else(|| self.reason.take().map_or(Step::Done, Step::RolledBack))
     }
 
     /// Starts rolling back all touched machines in reverse order. The full reason is printed at that point, so only its
     /// first line is kept.
-    fn turn_back(&mut self, reason: &str) {
+    fn start_rollback(&mut self, reason: &str) {
         let touched: Vec<Machine> = self.begun.iter().rev().cloned().collect();
         let zones = touched.chunk_by(|one, other| one.zone == other.zone);
         let some = zones.flat_map(|zone| zone.chunks(self.at_once));
-        self.ahead = some.map(|some| Step::Replace(some.to_vec(), Package::Former)).collect();
+        self.pending = some.map(|some| Step::Replace(some.to_vec(), Package::Former)).collect();
         self.reason = Some(reason.lines().next().unwrap_or_default().to_owned());
     }
 
-    fn machines_ahead(&self) -> impl Iterator<Item = Machine> {
-        let machines = self.ahead.iter().filter_map(|step| match step {
+    fn machines_left(&self) -> impl Iterator<Item = Machine> {
+        let machines = self.pending.iter().filter_map(|step| match step {
             Step::Replace(machines, _) => Some(machines),
             _ => None,
         });
@@ -135,50 +135,52 @@ impl Steps {
 mod tests {
     use super::*;
 
-    const ZONE_WATCHED: Duration = Duration::from_secs(60);
+    const ZONE_WATCH: Duration = Duration::from_secs(60);
 
     fn steps(from: Option<&str>, at_once: usize) -> Option<Steps> {
         let machines = [("db1", "a"), ("db2", "b"), ("db3", "c"), ("db4", "a")].map(|(host, zone)| {
             let (host, zone, units) = (host.to_owned(), zone.to_owned(), vec!["evenkeel-node".to_owned()]);
             Machine { host, zone, node: None, units }
         });
-        Steps::new(&machines, from, at_once, ZONE_WATCHED)
+        Steps::new(&machines, from, at_once, ZONE_WATCH)
     }
 
     fn hosts(machines: &[Machine]) -> String {
         machines.iter().map(|machine| machine.host.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    fn said(step: &Step) -> String {
+    fn label(step: &Step) -> String {
         match step {
             Step::Replace(machines, Package::Next) => format!("next {}", hosts(machines)),
             Step::Replace(machines, Package::Former) => format!("former {}", hosts(machines)),
             Step::Watch(lasts) => format!("watch {}", lasts.as_secs()),
             Step::Done => "done".to_owned(),
             Step::Stopped(host) => format!("stopped before {host}"),
-            Step::Beaten(reason) => format!("beaten: {reason}"),
+            Step::RolledBack(reason) => format!("beaten: {reason}"),
             Step::Stuck(reason, left) => format!("stuck: {reason}: {}", hosts(left)),
         }
     }
 
     /// All steps to the end, if some of them go wrong or are interrupted.
     fn all(mut steps: Steps, seen: &[(usize, StepOutcome)]) -> Vec<String> {
-        let mut all = vec![steps.next(StepOutcome::Well)];
+        let mut all = vec![steps.next(StepOutcome::Succeeded)];
         while let Some(Step::Replace(..) | Step::Watch(_)) = all.last() {
             let at = all.len() - 1;
-            let seen =
-                seen.iter().find(|(step, _)| *step == at).map_or(StepOutcome::Well, |(_, seen)| seen.clone());
+            let seen = seen
+                .iter()
+                .find(|(step, _)| *step == at)
+                .map_or(StepOutcome::Succeeded, |(_, seen)| seen.clone());
             all.push(steps.next(seen));
         }
-        all.iter().map(said).collect()
+        all.iter().map(label).collect()
     }
 
-    fn ill(reason: &str) -> StepOutcome {
-        StepOutcome::Ill(reason.to_owned())
+    fn failure(reason: &str) -> StepOutcome {
+        StepOutcome::Failed(reason.to_owned())
     }
 
     #[test]
-    fn a_good_rollout_goes_zone_by_zone_and_looks_after_each_machine() {
+    fn a_rollout_goes_zone_by_zone_and_checks_each_machine() {
         let good = [
             "next db1", "watch 10", "next db4", "watch 60", "next db2", "watch 60", "next db3", "watch 60",
             "done",
@@ -189,10 +191,10 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_at_any_step_goes_back_over_exactly_the_machines_that_were_touched() {
+    fn a_failure_rolls_back_exactly_the_touched_machines() {
         let order = ["db1", "db4", "db2", "db3"];
         for at in 0..8 {
-            let all = all(steps(None, 1).unwrap(), &[(at, ill("it fails\nits status: ..."))]);
+            let all = all(steps(None, 1).unwrap(), &[(at, failure("it fails\nits status: ..."))]);
             let touched = order[..=at / 2].iter().rev().map(|host| format!("former {host}"));
             let expected: Vec<String> = touched.chain(["beaten: it fails".to_owned()]).collect();
             assert_eq!(all[at + 1..], expected, "step {at}");
@@ -200,8 +202,8 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_on_the_way_back_ends_it_and_names_what_is_left() {
-        let all = all(steps(None, 1).unwrap(), &[(4, ill("one")), (6, ill("two"))]);
+    fn a_failed_rollback_stops_and_lists_remaining_machines() {
+        let all = all(steps(None, 1).unwrap(), &[(4, failure("one")), (6, failure("two"))]);
         assert_eq!(
             all[5..],
             ["former db2", "former db4", "stuck: one\nand during the rollback: two: db4 db1"]
@@ -212,9 +214,9 @@ mod tests {
     fn an_interruption_prints_where_to_resume() {
         let stopped = all(steps(None, 1).unwrap(), &[(2, StepOutcome::Interrupted)]);
         assert_eq!(stopped, ["next db1", "watch 10", "next db4", "stopped before db2"]);
-        let on = all(steps(Some("db2"), 1).unwrap(), &[(0, ill("it fails"))]);
+        let on = all(steps(Some("db2"), 1).unwrap(), &[(0, failure("it fails"))]);
         assert_eq!(on, ["next db2", "former db2", "former db4", "former db1", "beaten: it fails"]);
-        let back = all(steps(None, 1).unwrap(), &[(2, ill("it fails")), (3, StepOutcome::Interrupted)]);
+        let back = all(steps(None, 1).unwrap(), &[(2, failure("it fails")), (3, StepOutcome::Interrupted)]);
         assert_eq!(back[3..], ["former db4", "stuck: it fails: db1"]);
         let last = all(
             steps(Some("db3"), 1).unwrap(),

@@ -5,7 +5,7 @@
 
 use super::revocation::revoked;
 use super::{CA_REPLACEMENT, Delivery, SecretsError, file_error, with_client};
-use crate::output::{print, tell};
+use crate::output::{eprint, print};
 use crate::region::status::trusts_old_ca;
 use evenkeel_client::{Client, ClientFile};
 use evenkeel_local::bundles::{Bundles, find, has_role};
@@ -62,13 +62,13 @@ impl Replacement<'_> {
         self.client.change_security(CA_REPLACEMENT, Some(Vec::new()), None).await?;
         self.reissue(false).await?;
         self.install("ca.pem, certificates and keys").await?;
-        tell(format_args!(
+        eprint(format_args!(
             "the old CA is still trusted. Give {} to all applications, and new certificates to native clients; then \
              repeat this command with --finish",
             self.directory.join("ca.pem").display()
         ));
         for peer in pairings.peers.keys() {
-            tell(format_args!(
+            eprint(format_args!(
                 "region {peer} needs the new CA too: run `evenkeel region pair --export FILE` here, and import the file there"
             ));
         }
@@ -103,12 +103,12 @@ impl Replacement<'_> {
         let pairings = client.pairings().await?;
         client.change_security(CA_REPLACEMENT, None, None).await?;
         self.bundles.end_replacement()?;
-        tell(format_args!(
+        eprint(format_args!(
             "the cluster no longer trusts the old CA. Applications do until they get the final {}",
             self.directory.join("ca.pem").display()
         ));
         for peer in pairings.peers.keys() {
-            tell(format_args!("warning: {}", trusts_old_ca(peer, pairings.name().unwrap_or_default())));
+            eprint(format_args!("warning: {}", trusts_old_ca(peer, pairings.name().unwrap_or_default())));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! `evenkeel user rotate-key-file`. The file has two keys while the secrets are re-encrypted.
 
 use super::{Delivery, SecretsError};
-use crate::output::tell;
+use crate::output::eprint;
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, SealingKey};
 use evenkeel_client::{Client, NewAccessKey};
@@ -53,9 +53,9 @@ pub async fn rotate_key_file(
     let has_old = |report: &Credentials| report.sealing_keys.contains(&old_id);
     installed?;
     delivery.wait(client, &[], "the final key file", has_old).await.inspect_err(|_| {
-        tell("all secrets are re-encrypted: copying the file completes the rotation, and repeating starts another");
+        eprint("all secrets are re-encrypted: copying the file completes the rotation, and repeating starts another");
     })?;
-    tell(format_args!(
+    eprint(format_args!(
         "access keys stay valid, and all sessions have ended. Keep {} to restore users from earlier backups",
         retired.display()
     ));
@@ -94,7 +94,7 @@ async fn reseal(client: &Client, old: &SealingKey, new: &SealingKey) -> Result<u
                     count += 1;
                 }
                 (_, Err(error)) => {
-                    tell(format_args!("skipping access key {} of {}: {error}", row.id, user.name))
+                    eprint(format_args!("skipping access key {} of {}: {error}", row.id, user.name))
                 }
             }
         }

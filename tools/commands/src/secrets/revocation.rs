@@ -1,7 +1,7 @@
 //! `evenkeel certs revoke` and `certs revoked`. A revocation is a security row; its value lists the certificate's names.
 
 use super::{Delivery, POLL_INTERVAL, SecretsError, Target, file_error, names, with_client};
-use crate::output::{Output, columns, print, print_json, span, tell};
+use crate::output::{Output, columns, eprint, print, print_json, span};
 use clap::Args;
 use evenkeel_client::{Client, ClientFile, TlsFiles};
 use evenkeel_local::bundles::{BundleError, Bundles, has_role, overwrite};
@@ -49,7 +49,7 @@ pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), S
     if is_resumed {
         let malformed = |reason| SecretsError::Invalid(format!("{}: {reason}", marker.display()));
         key = String::from_utf8_lossy(&read(&marker)?).trim().parse().map_err(malformed)?;
-        tell(format_args!("resuming the revocation of the previous key of {}", file.display()));
+        eprint(format_args!("resuming the revocation of the previous key of {}", file.display()));
     }
     with_client(&cluster, async |client| {
         let fleet = delivery.prepare(client, *replace).await?;
@@ -91,11 +91,11 @@ fn read_revocable(file: &Path, own: &TlsFiles, delivery: &Delivery) -> Result<Ce
     let unusable = |source| BundleError::Unusable { path: file.to_owned(), source };
     let certificate = Certificate::read_all(&pem).map_err(unusable)?.swap_remove(0);
     if !has_role(&certificate) {
-        let kind = if certificate.is_authority { "a CA" } else { "an HTTPS certificate" };
+        let kind = if certificate.is_ca { "a CA" } else { "an HTTPS certificate" };
         let reason = format!("{path} is {kind}, which cannot be revoked; use `evenkeel certs replace-ca`");
         return Err(SecretsError::Invalid(reason));
     }
-    if matches!(check(&read(&own.ca)?, &pem, certificate.ends_s), Err(UnusableCertificate::Stranger)) {
+    if matches!(check(&read(&own.ca)?, &pem, certificate.ends_s), Err(UnusableCertificate::UnknownCa)) {
         delivery.object(format!("{path} is not from this cluster's CA: check --cluster"))?;
     }
     Ok(certificate)
@@ -125,7 +125,10 @@ async fn revoke(
         client.change_security(&format!("{REVOKED_PREFIX}{key}"), Some(subject.into()), None).await?;
     }
     if !affected.is_empty() {
-        tell(format_args!("disconnected until they get a new certificate: {}", names(affected.into_iter())));
+        eprint(format_args!(
+            "disconnected until they get a new certificate: {}",
+            names(affected.into_iter())
+        ));
     }
     confirm(client, key, &remaining, delivery).await;
     Ok(())
@@ -136,7 +139,7 @@ async fn confirm(client: &Client, key: Fingerprint, nodes: &[u32], delivery: &De
     let (began, mut pending) = (Instant::now(), nodes.to_vec());
     while !pending.is_empty() {
         if began.elapsed() > delivery.timeout {
-            return tell(format_args!(
+            return eprint(format_args!(
                 "warning: nodes {pending:?} have not confirmed; see `evenkeel certs revoked`"
             ));
         }

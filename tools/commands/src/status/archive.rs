@@ -27,7 +27,7 @@ pub fn text(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Strin
     let unsent_bytes = kept.iter().map(|(_, state)| state.unsent_bytes).sum();
     let mut lines = vec![format!("archiving is on, with {} of WAL left to upload", size(unsent_bytes))];
     lines.extend(failing(&kept, now_ms));
-    lines.extend(silent(cores, cluster));
+    lines.extend(unreachable(cores, cluster));
     let gaps: u64 = kept.iter().map(|(_, state)| state.gaps).sum();
     if gaps > 0 {
         lines.push(format!(
@@ -52,7 +52,7 @@ fn archiving(cores: &[CoreArchive]) -> Vec<(ShardAddr, &ArchiveState)> {
 pub fn faults(cores: &[CoreArchive], cluster: &ClusterState, now_ms: u64) -> Vec<String> {
     match &archiving(cores)[..] {
         [] => Vec::new(),
-        kept => [failing(kept, now_ms), silent(cores, cluster)].concat(),
+        kept => [failing(kept, now_ms), unreachable(cores, cluster)].concat(),
     }
 }
 
@@ -83,13 +83,13 @@ fn failing(kept: &[(ShardAddr, &ArchiveState)], now_ms: u64) -> Vec<String> {
 }
 
 /// One line per node that does not archive or respond, unless it is already reported down.
-fn silent(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
-    let is_away = |id: NodeId| {
+fn unreachable(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
+    let is_down = |id: NodeId| {
         let node = cluster.nodes.iter().find(|node| node.address.id == id);
         node.is_some_and(|node| matches!(node.life, NodeStatus::Down | NodeStatus::Gone))
     };
     let refused = cores.iter().filter_map(|core| Some((core.core.node, core.state.as_ref().err()?)));
-    let reasons: BTreeMap<NodeId, &String> = refused.filter(|(node, _)| !is_away(*node)).collect();
+    let reasons: BTreeMap<NodeId, &String> = refused.filter(|(node, _)| !is_down(*node)).collect();
     reasons.into_iter().map(|(node, reason)| format!("  node {node}: {reason}")).collect()
 }
 
@@ -131,11 +131,11 @@ mod tests {
         };
         let kept =
             ArchiveState { is_on: true, sent_ms: 999_000, unsent_bytes: 1 << 20, ..Default::default() };
-        let said = |cores: &[CoreArchive]| text(cores, &cluster, 1_000_000);
+        let render = |cores: &[CoreArchive]| text(cores, &cluster, 1_000_000);
         let whole = "archiving is on, with 1.0 MiB of WAL left to upload\n";
-        assert_eq!(said(&[core(1, Ok(kept.clone()))]), whole);
-        assert_eq!(said(&[core(1, Err("no section [archive]"))]), NOT_CONFIGURED);
-        assert_eq!(said(&[core(1, Err("timeout")), core(2, Ok(ArchiveState::default()))]), NOT_STARTED);
+        assert_eq!(render(&[core(1, Ok(kept.clone()))]), whole);
+        assert_eq!(render(&[core(1, Err("no section [archive]"))]), NOT_CONFIGURED);
+        assert_eq!(render(&[core(1, Err("timeout")), core(2, Ok(ArchiveState::default()))]), NOT_STARTED);
         let failing = ArchiveState {
             sent_ms: 400_000,
             gaps: 2,
@@ -143,13 +143,13 @@ mod tests {
             failure: Some("access denied".to_owned()),
             ..kept
         };
-        let unknown_lag = said(&[core(1, Ok(ArchiveState { sent_ms: 0, ..failing.clone() }))]);
+        let unknown_lag = render(&[core(1, Ok(ArchiveState { sent_ms: 0, ..failing.clone() }))]);
         assert!(unknown_lag.contains("requests to the store fail on node 1: access denied"), "{unknown_lag}");
         let cores = [core(1, Ok(failing)), core(2, Err("no section [archive]")), core(3, Err("no answer"))];
         let expected = "  the archive is 10 min behind node 1: access denied\n  node 2: no section [archive]\n  \
              gaps in the archive since the nodes started: 2; their logs name the partitions\n  \
              partitions that differed from the archive since the nodes started: 1; their logs name them\n";
-        assert_eq!(said(&cores), whole.to_owned() + expected);
+        assert_eq!(render(&cores), whole.to_owned() + expected);
         let shown = as_json(&cores);
         assert_eq!((&shown[0]["fault"], &shown[2]["fault"]), (&json!("access denied"), &json!("no answer")));
     }

@@ -3,7 +3,7 @@
 use super::{Report, SILENT_MS, archive, copies, faulty, partitions};
 use crate::output::span;
 use evenkeel_client::NodeState;
-use evenkeel_console::json_view::{has_single_copies, present};
+use evenkeel_console::json_view::{is_unreplicated, present};
 use evenkeel_console::{problems, regions};
 use evenkeel_model::NodeStatus;
 use serde::Serialize;
@@ -34,7 +34,7 @@ pub fn reasons(
     }
     present(state).filter_map(node_fault).for_each(|line| add("node", &line));
     let [none, one, two, _] = state.partitions;
-    if none > 0 || one + two > 0 && !has_single_copies(state) {
+    if none > 0 || one + two > 0 && !is_unreplicated(state) {
         add("replication", &copies(state));
     }
     if state.stand_ins > 0 {
@@ -98,8 +98,8 @@ mod tests {
     #[test]
     fn unreachable_nodes_count_unless_they_were_drained() {
         use NodeStatus::{Down, Draining, Gone, Joining, Suspect};
-        let with = |(life, copies, silent_ms)| {
-            kinds(|report| report.state.nodes.push(NodeState { silent_ms, ..node(2, "b", life, copies) }))
+        let with = |(status, copies, silent_ms)| {
+            kinds(|report| report.state.nodes.push(NodeState { silent_ms, ..node(2, "b", status, copies) }))
         };
         let faults =
             [(Down, 0, 0), (Suspect, 7, 0), (Gone, 1, 0), (Draining, 1, SILENT_MS), (Joining, 0, SILENT_MS)];

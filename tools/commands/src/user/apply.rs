@@ -3,7 +3,7 @@
 use super::{UserError, parse, right};
 use clap::Args;
 use evenkeel_authentication::access_key::open_secret;
-use evenkeel_authentication::{AccessKey, SealingKey, hash_of_pass};
+use evenkeel_authentication::{AccessKey, SealingKey, hash_password};
 use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
 use evenkeel_model::catalogue::AccessKeyRow;
 use evenkeel_process::config::read_secret;
@@ -38,8 +38,8 @@ pub async fn run(client: &Client, sealing: &SealingKey, declared: &Declaration) 
         id: read(&declared.access_key_id_file)?,
         secret: read(&declared.secret_access_key_file)?.into(),
     };
-    let pass = declared.password_file.as_deref().map(read).transpose()?.map(|text| hash_of_pass(&text));
-    super::permissions::warnings(&declared.allow).into_iter().for_each(crate::output::tell);
+    let pass = declared.password_file.as_deref().map(read).transpose()?.map(|text| hash_password(&text));
+    super::permissions::warnings(&declared.allow).into_iter().for_each(crate::output::eprint);
     let users = client.users().await?;
     let owner = users.iter().find(|user| user.keys.iter().any(|row| row.id == key.id));
     if let Some(other) = owner.filter(|owner| owner.name != *name) {

@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Timeout for all partitions to have three in-sync replicas.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a key may take to be read at the end.
-const READ_WITHIN: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum duration of an operation. A client still running after that is only in its think time.
-const ENDED_WITHIN: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Canaries evaluate every 30 seconds and report afterwards.
 const ALARM_DELAY_MAX: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ impl Execution<'_> {
         let now = self.clock.now();
         self.begun.iter_mut().for_each(|one| one.ended = one.ended.or(Some(now)));
         self.set_load();
-        for line in self.faults.still() {
+        for line in self.faults.remaining() {
             self.record_problem(format!("fault could not be undone: {line}"));
         }
         for number in take(&mut self.waiting) {
@@ -48,7 +48,7 @@ impl Execution<'_> {
     pub async fn recover(&mut self) {
         let since = self.clock.now();
         let undone =
-            if self.faults.still().is_empty() { "all faults are" } else { "not all faults could be" };
+            if self.faults.remaining().is_empty() { "all faults are" } else { "not all faults could be" };
         self.say(&format!("{undone} undone; waiting for full replication and for alarms"));
         let are_alarms_reported = || self.clock.now() >= since + ALARM_DELAY_MAX;
         while !(self.watch.is_replicated() && are_alarms_reported())
@@ -64,7 +64,7 @@ impl Execution<'_> {
         }
         self.record.stop();
         let clients = take(&mut self.clients);
-        let give_up = Instant::now() + ENDED_WITHIN;
+        let give_up = Instant::now() + STOP_TIMEOUT;
         for mut client in clients {
             match timeout_at(give_up, &mut client).await {
                 Ok(ended) => ended.expect("clients do not panic"),
@@ -89,7 +89,7 @@ impl Execution<'_> {
         loop {
             match self.record.run(LAST_CLIENT, key, request, &mut transport).await {
                 Outcome::Ok { .. } => return Ok(()),
-                outcome if self.clock.now() > since + READ_WITHIN => return Err(outcome),
+                outcome if self.clock.now() > since + READ_TIMEOUT => return Err(outcome),
                 _ => sleep(POLL_INTERVAL).await,
             }
         }
@@ -105,7 +105,7 @@ impl Execution<'_> {
             // Wait for the cancelled task to release the canary.
             let _ = monitors.await;
         }
-        self.seen.happened = self.happened();
+        self.seen.injected = self.injected();
         self.record_event(self.began_s, Some(now_s()), None).await;
         // Close the events again, in case the cluster missed it.
         for one in &self.begun {
@@ -115,7 +115,7 @@ impl Execution<'_> {
             Ok(fired) => self.seen.fired = fired,
             Err(error) => self.record_problem(format!("cannot read which alarms fired: {error}")),
         }
-        self.judge();
+        self.check();
         if self.seen.violations.is_empty()
             && let Err(error) = self.client().delete_table(GAMEDAY_TABLE).await
         {
@@ -130,8 +130,8 @@ impl Execution<'_> {
         self.seen
     }
 
-    fn happened(&self) -> Vec<InjectedFault> {
-        let happened = self.begun.iter().map(|one| {
+    fn injected(&self) -> Vec<InjectedFault> {
+        let injected = self.begun.iter().map(|one| {
             let fault = &self.day.plan.faults[one.number];
             let until = one.ended.unwrap_or(one.due);
             InjectedFault {
@@ -143,7 +143,7 @@ impl Execution<'_> {
                 may: fault.may.clone(),
             }
         });
-        happened.collect()
+        injected.collect()
     }
 
     /// The alarms since the day began.
@@ -165,20 +165,20 @@ impl Execution<'_> {
     }
 
     /// Merges all observations and checks the history for consistency.
-    fn judge(&mut self) {
+    fn check(&mut self) {
         self.say("checking the client history");
-        self.seen.turns = self.watch.turns.take();
-        self.seen.turns.add_clients(&self.record.observed.borrow());
+        self.seen.buckets = self.watch.buckets.take();
+        self.seen.buckets.add_clients(&self.record.observed.borrow());
         let mut successes = self.record.successes.take();
         successes.sort_by_key(|success| success.at);
         let span = |one: &InjectedFault| Span { from: one.from, until: one.until, text: one.text.clone() };
-        let faults: Vec<Span> = self.seen.happened.iter().map(span).collect();
+        let faults: Vec<Span> = self.seen.injected.iter().map(span).collect();
         let partitions = self.record.ranges.count();
         self.seen.gaps = Some(Gaps::of(&successes, &faults, partitions, self.record.lasted()));
         let wrong = self.record.wrong.take().into_iter().take(SHOWN_MAX);
         self.seen.violations.extend(wrong.map(|answer| format!("invalid response: {answer}")));
         let history = self.record.history.borrow();
-        let found = checker::judge(&history).into_iter();
+        let found = checker::check(&history).into_iter();
         self.seen.violations.extend(found.map(|Violation { what, key }| format!("key {key:?}: {what}")));
         if !self.seen.violations.is_empty() {
             let file = self.day.out.join("history.jsonl");

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// How long after its fault an alarm may fire.
 const FIRES_WITHIN: Duration = Duration::from_secs(300);
 /// Canaries evaluate every 30 seconds, and a condition must hold twice.
-const SEEN_WITHIN: Duration = Duration::from_secs(60);
+const DETECTION_DELAY: Duration = Duration::from_secs(60);
 
 /// An alarm that fired during a game day.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,13 +55,13 @@ impl Fired {
 }
 
 /// Compares fired alarms with the plan. `alarms` lists all known alarms.
-pub fn judge(happened: &[InjectedFault], fired: &[Fired], alarms: &[Alarm]) -> Vec<AlarmResult> {
+pub fn check(injected: &[InjectedFault], fired: &[Fired], alarms: &[Alarm]) -> Vec<AlarmResult> {
     let mut all: Vec<AlarmResult> = Vec::new();
     for one in fired {
         let is_planned = |fault: &InjectedFault| {
             one.is_of(fault) && fault.alarms.iter().chain(&fault.may).any(|name| name == one.name())
         };
-        let fault = happened.iter().position(is_planned);
+        let fault = injected.iter().position(is_planned);
         let verdict = if fault.is_some() { Verdict::Planned } else { Verdict::Superfluous };
         // Several canaries may report the same alarm.
         let known = all.iter_mut().find(|known| known.name == one.name() && known.fault == fault);
@@ -70,7 +70,7 @@ pub fn judge(happened: &[InjectedFault], fired: &[Fired], alarms: &[Alarm]) -> V
             None => all.push(AlarmResult { name: one.name().to_owned(), at: Some(one.at), fault, verdict }),
         }
     }
-    for (number, fault) in happened.iter().enumerate() {
+    for (number, fault) in injected.iter().enumerate() {
         for name in &fault.alarms {
             if fired.iter().any(|one| one.name() == name && one.is_of(fault)) {
                 continue;
@@ -92,7 +92,7 @@ fn fires_after(alarm: &Alarm) -> Duration {
         TimeRange::Rate { minutes } | TimeRange::Increase { minutes } => minutes,
     });
     let counted_s = minutes.max().unwrap_or(0) * 60 / 2;
-    Duration::from_secs(u64::from(alarm.lasts_s + counted_s)) + SEEN_WITHIN
+    Duration::from_secs(u64::from(alarm.lasts_s + counted_s)) + DETECTION_DELAY
 }
 
 #[cfg(test)]
@@ -128,14 +128,14 @@ mod tests {
         InjectedFault {
             alarms,
             may,
-            ..InjectedFault::planted("cut off zone b", minutes(from), minutes(until))
+            ..InjectedFault::fixture("cut off zone b", minutes(from), minutes(until))
         }
     }
 
     #[test]
     fn alarms_are_planned_superfluous_missing_or_not_due() {
         let all = [alarm("Down"), alarm("Fails"), alarm("Silent")];
-        let happened = [fault(10, 20, &["Down", "Fails"], &["Silent"]), fault(40, 42, &["Down"], &[])];
+        let injected = [fault(10, 20, &["Down", "Fails"], &["Silent"]), fault(40, 42, &["Down"], &[])];
         let fired = |at, text: &str| Fired { at: minutes(at), text: text.to_owned() };
         let fired = [
             fired(16, "Down: node 2 is down (seen from db1)"),
@@ -143,19 +143,19 @@ mod tests {
             fired(25, "Silent: a canary is silent"),
             fired(26, "Silent: a canary is silent"),
         ];
-        let judged = |name: &str, at: Option<u64>, fault, verdict| AlarmResult {
+        let checked = |name: &str, at: Option<u64>, fault, verdict| AlarmResult {
             name: name.to_owned(),
             at: at.map(minutes),
             fault,
             verdict,
         };
         let expected = [
-            judged("Down", Some(15), Some(0), Verdict::Planned),
-            judged("Silent", Some(25), Some(0), Verdict::Planned),
-            judged("Silent", Some(26), None, Verdict::Superfluous),
-            judged("Fails", None, Some(0), Verdict::Missing),
-            judged("Down", None, Some(1), Verdict::TooShort),
+            checked("Down", Some(15), Some(0), Verdict::Planned),
+            checked("Silent", Some(25), Some(0), Verdict::Planned),
+            checked("Silent", Some(26), None, Verdict::Superfluous),
+            checked("Fails", None, Some(0), Verdict::Missing),
+            checked("Down", None, Some(1), Verdict::TooShort),
         ];
-        assert_eq!(judge(&happened, &fired, &all), expected);
+        assert_eq!(check(&injected, &fired, &all), expected);
     }
 }

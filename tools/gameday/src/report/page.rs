@@ -50,8 +50,8 @@ fn cells<'a>(tag: &str, cells: impl Iterator<Item = &'a str>) -> String {
 }
 
 /// Renders the report as HTML: verdict, plot and sections.
-pub fn whole(title: &str, verdict: &[String], picture: &str, parts: &[Part]) -> String {
+pub fn whole(title: &str, verdict: &[String], chart: &str, parts: &[Part]) -> String {
     let verdict: String = verdict.iter().map(|line| format!("<p>{}</p>\n", escape(line))).collect();
     let parts: String = parts.iter().map(Part::html).collect();
-    document(&escape(title), &format!("{verdict}{picture}\n{parts}"))
+    document(&escape(title), &format!("{verdict}{chart}\n{parts}"))
 }

@@ -18,7 +18,7 @@ const NAMES: [&str; 6] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"
 const PROGRAMS: [&str; 4] = ["rs", "c", "h", "py"];
 
 /// A crate.
-struct Work {
+struct Crate {
     /// Its name and version.
     name: String,
     license: String,
@@ -28,7 +28,7 @@ struct Work {
 /// All notices as one text, each once.
 pub fn text(workspace: &Workspace) -> Result<String, Failure> {
     let below = layers::third_party(workspace, "evenkeel")?;
-    let mut works = vec![Work {
+    let mut crates = vec![Crate {
         name: "Evenkeel".to_owned(),
         license: "Apache-2.0".to_owned(),
         notices: BTreeSet::from([workspace.read("LICENSE")?]),
@@ -37,13 +37,13 @@ pub fn text(workspace: &Workspace) -> Result<String, Failure> {
         let directory = package.manifest_path.parent().expect("a manifest is in a directory");
         let mut notices = BTreeSet::new();
         collect(directory.as_std_path(), &mut notices)?;
-        works.push(Work {
+        crates.push(Crate {
             name: format!("{} {}", package.name, package.version),
             license: package.license.clone().unwrap_or_default(),
             notices,
         });
     }
-    Ok(join(&works))
+    Ok(join(&crates))
 }
 
 /// Adds the notices in a directory and in those below it.
@@ -67,17 +67,17 @@ fn has_notices(path: &Path) -> bool {
 }
 
 /// Lists each notice under the crates that share it. Crates without one are listed with their licence.
-fn join(works: &[Work]) -> String {
+fn join(crates: &[Crate]) -> String {
     let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for work in works {
+    for work in crates {
         work.notices.iter().for_each(|notice| names.entry(notice).or_default().push(&work.name));
     }
     // Keep the order of the crate list.
-    let place = |name: &str| works.iter().position(|work| work.name == name);
+    let place = |name: &str| crates.iter().position(|work| work.name == name);
     let mut parts: Vec<(&str, Vec<&str>)> = names.into_iter().collect();
     parts.sort_by_key(|(_, names)| place(names[0]));
     let mut text = HEAD.to_owned();
-    for work in works.iter().filter(|work| work.notices.is_empty()) {
+    for work in crates.iter().filter(|work| work.notices.is_empty()) {
         text +=
             &format!("\n{} is under the licence {} and comes without notices.\n", work.name, work.license);
     }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notices_are_found_in_all_directories_of_a_work() {
+    fn notices_are_found_in_all_directories_of_a_crate() {
         let directory = tempfile::tempdir().unwrap();
         let files = [
             ("LICENSE-MIT", "one\r\n"),
@@ -111,8 +111,8 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_that_works_share_is_there_once() {
-        let work = |name: &str, notices: &[&str]| Work {
+    fn shared_notices_are_deduplicated() {
+        let work = |name: &str, notices: &[&str]| Crate {
             name: name.to_owned(),
             license: "MIT".to_owned(),
             notices: notices.iter().map(|notice| (*notice).to_owned()).collect(),

@@ -3,7 +3,7 @@
 
 use super::{Watermark, Watermarks, folder};
 use crate::context::ArchiveContext;
-use crate::gaps::lacking;
+use crate::gaps::gap_spans;
 use crate::names::{Folder, GapName};
 use crate::{RebuildError, RebuildLimit, RebuildRequest};
 use evenkeel_host::{Disk, Runtime};
@@ -25,7 +25,7 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         let covers = |&(from_ms, to_ms): &(u64, u64)| {
             (1..=now.0).contains(&(from_ms * NS_PER_MS)) && to_ms * NS_PER_MS + FUTURE_AFTER_NS >= to.0
         };
-        if lacking((self.cluster, row.table), list).await?.iter().any(covers) {
+        if gap_spans((self.cluster, row.table), list).await?.iter().any(covers) {
             return Ok(());
         }
         let folder = Folder { cluster: self.cluster, table: row.table, partition: row.id };
@@ -34,10 +34,10 @@ impl<D: Disk, R: Runtime> ArchiveContext<D, R> {
         for until in [RebuildLimit::Time(now), RebuildLimit::End] {
             match self.store_proxy.plan(RebuildRequest::all(folder, until)).await {
                 Ok(plan) => {
-                    times.extend(plan.legs.iter().map(|(_, log)| log.time));
+                    times.extend(plan.chain.iter().map(|(_, log)| log.time));
                     times.extend(plan.base.map(|(_, base)| base.time));
                 }
-                Err(RebuildError::Lacking(_)) => {}
+                Err(RebuildError::Missing(_)) => {}
                 Err(error) => return Err(error),
             }
         }

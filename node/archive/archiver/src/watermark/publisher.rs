@@ -190,7 +190,7 @@ impl<D: Disk, R: Runtime> Publisher<D, R> {
                 self.watermarks.partitions.insert(id, watermark);
                 self.is_dirty = true;
             }
-            let is_pending = !samples.is_empty() && self.archiver.context.led(id, generation).is_some();
+            let is_pending = !samples.is_empty() && self.archiver.context.led_here(id, generation).is_some();
             if !is_pending {
                 self.archiver.waiters.cancel(id);
             }

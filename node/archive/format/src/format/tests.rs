@@ -99,7 +99,7 @@ fn entries_are_read_back_regardless_of_their_writer() {
 }
 
 #[test]
-fn a_base_has_all_items_in_parts_that_it_names() {
+fn a_snapshot_manifest_lists_parts_with_all_items() {
     let items: Vec<_> = (0..16u8).map(|key| (vec![key + 1], vec![key; PART_BYTES / 6])).collect();
     let (parts, (name, manifest)) = base(&items);
     let base = SnapshotManifest::open(&name, FOLDER, &manifest).unwrap();
@@ -150,13 +150,13 @@ fn a_damaged_object_is_corrupt_and_a_newer_one_is_not() {
         let sum = checksum(&newer[..CHECKSUM_AT], &newer[HEADER_BYTES..]);
         newer[CHECKSUM_AT..HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
         let opened = Log::open(&name, FOLDER, &newer.into());
-        assert!(matches!(opened, Err(FormatError::Later { what: found, .. }) if found == what), "{opened:?}");
+        assert!(matches!(opened, Err(FormatError::Newer { what: found, .. }) if found == what), "{opened:?}");
     }
 }
 
 proptest! {
     #[test]
-    fn items_come_back_and_other_bytes_never_panic(
+    fn items_round_trip_and_arbitrary_bytes_never_panic(
         key in prop::collection::vec(any::<u8>(), 0..40),
         image in prop::option::of(prop::collection::vec(any::<u8>(), 0..40)),
         bytes in prop::collection::vec(any::<u8>(), 0..60),

@@ -29,7 +29,7 @@ struct Member {
 pub(super) struct Lineage {
     members: BTreeMap<PartitionId, Member>,
     /// The children of each split partition, from their parent markers.
-    halves: BTreeMap<PartitionId, Vec<PartitionId>>,
+    children: BTreeMap<PartitionId, Vec<PartitionId>>,
 }
 
 impl Lineage {
@@ -56,7 +56,7 @@ impl Lineage {
             }
         }
         if let Some(parent) = member.parent {
-            self.halves.entry(parent).or_default().push(partition);
+            self.children.entry(parent).or_default().push(partition);
         }
         self.members.insert(partition, member);
     }
@@ -68,12 +68,12 @@ impl Lineage {
 
     /// The split partitions that no restorable time needs. `true` means that its lineage must be kept, because its own
     /// parent is needed.
-    pub fn needless(
+    pub fn obsolete(
         &self,
         times: &Times,
         mutant_enabled: &dyn Fn(Mutant) -> bool,
     ) -> Vec<(PartitionId, bool)> {
-        let (mut needless, mut gone) = (Vec::new(), BTreeSet::new());
+        let (mut obsolete, mut gone) = (Vec::new(), BTreeSet::new());
         // Children have higher ids than their parents.
         for (&id, member) in &self.members {
             let Some(end) = member.end else { continue };
@@ -88,10 +88,10 @@ impl Lineage {
                 gone.insert(id);
             }
             if member.has_content || !stays_known {
-                needless.push((id, stays_known));
+                obsolete.push((id, stays_known));
             }
         }
-        needless
+        obsolete
     }
 
     /// Whether a partition that was split at `end` is needed.
@@ -100,19 +100,19 @@ impl Lineage {
         let begin = parent.and_then(|parent| parent.end).unwrap_or_default();
         let needs = |time: Timestamp| match time <= end {
             true => begin <= time,
-            false => !self.children_do(id, time),
+            false => !self.children_suffice(id, time),
         };
         times.from <= end || needs(times.from) || times.moments.iter().any(|time| needs(*time))
     }
 
     /// Whether both children can be rebuilt without the parent, as of a time after the split.
-    fn children_do(&self, whole: PartitionId, time: Timestamp) -> bool {
+    fn children_suffice(&self, whole: PartitionId, time: Timestamp) -> bool {
         let does = |id: &PartitionId| {
-            let half = &self.members[id];
-            let has_base = half.first_base.is_some_and(|base| base <= time);
-            has_base || half.end.is_some_and(|end| end < time) && self.children_do(*id, time)
+            let child = &self.members[id];
+            let has_base = child.first_base.is_some_and(|base| base <= time);
+            has_base || child.end.is_some_and(|end| end < time) && self.children_suffice(*id, time)
         };
-        self.halves.get(&whole).is_some_and(|halves| halves.len() == 2 && halves.iter().all(does))
+        self.children.get(&whole).is_some_and(|children| children.len() == 2 && children.iter().all(does))
     }
 }
 

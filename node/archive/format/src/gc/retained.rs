@@ -7,7 +7,7 @@
 //! ```
 
 use super::lineage::Times;
-use crate::limits::{PARTS_KEPT, REPLACED_KEPT};
+use crate::limits::{PARTS_TTL, REPLACED_TTL};
 use crate::names::{Folder, LogName, PartName, SnapshotName};
 use evenkeel_host::ObjectInfo;
 use evenkeel_model::{Slot, Timestamp};
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Upper bound on how long a transaction stays open. Entries this far past a restore point are kept to resolve it.
 const OPEN_NS_MAX: u64 = 3600 * 1_000_000_000;
 /// Age at which an unverified snapshot counts as verified. With a single replica it is never verified otherwise.
-const UNSURE_NS_MAX: u64 = 7 * 24 * 3600 * 1_000_000_000;
+const UNVERIFIED_NS_MAX: u64 = 7 * 24 * 3600 * 1_000_000_000;
 
 /// The kind of a partition's object, from its name.
 pub(super) enum Object {
@@ -63,7 +63,7 @@ impl RetainedObjects {
                 _ => {}
             }
         }
-        bases.sort_by_key(|base| Reverse((base.slot, base.is_sure)));
+        bases.sort_by_key(|base| Reverse((base.slot, base.is_verified)));
         let end = |time: &Timestamp| {
             let is_later = |log: &&LogName| time.0.saturating_add(OPEN_NS_MAX) < log.time.0;
             logs.iter().filter(is_later).map(|log| log.last).min().unwrap_or(Slot(u64::MAX))
@@ -85,8 +85,8 @@ impl RetainedObjects {
                 log.is_end || self.spans.iter().any(|&(from, to)| from < log.last && log.first <= to)
             }
             Object::Part(part) if self.bases.contains(&(part.slot, part.writer)) => self.has_slot(part.slot),
-            Object::Part(_) => is_young(PARTS_KEPT),
-            Object::Kept => is_young(REPLACED_KEPT),
+            Object::Part(_) => is_young(PARTS_TTL),
+            Object::Kept => is_young(REPLACED_TTL),
             Object::Other => true,
         }
     }
@@ -100,8 +100,9 @@ impl RetainedObjects {
 fn begin(bases: &[SnapshotName], time: Timestamp) -> Slot {
     let early = || bases.iter().filter(move |base| base.time <= time);
     let Some(newest) = early().next() else { return Slot(0) };
-    let is_sure =
-        |base: &&SnapshotName| base.is_sure && newest.time.0.saturating_sub(base.time.0) <= UNSURE_NS_MAX;
-    let sure = early().find(is_sure).unwrap_or(newest);
-    early().find(|base| base.slot < sure.slot).map_or(Slot(0), |spare| spare.slot)
+    let is_verified = |base: &&SnapshotName| {
+        base.is_verified && newest.time.0.saturating_sub(base.time.0) <= UNVERIFIED_NS_MAX
+    };
+    let verified = early().find(is_verified).unwrap_or(newest);
+    early().find(|base| base.slot < verified.slot).map_or(Slot(0), |spare| spare.slot)
 }

@@ -61,7 +61,7 @@ impl Names {
 
     /// The positions reachable from the end of a plan. Except for the start, positions that satisfy the target are not
     /// expanded.
-    pub fn chains(&self, plan: &Plan, until: RebuildLimit, apart: &BTreeSet<Junction>) -> Chains<'_> {
+    pub fn chains(&self, plan: &Plan, until: RebuildLimit, divergent: &BTreeSet<Junction>) -> Chains<'_> {
         let begin = (plan.end.slot, plan.end.checksum, false);
         let step = Step { cost: (0, 0), time: plan.time, from: None };
         let mut chains = Chains { names: self, until, steps: BTreeMap::from([(begin, step)]) };
@@ -70,7 +70,7 @@ impl Names {
             let step = chains.steps[&at];
             // Only a log can show that the partition ends where the plan does.
             if !at.2 && (at == begin || !chains.is_there(&at, &step)) {
-                self.go_on(at, step, apart, &mut chains.steps);
+                self.advance(at, step, divergent, &mut chains.steps);
             }
             // Logs only lead forward, so the cheapest path to the next position is final.
             match chains.steps.range((Excluded(at), Unbounded)).next() {
@@ -81,11 +81,11 @@ impl Names {
     }
 
     /// Adds the positions one log away from `at`.
-    fn go_on(
+    fn advance(
         &self,
         at: ChainPosition,
         step: Step,
-        apart: &BTreeSet<Junction>,
+        divergent: &BTreeSet<Junction>,
         steps: &mut BTreeMap<ChainPosition, Step>,
     ) {
         let (slot, checksum, _) = at;
@@ -96,7 +96,7 @@ impl Names {
             let ends_there = name.is_end && name.last == slot && name.after == checksum;
             let begins_there = name.first == slot.next() && name.before == checksum;
             let overlaps = name.first <= slot && slot < name.last;
-            let is_other = overlaps && apart.contains(&(slot, checksum, *name));
+            let is_other = overlaps && divergent.contains(&(slot, checksum, *name));
             if !is_usable || is_other || !(ends_there || begins_there || overlaps) {
                 continue;
             }
@@ -144,14 +144,14 @@ impl Chains<'_> {
 
     /// Extends the plan to a position.
     pub fn extend_plan(&self, mut plan: Plan, folder: Folder, to: ChainPosition) -> Plan {
-        let (mut at, mut legs) = (to, Vec::new());
+        let (mut at, mut chain) = (to, Vec::new());
         while let Some((before, index)) = self.steps[&at].from {
             let log = &self.names.logs[index];
-            plan.leg_bytes += log.bytes;
-            legs.push((folder, log.name));
+            plan.log_bytes += log.bytes;
+            chain.push((folder, log.name));
             at = before;
         }
-        plan.legs.extend(legs.into_iter().rev());
+        plan.chain.extend(chain.into_iter().rev());
         plan.end = Position { slot: to.0, checksum: to.1 };
         plan.time = self.steps[&to].time;
         plan

@@ -67,11 +67,11 @@ impl<'a, S: Objects> Replay<'a, S> {
             }
             before = Position { slot, checksum: record.checksum };
             if slot == self.at.slot && before != self.at {
-                return Err(AttemptError::Apart((slot, self.at.checksum, *name)));
+                return Err(AttemptError::Disjoint((slot, self.at.checksum, *name)));
             }
             if slot > self.at.slot {
                 self.pass(before, &record).map_err(corrupt)?;
-                self.newest.make_room().await?;
+                self.newest.spill_if_full().await?;
             }
             last = Some(record);
         }
@@ -81,8 +81,8 @@ impl<'a, S: Objects> Replay<'a, S> {
         // A restore point before the split belongs to the parent.
         if next != *folder && name.is_end && self.cut.at == self.at {
             let mut halves = last.and_then(|last| children_in(&last)).into_iter().flatten();
-            match halves.find(|half| half.id == next.partition) {
-                Some(half) => self.clip(half.lower, half.upper),
+            match halves.find(|child| child.id == next.partition) {
+                Some(child) => self.clip(child.lower, child.upper),
                 // The target may descend from a child that was split again.
                 None if is_last => {}
                 None => {
@@ -124,14 +124,14 @@ pub(crate) enum AttemptError {
     /// An object is lost or damaged: its name, and why.
     Corrupt(String, String),
     /// A log diverges at the point where it should continue.
-    Apart(Junction),
+    Disjoint(Junction),
     Other(RebuildError),
 }
 
 impl AttemptError {
     pub(crate) fn of(name: String, fault: FormatError) -> AttemptError {
         match fault {
-            FormatError::Later { .. } => AttemptError::Other(RebuildError::Later(fault)),
+            FormatError::Newer { .. } => AttemptError::Other(RebuildError::Newer(fault)),
             FormatError::Corrupt(reason) => AttemptError::Corrupt(name, reason.to_owned()),
         }
     }
@@ -148,7 +148,7 @@ impl From<MergeError> for AttemptError {
         match fault {
             MergeError::Base(name, reason) => AttemptError::Corrupt(name, reason),
             MergeError::Store(error) => AttemptError::Other(error.into()),
-            MergeError::Later(fault) => AttemptError::Other(RebuildError::Later(fault)),
+            MergeError::Newer(fault) => AttemptError::Other(RebuildError::Newer(fault)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Merges sorted item sources, from oldest to newest: a snapshot, runs, memory.
 
-use super::{Images, first_items, open_piece};
+use super::{Images, first_items, open_chunk};
 use crate::format::{FormatError, SnapshotManifest, SnapshotPart, open_part, take_item};
 use crate::names::{Folder, SnapshotName};
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::collections::BinaryHeap;
 use std::vec;
 
 /// Approximate chunk size for in-memory items.
-const MEMORY_PIECE_BYTES: usize = 256 * 1024;
+const MEMORY_CHUNK_BYTES: usize = 256 * 1024;
 
 /// Why a merge failed.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) enum MergeError {
     /// A store request failed.
     Store(ObjectError),
     /// A snapshot part was written by a newer version.
-    Later(FormatError),
+    Newer(FormatError),
 }
 
 impl From<ObjectError> for MergeError {
@@ -64,7 +64,7 @@ impl SnapshotParts {
             object => object?,
         };
         match open_part(self.folder, &object) {
-            Err(fault @ FormatError::Later { .. }) => Err(MergeError::Later(fault)),
+            Err(fault @ FormatError::Newer { .. }) => Err(MergeError::Newer(fault)),
             items => items.map(Some).map_err(|fault| corrupt(fault.to_string())),
         }
     }
@@ -108,12 +108,12 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
         runs: Vec<Vec<String>>,
         memory: Images,
     ) -> Result<Merge<'a, O, S>, MergeError> {
-        let runs = runs.into_iter().map(|pieces| Origin::Run(pieces.into_iter()));
+        let runs = runs.into_iter().map(|chunks| Origin::Run(chunks.into_iter()));
         let origins = base.map(Origin::Base).into_iter().chain(runs).chain([Origin::Memory(memory)]);
         let sources = origins.map(|origin| Source { origin, items: Bytes::new(), image: None }).collect();
         let mut merge = Merge { store, scratch, sources, next: BinaryHeap::new() };
         for source in 0..merge.sources.len() {
-            merge.go_on(source).await?;
+            merge.advance(source).await?;
         }
         Ok(merge)
     }
@@ -122,32 +122,32 @@ impl<'a, O: Objects, S: Objects> Merge<'a, O, S> {
     pub async fn next(&mut self) -> Result<Option<(Bytes, Option<Bytes>)>, MergeError> {
         let Some((Reverse(key), newest)) = self.next.pop() else { return Ok(None) };
         let image = self.sources[newest].image.take();
-        self.go_on(newest).await?;
+        self.advance(newest).await?;
         while let Some((Reverse(same), older)) = self.next.peek()
             && *same == key
         {
             let older = *older;
             self.next.pop();
-            self.go_on(older).await?;
+            self.advance(older).await?;
         }
         Ok(Some((key, image)))
     }
 
     /// Takes the next item of a source.
-    async fn go_on(&mut self, source: usize) -> Result<(), MergeError> {
+    async fn advance(&mut self, source: usize) -> Result<(), MergeError> {
         let Source { origin, items, image } = &mut self.sources[source];
         while items.is_empty() {
             let more = match origin {
                 Origin::Base(parts) => parts.next(self.store).await?,
-                Origin::Run(pieces) => match pieces.next() {
-                    Some(piece) => {
-                        let damaged = || ObjectError::Refused(format!("temporary file {piece} is corrupt"));
-                        Some(open_piece(&self.scratch.get(&piece).await?).ok_or_else(damaged)?)
+                Origin::Run(chunks) => match chunks.next() {
+                    Some(chunk) => {
+                        let damaged = || ObjectError::Refused(format!("temporary file {chunk} is corrupt"));
+                        Some(open_chunk(&self.scratch.get(&chunk).await?).ok_or_else(damaged)?)
                     }
                     None => None,
                 },
                 Origin::Memory(images) if images.is_empty() => None,
-                Origin::Memory(images) => Some(first_items(images, MEMORY_PIECE_BYTES, 0).into()),
+                Origin::Memory(images) => Some(first_items(images, MEMORY_CHUNK_BYTES, 0).into()),
             };
             let Some(more) = more else { return Ok(()) };
             *items = more;

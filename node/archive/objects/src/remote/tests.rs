@@ -75,7 +75,7 @@ async fn errors_keep_the_code_of_the_store() {
     let cases: [(Script, ObjectError); 3] = [
         (
             |_, _| error(503, "SlowDown"),
-            ObjectError::Away("503 Service Unavailable: SlowDown: Some advice.".into()),
+            ObjectError::Transient("503 Service Unavailable: SlowDown: Some advice.".into()),
         ),
         (
             |_, _| error(403, "AccessDenied"),
@@ -117,7 +117,7 @@ async fn large_transfers_outlast_the_timeout_and_small_ones_do_not() {
     let (large, small, read) =
         tokio::join!(store.put("a", vec![0; 2 << 20].into()), store.put("b", Bytes::new()), store.get("c"));
     assert_eq!((large, read.unwrap().len()), (Ok(()), 10_000));
-    assert_eq!(small, Err(ObjectError::Away("the request timed out".to_owned())));
+    assert_eq!(small, Err(ObjectError::Transient("the request timed out".to_owned())));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@
 
 use crate::agent::reconfiguration::{Change, Reconfigurator};
 use crate::limits::{MEMBER_CHECK_INTERVAL, MEMBER_LOST_AFTER};
-use crate::placement::stand_in;
+use crate::placement::pick_shard;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, ReplicaDescriptor};
 use evenkeel_partition::FailingMember;
@@ -35,9 +35,9 @@ pub async fn replace_failed_members<D: Disk, R: Runtime>(reconfigurator: &Rc<Rec
 /// Starts the most urgent replacements first, and another whenever one finishes.
 async fn replace<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>, failing: &[FailingMember]) {
     // Retry the last remaining node of a zone, even if it may have been too busy to respond.
-    let maps = [true, false].map(|avoids| reconfigurator.map_from_here(avoids));
+    let maps = [true, false].map(|avoids| reconfigurator.local_map(avoids));
     for &FailingMember { partition: id, generation, descriptor } in failing {
-        reconfigurator.until_turn().await;
+        reconfigurator.until_permit().await;
         if reconfigurator.is_closing() {
             return;
         }
@@ -46,8 +46,8 @@ async fn replace<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>,
         if descriptors.len() < MEMBERS_MAX {
             continue;
         }
-        if let Some(to) = maps.iter().find_map(|map| stand_in(map, id, descriptor, &descriptors)) {
-            // A log replica would evict an orphaned replica waiting there. So once found (`Reconfigurator::spare_copy`),
+        if let Some(to) = maps.iter().find_map(|map| pick_shard(map, id, descriptor, &descriptors)) {
+            // A log replica would evict an orphaned replica waiting there. So once found (`Reconfigurator::spare_orphan`),
             // the orphan is readmitted early. If it does not catch up within seconds, the log replica takes priority.
             let kind = match reconfigurator.is_returning(id, to) {
                 true => MemberKind::Storage,

@@ -9,7 +9,7 @@
 //! its shard and replaces a missing member in place.
 
 use crate::agent::reconfiguration::{Change, Reconfigurator};
-use crate::limits::{MEMBER_ANSWERS_WITHIN, MISSING_AFTER, ORPHANS_AT_ONCE};
+use crate::limits::{MEMBER_CHECK_TIMEOUT, MISSING_AFTER, ORPHANS_AT_ONCE};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, Slot};
@@ -30,8 +30,8 @@ struct LaggingFollower {
 
 impl LaggingFollowers {
     /// Records a lagging follower, if this member leads.
-    pub fn look_at<D: Disk, R: Runtime>(&mut self, partition: &Partition<D, R>, now_ns: u64) {
-        if let Some((descriptor, durable)) = behind(partition) {
+    pub fn observe<D: Disk, R: Runtime>(&mut self, partition: &Partition<D, R>, now_ns: u64) {
+        if let Some((descriptor, durable)) = lagging(partition) {
             self.0.entry(partition.row().id).or_insert(LaggingFollower {
                 descriptor,
                 durable,
@@ -44,8 +44,9 @@ impl LaggingFollowers {
     pub async fn replace_missing<D: Disk, R: Runtime>(&mut self, reconfigurator: &Rc<Reconfigurator<D, R>>) {
         let (now_ns, mut due) = (reconfigurator.runtime.now_ns(), Vec::new());
         self.0.retain(|&id, &mut LaggingFollower { descriptor, durable, since_ns }| {
-            let stands = |partition: &Rc<Partition<D, R>>| behind(partition) == Some((descriptor, durable));
-            let Some(partition) = reconfigurator.shard.led_one(id).filter(stands) else { return false };
+            let is_stalled =
+                |partition: &Rc<Partition<D, R>>| lagging(partition) == Some((descriptor, durable));
+            let Some(partition) = reconfigurator.shard.get_led(id).filter(is_stalled) else { return false };
             let is_due = now_ns - since_ns >= MISSING_AFTER.as_nanos() as u64;
             // An unreachable node has all its members replaced anyway.
             if is_due && !reconfigurator.shard.is_silent(descriptor.place.node) {
@@ -53,15 +54,15 @@ impl LaggingFollowers {
             }
             !is_due
         });
-        let looks = due
+        let checks = due
             .iter()
             .map(|(partition, descriptor)| replace_if_missing(reconfigurator, partition, *descriptor));
-        at_most(ORPHANS_AT_ONCE, looks).await;
+        at_most(ORPHANS_AT_ONCE, checks).await;
     }
 }
 
 /// A follower that lacks chosen entries, and its durable slot.
-fn behind<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Option<(ReplicaDescriptor, Slot)> {
+fn lagging<D: Disk, R: Runtime>(partition: &Partition<D, R>) -> Option<(ReplicaDescriptor, Slot)> {
     let progress = partition.progress();
     let (place, durable) = progress.durable.into_iter().find(|(_, durable)| *durable < progress.applied)?;
     let descriptor =
@@ -80,8 +81,8 @@ async fn replace_if_missing<D: Disk, R: Runtime>(
         return;
     }
     let (id, generation) = (partition.row().id, partition.row().generation);
-    let asking = reconfigurator.is_missing(partition, &descriptor);
-    let is_missing = reconfigurator.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await == Some(true);
+    let call = reconfigurator.is_missing(partition, &descriptor);
+    let is_missing = reconfigurator.runtime.within(MEMBER_CHECK_TIMEOUT, call).await == Some(true);
     // Otherwise a log replica would preempt the storage replica that it was dropped for.
     if is_missing && !reconfigurator.is_changing(id) {
         tracing::warn!(

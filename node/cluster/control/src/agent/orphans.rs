@@ -17,8 +17,8 @@ use crate::agent::missing::LaggingFollowers;
 use crate::agent::reconfiguration::Reconfigurator;
 use crate::commands::partition_row;
 use crate::limits::{
-    MEMBER_ANSWERS_WITHIN, MEMBERS_IN_TURN, ORPHAN_CANDIDATE_AFTER, ORPHAN_CANDIDATE_ROUNDS,
-    ORPHANS_ASK_EVERY, ORPHANS_AT_ONCE,
+    CHECKS_PER_ROUND, MEMBER_CHECK_TIMEOUT, ORPHAN_CANDIDATE_AFTER, ORPHAN_CANDIDATE_ROUNDS,
+    ORPHAN_POLL_INTERVAL, ORPHANS_AT_ONCE,
 };
 use crate::mutants;
 use evenkeel_host::join::at_most;
@@ -32,9 +32,9 @@ use std::rc::Rc;
 
 /// A group's verdict on a possible orphan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum Verdict {
     /// The leader does not need it.
-    Needless,
+    Unneeded,
     /// The leader wants it kept for now.
     Needed,
     /// None of them leads.
@@ -51,7 +51,7 @@ enum OrphanReason {
     /// It knows that it is not a member.
     Orphan,
     /// It has had no leader for a while, or is a log replica.
-    Forlorn,
+    Leaderless,
     /// It follows a leader whose core is alive, but has found neither that leader nor a row for a while.
     Deserted,
 }
@@ -62,31 +62,33 @@ pub async fn clean_up_orphans<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigu
     let (mut turn, mut refused, mut orphan_candidates) = (None, Vec::new(), OrphanCandidates::default());
     let mut lagging_followers = LaggingFollowers::default();
     for round in 0_u64.. {
-        reconfigurator.runtime.until_round(ORPHANS_ASK_EVERY).await;
+        reconfigurator.runtime.until_round(ORPHAN_POLL_INTERVAL).await;
         if reconfigurator.is_closing() {
             continue;
         }
         reconfigurator.settle();
         refused = drop_all(reconfigurator, refused).await;
-        let next = reconfigurator.shard.in_turn(turn, MEMBERS_IN_TURN);
-        turn = next.last().filter(|_| next.len() == MEMBERS_IN_TURN).map(|last| last.row().id);
+        let next = reconfigurator.shard.in_turn(turn, CHECKS_PER_ROUND);
+        turn = next.last().filter(|_| next.len() == CHECKS_PER_ROUND).map(|last| last.row().id);
         next.iter()
-            .for_each(|partition| lagging_followers.look_at(partition, reconfigurator.runtime.now_ns()));
-        let believers = unsure(&reconfigurator.shard, next);
-        let looks = believers.iter().map(|partition| refresh_membership(reconfigurator, partition));
-        for (partition, is_deserted) in believers.iter().zip(at_most(ORPHANS_AT_ONCE, looks).await) {
-            orphan_candidates.note(partition.row(), is_deserted);
+            .for_each(|partition| lagging_followers.observe(partition, reconfigurator.runtime.now_ns()));
+        let to_check = due_for_check(&reconfigurator.shard, next);
+        let checks = to_check.iter().map(|partition| refresh_membership(reconfigurator, partition));
+        for (partition, is_deserted) in to_check.iter().zip(at_most(ORPHANS_AT_ONCE, checks).await) {
+            orphan_candidates.record(partition.row(), is_deserted);
         }
         let orphans = reconfigurator.shard.orphans().into_iter();
-        let mut doubting: Vec<_> = orphans.map(|partition| (partition, OrphanReason::Orphan)).collect();
+        let mut suspects: Vec<_> = orphans.map(|partition| (partition, OrphanReason::Orphan)).collect();
         if round.is_multiple_of(ORPHAN_CANDIDATE_ROUNDS) {
-            doubting
+            suspects
                 .extend(orphan_candidates.take_due(&reconfigurator.shard, reconfigurator.runtime.now_ns()));
         }
         let mut seen = HashSet::new();
-        doubting.retain(|(partition, _)| seen.insert(partition.row().id));
-        let looks = doubting.into_iter().map(|(partition, doubt)| see_to(reconfigurator, partition, doubt));
-        refused.extend(at_most(ORPHANS_AT_ONCE, looks).await.into_iter().flatten());
+        suspects.retain(|(partition, _)| seen.insert(partition.row().id));
+        let checks = suspects
+            .into_iter()
+            .map(|(partition, reason)| drop_if_unneeded(reconfigurator, partition, reason));
+        refused.extend(at_most(ORPHANS_AT_ONCE, checks).await.into_iter().flatten());
         lagging_followers.replace_missing(reconfigurator).await;
     }
 }
@@ -103,7 +105,7 @@ struct OrphanCandidates {
 
 impl OrphanCandidates {
     /// Records the result of a membership check.
-    fn note(&mut self, row: &PartitionRow, is_deserted: bool) {
+    fn record(&mut self, row: &PartitionRow, is_deserted: bool) {
         match is_deserted {
             true => self.deserted.insert(row.id, row.generation),
             false => self.deserted.remove(&row.id),
@@ -130,7 +132,7 @@ impl OrphanCandidates {
             is_due.then(|| {
                 (
                     partition,
-                    self.deserted.remove(&id).map_or(OrphanReason::Forlorn, |_| OrphanReason::Deserted),
+                    self.deserted.remove(&id).map_or(OrphanReason::Leaderless, |_| OrphanReason::Deserted),
                 )
             })
         });
@@ -139,15 +141,15 @@ impl OrphanCandidates {
 }
 
 /// The replicas due for a membership check: those that have rejected a new member, and the `next` in rotation.
-fn unsure<D: Disk, R: Runtime>(
+fn due_for_check<D: Disk, R: Runtime>(
     shard: &Shard<D, R>,
     next: Vec<Rc<Partition<D, R>>>,
 ) -> Vec<Rc<Partition<D, R>>> {
-    let mut unsure = shard.doubted();
-    unsure.extend(next);
+    let mut due_for_check = shard.doubted();
+    due_for_check.extend(next);
     // A replaced leader has lost its lease, and learns why when it next runs for election.
-    unsure.retain(|partition| partition.term().is_none() && !partition.is_removed());
-    unsure
+    due_for_check.retain(|partition| partition.term().is_none() && !partition.is_removed());
+    due_for_check
 }
 
 /// Refreshes a replica's membership. If it is no longer a member, it polls as an orphan from now on. Returns whether it
@@ -173,13 +175,13 @@ async fn learn_membership<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     others: &[ReplicaDescriptor],
 ) -> bool {
-    let question = PartitionState { partition: partition.row().id, generation: partition.row().generation };
+    let query = PartitionState { partition: partition.row().id, generation: partition.row().generation };
     for at in others.iter().map(|descriptor| descriptor.place) {
         if at == reconfigurator.own || reconfigurator.shard.is_silent(at.node) {
             continue;
         }
-        let asking = reconfigurator.members.ask_member(at, &question);
-        let found = reconfigurator.runtime.within(MEMBER_ANSWERS_WITHIN, asking).await;
+        let call = reconfigurator.members.query_member(at, &query);
+        let found = reconfigurator.runtime.within(MEMBER_CHECK_TIMEOUT, call).await;
         if let Some(Ok(Some(state))) = found {
             partition.membership().learn_membership(state.members.configuration);
             if state.leased || partition.is_removed() {
@@ -226,32 +228,32 @@ async fn drop_member<D: Disk, R: Runtime>(
 }
 
 /// Drops a replica if it is not needed. Returns it if the WAL rejects the drop.
-async fn see_to<D: Disk, R: Runtime>(
+async fn drop_if_unneeded<D: Disk, R: Runtime>(
     reconfigurator: &Reconfigurator<D, R>,
     partition: Rc<Partition<D, R>>,
-    doubt: OrphanReason,
+    reason: OrphanReason,
 ) -> Option<Rc<Partition<D, R>>> {
     let id = partition.row().id;
-    let is_needless = match ask(reconfigurator, &partition, &known(&partition)).await {
-        Answer::Needless => true,
-        Answer::Needed => false,
+    let is_unneeded = match query(reconfigurator, &partition, &known(&partition)).await {
+        Verdict::Unneeded => true,
+        Verdict::Needed => false,
         // The group may have moved without notifying this replica, or its table may be deleted.
-        Answer::NoLeader { is_gone } => match reconfigurator.members.partition_row(id).await {
+        Verdict::NoLeader { is_gone } => match reconfigurator.members.partition_row(id).await {
             Ok(None) if id == PartitionId::CATALOGUE => false,
             Ok(None) => {
-                (doubt == OrphanReason::Orphan || is_gone)
+                (reason == OrphanReason::Orphan || is_gone)
                     && !has_descendants(reconfigurator, &partition).await
             }
             Ok(Some(stored)) => {
-                ask(reconfigurator, &partition, &listed(&partition, &stored)).await == Answer::Needless
+                query(reconfigurator, &partition, &listed(&partition, &stored)).await == Verdict::Unneeded
             }
             Err(_) => false,
         },
     };
     // A group that has since elected a leader is alive. But a log replica reports its last leader forever.
     let is_alone =
-        doubt != OrphanReason::Forlorn || partition.kind() == MemberKind::Log || !partition.is_led();
-    if !is_needless || !is_alone || reconfigurator.is_closing() {
+        reason != OrphanReason::Leaderless || partition.kind() == MemberKind::Log || !partition.is_led();
+    if !is_unneeded || !is_alone || reconfigurator.is_closing() {
         return None;
     }
     tracing::debug!(partition = id.0, member = partition.member().0, "dropping an orphaned replica");
@@ -269,9 +271,9 @@ async fn has_descendants<D: Disk, R: Runtime>(
 ) -> bool {
     let members = &reconfigurator.members;
     // The children get their rows when the parent loses its own.
-    if let Some(whole) = partition.row().parent {
+    if let Some(parent) = partition.row().parent {
         // That may have just happened, so read the child's row again.
-        for id in [whole, partition.row().id] {
+        for id in [parent, partition.row().id] {
             if !matches!(members.partition_row(id).await, Ok(None)) {
                 return true;
             }
@@ -295,20 +297,20 @@ async fn has_descendants<D: Disk, R: Runtime>(
 }
 
 /// Queries these peers whether a replica is still needed.
-async fn ask<D: Disk, R: Runtime>(
+async fn query<D: Disk, R: Runtime>(
     reconfigurator: &Reconfigurator<D, R>,
     partition: &Partition<D, R>,
     others: &[ReplicaDescriptor],
-) -> Answer {
+) -> Verdict {
     let (row, own) = (partition.row(), reconfigurator.own);
     let (id, generation, member) = (row.id, row.generation, partition.member());
     let question = PartitionState { partition: id, generation };
     let (mut absent, mut present, mut unheard) = (0, 0, 0);
     for at in others.iter().map(|descriptor| descriptor.place).filter(|place| *place != own) {
-        match reconfigurator.members.ask_member(at, &question).await {
+        match reconfigurator.members.query_member(at, &question).await {
             Ok(Some(state)) if state.leased => {
                 let members = state.members.configuration;
-                let is_needless = if members.contains(member) {
+                let is_unneeded = if members.contains(member) {
                     false
                 } else if partition.kind() == MemberKind::Log && members.has_removed(member) {
                     // It has no data that its group could need.
@@ -316,17 +318,17 @@ async fn ask<D: Disk, R: Runtime>(
                 } else {
                     // One that holds an abandoned swap in its favour takes itself for a voter until another member joins, so no
                     // member can reuse its data, or even be created beside it.
-                    let blocks_shard = !members.has_removed(member) && partition.may_count(member);
+                    let blocks_shard = !members.has_removed(member) && partition.may_vote(member);
                     // A replica without space for the snapshot has no more data than a log replica.
                     let kind = if partition.is_out_of_space() || blocks_shard {
                         MemberKind::Log
                     } else {
                         partition.kind()
                     };
-                    let asked = TakeBack { partition: id, generation, member, kind, at: own };
-                    reconfigurator.members.take_back(at, &asked).await.is_ok()
+                    let request = TakeBack { partition: id, generation, member, kind, at: own };
+                    reconfigurator.members.take_back(at, &request).await.is_ok()
                 };
-                return if is_needless { Answer::Needless } else { Answer::Needed };
+                return if is_unneeded { Verdict::Unneeded } else { Verdict::Needed };
             }
             Ok(None) => absent += 1,
             // Its replicas are gone with it.
@@ -337,5 +339,5 @@ async fn ask<D: Disk, R: Runtime>(
     }
     let is_kept = present > 0 && reconfigurator.runtime.mutant_enabled(mutants::ORPHAN_KEEPS_ORPHAN)
         || unheard > 0 && reconfigurator.runtime.mutant_enabled(mutants::ORPHAN_AWAITS_ALL_PEERS);
-    Answer::NoLeader { is_gone: !is_kept && (unheard == 0 || 2 * absent > others.len()) }
+    Verdict::NoLeader { is_gone: !is_kept && (unheard == 0 || 2 * absent > others.len()) }
 }

@@ -17,8 +17,8 @@ pub(crate) mod readmission;
 
 use crate::DropGuard;
 use crate::limits::{
-    CHANGE_AGAIN_AFTER, CHANGE_AGAIN_AFTER_MAX, JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX,
-    JOIN_PROBE_INTERVAL, JOIN_SILENCE_MAX, LOG_REPLICA_JOIN_TIMEOUT, LOG_REPLICAS_AT_ONCE, NODE_AVOIDED_FOR,
+    CHANGE_BACKOFF, CHANGE_BACKOFF_MAX, JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX, JOIN_PROBE_INTERVAL,
+    JOIN_SILENCE_MAX, LOG_REPLICA_JOIN_TIMEOUT, LOG_REPLICAS_AT_ONCE, NODE_AVOIDED_FOR,
 };
 use crate::members::{CallError, Members};
 use crate::nodes::Nodes;
@@ -76,12 +76,12 @@ struct ActiveChange {
     /// The current stage, human-readable.
     stage: &'static str,
     /// The new members, once created.
-    made: Vec<MemberId>,
+    created: Vec<MemberId>,
     /// Why it has failed, if so.
     failure: Option<String>,
     /// Consecutive failures, and when the next attempt may start.
     failures: u32,
-    again_at_ns: u64,
+    retry_at_ns: u64,
 }
 
 /// At most one shard address per group, with its expiry time.
@@ -109,7 +109,7 @@ pub struct Reconfigurator<D: Disk, R: Runtime> {
     /// Shards where a new replica ran out of space, and until when they are avoided.
     full: ExpiringAddresses,
     /// Shards whose returning replica preempted a rebuild, and until when it may not do so again.
-    overtook: ExpiringAddresses,
+    preempted: ExpiringAddresses,
     /// Notified whenever a change ends.
     ended: Notify,
 }
@@ -142,7 +142,7 @@ impl Change {
 
     /// The nodes required for success: those of the new members and, for a log replica, those of the remaining storage
     /// replicas, which must hold everything before the start of its log.
-    fn needs(&self, members: &Membership) -> Vec<NodeId> {
+    fn required_nodes(&self, members: &Membership) -> Vec<NodeId> {
         let stays = |descriptor: &ReplicaDescriptor| {
             let is_lost = matches!(self, Change::Replace { lost, .. } if *lost == descriptor.member);
             self.is_urgent() && descriptor.kind == MemberKind::Storage && !is_lost
@@ -166,7 +166,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         nodes: Rc<Nodes>,
         own: ShardAddr,
     ) -> Self {
-        let (in_flight, begun, working, closing, avoided, returning, spared, full, overtook, ended) =
+        let (in_flight, begun, working, closing, avoided, returning, spared, full, preempted, ended) =
             Default::default();
         Reconfigurator {
             runtime,
@@ -182,7 +182,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             returning,
             spared,
             full,
-            overtook,
+            preempted,
             ended,
         }
     }
@@ -203,14 +203,14 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     }
 
     /// Replaces a member. Succeeds if the replacement is complete, and otherwise reports its progress.
-    pub fn replace(self: &Rc<Self>, order: &ReplaceMember) -> Result<(), ReconfigureError> {
-        let ReplaceMember { partition, generation, lost, to, kind } = *order;
+    pub fn replace(self: &Rc<Self>, command: &ReplaceMember) -> Result<(), ReconfigureError> {
+        let ReplaceMember { partition, generation, lost, to, kind } = *command;
         self.change(partition, generation, Change::Replace { lost, to, kind })
     }
 
     /// Adds two members to a single-member group. See [`Reconfigurator::replace`].
-    pub fn grow(self: &Rc<Self>, order: &GrowGroup) -> Result<(), ReconfigureError> {
-        self.change(order.partition, order.generation, Change::Grow(order.to))
+    pub fn grow(self: &Rc<Self>, command: &GrowGroup) -> Result<(), ReconfigureError> {
+        self.change(command.partition, command.generation, Change::Grow(command.to))
     }
 
     /// Transfers leadership to another member.
@@ -244,8 +244,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     }
 
     /// Waits until the concurrency limit allows another log replica.
-    pub(super) async fn until_turn(&self) {
-        while stand_ins(&self.in_flight.borrow()) >= LOG_REPLICAS_AT_ONCE {
+    pub(super) async fn until_permit(&self) {
+        while log_replica_count(&self.in_flight.borrow()) >= LOG_REPLICAS_AT_ONCE {
             self.ended.notified().await;
         }
     }
@@ -269,7 +269,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         }
         self.check_zones(&members, &change)?;
         self.check_space(id, &change).map_err(ReconfigureError::Failed)?;
-        let away = change.needs(&members).into_iter().find(|node| self.shard.is_silent(*node));
+        let away = change.required_nodes(&members).into_iter().find(|node| self.shard.is_silent(*node));
         if let Some(node) = away.filter(|_| change.is_urgent()) {
             // A storage replica may be needed first, and this change must not block it.
             return Err(ReconfigureError::InProgress(format!("node {node} is unreachable")));
@@ -280,7 +280,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         if let Some(former) = in_flight.get(&id) {
             let is_same = former.change == change;
             match &former.failure {
-                Some(failure) if is_same && now_ns < former.again_at_ns => {
+                Some(failure) if is_same && now_ns < former.retry_at_ns => {
                     return Err(ReconfigureError::Failed(failure.clone()));
                 }
                 Some(failure) if is_same => {
@@ -291,15 +291,15 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 None => return Err(ReconfigureError::InProgress(former.stage.to_owned())),
             }
         }
-        if self.closing.get() || change.is_urgent() && stand_ins(&in_flight) >= LOG_REPLICAS_AT_ONCE {
+        if self.closing.get() || change.is_urgent() && log_replica_count(&in_flight) >= LOG_REPLICAS_AT_ONCE {
             return Err(ReconfigureError::InProgress("queued behind other membership changes".to_owned()));
         }
         let number = self.begun.replace(self.begun.get() + 1);
-        let (stage, made) = ("reserving an id for the new replica", Vec::new());
-        let begun = ActiveChange { number, change, stage, made, failure: None, failures, again_at_ns: 0 };
+        let (stage, created) = ("reserving an id for the new replica", Vec::new());
+        let begun = ActiveChange { number, change, stage, created, failure: None, failures, retry_at_ns: 0 };
         in_flight.insert(id, begun);
         drop(in_flight);
-        self.runtime.spawn(Rc::clone(self).carry_out(partition, change, number));
+        self.runtime.spawn(Rc::clone(self).execute(partition, change, number));
         Err(report)
     }
 
@@ -337,7 +337,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         }
     }
 
-    async fn carry_out(self: Rc<Self>, partition: Rc<Partition<D, R>>, change: Change, number: u64) {
+    async fn execute(self: Rc<Self>, partition: Rc<Partition<D, R>>, change: Change, number: u64) {
         self.working.set(self.working.get() + 1);
         let _end = DropGuard(|| {
             self.working.set(self.working.get() - 1);
@@ -345,7 +345,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         });
         let id = partition.row().id;
         tracing::debug!(partition = id.0, ?change, "membership change in progress");
-        let done = self.bring_in(&partition, change, number).await;
+        let done = self.run_steps(&partition, change, number).await;
         if done.is_ok() && change != Change::Settle {
             // The orphan was readmitted or is gone.
             self.spared.borrow_mut().remove(&id);
@@ -354,11 +354,11 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         let Some(present) = in_flight.get_mut(&id).filter(|present| present.number == number) else { return };
         self.shard.health().record(Job::Membership, id, &done);
         match done {
-            Err(failure) if self.is_here(&partition) => {
+            Err(failure) if self.is_local(&partition) => {
                 tracing::debug!(partition = id.0, ?change, "membership change failed: {failure}");
-                let pause = CHANGE_AGAIN_AFTER.saturating_mul(1 << present.failures.min(16));
-                let pause_ns = pause.min(CHANGE_AGAIN_AFTER_MAX).as_nanos() as u64;
-                present.again_at_ns = self.runtime.now_ns() + pause_ns;
+                let pause = CHANGE_BACKOFF.saturating_mul(1 << present.failures.min(16));
+                let pause_ns = pause.min(CHANGE_BACKOFF_MAX).as_nanos() as u64;
+                present.retry_at_ns = self.runtime.now_ns() + pause_ns;
                 present.failures += 1;
                 present.failure = Some(failure);
             }
@@ -371,14 +371,19 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     ///
     /// # Errors
     /// A human-readable reason.
-    async fn bring_in(&self, partition: &Partition<D, R>, change: Change, number: u64) -> Result<(), String> {
+    async fn run_steps(
+        &self,
+        partition: &Partition<D, R>,
+        change: Change,
+        number: u64,
+    ) -> Result<(), String> {
         let (id, term) = (partition.row().id, partition.term());
         let reserve =
             async || partition.membership().reserve_number().await.map_err(|error| error.to_string());
         if change == Change::Settle {
             return reserve().await.map(drop);
         }
-        self.spare_copy(partition, &change).await?;
+        self.spare_orphan(partition, &change).await?;
         // A preempted change may have created a replica on the same shard, which creating the new one drops. So it must
         // no longer be admitted. If its admission was already proposed, that is chosen before the new ids are.
         partition.membership().abandon(&[]);
@@ -396,13 +401,13 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 self.make_room(partition, lost, number).await?;
             }
         }
-        self.note_stage(id, number, "creating the new replica");
+        self.set_stage(id, number, "creating the new replica");
         for descriptor in &descriptors {
-            self.make(partition, descriptor).await?;
+            self.create(partition, descriptor).await?;
         }
-        self.note_made(id, number, &descriptors);
-        let is_unmade = self.moves_unmade(partition, &change);
-        self.note_stage(id, number, "the new replica is receiving the log and a snapshot");
+        self.set_created(id, number, &descriptors);
+        let is_unmade = self.moves_uncreated(partition, &change);
+        self.set_stage(id, number, "the new replica is receiving the log and a snapshot");
         loop {
             // Creating replicas takes time. Do not undo a change that has started since.
             self.check_current(partition, number)?;
@@ -419,9 +424,9 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
                 Err(refused) => return Err(swap_fault(&refused).to_owned()),
             }
         }
-        let needed = change.needs(&partition.redirect().members);
-        let taken_in = self.until_taken_in(partition, &descriptors, &needed, term, number).await;
-        taken_in.inspect_err(|_| partition.membership().abandon(&descriptors))?;
+        let needed = change.required_nodes(&partition.redirect().members);
+        let admitted = self.until_admitted(partition, &descriptors, &needed, term, number).await;
+        admitted.inspect_err(|_| partition.membership().abandon(&descriptors))?;
         if is_unmade {
             // Until the change is proven chosen, the group needs the old member to survive a failure, and it will never
             // be created now.
@@ -432,13 +437,13 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
 
     /// Whether a change moves a member that has never responded although its node does, such as one that missed a
     /// split.
-    fn moves_unmade(&self, partition: &Partition<D, R>, change: &Change) -> bool {
+    fn moves_uncreated(&self, partition: &Partition<D, R>, change: &Change) -> bool {
         let &Change::Replace { lost, to, .. } = change else { return false };
         let descriptor =
             partition.redirect().members.descriptors().find(|descriptor| descriptor.member == lost);
         descriptor.is_some_and(|ReplicaDescriptor { place, .. }| {
             let is_unheard = partition.progress().durable.contains(&(place, Slot(0)));
-            place != to && is_unheard && self.shard.hears(place.node)
+            place != to && is_unheard && self.shard.is_alive(place.node)
         })
     }
 
@@ -462,7 +467,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             let chosen = partition.applied();
             self.runtime.sleep(JOIN_POLL_INTERVAL_MAX).await;
             self.check_current(partition, number)?;
-            if partition.membership().held_by_trees().is_some_and(|held| held >= chosen) && !is_needed() {
+            if partition.membership().durable_on_full().is_some_and(|held| held >= chosen) && !is_needed() {
                 break;
             }
             if self.runtime.now_ns() >= until_ns {
@@ -470,18 +475,22 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             }
         }
         let (partition, generation, member) = (row.id, row.generation, Some(lost.member));
-        let order = DropPartition { partition, generation, member };
-        self.members.drop_member(lost.place, &order).await.map_err(|error| error.to_string())
+        let command = DropPartition { partition, generation, member };
+        self.members.drop_member(lost.place, &command).await.map_err(|error| error.to_string())
     }
 
     /// Creates a replica on its shard.
-    async fn make(&self, partition: &Partition<D, R>, descriptor: &ReplicaDescriptor) -> Result<(), String> {
+    async fn create(
+        &self,
+        partition: &Partition<D, R>,
+        descriptor: &ReplicaDescriptor,
+    ) -> Result<(), String> {
         let (row, map) = (partition.row(), self.nodes.map());
         let node = map.nodes.iter().find(|node| node.address.id == descriptor.place.node);
         let store =
             node.ok_or_else(|| format!("node {} is not known here yet", descriptor.place.node))?.store;
         let stored = encode_item(&row.to_attributes());
-        let order = CreatePartition {
+        let command = CreatePartition {
             partition: row.id,
             generation: row.generation,
             member: descriptor.member,
@@ -490,13 +499,13 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             row: &stored,
         };
         self.members
-            .make_member(descriptor.place, &order)
+            .create_member(descriptor.place, &command)
             .await
-            .map_err(|error| self.unreached(descriptor.place, &error))
+            .map_err(|error| self.create_failed(descriptor.place, &error))
     }
 
     /// Handles a failure to create a replica: avoids the node unless it responded, and returns a human-readable reason.
-    fn unreached(&self, at: ShardAddr, error: &CallError) -> String {
+    fn create_failed(&self, at: ShardAddr, error: &CallError) -> String {
         if !matches!(error, CallError::Refused { .. }) {
             self.avoid(at.node);
         }
@@ -504,7 +513,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     }
 
     /// Waits until the group has admitted the new members.
-    async fn until_taken_in(
+    async fn until_admitted(
         &self,
         partition: &Partition<D, R>,
         descriptors: &[ReplicaDescriptor],
@@ -512,8 +521,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         term: Option<u64>,
         number: u64,
     ) -> Result<(), String> {
-        let (mut pause, mut heard_ns) = (JOIN_POLL_INTERVAL, self.runtime.now_ns());
-        let (began_ns, mut asked_ns) = (heard_ns, heard_ns);
+        let (mut pause, mut seen_ns) = (JOIN_POLL_INTERVAL, self.runtime.now_ns());
+        let (began_ns, mut probed_ns) = (seen_ns, seen_ns);
         let is_log = descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
         loop {
             let applied = partition.applied();
@@ -527,8 +536,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             self.check_current(partition, number)?;
             let now_ns = self.runtime.now_ns();
             let silent = needed.iter().find(|node| self.shard.is_silent(**node));
-            heard_ns = if silent.is_some() { heard_ns } else { now_ns };
-            if let Some(&node) = silent.filter(|_| now_ns - heard_ns >= JOIN_SILENCE_MAX.as_nanos() as u64) {
+            seen_ns = if silent.is_some() { seen_ns } else { now_ns };
+            if let Some(&node) = silent.filter(|_| now_ns - seen_ns >= JOIN_SILENCE_MAX.as_nanos() as u64) {
                 self.avoid(node);
                 return Err(format!("node {node} is unreachable"));
             }
@@ -538,8 +547,8 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             {
                 return Err("cannot add the log replica".to_owned());
             }
-            if now_ns - asked_ns >= JOIN_PROBE_INTERVAL.as_nanos() as u64 {
-                asked_ns = now_ns;
+            if now_ns - probed_ns >= JOIN_PROBE_INTERVAL.as_nanos() as u64 {
+                probed_ns = now_ns;
                 self.check_presence(partition, descriptors).await?;
             }
             if is_log {
@@ -579,21 +588,21 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         descriptor: &ReplicaDescriptor,
     ) -> bool {
         let row = partition.row();
-        let question = PartitionState { partition: row.id, generation: row.generation };
-        let found = self.members.ask_member(descriptor.place, &question).await;
+        let query = PartitionState { partition: row.id, generation: row.generation };
+        let found = self.members.query_member(descriptor.place, &query).await;
         found.is_ok_and(|found| found.is_none_or(|found| found.member != descriptor.member))
     }
 
-    fn note_stage(&self, id: PartitionId, number: u64, stage: &'static str) {
+    fn set_stage(&self, id: PartitionId, number: u64, stage: &'static str) {
         let mut in_flight = self.in_flight.borrow_mut();
         let present = in_flight.get_mut(&id).filter(|present| present.number == number);
         present.into_iter().for_each(|present| present.stage = stage);
     }
 
-    fn note_made(&self, id: PartitionId, number: u64, descriptors: &[ReplicaDescriptor]) {
+    fn set_created(&self, id: PartitionId, number: u64, descriptors: &[ReplicaDescriptor]) {
         let mut in_flight = self.in_flight.borrow_mut();
         if let Some(present) = in_flight.get_mut(&id).filter(|present| present.number == number) {
-            present.made = descriptors.iter().map(|descriptor| descriptor.member).collect();
+            present.created = descriptors.iter().map(|descriptor| descriptor.member).collect();
         }
     }
 
@@ -602,13 +611,13 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     fn check_current(&self, partition: &Partition<D, R>, number: u64) -> Result<(), String> {
         let (id, in_flight) = (partition.row().id, self.in_flight.borrow());
         let present = in_flight.get(&id).filter(|present| present.number == number);
-        match present.filter(|_| self.is_here(partition) && !self.closing.get()) {
+        match present.filter(|_| self.is_local(partition) && !self.closing.get()) {
             Some(present) => self.check_space(id, &present.change),
             None => Err("preempted by a more urgent change".to_owned()),
         }
     }
 
-    fn is_here(&self, partition: &Partition<D, R>) -> bool {
+    fn is_local(&self, partition: &Partition<D, R>) -> bool {
         self.shard.serving(partition.row().id, partition.row().generation).is_some()
     }
 
@@ -620,10 +629,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// The cluster map with this shard's view of liveness. The catalogue leader may not have noticed a failure yet, and
     /// a new one may lack reports from live nodes. With `avoids`, nodes where creating a replica recently failed are
     /// suspect too.
-    pub(super) fn map_from_here(&self, avoids: bool) -> ClusterMap {
+    pub(super) fn local_map(&self, avoids: bool) -> ClusterMap {
         let now_ns = self.runtime.now_ns();
         self.avoided.borrow_mut().retain(|_, until_ns| now_ns < *until_ns);
-        for remembered in [&self.returning, &self.spared, &self.full, &self.overtook] {
+        for remembered in [&self.returning, &self.spared, &self.full, &self.preempted] {
             remembered.borrow_mut().retain(|_, (_, until_ns)| now_ns < *until_ns);
         }
         let mut map = ClusterMap::clone(&self.nodes.map());
@@ -632,7 +641,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
             let is_avoided = avoids && self.avoided.borrow().contains_key(&id);
             node.life = match node.life {
                 NodeStatus::Up if is_avoided || self.shard.is_silent(id) => NodeStatus::Suspect,
-                NodeStatus::Suspect if !is_avoided && self.shard.hears(id) => NodeStatus::Up,
+                NodeStatus::Suspect if !is_avoided && self.shard.is_alive(id) => NodeStatus::Up,
                 life => life,
             };
         }
@@ -641,7 +650,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
 }
 
 /// The number of log replicas being created.
-fn stand_ins(in_flight: &HashMap<PartitionId, ActiveChange>) -> usize {
+fn log_replica_count(in_flight: &HashMap<PartitionId, ActiveChange>) -> usize {
     in_flight.values().filter(|other| other.failure.is_none() && other.change.is_urgent()).count()
 }
 

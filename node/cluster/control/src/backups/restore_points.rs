@@ -59,7 +59,7 @@ impl BackupController<'_> {
         max_wait: Duration,
     ) -> Result<TableRestorePoint, ControlError> {
         let table = self.complete_table(table_name(table)?).await?;
-        self.need_archive().await?;
+        self.require_archive().await?;
         let (began_ns, now_ns) = (self.runtime.now_ns(), self.control.shard.wall_ns());
         if time.is_some_and(|time| time.0 > now_ns + AHEAD_MAX.as_nanos() as u64) {
             return Err(ControlError::Invalid("a restore point cannot be in the future".to_owned()));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_whole_only_if_they_have_each_key_once() {
+    fn parts_must_cover_each_key_exactly_once() {
         let whole = [part(&[], Some(&[5])), part(&[5], Some(&[7, 1])), part(&[7, 1], None)];
         assert!(tile(&whole) && tile(&[part(&[], None)]));
         for wrong in [
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_children_of_a_partition_that_was_cut_are_in_the_cut() {
+    fn a_restore_point_covers_the_children_of_its_partitions() {
         let row = |lower: &[u8], upper: Option<&[u8]>| {
             let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
             PartitionRow { lower, upper, ..PartitionRow::catalogue(Vec::new()) }

@@ -11,7 +11,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use tokio::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// Table names hash to this many lock stripes; tables in one stripe block each other.
-const NAME_MARKS: usize = 64;
+const NAME_STRIPES: usize = 64;
 /// Ids reserved from the catalogue per batch. A leader change discards the remainder.
 const IDS_AT_ONCE: u64 = 1000;
 /// An upper bound on the ids allocated in a lost part of the catalogue's log.
@@ -20,8 +20,8 @@ const IDS_LOST_MAX: u64 = 1 << 32;
 /// The locks of one control plane.
 pub(crate) struct CatalogueLocks {
     /// Shared by changes to single tables; exclusive for all other changes.
-    whole: RwLock<()>,
-    names: [Mutex<()>; NAME_MARKS],
+    global: RwLock<()>,
+    names: [Mutex<()>; NAME_STRIPES],
     ids: Mutex<Ids>,
 }
 
@@ -41,14 +41,14 @@ pub(crate) struct CatalogueGuard<'a> {
 }
 
 enum LockScope<'a> {
-    Whole(#[expect(dead_code, reason = "held")] RwLockWriteGuard<'a, ()>),
+    Global(#[expect(dead_code, reason = "held")] RwLockWriteGuard<'a, ()>),
     Table(#[expect(dead_code, reason = "held")] (RwLockReadGuard<'a, ()>, MutexGuard<'a, ()>)),
 }
 
 impl Default for CatalogueLocks {
     fn default() -> CatalogueLocks {
         CatalogueLocks {
-            whole: RwLock::default(),
+            global: RwLock::default(),
             names: std::array::from_fn(|_| Mutex::default()),
             ids: Mutex::default(),
         }
@@ -57,25 +57,25 @@ impl Default for CatalogueLocks {
 
 impl Catalogue {
     /// Locks the entire catalogue.
-    pub(crate) async fn turn(&self) -> Result<CatalogueGuard<'_>, ControlError> {
-        let held = LockScope::Whole(self.turns.whole.write().await);
+    pub(crate) async fn lock(&self) -> Result<CatalogueGuard<'_>, ControlError> {
+        let held = LockScope::Global(self.lock_set.global.write().await);
         Ok(CatalogueGuard { term: self.term()?, _held: held })
     }
 
     /// Locks the named table for creation, update or deletion. Its indexes share the lock.
-    pub(crate) async fn turn_of(&self, name: &str) -> Result<CatalogueGuard<'_>, ControlError> {
-        let whole = self.turns.whole.read().await;
+    pub(crate) async fn lock_table(&self, name: &str) -> Result<CatalogueGuard<'_>, ControlError> {
+        let global = self.lock_set.global.read().await;
         let mut hasher = DefaultHasher::new();
         table_of(name).hash(&mut hasher);
-        let mark = hasher.finish() as usize % NAME_MARKS;
-        let held = LockScope::Table((whole, self.turns.names[mark].lock().await));
+        let stripe = hasher.finish() as usize % NAME_STRIPES;
+        let held = LockScope::Table((global, self.lock_set.names[stripe].lock().await));
         Ok(CatalogueGuard { term: self.term()?, _held: held })
     }
 
     /// Allocates `count` consecutive unused ids and returns the first.
     pub(crate) async fn take_ids(&self, term: Term, count: u64) -> Result<u64, ControlError> {
         let lost = if self.may_have_lost_ids() { IDS_LOST_MAX } else { 0 };
-        self.turns.ids.lock().await.take(self, term, count, lost).await
+        self.lock_set.ids.lock().await.take(self, term, count, lost).await
     }
 
     /// Whether the catalogue's only replica has lost writes. Partitions it has forgotten may then still exist on their

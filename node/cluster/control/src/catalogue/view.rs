@@ -6,7 +6,7 @@
 use super::{Catalogue, Term, catalogue_name};
 use crate::ControlError;
 use crate::host::AppliedWrite;
-use crate::limits::KEYS_NOTED_MAX;
+use crate::limits::DIRTY_KEYS_MAX;
 use crate::slices::Slices;
 use crate::tables::indexes::table_of;
 use evenkeel_host::Runtime;
@@ -186,7 +186,7 @@ impl Catalogue {
     /// Reads all rows. The writes made meanwhile must be applied afterwards.
     async fn load(&self, view: &mut CatalogueView, term: Term) -> Result<(), ControlError> {
         view.clear(Slices::new(&self.runtime)).await;
-        self.partition.watch_writes(KEYS_NOTED_MAX);
+        self.partition.watch_writes(DIRTY_KEYS_MAX);
         let add_table = |row: TableRow| view.set_table(&table_key(&row.name), Some(row));
         self.scan(tables_prefix(), TableRow::from_attributes, add_table).await?;
         let add_partition = |row: PartitionRow| view.set_partition(row.id, Some(row));

@@ -34,25 +34,25 @@ macro_rules! requests {
 
 requests! {
     /// Creates a table. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer than `max_wait`.
-    tables.create_table(asked: &'a ArchivedCreateTable, settings: SettingsChange, max_wait: Duration)
+    tables.create_table(request: &'a ArchivedCreateTable, settings: SettingsChange, max_wait: Duration)
         -> Vec<u8>;
 
     /// Updates a table's settings and returns its row as a stored item. Its partitions are notified asynchronously.
-    tables.update_table(asked: &'a ArchivedUpdateTable, settings: SettingsChange) -> Vec<u8>;
+    tables.update_table(request: &'a ArchivedUpdateTable, settings: SettingsChange) -> Vec<u8>;
 
     /// Deletes a table and returns its DELETING row as a stored item. Waits up to `max_wait` for the deletion to
     /// complete.
     tables.delete_table(name: &'a str, max_wait: Duration) -> Vec<u8>;
 
     /// Like [`Control::create_table`], with table features.
-    tables.create_full_table(asked: &'a ArchivedCreateFullTable<'_>, max_wait: Duration) -> Vec<u8>;
+    tables.create_full_table(request: &'a ArchivedCreateFullTable<'_>, max_wait: Duration) -> Vec<u8>;
 
     /// Like [`Control::create_full_table`], with a resource policy.
     tables.create_table_with_policy(request: &'a ArchivedCreateTableWithPolicy<'_>, max_wait: Duration) -> Vec<u8>;
 
     /// Like [`Control::update_table`], with table features. Waits up to `max_wait` for the partitions to acknowledge,
     /// except for index changes.
-    tables.update_full_table(asked: &'a ArchivedUpdateFullTable, max_wait: Duration) -> Vec<u8>;
+    tables.update_full_table(request: &'a ArchivedUpdateFullTable, max_wait: Duration) -> Vec<u8>;
 
     /// Creates, updates or restores a table, and applies settings to its global indexes.
     tables.with_index_settings(message: &'a ArchivedWithIndexSettings<'_>, max_wait: Duration) -> Vec<u8>;
@@ -77,7 +77,7 @@ requests! {
     /// # Errors
     /// [`ControlError::OtherDisk`] if the node's disk has changed, [`ControlError::Removed`] if it was removed, and
     /// [`ControlError::Replaced`] if another node has replaced it.
-    registry.register_node(asked: &'a ArchivedRegisterNode) -> ();
+    registry.register_node(request: &'a ArchivedRegisterNode) -> ();
 
     /// Assigns an id to an empty node, or records the name of a member; durable on return.
     registry.enroll(node: &'a evenkeel_wire::message::NamedNode) -> evenkeel_wire::message::Enrolled;
@@ -92,7 +92,7 @@ requests! {
     /// # Errors
     /// [`ControlError::Removed`] if the node does not belong to the cluster any more; others if this member does not
     /// lead the catalogue.
-    registry.hear(report: &'a ShardReport) -> ShardReportAck;
+    registry.on_report(report: &'a ShardReport) -> ShardReportAck;
 
     /// Changes a node's state at an operator's request. Idempotent, and durable on return.
     ///
@@ -112,10 +112,10 @@ requests! {
 
     /// Creates a table from archived data. Returns its row as a stored item: ACTIVE, or CREATING if that takes longer
     /// than `max_wait`.
-    restores.restore_table(asked: &'a ArchivedRestoreTable, max_wait: Duration) -> Vec<u8>;
+    restores.restore_table(request: &'a ArchivedRestoreTable, max_wait: Duration) -> Vec<u8>;
 
     /// Returns the progress of a table restore.
-    restores.ask_restore(table: &'a str) -> Restoring;
+    restores.poll_restore(table: &'a str) -> Restoring;
 
     /// Optionally changes a table's point-in-time recovery, and returns its state. Waits up to `max_wait` for all
     /// partitions to be archived.
@@ -128,7 +128,7 @@ requests! {
     /// Handles a shard's heartbeat with its health report.
     ///
     /// # Errors
-    /// Those of [`Control::hear`].
+    /// Those of [`Control::on_report`].
     health.handle_health_report(message: &'a HealthReport) -> HealthReportAck;
 
     /// The state of the cluster and its problems.
@@ -144,10 +144,10 @@ requests! {
     health.describe_cluster() -> ClusterState;
 
     /// Creates, updates or deletes a user; durable on return.
-    users.change_user(asked: &'a ArchivedChangeUser) -> ();
+    users.change_user(request: &'a ArchivedChangeUser) -> ();
 
     /// Sets a user's additional attributes, or creates a user with them; durable on return.
-    users.set_user(asked: &'a ArchivedSetUser) -> ();
+    users.set_user(request: &'a ArchivedSetUser) -> ();
 
     /// Writes or deletes a security setting; durable on return.
     security.change_security(request: &'a ArchivedChangeSecurity) -> SecurityChanged;
@@ -156,7 +156,7 @@ requests! {
     security.enforce_if_new() -> ();
 
     /// Replaces the encrypted secret of an access key, if it still exists; durable on return.
-    users.reseal_secret(asked: &'a ArchivedResealSecret) -> ();
+    users.reseal_secret(request: &'a ArchivedResealSecret) -> ();
 }
 
 impl Control {

@@ -7,7 +7,7 @@
 use super::GroupController;
 use crate::agent::reconfiguration::ReconfigureError;
 use crate::catalogue::Term;
-use crate::limits::{ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, ORDER_FAILURES_MAX};
+use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, COMMAND_FAILURES_MAX};
 use crate::members::{CallError, MemberState};
 use crate::placement::Step;
 use crate::{Control, StepError};
@@ -29,7 +29,7 @@ struct GroupActivity {
     /// The placement step, if it is one.
     step: Option<Step>,
     /// Cancellation flag: another operation needs the group.
-    is_unwanted: Cell<bool>,
+    is_cancelled: Cell<bool>,
 }
 
 /// An exclusive lock on a group, released on drop.
@@ -70,7 +70,7 @@ impl Changes {
 
     /// Requests cancellation of a group's current operation.
     pub(crate) fn stop(&self, id: PartitionId) {
-        self.0.borrow().get(&id).into_iter().for_each(|busy| busy.is_unwanted.set(true));
+        self.0.borrow().get(&id).into_iter().for_each(|busy| busy.is_cancelled.set(true));
     }
 }
 
@@ -81,7 +81,7 @@ impl GroupController<'_> {
         if groups.contains_key(&id) {
             return None;
         }
-        let busy = Rc::new(GroupActivity { step, is_unwanted: Cell::new(false) });
+        let busy = Rc::new(GroupActivity { step, is_cancelled: Cell::new(false) });
         groups.insert(id, busy.clone());
         Some(GroupGuard { control: Rc::clone(self.control), id, busy })
     }
@@ -95,7 +95,7 @@ impl GroupController<'_> {
         to: ShardAddr,
     ) -> Result<(), StepError> {
         let (partition, generation, kind) = (row.id, row.generation, MemberKind::Storage);
-        let order = Command::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
+        let command = Command::Replace(ReplaceMember { partition, generation, lost: lost.member, to, kind });
         if row.unmade.iter().any(|member| *member != lost.member)
             && !self.runtime.mutant_enabled(crate::mutants::LEADERLESS_GROUP_LOCKED)
         {
@@ -103,21 +103,21 @@ impl GroupController<'_> {
             self.leader_of(row).await?;
         }
         let hold = self.hold(partition, None).ok_or_else(|| waiting(row, "its membership is changing"))?;
-        self.carry_out(term, row, &order, &hold).await
+        self.execute(term, row, &command, &hold).await
     }
 
     /// Runs a command on a group's leader, then updates the partition row.
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute(
         self,
         term: Term,
         row: &PartitionRow,
-        order: &Command,
+        command: &Command,
         hold: &GroupGuard,
     ) -> Result<(), StepError> {
         assert_eq!(hold.id, row.id, "a command holds the lock of its own group");
-        let (mut failures, mut pause) = (0, ORDER_AGAIN_AFTER);
+        let (mut failures, mut pause) = (0, COMMAND_BACKOFF);
         loop {
-            let error = match self.give(row, order).await {
+            let error = match self.send_command(row, command).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(members)) => return self.follow(term, row, members.descriptors().collect()).await,
                 Err(error) => error,
@@ -127,33 +127,37 @@ impl GroupController<'_> {
             self.catalogue.check(term)?;
             // A split group has no leader, and this lock keeps its children from getting rows.
             let may_be_split = row.split.is_some() && matches!(error, StepError::Waiting(_));
-            if failures >= ORDER_FAILURES_MAX
+            if failures >= COMMAND_FAILURES_MAX
                 || may_be_split && !self.runtime.mutant_enabled(crate::mutants::SPLIT_GROUP_LOCKED)
-                || hold.busy.is_unwanted.get()
+                || hold.busy.is_cancelled.get()
                 || self.control.is_closing()
             {
                 return Err(error);
             }
             self.catalogue.back_off(pause).await;
-            pause = (pause * 2).min(ORDER_AGAIN_AFTER_MAX);
+            pause = (pause * 2).min(COMMAND_BACKOFF_MAX);
         }
     }
 
     /// Sends a command once. On completion, returns the membership if it changed.
-    async fn give(self, row: &PartitionRow, order: &Command) -> Result<Option<Membership>, StepError> {
+    async fn send_command(
+        self,
+        row: &PartitionRow,
+        command: &Command,
+    ) -> Result<Option<Membership>, StepError> {
         let (leader, _) = self.leader_of(row).await?;
         if leader == self.control.own {
-            self.control.shard.reconfigure(order).map_err(|unfinished| unfinished.at(leader))?;
+            self.control.shard.reconfigure(command).map_err(|unfinished| unfinished.at(leader))?;
         } else {
-            match order {
-                Command::Replace(order) => self.control.members.replace_member(leader, order).await?,
-                Command::Grow(order) => self.control.members.grow_group(leader, order).await?,
-                Command::Lead(order) => self.control.members.pass_lead(leader, order).await?,
+            match command {
+                Command::Replace(command) => self.control.members.replace_member(leader, command).await?,
+                Command::Grow(command) => self.control.members.grow_group(leader, command).await?,
+                Command::Lead(command) => self.control.members.pass_lead(leader, command).await?,
             }
         }
-        match order {
-            Command::Lead(order) => {
-                self.reports.note_leader(row.id, order.to);
+        match command {
+            Command::Lead(command) => {
+                self.reports.record_leader(row.id, command.to);
                 Ok(None)
             }
             _ => Ok(Some(self.leader_of(row).await?.1)),
@@ -171,16 +175,16 @@ impl GroupController<'_> {
     }
 
     /// Tries a group's members in turn until the leader responds.
-    pub(crate) async fn ask_leader<T>(
+    pub(crate) async fn call_leader<T>(
         self,
         row: &PartitionRow,
-        ask: impl AsyncFn(ShardAddr) -> Result<T, StepError>,
+        call: impl AsyncFn(ShardAddr) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
         let mut last = waiting(row, "none of its nodes is up");
         for at in self.may_lead(row) {
             let _one = self.permit().await;
-            match ask(at).await {
-                Ok(answer) => return Ok(answer),
+            match call(at).await {
+                Ok(reply) => return Ok(reply),
                 Err(error) => last = error,
             }
         }
@@ -201,7 +205,7 @@ impl GroupController<'_> {
                 places.push(place);
             }
         }
-        places.into_iter().filter(move |at| !self.control.is_away(at.node))
+        places.into_iter().filter(move |at| !self.control.is_offline(at.node))
     }
 }
 

@@ -32,11 +32,11 @@ impl GroupController<'_> {
         // An operation in progress updates the row itself when it ends.
         changed.retain(|group| !self.changes.is_busy(group.partition));
         for groups in changed.chunks(GROUPS_AT_ONCE) {
-            let _turn = self.catalogue.turn().await?;
+            let _lock = self.catalogue.lock().await?;
             self.catalogue.check(term)?;
             let followed = groups.iter().map(|group| async move {
                 self.list(term, group.partition, group.generation, &group.descriptors).await?;
-                self.reports.note_group(group, true);
+                self.reports.record_group(group, true);
                 Ok::<(), ControlError>(())
             });
             all(followed).await.into_iter().collect::<Result<(), _>>()?;
@@ -56,7 +56,7 @@ impl GroupController<'_> {
         let _dequeue = DropGuard(|| drop(waiting.borrow_mut().remove(&row.id)));
         let _writer = self.updates.writer.lock().await;
         self.runtime.yield_if_due().await;
-        let _turn = self.catalogue.turn().await?;
+        let _lock = self.catalogue.lock().await?;
         self.catalogue.check(term)?;
         // If an earlier batch had this row, it is only read here, unless that write failed.
         let mut batch = vec![(row.id, own)];
@@ -82,7 +82,7 @@ impl GroupController<'_> {
             return Ok(());
         };
         let node = |id| self.reports.node(id, self.runtime.now_ns()).map(NodeView::from);
-        self.control.survey.note_members(&row, descriptors, node, self.control.now_ms());
+        self.control.survey.record_members(&row, descriptors, node, self.control.now_ms());
         let is_member = |member: &_| descriptors.iter().any(|descriptor| descriptor.member == *member);
         let unmade = row.unmade.iter().copied().filter(is_member).collect();
         let row = PartitionRow { replicas: descriptors.to_vec(), unmade, ..row };

@@ -96,7 +96,7 @@ impl Counter {
 }
 
 impl Progress {
-    fn note(&mut self, left: u64, now_ns: u64) {
+    fn record(&mut self, left: u64, now_ns: u64) {
         if left == 0 {
             *self = Progress::default();
         } else if left >= self.total {
@@ -123,9 +123,9 @@ impl HealthController<'_> {
     /// A census that rests on reports from all running nodes.
     pub(super) async fn current_census(self) -> Result<Rc<Census>, ControlError> {
         let term = self.catalogue.term()?;
-        self.control.registry().is_heard_in(term)?;
+        self.control.registry().check_ready(term)?;
         self.until_reported().await;
-        self.count_copies(term).await
+        self.update_census(term).await
     }
 
     /// Takes the replicas that were lost with a drive out of a partition's voters. Describes the partition if it cannot
@@ -148,7 +148,7 @@ impl HealthController<'_> {
         let full: Vec<String> = known.iter().filter_map(no_capacity_message).collect();
         let nodes = known.into_iter().map(|node| NodeState {
             address: address_of(&node.row),
-            life: node.life,
+            life: node.status,
             life_ms: (node.row.since_ms > 0).then(|| now_ms.saturating_sub(node.row.since_ms)),
             silent_ms: node.silent_ns / 1_000_000,
             copies: census.totals.on_node(node.row.id).all,
@@ -188,7 +188,7 @@ impl HealthController<'_> {
         let counted = self.counted.census.borrow();
         let (_, census) = counted.as_ref().filter(|(counted_in, _)| *counted_in == term)?;
         let nodes = self.reports.nodes(self.runtime.now_ns());
-        let living = |life: NodeStatus| nodes.iter().filter(|node| node.life == life).count() as u64;
+        let living = |status: NodeStatus| nodes.iter().filter(|node| node.status == status).count() as u64;
         Some(Overview {
             partitions: census.totals.partitions,
             copies_missing: census.totals.missing,
@@ -210,7 +210,7 @@ impl HealthController<'_> {
             let (_end, retry) = (control.begin_work(), control.retry());
             while !control.is_closing() && control.catalogue.check(term).is_ok() {
                 if !control.health().awaits_reports() {
-                    let counted = control.health().count_copies(term).await;
+                    let counted = control.health().update_census(term).await;
                     retry.record(&counted.map_err(|error| format!("counting replicas: {error}")));
                 }
                 if control.catalogue.sleep_while_leading(CENSUS_INTERVAL).await {
@@ -222,7 +222,7 @@ impl HealthController<'_> {
     }
 
     /// Brings the census up to date.
-    async fn count_copies(self, term: Term) -> Result<Rc<Census>, ControlError> {
+    async fn update_census(self, term: Term) -> Result<Rc<Census>, ControlError> {
         let mut counter = self.counted.counter.lock().await;
         counter.update(self.inputs().await);
         while !self.count_batch(&mut counter).await? {}
@@ -237,7 +237,7 @@ impl HealthController<'_> {
         });
         self.counted.census.replace(Some((term, census.clone())));
         let mut progress = self.counted.progress.get();
-        progress.note(census.totals.missing, self.runtime.now_ns());
+        progress.record(census.totals.missing, self.runtime.now_ns());
         self.counted.progress.set(progress);
         Ok(census)
     }
@@ -305,8 +305,8 @@ impl HealthController<'_> {
     async fn inputs(self) -> Inputs {
         self.health.expire(self.runtime.now_ns(), Slices::new(self.runtime)).await;
         let nodes = self.reports.nodes(self.runtime.now_ns());
-        let state = |node: &KnownNode| match node.life {
-            _ if node.is_off() => NodeStatus::Down,
+        let state = |node: &KnownNode| match node.status {
+            _ if node.is_shut_down() => NodeStatus::Down,
             // These count alike, so a change between them needs no recount.
             NodeStatus::Joining | NodeStatus::Suspect => NodeStatus::Up,
             state => state,
@@ -324,14 +324,14 @@ impl HealthController<'_> {
 fn no_capacity_message(node: &KnownNode) -> Option<String> {
     let full = node.shards.iter().filter(|load| is_full(load)).count();
     let (id, all) = (node.row.id, node.shards.len());
-    let where_so = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
-    let is_so = full > 0 && node.life == NodeStatus::Up;
-    is_so.then(|| format!("node {id} has no space for more replicas{where_so}"))
+    let scope = if full < all { format!(" on {full} of its {all} shards") } else { String::new() };
+    let applies = full > 0 && node.status == NodeStatus::Up;
+    applies.then(|| format!("node {id} has no space for more replicas{scope}"))
 }
 
 /// The replica count of a partition on these nodes, including joining ones.
 pub(crate) fn copies_wanted(nodes: &[KnownNode]) -> usize {
-    let there = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
+    let there = nodes.iter().filter(|node| node.status != NodeStatus::Gone);
     let zones: HashSet<&str> = there.map(|node| node.row.zone.as_str()).collect();
     if zones.len() < MEMBERS_MAX { 1 } else { MEMBERS_MAX }
 }
@@ -341,18 +341,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_takes_as_long_for_each_copy_as_those_before() {
+    fn remaining_time_is_extrapolated_per_replica() {
         let (mut progress, second) = (Progress::default(), 1_000_000_000);
-        progress.note(0, second);
+        progress.record(0, second);
         assert_eq!(progress.state(second), None);
-        progress.note(50, 2 * second);
-        progress.note(100, 3 * second);
-        progress.note(100, 10 * second);
+        progress.record(50, 2 * second);
+        progress.record(100, 3 * second);
+        progress.record(100, 10 * second);
         let state = |left, left_ms| Some(HealingState { left, total: 100, left_ms });
         assert_eq!(progress.state(10 * second), state(100, None), "none was created yet");
-        progress.note(75, 15 * second);
+        progress.record(75, 15 * second);
         assert_eq!(progress.state(15 * second), state(75, Some(15_000)));
-        progress.note(0, 20 * second);
+        progress.record(0, 20 * second);
         assert_eq!(progress.state(20 * second), None);
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct LagTracker {
     /// Consecutive samples without the lease.
     missed: u32,
     /// Whether every follower had every chosen entry at the last sample.
-    is_level: bool,
+    is_caught_up: bool,
     /// Measures lag for monitoring.
     pub times: ChosenTimes,
 }
@@ -59,12 +59,13 @@ impl LagTracker {
         history.rotate_right(1);
         history[0] = chosen;
         (self.chosen, self.missed) = (Some(history), 0);
-        self.is_level = followers.iter().all(|follower| follower.is_streaming && follower.durable >= chosen);
+        self.is_caught_up =
+            followers.iter().all(|follower| follower.is_streaming && follower.durable >= chosen);
     }
 
     /// Records a sample without the lease. Returns whether the findings still hold.
     pub fn miss(&mut self) -> bool {
-        (self.missed, self.is_level) = (self.missed + 1, false);
+        (self.missed, self.is_caught_up) = (self.missed + 1, false);
         self.missed <= HANDOVER_SAMPLES
     }
 
@@ -76,7 +77,7 @@ impl LagTracker {
 
     /// Whether further samples are needed even if the partition is idle.
     pub fn is_pending(&self) -> bool {
-        !self.is_level
+        !self.is_caught_up
     }
 
     /// The followers that are out of sync.

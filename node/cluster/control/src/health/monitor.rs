@@ -43,7 +43,7 @@ pub struct Sample {
 /// The monitor of one shard.
 pub struct Monitor {
     own: ShardAddr,
-    news: LeadershipWatch,
+    led_watch: LeadershipWatch,
     trackers: BTreeMap<PartitionId, LagTracker>,
     /// Partitions that the next sample must include.
     pending: BTreeSet<PartitionId>,
@@ -61,14 +61,24 @@ impl Monitor {
     /// The monitor of a shard that has just been opened.
     pub fn new<D: Disk, R: Runtime>(own: ShardAddr, shard: &Shard<D, R>, now_ns: u64) -> Monitor {
         let (trackers, pending, cursor, log_due_ns, latest) = Default::default();
-        let (news, restarted_ns) = (shard.led_changes(), shard.has_replicated_data().then_some(now_ns));
-        Monitor { own, news, trackers, pending, cursor, restarted_ns, is_behind: false, log_due_ns, latest }
+        let (led_watch, restarted_ns) = (shard.watch_led(), shard.has_replicated_data().then_some(now_ns));
+        Monitor {
+            own,
+            led_watch,
+            trackers,
+            pending,
+            cursor,
+            restarted_ns,
+            is_behind: false,
+            log_due_ns,
+            latest,
+        }
     }
 
     /// Handles the response to a health report, and returns the heartbeat response within it.
-    pub fn hear(&mut self, answer: HealthReportAck) -> ShardReportAck {
-        self.is_behind = answer.is_behind;
-        answer.heard
+    pub fn on_ack(&mut self, reply: HealthReportAck) -> ShardReportAck {
+        self.is_behind = reply.is_behind;
+        reply.heard
     }
 
     /// The current sample. Call this at least once per second.
@@ -115,7 +125,7 @@ impl Monitor {
         let rotation = shard.in_turn(self.cursor, ROTATION_REPLICAS);
         self.cursor = rotation.get(ROTATION_REPLICAS - 1).map(|last| last.row().id);
         let mut ids = std::mem::take(&mut self.pending);
-        ids.extend(rotation.iter().map(|partition| partition.row().id).chain(self.news.take()));
+        ids.extend(rotation.iter().map(|partition| partition.row().id).chain(self.led_watch.take()));
         for (id, replica) in shard.sample_replicas(ids, NODE_SUSPECT_AFTER) {
             let replica = replica.unwrap_or_default();
             self.track(shard, id, &replica);
@@ -144,7 +154,7 @@ impl Monitor {
 
     fn track<D: Disk, R: Runtime>(&mut self, shard: &Shard<D, R>, id: PartitionId, replica: &ReplicaHealth) {
         if !self.trackers.contains_key(&id)
-            && let Some(led) = shard.led_one(id)
+            && let Some(led) = shard.get_led(id)
         {
             let parent = led.row().parent.and_then(|parent| self.trackers.get(&parent));
             self.trackers.insert(id, parent.map(LagTracker::for_child).unwrap_or_default());

@@ -34,7 +34,7 @@ struct MemberTally {
     condition: Option<ReplicaCondition>,
     is_lost: bool,
     is_last: bool,
-    is_deciding: bool,
+    is_critical: bool,
 }
 
 /// The replica counts of a node.
@@ -115,7 +115,7 @@ impl Inputs {
                     condition: conditions[at],
                     is_lost: is_storage(at) && !stays(at),
                     is_last: is_kept(at) && count(&is_kept) == 1,
-                    is_deciding: needs_all && may_return(at),
+                    is_critical: needs_all && may_return(at),
                 })
             }),
         }
@@ -139,7 +139,7 @@ impl Totals {
             let node = self.on_nodes.entry(member.place.node).or_default();
             add(&mut node.all, 1);
             add(&mut node.last, member.is_last.into());
-            add(&mut node.deciding, member.is_deciding.into());
+            add(&mut node.deciding, member.is_critical.into());
         }
     }
 }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     /// Nodes 1 to 4 are up, 5 is down, 6 is drained, 7 is gone, and 8 unknown.
-    fn life(node: NodeId) -> Option<NodeStatus> {
+    fn node_status(node: NodeId) -> Option<NodeStatus> {
         match node.0 {
             1..=4 => Some(NodeStatus::Up),
             5 => Some(NodeStatus::Down),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     fn census_of(wanted: usize, status: TableStatus, rows: &[PartitionRow]) -> Tallies {
-        let nodes = (1..=8).map(NodeId).filter_map(|id| Some((id, life(id)?))).collect();
+        let nodes = (1..=8).map(NodeId).filter_map(|id| Some((id, node_status(id)?))).collect();
         let (inputs, mut tallies) = (Inputs { wanted, nodes, ..Inputs::default() }, Tallies::default());
         for row in rows {
             tallies.set(row.id, Some(inputs.tally(row, status, &HealthReports::default())));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_count_where_they_run_and_are_missing_where_they_cannot_stay() {
+    fn replicas_count_where_they_run_and_are_missing_if_they_must_move() {
         let unmade = PartitionRow { unmade: vec![MemberId(2)], ..row(5, &[1, 2, 3], false) };
         let rows = [
             row(1, &[1, 2, 3], false),
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_decides_if_most_of_its_group_would_be_gone_without_it() {
+    fn a_member_is_critical_if_the_quorum_depends_on_it() {
         let groups = [&[1, 5, 7][..], &[1, 2, 5], &[6], &[7, 7, 5]];
         let rows: Vec<_> = (1..).zip(groups).map(|(id, nodes)| row(id, nodes, false)).collect();
         let census = census_of(3, TableStatus::Active, &rows);
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_lacks_copies_also_if_a_zone_has_no_node_any_more() {
+    fn a_partition_is_under_replicated_if_a_zone_has_no_nodes() {
         let census = census_of(1, TableStatus::Active, &[row(1, &[1, 2, 7], false), row(2, &[1], false)]);
         assert_eq!((census.totals.missing, census.endangered().len()), (1, 1));
     }

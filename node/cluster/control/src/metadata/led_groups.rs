@@ -33,7 +33,7 @@ struct Group {
     shard: ShardId,
     /// The number of its last change.
     change: u64,
-    told: PartitionLocation,
+    reported: PartitionLocation,
 }
 
 impl LedGroups {
@@ -43,37 +43,37 @@ impl LedGroups {
     }
 
     /// Records changes to the groups that a shard leads. Idle groups cost nothing.
-    pub fn note<D: Disk, R: Runtime>(&self, shard: &Shard<D, R>, news: &LeadershipWatch, own: ShardId) {
-        let changed = news.take();
+    pub fn record<D: Disk, R: Runtime>(&self, shard: &Shard<D, R>, watch: &LeadershipWatch, own: ShardId) {
+        let changed = watch.take();
         if changed.is_empty() {
             return;
         }
         let mut state = self.state();
         for id in changed {
-            let Some(group) = shard.led_one(id) else {
+            let Some(group) = shard.get_led(id) else {
                 state.forget(own, id);
                 continue;
             };
-            let word = route_version_of(&group);
-            if state.is_news(own, word) {
-                state.put(own, whereabouts_of(&group, word));
+            let version = route_version_of(&group);
+            if state.is_new(own, version) {
+                state.put(own, location_of(&group, version));
             }
         }
     }
 
     /// Responds to a metadata server. `mutant_enabled` returns whether a mutant is enabled.
-    pub fn answer(&self, question: AskLed, mutant_enabled: impl Fn(Mutant) -> bool) -> LedResponse {
+    pub fn answer(&self, query: AskLed, mutant_enabled: impl Fn(Mutant) -> bool) -> LedResponse {
         let state = self.state();
-        let changes = state.changes.range((Excluded(question.after), Unbounded));
-        let mut told: Vec<PartitionId> = changes.rev().take(LED_CHANGES_MAX).map(|(_, &id)| id).collect();
+        let changes = state.changes.range((Excluded(query.after), Unbounded));
+        let mut reported: Vec<PartitionId> = changes.rev().take(LED_CHANGES_MAX).map(|(_, &id)| id).collect();
         let (behind, before) =
-            (state.groups.range((Excluded(question.turn), Unbounded)), state.groups.range(..=question.turn));
-        let others = behind.chain(before).map(|(&id, _)| id).filter(|id| !told.contains(id));
-        let left = if mutant_enabled(REPORTED_ONCE) { 0 } else { LED_GROUPS_MAX - told.len() };
+            (state.groups.range((Excluded(query.turn), Unbounded)), state.groups.range(..=query.turn));
+        let others = behind.chain(before).map(|(&id, _)| id).filter(|id| !reported.contains(id));
+        let left = if mutant_enabled(REPORTED_ONCE) { 0 } else { LED_GROUPS_MAX - reported.len() };
         let in_turn: Vec<PartitionId> = others.take(left).collect();
-        let turn = in_turn.last().copied().unwrap_or(question.turn);
-        told.extend(in_turn);
-        let groups = told.iter().map(|id| state.groups[id].told.clone()).collect();
+        let turn = in_turn.last().copied().unwrap_or(query.turn);
+        reported.extend(in_turn);
+        let groups = reported.iter().map(|id| state.groups[id].reported.clone()).collect();
         LedResponse { incarnation: self.incarnation, upto: state.count, turn, groups }
     }
 
@@ -93,16 +93,16 @@ impl State {
     }
 
     /// Whether a shard's update is new. Another shard may not have noticed yet that it lost leadership.
-    fn is_news(&self, shard: ShardId, word: RouteVersion) -> bool {
+    fn is_new(&self, shard: ShardId, word: RouteVersion) -> bool {
         self.groups.get(&word.partition).is_none_or(|known| match known.shard == shard {
-            true => known.told.word != word,
-            false => known.told.word < word,
+            true => known.reported.word != word,
+            false => known.reported.word < word,
         })
     }
 
-    fn put(&mut self, shard: ShardId, told: PartitionLocation) {
+    fn put(&mut self, shard: ShardId, reported: PartitionLocation) {
         self.count += 1;
-        let (id, group) = (told.word.partition, Group { shard, change: self.count, told });
+        let (id, group) = (reported.word.partition, Group { shard, change: self.count, reported });
         if let Some(former) = self.groups.insert(id, group) {
             self.changes.remove(&former.change);
         }
@@ -115,11 +115,11 @@ fn route_version_of<D: Disk, R: Runtime>(group: &Partition<D, R>) -> RouteVersio
     RouteVersion { partition, generation, version: group.members_version(), ballot: group.ballot() }
 }
 
-fn whereabouts_of<D: Disk, R: Runtime>(group: &Partition<D, R>, word: RouteVersion) -> PartitionLocation {
+fn location_of<D: Disk, R: Runtime>(group: &Partition<D, R>, word: RouteVersion) -> PartitionLocation {
     let (row, leader) = (group.row(), group.member());
     let mut descriptors: Vec<ReplicaDescriptor> = group.redirect().members.descriptors().collect();
     descriptors.sort_by_key(|descriptor| descriptor.member != leader);
-    let that_keep = |kind: MemberKind| -> Vec<ShardAddr> {
+    let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
         descriptors
             .iter()
             .filter(|descriptor| descriptor.kind == kind)
@@ -131,8 +131,8 @@ fn whereabouts_of<D: Disk, R: Runtime>(group: &Partition<D, R>, word: RouteVersi
         lower: row.lower.clone(),
         upper: row.upper.clone(),
         word,
-        copies: that_keep(MemberKind::Storage),
-        logs: that_keep(MemberKind::Log),
+        copies: of_kind(MemberKind::Storage),
+        logs: of_kind(MemberKind::Log),
     }
 }
 
@@ -168,15 +168,15 @@ mod tests {
         put(&groups, [3], 2);
         let second = groups.answer(AskLed { after: first.upto, turn: first.turn }, |_| false);
         assert_eq!(ids(&second), [3].into_iter().chain(9..=71).collect::<Vec<_>>());
-        let mut question = AskLed { after: second.upto, turn: second.turn };
-        let mut told = ids(&second);
+        let mut query = AskLed { after: second.upto, turn: second.turn };
+        let mut reported = ids(&second);
         for _ in 0..3 {
-            let led = groups.answer(question, |_| false);
-            question.turn = led.turn;
-            told.extend(ids(&led));
+            let led = groups.answer(query, |_| false);
+            query.turn = led.turn;
+            reported.extend(ids(&led));
         }
-        assert!((1..=200).all(|id| told.contains(&id)), "each had its turn after 200 / 64 answers");
-        assert!(groups.answer(question, |mutant| mutant == REPORTED_ONCE).groups.is_empty());
+        assert!((1..=200).all(|id| reported.contains(&id)), "each had its turn after 200 / 64 answers");
+        assert!(groups.answer(query, |mutant| mutant == REPORTED_ONCE).groups.is_empty());
     }
 
     #[test]
@@ -190,11 +190,11 @@ mod tests {
             ..RouteVersion::default()
         };
         let mut state = groups.state();
-        assert!(state.is_news(ShardId(1), later(2)));
-        assert!(!state.is_news(ShardId(1), RouteVersion { version: 0, ..later(2) }));
-        let told = PartitionLocation { word: later(2), ..state.groups[&id].told.clone() };
-        state.put(ShardId(1), told);
-        assert!(!state.is_news(ShardId(0), later(1)));
+        assert!(state.is_new(ShardId(1), later(2)));
+        assert!(!state.is_new(ShardId(1), RouteVersion { version: 0, ..later(2) }));
+        let reported = PartitionLocation { word: later(2), ..state.groups[&id].reported.clone() };
+        state.put(ShardId(1), reported);
+        assert!(!state.is_new(ShardId(0), later(1)));
         (7..=9).for_each(|id| state.forget(ShardId(0), PartitionId(id)));
         assert_eq!(state.groups.keys().copied().collect::<Vec<_>>(), [id]);
         assert_eq!(state.changes.len(), 1);

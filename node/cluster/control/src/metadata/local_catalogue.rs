@@ -2,7 +2,7 @@
 
 use super::MapUpdater;
 use crate::catalogue::{catalogue_name, prefix_end};
-use crate::limits::{COPY_READ_BYTES_MAX, KEYS_NOTED_MAX, REPLICA_CHECK_INTERVAL, RETRY_PAUSE, TURN_PAUSE};
+use crate::limits::{DIRTY_KEYS_MAX, MAP_READ_BYTES_MAX, REPLICA_CHECK_INTERVAL, RETRY_PAUSE, YIELD_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
 use evenkeel_model::catalogue::streams::is_remnant_key;
@@ -18,24 +18,24 @@ type Row = (Vec<u8>, Option<Rc<[u8]>>);
 
 impl<R: Runtime> MapUpdater<R> {
     /// Syncs the map with a catalogue replica until that becomes unreadable or needs a full reload.
-    pub(super) async fn follow_copy<D: Disk>(&self, copy: &Partition<D, R>) {
-        if let Err(error) = self.follow_changes(copy).await {
+    pub(super) async fn follow_local<D: Disk>(&self, replica: &Partition<D, R>) {
+        if let Err(error) = self.follow_changes(replica).await {
             tracing::debug!(%error, "cannot read the local catalogue replica");
             self.runtime.sleep(RETRY_PAUSE).await;
         }
     }
 
-    async fn follow_changes<D: Disk>(&self, copy: &Partition<D, R>) -> Result<(), ReadError> {
-        copy.note_keys(KEYS_NOTED_MAX);
-        let mut fresh = Some(self.read_whole(copy).await?);
-        while copy.shows_content() {
-            let (slot, Some(keys)) = copy.take_noted() else { return Ok(()) };
-            let rows = read_rows(copy, keys).await?;
+    async fn follow_changes<D: Disk>(&self, replica: &Partition<D, R>) -> Result<(), ReadError> {
+        replica.watch_keys(DIRTY_KEYS_MAX);
+        let mut fresh = Some(self.full_scan(replica).await?);
+        while replica.serves_eventual() {
+            let (slot, Some(keys)) = replica.take_keys() else { return Ok(()) };
+            let rows = read_rows(replica, keys).await?;
             match fresh.take() {
-                None => take_in(&mut self.map.borrow_mut(), &rows),
+                None => apply_rows(&mut self.map.borrow_mut(), &rows),
                 // The old map has served lookups until now.
                 Some(mut map) => {
-                    take_in(&mut map, &rows);
+                    apply_rows(&mut map, &rows);
                     self.keep_route_updates(&mut map).await;
                     self.map.replace(map);
                 }
@@ -45,13 +45,13 @@ impl<R: Runtime> MapUpdater<R> {
             }
             self.hold(MapPart::Rows, slot);
             self.hold(MapPart::Routes, slot);
-            copy.changed(slot, REPLICA_CHECK_INTERVAL).await;
+            replica.changed(slot, REPLICA_CHECK_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Builds a map from a full scan, during which rows may change.
-    async fn read_whole<D: Disk>(&self, copy: &Partition<D, R>) -> Result<Map, ReadError> {
+    async fn full_scan<D: Disk>(&self, replica: &Partition<D, R>) -> Result<Map, ReadError> {
         let mut map = Map::new();
         // A partition without its table would only wait for it.
         for prefix in
@@ -62,10 +62,10 @@ impl<R: Runtime> MapUpdater<R> {
                 let request = RangeRequest {
                     lower: &lower,
                     upper: Some(&upper),
-                    bytes_max: COPY_READ_BYTES_MAX,
+                    bytes_max: MAP_READ_BYTES_MAX,
                     ..RangeRequest::all()
                 };
-                let page = copy.range_eventual(request).await?;
+                let page = replica.range_eventual(request).await?;
                 for (key, row) in &page.items {
                     self.runtime.yield_if_due().await;
                     put(&mut map, key, row);
@@ -77,7 +77,7 @@ impl<R: Runtime> MapUpdater<R> {
                     }
                     None => break,
                 }
-                self.runtime.sleep(TURN_PAUSE).await;
+                self.runtime.sleep(YIELD_PAUSE).await;
             }
         }
         // A full load has all routes that exist.
@@ -89,15 +89,15 @@ impl<R: Runtime> MapUpdater<R> {
     async fn keep_route_updates(&self, map: &mut Map) {
         let mut comparison = Comparison::new(MapPart::Words);
         while let Some(question) = comparison.question(map, false) {
-            let told = self.map.borrow().compare(&question, self.slot());
-            comparison.take(map, &told);
-            self.runtime.sleep(TURN_PAUSE).await;
+            let reply = self.map.borrow().compare(&question, self.slot());
+            comparison.take(map, &reply);
+            self.runtime.sleep(YIELD_PAUSE).await;
         }
     }
 }
 
 async fn read_rows<D: Disk, R: Runtime>(
-    copy: &Partition<D, R>,
+    replica: &Partition<D, R>,
     mut keys: Vec<Vec<u8>>,
 ) -> Result<Vec<Row>, ReadError> {
     // Child partitions sort after their parent and replace it in the map.
@@ -107,13 +107,13 @@ async fn read_rows<D: Disk, R: Runtime>(
     keys.sort_by_cached_key(|key| !is_remnant_key(key));
     let mut rows = Vec::with_capacity(keys.len());
     for key in keys {
-        let row = copy.get_eventual(&key).await?;
+        let row = replica.get_eventual(&key).await?;
         rows.push((key, row));
     }
     Ok(rows)
 }
 
-fn take_in(map: &mut Map, rows: &[Row]) {
+fn apply_rows(map: &mut Map, rows: &[Row]) {
     for (key, row) in rows {
         match row {
             Some(row) => put(map, key, row),

@@ -15,7 +15,7 @@ use evenkeel_wire::message::{MapPart, MapsCompared, NodeAddress};
 
 impl<R: Runtime> MapUpdater<R> {
     /// Syncs the map with remote maps until this core has a catalogue replica.
-    pub(super) async fn follow_holders(&self, has_copy: impl Fn() -> bool) {
+    pub(super) async fn follow_remote(&self, has_copy: impl Fn() -> bool) {
         let over = async {
             while !has_copy() {
                 self.runtime.sleep(REPLICA_CHECK_INTERVAL).await;
@@ -26,28 +26,28 @@ impl<R: Runtime> MapUpdater<R> {
 
     async fn follow_part(&self, part: MapPart) {
         // A caller is waiting for the latest catalogue state, or the map is incomplete.
-        let hurries = || self.as_of(part) < self.wanted.get().max(Slot(1));
+        let is_urgent = || self.as_of(part) < self.wanted.get().max(Slot(1));
         loop {
             let timed = async {
                 // Batch changes that arrive close together.
                 self.runtime.sleep(MAP_PAUSE).await;
-                self.ask_holders(part, true).await
+                self.query_hosts(part, true).await
             };
-            let is_answered = match hurries() {
-                true => self.ask_holders(part, false).await,
-                false => unless(self.until(hurries), timed).await.unwrap_or(true),
+            let is_answered = match is_urgent() {
+                true => self.query_hosts(part, false).await,
+                false => unless(self.until(is_urgent), timed).await.unwrap_or(true),
             };
             if !is_answered {
-                self.seek_catalogue(part).await;
+                self.find_catalogue(part).await;
                 self.runtime.sleep(RETRY_PAUSE).await;
-            } else if hurries() {
+            } else if is_urgent() {
                 self.runtime.sleep(MAP_PAUSE_MIN).await;
             }
         }
     }
 
     /// Compares a part with the first catalogue host that responds and is not behind. Returns whether there was one.
-    async fn ask_holders(&self, part: MapPart, waits: bool) -> bool {
+    async fn query_hosts(&self, part: MapPart, waits: bool) -> bool {
         for holder in self.holders() {
             match self.compare_with(holder, part, waits).await {
                 Ok(changed) => {
@@ -73,17 +73,17 @@ impl<R: Runtime> MapUpdater<R> {
         loop {
             let question = comparison.question(&self.map.borrow(), waits && as_of.is_none());
             let Some(question) = question else { break };
-            let mut answer = self.sources.compare(at, &question).await?;
-            if answer.slot < self.as_of(part).max(Slot(1)) {
+            let mut reply = self.sources.compare(at, &question).await?;
+            if reply.slot < self.as_of(part).max(Slot(1)) {
                 let message = "its partition map is incomplete or older than the local one".to_owned();
                 return Err(CallError::InProgress { place: at, message });
             }
             if self.runtime.mutant_enabled(HASH_NOT_COMPARED) {
-                answer = MapsCompared { slot: answer.slot, ..MapsCompared::default() };
+                reply = MapsCompared { slot: reply.slot, ..MapsCompared::default() };
             }
             // What was compared first may have changed since.
-            as_of.get_or_insert(answer.slot);
-            changed += comparison.take(&mut self.map.borrow_mut(), &answer);
+            as_of.get_or_insert(reply.slot);
+            changed += comparison.take(&mut self.map.borrow_mut(), &reply);
         }
         if part == MapPart::Rows && self.map.borrow_mut().take_missing_routes() {
             // The open poll for routes does not notice a local change.
@@ -96,7 +96,7 @@ impl<R: Runtime> MapUpdater<R> {
     /// The known catalogue hosts, leader first.
     pub(crate) fn holders(&self) -> Vec<ShardAddr> {
         let mut holders =
-            self.catalogue.borrow().as_ref().map(|told| told.copies.clone()).unwrap_or_default();
+            self.catalogue.borrow().as_ref().map(|location| location.copies.clone()).unwrap_or_default();
         for holder in self.nodes.holders() {
             if !holders.contains(&holder) {
                 holders.push(holder);
@@ -107,7 +107,7 @@ impl<R: Runtime> MapUpdater<R> {
 
     /// Called when no known catalogue host has a newer map. Either the catalogue has moved, and its leader reports
     /// where, or it has lost its last writes and its remaining state is authoritative.
-    async fn seek_catalogue(&self, part: MapPart) {
+    async fn find_catalogue(&self, part: MapPart) {
         let slot = self.as_of(part);
         match self.sources.latest().await {
             Ok(latest) if latest < slot => {

@@ -21,17 +21,17 @@ type PendingRequest<'a> = (NodeId, Pin<Box<dyn Future<Output = ()> + 'a>>);
 impl<R: Runtime> MapUpdater<R> {
     /// Polls each node for the groups it leads.
     pub(super) async fn poll_leaders(&self) {
-        let mut asked: Vec<PendingRequest<'_>> = Vec::new();
+        let mut pending: Vec<PendingRequest<'_>> = Vec::new();
         loop {
-            for node in self.nodes_to_ask() {
+            for node in self.nodes_to_poll() {
                 // A slow node gets one request at a time and blocks no other.
-                if asked.iter().all(|(waiting, _)| *waiting != node) {
-                    asked.push((node, Box::pin(self.hear_from(node))));
+                if pending.iter().all(|(waiting, _)| *waiting != node) {
+                    pending.push((node, Box::pin(self.poll_node(node))));
                 }
             }
             let mut pause = pin!(self.runtime.until_round(LED_POLL_INTERVAL));
             poll_fn(|context| {
-                asked.retain_mut(|(_, answer)| answer.as_mut().poll(context).is_pending());
+                pending.retain_mut(|(_, reply)| reply.as_mut().poll(context).is_pending());
                 pause.as_mut().poll(context)
             })
             .await;
@@ -39,7 +39,7 @@ impl<R: Runtime> MapUpdater<R> {
     }
 
     /// The nodes on the map, or those of the configuration as long as it has none.
-    fn nodes_to_ask(&self) -> Vec<NodeId> {
+    fn nodes_to_poll(&self) -> Vec<NodeId> {
         let on_map = self.read(|map| {
             let there = map.nodes().filter(|node| node.life != NodeStatus::Gone);
             there.map(|node| node.id).collect::<Vec<_>>()
@@ -47,27 +47,27 @@ impl<R: Runtime> MapUpdater<R> {
         if on_map.is_empty() { self.nodes.all().iter().map(|node| node.id).collect() } else { on_map }
     }
 
-    async fn hear_from(&self, node: NodeId) {
-        let NodeCursor { incarnation, next } = self.heard.borrow().get(&node).copied().unwrap_or_default();
+    async fn poll_node(&self, node: NodeId) {
+        let NodeCursor { incarnation, next } = self.cursors.borrow().get(&node).copied().unwrap_or_default();
         let Ok(led) = self.sources.led(ShardAddr { node, shard: ShardId(0) }, next).await else { return };
-        let news = led.groups.iter().filter(|told| self.hear(told)).count();
+        let watch = led.groups.iter().filter(|location| self.merge_route(location)).count();
         let counts = self.counts.get();
-        self.counts.set(MapUpdateCounts { words: counts.words + news as u64, ..counts });
+        self.counts.set(MapUpdateCounts { words: counts.words + watch as u64, ..counts });
         // Updates for partitions missing from the map are dropped, so request them again. A restarted node resets its
         // sequence numbers.
-        let is_told = self.is_whole() && (led.incarnation == incarnation || next.after == 0);
-        let next = AskLed { after: if is_told { led.upto } else { 0 }, turn: led.turn };
-        self.heard.borrow_mut().insert(node, NodeCursor { incarnation: led.incarnation, next });
+        let is_synced = self.is_whole() && (led.incarnation == incarnation || next.after == 0);
+        let next = AskLed { after: if is_synced { led.upto } else { 0 }, turn: led.turn };
+        self.cursors.borrow_mut().insert(node, NodeCursor { incarnation: led.incarnation, next });
     }
 
     /// Applies a leader's route update. Returns whether it changed the map.
-    fn hear(&self, told: &PartitionLocation) -> bool {
-        if told.table != TableId::CATALOGUE {
-            return self.map.borrow_mut().hear(told);
+    fn merge_route(&self, location: &PartitionLocation) -> bool {
+        if location.table != TableId::CATALOGUE {
+            return self.map.borrow_mut().merge_route(location);
         }
         let mut catalogue = self.catalogue.borrow_mut();
-        if catalogue.as_ref().is_none_or(|known| known.word < told.word) {
-            *catalogue = Some(told.clone());
+        if catalogue.as_ref().is_none_or(|known| known.word < location.word) {
+            *catalogue = Some(location.clone());
         }
         false
     }

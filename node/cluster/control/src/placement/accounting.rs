@@ -4,14 +4,14 @@
 use super::ActiveSteps;
 use super::load_model::{KINDS, LoadModel, Shares};
 use super::view::{GroupView, NodeView, PlacementLimits, ShardLoad, Step, View};
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use crate::slices::Slices;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
 /// 1/N of a shard's space is kept free of replicas, for flushes.
-const KEPT_PART: u64 = 20;
+const RESERVED_PART: u64 = 20;
 /// How long the replicas of a returned node may take to rejoin their groups unaided.
 const RETURN_MS: u64 = 60_000;
 /// This long after a node is lost, all its replicas are assumed to be rebuilt.
@@ -34,7 +34,7 @@ pub(super) enum Eligibility {
 
 impl Eligibility {
     /// Whether the members on such a node take part in their groups.
-    pub fn works(self) -> bool {
+    pub fn is_live(self) -> bool {
         matches!(self, Eligibility::Up | Eligibility::Unsure | Eligibility::Leaving)
     }
 }
@@ -46,7 +46,7 @@ pub(super) struct Account {
     /// The index of its zone.
     pub zone: usize,
     /// Its eligibility.
-    pub standing: Eligibility,
+    pub state: Eligibility,
     /// Whether it has been up long enough to receive more load.
     pub is_settled: bool,
     /// Whether its replicas may soon rejoin groups that replaced them with log replicas.
@@ -65,7 +65,7 @@ pub(super) struct Account {
 /// A shard's headroom.
 struct Headroom {
     free_bytes: u64,
-    kept_bytes: u64,
+    reserve_bytes: u64,
     /// Incoming plus outgoing replica moves.
     busy: u32,
 }
@@ -75,9 +75,9 @@ pub(super) struct Zone<'a> {
     /// Its name.
     pub name: &'a str,
     /// The indexes of the nodes that accept replicas.
-    pub takers: Vec<usize>,
+    pub eligible: Vec<usize>,
     /// Whether it has a node that is not lost.
-    pub is_there: bool,
+    pub has_nodes: bool,
     /// Whether replicas may return with one of its nodes.
     pub is_expecting: bool,
     /// Whether it has permanently lost a node whose replicas may not be rebuilt yet.
@@ -142,13 +142,13 @@ pub(super) struct Accounting<'a> {
 }
 
 /// The free space that a shard reserves.
-fn kept_bytes(load: &ShardLoad) -> u64 {
-    load.used_bytes / KEPT_PART + load.free_bytes / KEPT_PART
+fn reserve_bytes(load: &ShardLoad) -> u64 {
+    load.used_bytes / RESERVED_PART + load.free_bytes / RESERVED_PART
 }
 
 /// Whether a shard accepts no replica of any size. One that has not reported is not full.
 pub(crate) fn is_full(load: &ShardLoad) -> bool {
-    load.free_bytes < kept_bytes(load)
+    load.free_bytes < reserve_bytes(load)
 }
 
 impl Account {
@@ -156,33 +156,33 @@ impl Account {
     fn new(node: &NodeView, zone: usize, core: f64, now_ms: u64, limits: &PlacementLimits) -> Account {
         let for_ms = now_ms.saturating_sub(node.since_ms);
         let is_known = |load: &ShardLoad| load.used_bytes > 0 || load.free_bytes > 0;
-        let standing = match node.life {
+        let state = match node.status {
             NodeStatus::Up if !node.shards.is_empty() && node.shards.iter().all(is_known) => Eligibility::Up,
             NodeStatus::Up | NodeStatus::Joining | NodeStatus::Suspect => Eligibility::Unsure,
             NodeStatus::Draining => Eligibility::Leaving,
-            NodeStatus::Down if !node.is_given_up(now_ms, limits.replace_after_ms) => Eligibility::Away,
+            NodeStatus::Down if !node.is_abandoned(now_ms, limits.replace_after_ms) => Eligibility::Away,
             NodeStatus::Down | NodeStatus::Gone => Eligibility::Lost,
         };
-        let is_expected = match node.life {
+        let is_expected = match node.status {
             // A control plane that has just started may not know yet that the node is down. A start time in the future
             // means that the clock was set back.
             NodeStatus::Up => {
                 let is_back_lately =
                     node.since_ms <= now_ms && for_ms < RETURN_MS.min(limits.replace_after_ms);
-                standing != Eligibility::Up || is_back_lately
+                state != Eligibility::Up || is_back_lately
             }
-            life => life == NodeStatus::Suspect || standing == Eligibility::Away,
+            status => status == NodeStatus::Suspect || state == Eligibility::Away,
         };
         let room = |load: &ShardLoad| Headroom {
             free_bytes: load.free_bytes,
-            kept_bytes: kept_bytes(load),
+            reserve_bytes: reserve_bytes(load),
             busy: 0,
         };
         Account {
             id: node.id,
             zone,
-            standing,
-            is_settled: node.life == NodeStatus::Up && for_ms >= limits.replace_after_ms,
+            state,
+            is_settled: node.status == NodeStatus::Up && for_ms >= limits.replace_after_ms,
             is_expected,
             lacks_replicas: false,
             busy: 0,
@@ -208,29 +208,29 @@ impl Account {
     }
 
     /// Whether a shard has headroom for a replica.
-    pub fn has_headroom(&self, place: ShardAddr, burden: &ReplicaLoad) -> bool {
+    pub fn has_headroom(&self, place: ShardAddr, weight: &ReplicaLoad) -> bool {
         let room = self.shards.get(usize::from(place.shard.0));
-        room.is_some_and(|room| room.free_bytes >= room.kept_bytes.saturating_add(burden.bytes))
+        room.is_some_and(|room| room.free_bytes >= room.reserve_bytes.saturating_add(weight.bytes))
     }
 
     /// The least loaded eligible shard with headroom for a replica.
     pub fn shard_with_headroom(
         &self,
-        burden: &ReplicaLoad,
+        weight: &ReplicaLoad,
         may: &dyn Fn(ShardAddr) -> bool,
     ) -> Option<ShardAddr> {
         let place = |shard: usize| ShardAddr { node: self.id, shard: ShardId(shard as u16) };
         let fitting = (0..self.shards.len())
-            .filter(|&shard| self.has_headroom(place(shard), burden) && may(place(shard)));
-        let costs = fitting.map(|shard| (self.cores.cost(shard, &burden.shares), shard));
+            .filter(|&shard| self.has_headroom(place(shard), weight) && may(place(shard)));
+        let costs = fitting.map(|shard| (self.cores.cost(shard, &weight.shares), shard));
         let least = costs.min_by(|(one, _), (other, _)| one.total_cmp(other));
         least.map(|(_, shard)| place(shard))
     }
 
     /// A better shard for a replica, and the gain from moving it. `None` if they are balanced enough.
-    pub fn calmer_shard(&self, from: ShardAddr, burden: &ReplicaLoad) -> Option<(f64, ShardAddr)> {
-        let to = self.shard_with_headroom(burden, &|place| place != from)?;
-        let gain = self.cores.gain(self.index(from)?, self.index(to)?, &burden.shares)?;
+    pub fn better_shard(&self, from: ShardAddr, weight: &ReplicaLoad) -> Option<(f64, ShardAddr)> {
+        let to = self.shard_with_headroom(weight, &|place| place != from)?;
+        let gain = self.cores.gain(self.index(from)?, self.index(to)?, &weight.shares)?;
         Some((gain, to))
     }
 
@@ -258,7 +258,7 @@ impl Group<'_> {
     pub fn leader(&self, ledger: &Accounting<'_>) -> Option<usize> {
         let leader = self.view.leader?;
         let at = self.view.descriptors.iter().position(|descriptor| descriptor.member == leader)?;
-        ledger.accounts[self.nodes[at]].standing.works().then_some(at)
+        ledger.accounts[self.nodes[at]].state.is_live().then_some(at)
     }
 }
 
@@ -274,8 +274,8 @@ impl<'a> Accounting<'a> {
         names.sort_unstable();
         names.dedup();
         let zone = |&name: &&'a str| {
-            let (is_there, is_expecting, has_lost) = Default::default();
-            Zone { name, takers: Vec::new(), is_there, is_expecting, has_lost }
+            let (has_nodes, is_expecting, has_lost) = Default::default();
+            Zone { name, eligible: Vec::new(), has_nodes, is_expecting, has_lost }
         };
         let mut zones: Vec<Zone<'a>> = names.iter().map(zone).collect();
         let mut accounts = Vec::with_capacity(view.nodes.len());
@@ -284,31 +284,31 @@ impl<'a> Accounting<'a> {
             slices.yield_if_due().await;
             let zone = names.binary_search(&node.zone.as_str()).expect("every zone is among them");
             let account = Account::new(node, zone, core, view.now_ms, limits);
-            zones[zone].note(at, &account);
+            zones[zone].record(at, &account);
             let is_recent = view.now_ms.saturating_sub(node.since_ms) < REBUILT_AFTER_MS;
-            zones[zone].has_lost |= account.standing == Eligibility::Lost && is_recent;
+            zones[zone].has_lost |= account.state == Eligibility::Lost && is_recent;
             accounts.push(account);
         }
-        let strength = strength(&view.nodes);
+        let capacity = capacity(&view.nodes);
         let all = if view.is_partial { reported(&view.nodes) } else { counted(&view.groups, slices).await };
         let mut ledger = Accounting {
             accounts,
             zones,
-            copies: LoadModel::new(strength.clone()),
-            leads: LoadModel::new(strength),
+            copies: LoadModel::new(capacity.clone()),
+            leads: LoadModel::new(capacity),
             by_id: view.nodes.iter().enumerate().map(|(at, node)| (node.id, at)).collect(),
             // These are used as divisors.
             all: all.map(|all| all.max(1.0)),
         };
         if view.is_partial {
-            ledger.enter_reports(&view.nodes);
+            ledger.add_reports(&view.nodes);
         }
         for group in &view.groups {
             slices.yield_if_due().await;
             if !view.is_partial {
-                ledger.enter(group);
+                ledger.add_group(group);
             }
-            ledger.await_copy(group);
+            ledger.await_replica(group);
             if let Some(step) = in_flight.get(&group.id) {
                 ledger.begin(group, step);
             }
@@ -317,22 +317,22 @@ impl<'a> Accounting<'a> {
     }
 
     /// Adds the reported replica counts, bytes and leader counts.
-    fn enter_reports(&mut self, nodes: &[NodeView]) {
+    fn add_reports(&mut self, nodes: &[NodeView]) {
         let [copies, bytes, _] = self.all;
         for (at, node) in nodes.iter().enumerate() {
             for (shard, load) in node.shards.iter().enumerate() {
                 let shares = [f64::from(load.partitions) / copies, load.used_bytes as f64 / bytes, 0.0];
                 self.copies.add(at, &shares);
                 self.accounts[at].cores.add(shard, &shares);
-                self.leads.add(at, &[f64::from(load.leaders) / copies * COPIES as f64, 0.0, 0.0]);
+                self.leads.add(at, &[f64::from(load.leaders) / copies * REPLICAS as f64, 0.0, 0.0]);
             }
         }
     }
 
     /// Adds a group's load to its nodes. A log replica is negligible; the replica it replaced may return, and counts at
     /// its old address.
-    fn enter(&mut self, group: &GroupView) {
-        let burden = self.burden(group);
+    fn add_group(&mut self, group: &GroupView) {
+        let weight = self.weight(group);
         for descriptor in &group.descriptors {
             let place = match (descriptor.kind, group.former) {
                 (MemberKind::Storage, _) => descriptor.place,
@@ -340,15 +340,15 @@ impl<'a> Accounting<'a> {
                 (MemberKind::Log, None) => continue,
             };
             let Some(&node) = self.by_id.get(&place.node) else { continue };
-            self.carry(node, place, &burden);
+            self.add_load(node, place, &weight);
             if Some(descriptor.member) == group.leader {
-                self.leads.add(node, &lead_shares(&burden));
+                self.leads.add(node, &lead_shares(&weight));
             }
         }
     }
 
     /// A node that is missing replicas receives no others yet.
-    fn await_copy(&mut self, group: &GroupView) {
+    fn await_replica(&mut self, group: &GroupView) {
         let has_stand_in = group.descriptors.iter().any(|descriptor| descriptor.kind == MemberKind::Log);
         let Some(former) = group.former.filter(|_| has_stand_in) else { return };
         if let Some(&node) = self.by_id.get(&former.node) {
@@ -359,7 +359,7 @@ impl<'a> Accounting<'a> {
 
     /// Counts a step in progress as complete. The group may already list its new members.
     fn begin(&mut self, group: &GroupView, step: &Step) {
-        let burden = self.burden(group);
+        let weight = self.weight(group);
         let place_of = |member: MemberId| {
             let descriptor = group
                 .descriptors
@@ -370,62 +370,62 @@ impl<'a> Accounting<'a> {
         match *step {
             Step::Replace { lost, .. } | Step::MoveLeader { lost, .. } => {
                 if let Some(place) = place_of(lost) {
-                    self.let_go(place, &burden);
+                    self.release(place, &weight);
                 }
             }
             Step::Relocate { relocation, .. } => {
                 relocation
                     .moves()
                     .filter_map(|(lost, _)| place_of(lost))
-                    .for_each(|place| self.let_go(place, &burden));
+                    .for_each(|place| self.release(place, &weight));
             }
             Step::Lead { member, .. } => {
                 let node_of = |member| self.by_id.get(&place_of(member)?.node).copied();
                 if let Some((from, to)) = group.leader.and_then(node_of).zip(node_of(member)) {
-                    self.leads.take(from, &lead_shares(&burden));
-                    self.leads.add(to, &lead_shares(&burden));
+                    self.leads.take(from, &lead_shares(&weight));
+                    self.leads.add(to, &lead_shares(&weight));
                 }
             }
             Step::Grow { .. } => {}
         }
-        for place in step.copies_to() {
+        for place in step.new_shards() {
             let is_listed = |descriptor: &ReplicaDescriptor| {
                 descriptor.kind == MemberKind::Storage && descriptor.place == *place
             };
             if !group.descriptors.iter().any(is_listed) {
-                self.take_in(*place, &burden);
+                self.charge(*place, &weight);
             }
         }
     }
 
-    fn carry(&mut self, node: usize, place: ShardAddr, burden: &ReplicaLoad) {
-        self.copies.add(node, &burden.shares);
+    fn add_load(&mut self, node: usize, place: ShardAddr, weight: &ReplicaLoad) {
+        self.copies.add(node, &weight.shares);
         let account = &mut self.accounts[node];
         if let Some(shard) = account.index(place) {
-            account.cores.add(shard, &burden.shares);
+            account.cores.add(shard, &weight.shares);
         }
     }
 
     /// Accounts for a new replica on this shard.
-    pub fn take_in(&mut self, place: ShardAddr, burden: &ReplicaLoad) {
+    pub fn charge(&mut self, place: ShardAddr, weight: &ReplicaLoad) {
         let Some(&node) = self.by_id.get(&place.node) else { return };
-        self.carry(node, place, burden);
+        self.add_load(node, place, weight);
         let account = &mut self.accounts[node];
         account.busy += 1;
         if let Some(room) = account.shards.get_mut(usize::from(place.shard.0)) {
-            room.free_bytes = room.free_bytes.saturating_sub(burden.bytes);
+            room.free_bytes = room.free_bytes.saturating_sub(weight.bytes);
             room.busy += 1;
         }
     }
 
     /// Accounts for a replica leaving a running node.
-    pub fn let_go(&mut self, place: ShardAddr, burden: &ReplicaLoad) {
+    pub fn release(&mut self, place: ShardAddr, weight: &ReplicaLoad) {
         let Some(&node) = self.by_id.get(&place.node) else { return };
-        self.copies.take(node, &burden.shares);
+        self.copies.take(node, &weight.shares);
         let account = &mut self.accounts[node];
         account.busy += 1;
         if let Some(shard) = account.index(place) {
-            account.cores.take(shard, &burden.shares);
+            account.cores.take(shard, &weight.shares);
             account.shards[shard].busy += 1;
         }
     }
@@ -434,8 +434,8 @@ impl<'a> Accounting<'a> {
     pub fn may_return(&self, group: &GroupView, log: ShardAddr, zone: usize) -> bool {
         let zone = &self.zones[zone];
         let may_come_from = |account: &Account| {
-            let is_up = matches!(account.standing, Eligibility::Up | Eligibility::Unsure);
-            account.is_expected || is_up && group.is_lost_lately
+            let is_up = matches!(account.state, Eligibility::Up | Eligibility::Unsure);
+            account.is_expected || is_up && group.is_recent_loss
         };
         match group.former {
             _ if group.is_overdue => false,
@@ -443,7 +443,7 @@ impl<'a> Accounting<'a> {
             // one may return soon, the log replica need not be dropped in turn.
             Some(former) if former == log => {
                 let is_here = |&node: &usize| self.accounts[node].id == log.node;
-                zone.is_expecting && zone.takers.iter().all(is_here)
+                zone.is_expecting && zone.eligible.iter().all(is_here)
             }
             Some(former) => {
                 self.by_id.get(&former.node).is_some_and(|&node| may_come_from(&self.accounts[node]))
@@ -457,30 +457,30 @@ impl<'a> Accounting<'a> {
                 let zones = (0..self.zones.len()).filter(|&zone| held.clone().all(|other| other != zone));
                 let mut zones = zones.map(|zone| &self.zones[zone]);
                 zones.clone().any(|zone| zone.is_expecting)
-                    || group.is_lost_lately && !zones.any(|zone| zone.has_lost)
+                    || group.is_recent_loss && !zones.any(|zone| zone.has_lost)
             }
         }
     }
 
     /// Whether a three-member group has fewer than three working storage replicas.
-    pub fn lacks_copy(&self, group: &GroupView) -> bool {
+    pub fn lacks_replica(&self, group: &GroupView) -> bool {
         let is_copy = |descriptor: &ReplicaDescriptor| {
             let node = self.by_id.get(&descriptor.place.node);
             descriptor.kind == MemberKind::Storage
-                && node.is_some_and(|&node| self.accounts[node].standing.works())
+                && node.is_some_and(|&node| self.accounts[node].state.is_live())
         };
-        group.descriptors.len() == COPIES && !group.descriptors.iter().all(is_copy)
+        group.descriptors.len() == REPLICAS && !group.descriptors.iter().all(is_copy)
     }
 
     /// The address of the replica replaced by the log replica at `log`, in `zone`, if it could rejoin now.
     pub fn returning(&self, group: &GroupView, log: ShardAddr, zone: usize) -> Option<ShardAddr> {
         let former = group.former.filter(|former| *former != log)?;
-        let is_up = self.accounts[*self.by_id.get(&former.node)?].standing == Eligibility::Up;
+        let is_up = self.accounts[*self.by_id.get(&former.node)?].state == Eligibility::Up;
         (is_up && self.may_return(group, log, zone)).then_some(former)
     }
 
     /// The load of one replica of a group.
-    pub fn burden(&self, group: &GroupView) -> ReplicaLoad {
+    pub fn weight(&self, group: &GroupView) -> ReplicaLoad {
         let [copies, bytes, traffic] = self.all;
         let shares = [1.0 / copies, group.bytes as f64 / bytes, group.traffic as f64 / traffic];
         ReplicaLoad { shares, bytes: group.bytes }
@@ -512,21 +512,21 @@ impl<'a> Accounting<'a> {
     pub fn site_in(
         &self,
         zone: usize,
-        burden: &ReplicaLoad,
+        weight: &ReplicaLoad,
         busy_max: u32,
         may: &dyn Fn(ShardAddr) -> bool,
     ) -> Result<Candidate, Obstacle> {
         let mut obstacle = Obstacle::NoNode;
         let mut best: Option<Candidate> = None;
-        for &node in &self.zones[zone].takers {
+        for &node in &self.zones[zone].eligible {
             let account = &self.accounts[node];
             if account.is_busy(busy_max) {
                 obstacle = Obstacle::Busy;
                 continue;
             }
-            let site = self.candidate(node, ShardAddr::default(), burden);
+            let site = self.candidate(node, ShardAddr::default(), weight);
             if best.as_ref().is_none_or(|best| site.order(best).is_lt()) {
-                match account.shard_with_headroom(burden, may) {
+                match account.shard_with_headroom(weight, may) {
                     Some(place) => best = Some(Candidate { place, ..site }),
                     None => obstacle = obstacle.max(Obstacle::NoRoom),
                 }
@@ -539,20 +539,20 @@ impl<'a> Accounting<'a> {
     pub fn site_at(
         &self,
         place: ShardAddr,
-        burden: &ReplicaLoad,
+        weight: &ReplicaLoad,
         busy_max: u32,
     ) -> Result<Candidate, Obstacle> {
         let node = *self.by_id.get(&place.node).ok_or(Obstacle::NoNode)?;
         match &self.accounts[node] {
-            account if account.standing != Eligibility::Up => Err(Obstacle::NoNode),
-            account if !account.has_headroom(place, burden) => Err(Obstacle::NoRoom),
+            account if account.state != Eligibility::Up => Err(Obstacle::NoNode),
+            account if !account.has_headroom(place, weight) => Err(Obstacle::NoRoom),
             account if account.is_shard_busy(place, busy_max) => Err(Obstacle::Busy),
-            _ => Ok(self.candidate(node, place, burden)),
+            _ => Ok(self.candidate(node, place, weight)),
         }
     }
 
-    fn candidate(&self, node: usize, place: ShardAddr, burden: &ReplicaLoad) -> Candidate {
-        let cost = self.copies.cost(node, &burden.shares);
+    fn candidate(&self, node: usize, place: ShardAddr, weight: &ReplicaLoad) -> Candidate {
+        let cost = self.copies.cost(node, &weight.shares);
         Candidate { place, node, is_settled: self.accounts[node].is_settled, cost }
     }
 
@@ -566,13 +566,13 @@ impl<'a> Accounting<'a> {
         &self,
         group: &Group<'_>,
         descriptor: usize,
-        burden: &ReplicaLoad,
+        weight: &ReplicaLoad,
         busy_max: u32,
         may: &dyn Fn(ShardAddr) -> bool,
     ) -> Result<Candidate, Obstacle> {
         let mut obstacle = Obstacle::NoNode;
         let sites = self.free_zones(group, descriptor).filter_map(|zone| {
-            let site = self.site_in(zone, burden, busy_max, may);
+            let site = self.site_in(zone, weight, busy_max, may);
             site.inspect_err(|found| obstacle = obstacle.max(*found)).ok()
         });
         let is_outside = |site: &Candidate| Some(self.accounts[site.node].zone) != group.leader_zone;
@@ -583,38 +583,38 @@ impl<'a> Accounting<'a> {
 }
 
 impl Zone<'_> {
-    fn note(&mut self, at: usize, account: &Account) {
-        self.is_there |= account.standing != Eligibility::Lost;
+    fn record(&mut self, at: usize, account: &Account) {
+        self.has_nodes |= account.state != Eligibility::Lost;
         self.is_expecting |= account.is_expected;
-        if account.standing == Eligibility::Up {
-            self.takers.push(at);
+        if account.state == Eligibility::Up {
+            self.eligible.push(at);
         }
     }
 }
 
 /// The load of leading a group. One member in three leads, so leader fractions are three times replica fractions. Disk
 /// space is ignored.
-pub(super) fn lead_shares(burden: &ReplicaLoad) -> Shares {
-    let [copies, _, traffic] = burden.shares;
-    [copies * COPIES as f64, 0.0, traffic * COPIES as f64]
+pub(super) fn lead_shares(weight: &ReplicaLoad) -> Shares {
+    let [copies, _, traffic] = weight.shares;
+    [copies * REPLICAS as f64, 0.0, traffic * REPLICAS as f64]
 }
 
 /// Each node's capacity: for replicas and requests by shard count, for bytes by disk space.
-fn strength(nodes: &[NodeView]) -> Vec<Shares> {
+fn capacity(nodes: &[NodeView]) -> Vec<Shares> {
     let of = |node: &NodeView| {
         let shards = node.shards.len().max(1) as f64;
         let space = node.shards.iter().map(|load| load.used_bytes as f64 + load.free_bytes as f64);
         [shards, space.sum::<f64>().max(1.0), shards]
     };
-    let mut strength: Vec<Shares> = nodes.iter().map(of).collect();
+    let mut capacity: Vec<Shares> = nodes.iter().map(of).collect();
     let mut all = Shares::default();
-    for node in &strength {
+    for node in &capacity {
         all.iter_mut().zip(node).for_each(|(all, one)| *all += one);
     }
-    for node in &mut strength {
+    for node in &mut capacity {
         node.iter_mut().zip(&all).for_each(|(one, all)| *one /= all);
     }
-    strength
+    capacity
 }
 
 /// Total replicas, bytes and requests of these groups.

@@ -8,57 +8,57 @@ use super::Planner;
 use super::accounting::{Accounting, Eligibility, Group};
 use super::load_model::{KINDS, LoadModel, MoveCandidate, MoveCandidates};
 use super::view::Step;
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor};
 
 impl Planner<'_> {
     /// Moves replicas from heavily to lightly loaded nodes. Leaders stay, as does the catalogue, through which nodes
     /// discover each other. Replicas in their leader zone have [their own rules](super::leader_zone).
-    pub(super) async fn even_out(&mut self) {
+    pub(super) async fn rebalance(&mut self) {
         let lightest = self.lightest(&self.ledger.copies);
         let new_offers = || MoveCandidates::new(self.ledger.limits(self.limits.moves_at_once));
-        let (mut offers, mut offers_aside) = (new_offers(), new_offers());
+        let (mut offers, mut local_offers) = (new_offers(), new_offers());
         for (at, view) in self.view.groups.iter().enumerate() {
             self.slices.yield_if_due().await;
             if self.is_taken[at] || view.id == PartitionId::CATALOGUE {
                 continue;
             }
             let Ok(group) = self.ledger.group(view) else { continue };
-            let Some(leader) = group.leader(&self.ledger).filter(|_| is_whole(&self.ledger, &group)) else {
+            let Some(leader) = group.leader(&self.ledger).filter(|_| is_healthy(&self.ledger, &group)) else {
                 continue;
             };
-            let burden = self.ledger.burden(view);
+            let weight = self.ledger.weight(view);
             let preferred = group.preferred(&self.ledger);
             let may_move =
                 |&(descriptor, _): &(usize, _)| descriptor != leader && Some(descriptor) != preferred;
             for (descriptor, &from) in group.nodes.iter().enumerate().filter(may_move) {
                 let near = self.ledger.free_zones(&group, descriptor).flat_map(|zone| &lightest[zone]);
                 let gains = near.filter_map(|&to| {
-                    let gain = self.ledger.copies.gain(from, to, &burden.shares)?;
-                    self.ledger.accounts[to].shard_with_headroom(&burden, &|_| true).map(|_| gain)
+                    let gain = self.ledger.copies.gain(from, to, &weight.shares)?;
+                    self.ledger.accounts[to].shard_with_headroom(&weight, &|_| true).map(|_| gain)
                 });
                 if let Some(gain) = gains.max_by(f64::total_cmp) {
                     offers.add(from, MoveCandidate { gain, group: at, descriptor });
                 }
                 let aside =
-                    self.ledger.accounts[from].calmer_shard(view.descriptors[descriptor].place, &burden);
+                    self.ledger.accounts[from].better_shard(view.descriptors[descriptor].place, &weight);
                 if let Some((gain, _)) = aside {
-                    offers_aside.add(from, MoveCandidate { gain, group: at, descriptor });
+                    local_offers.add(from, MoveCandidate { gain, group: at, descriptor });
                 }
             }
         }
-        for offer in offers.in_turns() {
+        for offer in offers.interleave() {
             self.slices.yield_if_due().await;
             if !self.is_taken[offer.group]
-                && let Some(step) = self.move_copy(&offer)
+                && let Some(step) = self.move_replica(&offer)
             {
                 self.take(offer.group, step);
             }
         }
-        for offer in offers_aside.in_turns() {
+        for offer in local_offers.interleave() {
             self.slices.yield_if_due().await;
             if !self.is_taken[offer.group]
-                && let Some(step) = self.move_aside(&offer)
+                && let Some(step) = self.move_in_node(&offer)
             {
                 self.take(offer.group, step);
             }
@@ -71,7 +71,7 @@ impl Planner<'_> {
         let groups = self.view.groups.iter().zip(&self.is_stuck);
         !self
             .slices
-            .all(groups, |(group, &is_stuck)| is_stuck || group.is_busy || !self.ledger.lacks_copy(group))
+            .all(groups, |(group, &is_stuck)| is_stuck || group.is_busy || !self.ledger.lacks_replica(group))
             .await
     }
 
@@ -81,59 +81,59 @@ impl Planner<'_> {
             let account = &self.ledger.accounts[*node];
             account.is_settled && !account.is_busy(self.limits.moves_at_once)
         };
-        let of_zone = |takers: &[usize]| {
+        let of_zone = |eligible: &[usize]| {
             let least = |kind: usize| {
                 let level = |node: &usize| loads.level(*node, kind);
-                let takers = takers.iter().copied().filter(may_take);
-                takers.min_by(|one, other| level(one).total_cmp(&level(other)))
+                let eligible = eligible.iter().copied().filter(may_take);
+                eligible.min_by(|one, other| level(one).total_cmp(&level(other)))
             };
             (0..KINDS).filter_map(least).collect()
         };
-        self.ledger.zones.iter().map(|zone| of_zone(&zone.takers)).collect()
+        self.ledger.zones.iter().map(|zone| of_zone(&zone.eligible)).collect()
     }
 
     /// Moves a replica to its best target, if that still improves the balance.
-    fn move_copy(&mut self, offer: &MoveCandidate) -> Option<Step> {
+    fn move_replica(&mut self, offer: &MoveCandidate) -> Option<Step> {
         let view = &self.view.groups[offer.group];
         let group = self.ledger.group(view).ok()?;
         let (from, busy_max) = (group.nodes[offer.descriptor], self.limits.moves_at_once);
         if self.ledger.accounts[from].is_busy(busy_max) {
             return None;
         }
-        let burden = self.ledger.burden(view);
-        let site = self.ledger.site(&group, offer.descriptor, &burden, busy_max, &|_| true).ok()?;
+        let weight = self.ledger.weight(view);
+        let site = self.ledger.site(&group, offer.descriptor, &weight, busy_max, &|_| true).ok()?;
         if !site.is_settled {
             return None;
         }
-        self.ledger.copies.gain(from, site.node, &burden.shares)?;
+        self.ledger.copies.gain(from, site.node, &weight.shares)?;
         let lost = view.descriptors[offer.descriptor];
-        self.ledger.let_go(lost.place, &burden);
-        self.ledger.take_in(site.place, &burden);
+        self.ledger.release(lost.place, &weight);
+        self.ledger.charge(site.place, &weight);
         let (partition, lost) = (view.id, lost.member);
         Some(Step::Replace { partition, lost, to: site.place, kind: MemberKind::Storage })
     }
 
     /// Moves a replica to another shard of its node, if that still improves the balance. Child partitions start on the
     /// same shards, and node-level balancing alone would never separate them.
-    fn move_aside(&mut self, offer: &MoveCandidate) -> Option<Step> {
+    fn move_in_node(&mut self, offer: &MoveCandidate) -> Option<Step> {
         let view = &self.view.groups[offer.group];
-        let (lost, burden) = (view.descriptors[offer.descriptor], self.ledger.burden(view));
+        let (lost, weight) = (view.descriptors[offer.descriptor], self.ledger.weight(view));
         let node = self.ledger.group(view).ok()?.nodes[offer.descriptor];
         let account = &self.ledger.accounts[node];
         if !account.is_settled || account.is_busy(self.limits.moves_at_once) {
             return None;
         }
-        let (_, to) = account.calmer_shard(lost.place, &burden)?;
-        self.ledger.let_go(lost.place, &burden);
-        self.ledger.take_in(to, &burden);
+        let (_, to) = account.better_shard(lost.place, &weight)?;
+        self.ledger.release(lost.place, &weight);
+        self.ledger.charge(to, &weight);
         Some(Step::Replace { partition: view.id, lost: lost.member, to, kind: MemberKind::Storage })
     }
 }
 
 /// Whether a group has three storage replicas on nodes that are up.
-pub(super) fn is_whole(ledger: &Accounting<'_>, group: &Group<'_>) -> bool {
+pub(super) fn is_healthy(ledger: &Accounting<'_>, group: &Group<'_>) -> bool {
     let is_good = |(descriptor, &node): (&ReplicaDescriptor, &usize)| {
-        descriptor.kind == MemberKind::Storage && ledger.accounts[node].standing == Eligibility::Up
+        descriptor.kind == MemberKind::Storage && ledger.accounts[node].state == Eligibility::Up
     };
-    group.nodes.len() == COPIES && group.view.descriptors.iter().zip(&group.nodes).all(is_good)
+    group.nodes.len() == REPLICAS && group.view.descriptors.iter().zip(&group.nodes).all(is_good)
 }

@@ -10,7 +10,7 @@ mod builder;
 mod quotas;
 
 use super::view::NodeView;
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use crate::slices::Slices;
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, HashMap};
 const LINKS_MAX: usize = 8;
 
 /// Three cores in three zones, in ascending order.
-pub(super) type Copyset = [ShardAddr; COPIES];
+pub(super) type Copyset = [ShardAddr; REPLICAS];
 
 /// The copysets of a cluster. Without any, which is the default, groups are placed freely.
 #[derive(Debug, Default)]
@@ -86,8 +86,8 @@ impl Topology {
     pub fn new(nodes: &[NodeView], now_ms: u64, replace_after_ms: u64) -> Topology {
         let mut topology = Topology::default();
         for node in nodes {
-            let is_member = !matches!(node.life, NodeStatus::Joining | NodeStatus::Draining);
-            if is_member && !node.shards.is_empty() && !node.is_given_up(now_ms, replace_after_ms) {
+            let is_member = !matches!(node.status, NodeStatus::Joining | NodeStatus::Draining);
+            if is_member && !node.shards.is_empty() && !node.is_abandoned(now_ms, replace_after_ms) {
                 topology.0.entry(node.zone.clone()).or_default().insert(node.id, node.shards.len());
             }
         }
@@ -119,7 +119,7 @@ impl Usage {
 /// Whether free placement could give a core too many links.
 pub(super) fn needs_copysets(cores_per_zone: &[usize]) -> bool {
     let total: usize = cores_per_zone.iter().sum();
-    cores_per_zone.len() >= COPIES && cores_per_zone.iter().any(|own| total - own > LINKS_MAX)
+    cores_per_zone.len() >= REPLICAS && cores_per_zone.iter().any(|own| total - own > LINKS_MAX)
 }
 
 /// Hashes a number, because ids often have a regular stride.

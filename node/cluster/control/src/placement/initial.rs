@@ -9,7 +9,7 @@
 use super::accounting::is_full;
 use super::copysets::{Copysets, scatter};
 use super::view::{NodeView, ShardLoad};
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{
     Generation, MemberId, MemberKind, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId,
@@ -18,7 +18,7 @@ use evenkeel_model::{
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A shard is heavily loaded at this multiple of the average.
-const MUCH: f64 = 1.2;
+const HEAVY_FACTOR: f64 = 1.2;
 /// In the choice of a copyset, a replica of another table weighs this much of one of the new table. Without that, every
 /// table favours the same cores, and balancing has to move its replicas afterwards.
 const OTHER_TABLES_WEIGHT: f64 = 0.25;
@@ -83,12 +83,12 @@ pub fn place_content(
     let ranges = Vec::from_iter(ranges);
     let (mut hosts, copies) = hosts(nodes, table, ranges.len());
     let up = hosts.iter().filter(|host| host.rank <= Rank::Full).map(|host| host.zone);
-    let founders = if up.collect::<BTreeSet<_>>().len() == 2 { copies } else { 1 };
+    let initial_members = if up.collect::<BTreeSet<_>>().len() == 2 { copies } else { 1 };
     let row = |(id, (lower, upper)): (u64, (Vec<u8>, Option<Vec<u8>>))| PartitionRow {
         table,
         lower,
         upper,
-        ..new_row(id, Generation::WITH_CONTENT, replicas(&mut hosts, founders))
+        ..new_row(id, Generation::WITH_CONTENT, replicas(&mut hosts, initial_members))
     };
     (first_id..).zip(ranges).map(row).collect()
 }
@@ -111,13 +111,13 @@ fn new_row(id: u64, generation: Generation, founders: Vec<ReplicaDescriptor>) ->
 
 /// The shard count of nodes that are not permanently gone; at least 1.
 pub fn shard_count(nodes: &[NodeView]) -> usize {
-    let there = nodes.iter().filter(|node| node.life != NodeStatus::Gone);
+    let there = nodes.iter().filter(|node| node.status != NodeStatus::Gone);
     there.map(|node| node.shards.len()).sum::<usize>().max(1)
 }
 
 impl Rank {
-    fn of(life: NodeStatus, load: &ShardLoad) -> Rank {
-        match life {
+    fn of(status: NodeStatus, load: &ShardLoad) -> Rank {
+        match status {
             NodeStatus::Up if is_full(load) => Rank::Full,
             NodeStatus::Up => Rank::Up,
             NodeStatus::Joining => Rank::Joining,
@@ -138,12 +138,12 @@ fn hosts<'a>(nodes: &'a [NodeView], table: TableId, count: usize) -> (Vec<Host<'
         let all: f64 = shards().map(|(_, (_, load))| f64::from(of(load))).sum();
         (all / shards().count() as f64).max(1.0)
     };
-    let much = (average(|load| load.partitions) * MUCH, average(|load| load.leaders) * MUCH);
+    let much = (average(|load| load.partitions) * HEAVY_FACTOR, average(|load| load.leaders) * HEAVY_FACTOR);
     let late = |load: u32, much: f64| if f64::from(load) > much { 0.5 } else { 0.0 };
     let host = |(node, (shard, load)): (&'a NodeView, (usize, &ShardLoad))| Host {
         place: ShardAddr { node: node.id, shard: ShardId(shard as u16) },
         zone: &node.zone,
-        rank: Rank::of(node.life, load),
+        rank: Rank::of(node.status, load),
         copies: late(load.partitions, much.0),
         leads: late(load.leaders, much.1),
         reported: load.partitions,
@@ -158,7 +158,7 @@ fn hosts<'a>(nodes: &'a [NodeView], table: TableId, count: usize) -> (Vec<Host<'
     ranks.sort_unstable();
     let (copies, worst) = match ranks[..] {
         // A group needs a majority to start, so two zones must be up.
-        [_, second, third, ..] if second <= Rank::Leaving && third <= Rank::Down => (COPIES, third),
+        [_, second, third, ..] if second <= Rank::Leaving && third <= Rank::Down => (REPLICAS, third),
         [first, ..] => (1, first),
         [] => (1, Rank::Gone),
     };
@@ -248,11 +248,11 @@ mod tests {
     const UP: NodeStatus = NodeStatus::Up;
 
     fn nodes(list: &[(u32, &str, usize, NodeStatus)]) -> Vec<NodeView> {
-        let node = |&(id, zone, shards, life): &(u32, &str, usize, NodeStatus)| NodeView {
+        let node = |&(id, zone, shards, status): &(u32, &str, usize, NodeStatus)| NodeView {
             id: NodeId(id),
             zone: zone.to_owned(),
             shards: vec![ShardLoad::default(); shards],
-            life,
+            status,
             since_ms: 0,
         };
         list.iter().map(node).collect()
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn each_copy_is_in_a_zone_of_its_own_and_every_shard_leads_as_often() {
+    fn replicas_are_in_distinct_zones_and_leaders_are_balanced() {
         let nodes = nodes(&[(1, "a", 2, UP), (2, "b", 2, UP), (3, "c", 2, UP), (4, "a", 2, UP)]);
         let rows = place(&nodes, TableId(5), 100, 8);
         let mut leads = BTreeMap::new();
@@ -333,9 +333,9 @@ mod tests {
             assert!(rows.iter().all(|row| row.replicas == row.founders));
             rows.iter().map(|row| (row.founders.len(), ids(loaders(&row.founders)))).collect::<Vec<_>>()
         };
-        for life in [NodeStatus::Suspect, NodeStatus::Draining, NodeStatus::Down] {
-            assert_eq!(founders(life, &[]), vec![(3, BTreeSet::from([1, 2])); 2], "{life}");
-            let found = founders(life, &[(4, "c", 1, UP)]);
+        for status in [NodeStatus::Suspect, NodeStatus::Draining, NodeStatus::Down] {
+            assert_eq!(founders(status, &[]), vec![(3, BTreeSet::from([1, 2])); 2], "{status}");
+            let found = founders(status, &[(4, "c", 1, UP)]);
             assert!(found.iter().all(|(count, _)| *count == 1), "others can join the only member: {found:?}");
         }
         let found = founders(NodeStatus::Gone, &[]);
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_zones_than_copies_keep_one() {
+    fn fewer_than_three_zones_give_one_replica() {
         for list in [
             &[(1, "a", 1, UP)][..],
             &[(1, "a", 1, UP), (2, "b", 1, UP)],
@@ -360,22 +360,22 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_that_are_up_get_copies_unless_their_zone_has_none() {
-        for life in [NodeStatus::Joining, NodeStatus::Suspect, NodeStatus::Draining, NodeStatus::Down] {
-            let mut list = vec![(1, "a", 1, UP), (2, "b", 1, UP), (3, "c", 1, life)];
+    fn only_live_nodes_get_replicas_unless_their_zone_has_none() {
+        for status in [NodeStatus::Joining, NodeStatus::Suspect, NodeStatus::Draining, NodeStatus::Down] {
+            let mut list = vec![(1, "a", 1, UP), (2, "b", 1, UP), (3, "c", 1, status)];
             let alone = place(&nodes(&list), TableId(1), 1, 3);
-            assert_eq!(copies_by_node(&alone), BTreeMap::from([(1, 3), (2, 3), (3, 3)]), "{life}");
+            assert_eq!(copies_by_node(&alone), BTreeMap::from([(1, 3), (2, 3), (3, 3)]), "{status}");
             // Only a joining node gets as many leaders as the others.
             let leads = alone.iter().filter(|row| row.replicas[0].place.node == NodeId(3)).count();
-            assert_eq!(leads, usize::from(life == NodeStatus::Joining), "{life}");
-            list.extend([(4, "c", 1, UP), (5, "d", 1, life)]);
+            assert_eq!(leads, usize::from(status == NodeStatus::Joining), "{status}");
+            list.extend([(4, "c", 1, UP), (5, "d", 1, status)]);
             let others = place(&nodes(&list), TableId(1), 1, 3);
-            assert_eq!(copies_by_node(&others), BTreeMap::from([(1, 3), (2, 3), (4, 3)]), "{life}");
+            assert_eq!(copies_by_node(&others), BTreeMap::from([(1, 3), (2, 3), (4, 3)]), "{status}");
         }
     }
 
     #[test]
-    fn nodes_that_carry_little_come_first_and_full_ones_get_none() {
+    fn lightly_loaded_nodes_come_first_and_full_ones_are_skipped() {
         let list = [(1, "a", 1, UP), (2, "b", 1, UP), (3, "c", 1, UP), (4, "c", 1, UP), (5, "c", 1, UP)];
         let mut nodes = nodes(&list);
         for node in &mut nodes {

@@ -6,7 +6,7 @@
 
 use super::Planner;
 use super::accounting::Group;
-use super::balance::is_whole;
+use super::balance::is_healthy;
 use super::load_model::LoadModel;
 use super::view::Step;
 use evenkeel_model::{MemberKind, ShardAddr};
@@ -24,7 +24,7 @@ impl<'a> Planner<'a> {
         for (at, group) in &groups {
             self.slices.yield_if_due().await;
             if !self.is_taken[*at]
-                && is_whole(&self.ledger, group)
+                && is_healthy(&self.ledger, group)
                 && let Some(zone) = group.leader_zone
                 && let Some(step) = self.move_preferred(group, &lightest[zone], &mut loads)
             {
@@ -53,14 +53,14 @@ impl<'a> Planner<'a> {
             return ledger.copies.clone();
         }
         let steps = self.view.in_flight.iter().chain(&self.steps);
-        let targets: HashMap<_, _> = steps.map(|step| (step.partition(), step.copies_to())).collect();
+        let targets: HashMap<_, _> = steps.map(|step| (step.partition(), step.new_shards())).collect();
         let mut loads = ledger.copies.unloaded();
         for (_, group) in groups {
             self.slices.yield_if_due().await;
             let targets = targets.get(&group.view.id).copied().unwrap_or_default();
             let mut nodes = targets.iter().filter_map(|to| ledger.by_id.get(&to.node)).chain(&group.nodes);
             if let Some(&node) = nodes.find(|&&node| Some(ledger.accounts[node].zone) == group.leader_zone) {
-                loads.add(node, &ledger.burden(group.view).shares);
+                loads.add(node, &ledger.weight(group.view).shares);
             }
         }
         loads
@@ -74,8 +74,8 @@ impl<'a> Planner<'a> {
         loads: &mut LoadModel,
     ) -> Option<Step> {
         let (leader, preferred) = (group.leader(&self.ledger)?, group.preferred(&self.ledger));
-        let burden = self.ledger.burden(group.view);
-        let cost = |at: &usize| self.ledger.copies.cost(group.nodes[*at], &burden.shares);
+        let weight = self.ledger.weight(group.view);
+        let cost = |at: &usize| self.ledger.copies.cost(group.nodes[*at], &weight.shares);
         let followers = (0..group.nodes.len()).filter(|&at| at != leader);
         let moved = preferred.or_else(|| followers.max_by(|one, other| cost(one).total_cmp(&cost(other))))?;
         if self.ledger.accounts[group.nodes[moved]].is_busy(self.limits.moves_at_once) {
@@ -87,12 +87,12 @@ impl<'a> Planner<'a> {
             true => Step::MoveLeader { partition, lost, to, interim: self.interim_leader(group, leader)? },
             false => Step::Replace { partition, lost, to, kind: MemberKind::Storage },
         };
-        self.ledger.let_go(group.view.descriptors[moved].place, &burden);
-        self.ledger.take_in(to, &burden);
+        self.ledger.release(group.view.descriptors[moved].place, &weight);
+        self.ledger.charge(to, &weight);
         if preferred.is_some() {
-            loads.take(group.nodes[moved], &burden.shares);
+            loads.take(group.nodes[moved], &weight.shares);
         }
-        loads.add(node, &burden.shares);
+        loads.add(node, &weight.shares);
         Some(step)
     }
 
@@ -103,18 +103,18 @@ impl<'a> Planner<'a> {
         candidates: &[usize],
         loads: &LoadModel,
     ) -> Option<(usize, ShardAddr)> {
-        let (preferred, burden) = (group.preferred(&self.ledger), self.ledger.burden(group.view));
+        let (preferred, weight) = (group.preferred(&self.ledger), self.ledger.weight(group.view));
         let is_better = |&to: &usize| {
-            preferred.is_none_or(|at| loads.gain(group.nodes[at], to, &burden.shares).is_some())
+            preferred.is_none_or(|at| loads.gain(group.nodes[at], to, &weight.shares).is_some())
         };
         let with_shard =
-            |to: usize| Some((to, self.ledger.accounts[to].shard_with_headroom(&burden, &|_| true)?));
-        let cost = |&(to, _): &(usize, ShardAddr)| loads.cost(to, &burden.shares);
+            |to: usize| Some((to, self.ledger.accounts[to].shard_with_headroom(&weight, &|_| true)?));
+        let cost = |&(to, _): &(usize, ShardAddr)| loads.cost(to, &weight.shares);
         let targets = candidates.iter().copied().filter(is_better).filter_map(with_shard);
         targets.min_by(|one, other| cost(one).total_cmp(&cost(other))).or_else(|| {
             let at = preferred?;
             let account = &self.ledger.accounts[group.nodes[at]];
-            let (_, to) = account.calmer_shard(group.view.descriptors[at].place, &burden)?;
+            let (_, to) = account.better_shard(group.view.descriptors[at].place, &weight)?;
             account.is_settled.then_some((group.nodes[at], to))
         })
     }

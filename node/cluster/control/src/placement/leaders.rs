@@ -13,10 +13,10 @@ const RELIEVED_PART: usize = 4;
 impl Planner<'_> {
     /// Moves leadership off nodes at their limit of incoming snapshots. Reads go to the leader and a write needs only
     /// two members, so no client then waits for such a node.
-    pub(super) async fn relieve(&mut self) {
-        let up = || self.ledger.accounts.iter().filter(|account| account.standing == Eligibility::Up);
-        let strained = up().filter(|account| self.is_strained(account)).count();
-        if strained == 0 || strained * RELIEVED_PART > up().count() {
+    pub(super) async fn shed_leaders(&mut self) {
+        let up = || self.ledger.accounts.iter().filter(|account| account.state == Eligibility::Up);
+        let saturated = up().filter(|account| self.is_saturated(account)).count();
+        if saturated == 0 || saturated * RELIEVED_PART > up().count() {
             return;
         }
         for (at, view) in self.view.groups.iter().enumerate() {
@@ -25,9 +25,9 @@ impl Planner<'_> {
                 continue;
             }
             let Ok(group) = self.ledger.group(view) else { continue };
-            let is_strained =
-                |descriptor: usize| self.is_strained(&self.ledger.accounts[group.nodes[descriptor]]);
-            let Some(leader) = group.leader(&self.ledger).filter(|&leader| is_strained(leader)) else {
+            let is_saturated =
+                |descriptor: usize| self.is_saturated(&self.ledger.accounts[group.nodes[descriptor]]);
+            let Some(leader) = group.leader(&self.ledger).filter(|&leader| is_saturated(leader)) else {
                 continue;
             };
             if let Some(step) = self.hand_to(&group, leader, Self::may_lead_more) {
@@ -36,14 +36,14 @@ impl Planner<'_> {
         }
     }
 
-    fn is_strained(&self, account: &Account) -> bool {
+    fn is_saturated(&self, account: &Account) -> bool {
         account.is_busy(self.limits.repairs_at_once)
     }
 
     /// Whether a member is eligible for an optional leadership transfer.
     fn may_lead_more(&self, group: &Group<'_>, successor: usize) -> bool {
         let account = &self.ledger.accounts[group.nodes[successor]];
-        account.is_settled && !self.is_strained(account) && !is_unready(group.view, successor)
+        account.is_settled && !self.is_saturated(account) && !is_unready(group.view, successor)
     }
 
     /// Transfers leadership to the members in leader zones.
@@ -64,7 +64,7 @@ impl Planner<'_> {
 
     fn may_return_to(&self, group: &Group<'_>, successor: usize) -> bool {
         let account = &self.ledger.accounts[group.nodes[successor]];
-        // Well below the limit at which `relieve` would move the leader out again.
+        // Well below the limit at which `shed_leaders` would move the leader out again.
         let is_calm = account.busy <= account.limit(self.limits.repairs_at_once) / 2;
         group.preferred(&self.ledger) == Some(successor)
             && is_calm
@@ -97,7 +97,7 @@ impl Planner<'_> {
             {
                 continue;
             }
-            let (from, share) = (group.nodes[leader], lead_shares(&self.ledger.burden(view)));
+            let (from, share) = (group.nodes[leader], lead_shares(&self.ledger.weight(view)));
             let ready = successors(&self.ledger, &group, leader)
                 .filter(|&successor| self.may_lead_more(&group, successor));
             let gains = ready.filter_map(|successor| {
@@ -107,13 +107,13 @@ impl Planner<'_> {
                 offers.add(from, MoveCandidate { gain, group: at, descriptor });
             }
         }
-        for offer in offers.in_turns() {
+        for offer in offers.interleave() {
             self.slices.yield_if_due().await;
             let view = &self.view.groups[offer.group];
             let Ok(group) = self.ledger.group(view) else { continue };
             let Some(leader) = group.leader(&self.ledger) else { continue };
             let (from, to) = (group.nodes[leader], group.nodes[offer.descriptor]);
-            let share = lead_shares(&self.ledger.burden(view));
+            let share = lead_shares(&self.ledger.weight(view));
             if self.ledger.leads.gain(from, to, &share).is_some()
                 && let Some(step) = self.lead(&group, leader, offer.descriptor)
             {
@@ -135,7 +135,7 @@ impl Planner<'_> {
         leader: usize,
         is_fit: fn(&Self, &Group<'_>, usize) -> bool,
     ) -> Option<Step> {
-        let share = lead_shares(&self.ledger.burden(group.view));
+        let share = lead_shares(&self.ledger.weight(group.view));
         let cost = |successor: usize| self.ledger.leads.cost(group.nodes[successor], &share);
         let fit = successors(&self.ledger, group, leader).filter(|&successor| is_fit(self, group, successor));
         let successor = fit.min_by(|&one, &other| {
@@ -154,7 +154,7 @@ impl Planner<'_> {
             return None;
         }
         nodes.iter().for_each(|&node| self.ledger.accounts[node].leads_changed += 1);
-        let share = lead_shares(&self.ledger.burden(group.view));
+        let share = lead_shares(&self.ledger.weight(group.view));
         self.ledger.leads.take(nodes[0], &share);
         self.ledger.leads.add(nodes[1], &share);
         Some(Step::Lead { partition: group.view.id, member: group.view.descriptors[successor].member })
@@ -171,6 +171,6 @@ fn successors(ledger: &Accounting<'_>, group: &Group<'_>, leader: usize) -> impl
 }
 
 fn can_lead(ledger: &Accounting<'_>, group: &Group<'_>, at: usize) -> bool {
-    ledger.accounts[group.nodes[at]].standing == Eligibility::Up
+    ledger.accounts[group.nodes[at]].state == Eligibility::Up
         && group.view.descriptors[at].kind == MemberKind::Storage
 }

@@ -16,19 +16,19 @@ pub(super) type Shares = [f64; KINDS];
 /// The capacity and load of each node.
 #[derive(Clone)]
 pub(super) struct LoadModel {
-    strength: Vec<Shares>,
+    capacity: Vec<Shares>,
     load: Vec<Shares>,
 }
 
 impl LoadModel {
     /// Creates unloaded nodes with these capacities, which must be positive.
-    pub fn new(strength: Vec<Shares>) -> LoadModel {
-        LoadModel { load: vec![Shares::default(); strength.len()], strength }
+    pub fn new(capacity: Vec<Shares>) -> LoadModel {
+        LoadModel { load: vec![Shares::default(); capacity.len()], capacity }
     }
 
     /// The same nodes without load.
     pub fn unloaded(&self) -> LoadModel {
-        LoadModel::new(self.strength.clone())
+        LoadModel::new(self.capacity.clone())
     }
 
     /// Adds load to a node.
@@ -43,24 +43,24 @@ impl LoadModel {
 
     /// A node's load relative to its capacity in one dimension.
     pub fn level(&self, node: usize, kind: usize) -> f64 {
-        self.load[node][kind] / self.strength[node][kind]
+        self.load[node][kind] / self.capacity[node][kind]
     }
 
     /// The cost of adding load to a node, which grows with its current load.
     pub fn cost(&self, node: usize, what: &Shares) -> f64 {
-        let halfway = |kind: usize| self.level(node, kind) + what[kind] / 2.0 / self.strength[node][kind];
+        let halfway = |kind: usize| self.level(node, kind) + what[kind] / 2.0 / self.capacity[node][kind];
         (0..KINDS).map(|kind| what[kind] * halfway(kind)).sum()
     }
 
     /// The benefit of removing load from a node.
-    pub fn relief(&self, node: usize, what: &Shares) -> f64 {
-        let halfway = |kind: usize| self.level(node, kind) - what[kind] / 2.0 / self.strength[node][kind];
+    pub fn benefit(&self, node: usize, what: &Shares) -> f64 {
+        let halfway = |kind: usize| self.level(node, kind) - what[kind] / 2.0 / self.capacity[node][kind];
         (0..KINDS).map(|kind| what[kind] * halfway(kind)).sum()
     }
 
     /// The gain from moving load between nodes. `None` if they are balanced enough.
     pub fn gain(&self, from: usize, to: usize, what: &Shares) -> Option<f64> {
-        let gain = self.relief(from, what) - self.cost(to, what);
+        let gain = self.benefit(from, what) - self.cost(to, what);
         (gain > UNEVEN * what.iter().sum::<f64>()).then_some(gain)
     }
 }
@@ -99,7 +99,7 @@ impl MoveCandidates {
     }
 
     /// Every node's best candidate, then every node's second best, and so on. Each round is sorted by descending gain.
-    pub fn in_turns(self) -> Vec<MoveCandidate> {
+    pub fn interleave(self) -> Vec<MoveCandidate> {
         let turns = self.of.into_iter().flat_map(|best| best.into_iter().enumerate());
         let mut offers: Vec<(usize, MoveCandidate)> = turns.collect();
         offers.sort_by(|(turn, one), (other_turn, other)| {
@@ -151,14 +151,14 @@ mod tests {
     }
 
     #[test]
-    fn every_node_has_its_turn_with_its_best_offers() {
+    fn best_candidates_are_interleaved_across_nodes() {
         let offer = |gain, group| MoveCandidate { gain, group, descriptor: 0 };
         let mut offers = MoveCandidates::new(vec![2, 2]);
         for (group, gain) in [1.0, 3.0, 2.0].into_iter().enumerate() {
             offers.add(0, offer(gain, group));
         }
         offers.add(1, offer(1.5, 7));
-        let groups: Vec<usize> = offers.in_turns().iter().map(|offer| offer.group).collect();
+        let groups: Vec<usize> = offers.interleave().iter().map(|offer| offer.group).collect();
         assert_eq!(groups, [1, 7, 2]);
     }
 }

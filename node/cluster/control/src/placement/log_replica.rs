@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// varies, which spreads a lost node's groups over the remaining nodes.
 ///
 /// Returns `None` if there is no such node, or if the group already has a log replica and so needs a storage replica.
-pub fn stand_in(
+pub fn pick_shard(
     map: &ClusterMap,
     partition: PartitionId,
     lost: ReplicaDescriptor,
@@ -90,7 +90,7 @@ mod tests {
         let mut counts = BTreeMap::new();
         // Every sixth partition, as if the others had their third member elsewhere.
         for id in (0..4000).map(|turn| PartitionId(turn * 6)) {
-            let place = stand_in(&map, id, descriptors[2], &descriptors).unwrap();
+            let place = pick_shard(&map, id, descriptors[2], &descriptors).unwrap();
             *counts.entry(place).or_insert(0) += 1;
         }
         let nodes: Vec<u32> = counts.keys().map(|place| place.node.0).collect();
@@ -101,23 +101,29 @@ mod tests {
     #[test]
     fn an_unused_zone_takes_the_log_replica_if_its_own_has_no_node_left() {
         let descriptors = [descriptor(1, 1, STORAGE), descriptor(2, 2, STORAGE), descriptor(3, 3, STORAGE)];
-        for (life, node) in [(UP, 5), (NodeStatus::Suspect, 4)] {
-            let map =
-                map(&[(1, "a", UP), (2, "b", UP), (3, "c", UP), (4, "d", UP), (5, "c", life), (6, "a", UP)]);
-            let place = |id| stand_in(&map, PartitionId(id), descriptors[2], &descriptors).unwrap();
+        for (status, node) in [(UP, 5), (NodeStatus::Suspect, 4)] {
+            let map = map(&[
+                (1, "a", UP),
+                (2, "b", UP),
+                (3, "c", UP),
+                (4, "d", UP),
+                (5, "c", status),
+                (6, "a", UP),
+            ]);
+            let place = |id| pick_shard(&map, PartitionId(id), descriptors[2], &descriptors).unwrap();
             assert_eq!(place(0).node, NodeId(node));
             assert!((1..20).all(|id| place(id) == place(0)), "the groups of a copyset stay together");
         }
     }
 
     #[test]
-    fn there_is_no_stand_in_without_another_node_in_a_free_zone() {
+    fn a_log_replica_needs_another_node_in_a_free_zone() {
         let descriptors = [descriptor(1, 1, STORAGE), descriptor(2, 2, STORAGE), descriptor(3, 3, STORAGE)];
-        let stand_in = |map: &ClusterMap| stand_in(map, PartitionId(7), descriptors[2], &descriptors);
-        assert_eq!(stand_in(&map(&[(1, "a", UP), (2, "b", UP), (3, "c", UP), (4, "a", UP)])), None);
+        let pick_shard = |map: &ClusterMap| pick_shard(map, PartitionId(7), descriptors[2], &descriptors);
+        assert_eq!(pick_shard(&map(&[(1, "a", UP), (2, "b", UP), (3, "c", UP), (4, "a", UP)])), None);
         let draining = NodeStatus::Draining;
-        assert_eq!(stand_in(&map(&[(1, "a", UP), (2, "b", UP), (3, "c", UP), (4, "c", draining)])), None);
-        assert_eq!(stand_in(&map(&[(1, "a", UP), (2, "b", UP), (4, "c", UP)])), None, "node 3 is unknown");
+        assert_eq!(pick_shard(&map(&[(1, "a", UP), (2, "b", UP), (3, "c", UP), (4, "c", draining)])), None);
+        assert_eq!(pick_shard(&map(&[(1, "a", UP), (2, "b", UP), (4, "c", UP)])), None, "node 3 is unknown");
     }
 
     #[test]
@@ -125,8 +131,8 @@ mod tests {
         let map = map(&[(1, "a", UP), (2, "b", UP), (3, "b", UP), (4, "c", UP), (5, "c", UP)]);
         let descriptors =
             [descriptor(1, 1, STORAGE), descriptor(2, 2, STORAGE), descriptor(4, 4, MemberKind::Log)];
-        assert_eq!(stand_in(&map, PartitionId(7), descriptors[1], &descriptors), None);
-        let next = stand_in(&map, PartitionId(7), descriptors[2], &descriptors);
+        assert_eq!(pick_shard(&map, PartitionId(7), descriptors[1], &descriptors), None);
+        let next = pick_shard(&map, PartitionId(7), descriptors[2], &descriptors);
         assert_eq!(next.map(|place| place.node), Some(NodeId(5)));
     }
 }

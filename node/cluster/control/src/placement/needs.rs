@@ -1,7 +1,7 @@
 //! Determines each group's deficit and its urgency.
 
 use super::accounting::{Accounting, Eligibility, Group, Zone};
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use evenkeel_model::{MemberKind, NodeId};
 
 /// Why a member must be replaced, most urgent first.
@@ -32,7 +32,7 @@ pub(super) struct Need {
     /// Its storage replicas and members on working nodes. Fewer means higher risk.
     pub left: (usize, usize),
     /// What it lacks.
-    pub lack: Deficit,
+    pub deficit: Deficit,
 }
 
 /// Why a group cannot be repaired.
@@ -41,9 +41,9 @@ pub(super) enum Reason {
     /// It has no working majority, so it cannot change its membership.
     NoMajority,
     /// Its only replica is on this failed node.
-    OnlyCopy(NodeId),
+    SoleFailed(NodeId),
     /// Its only replica is on this draining node, and there are too few zones for more.
-    Alone(NodeId),
+    SoleDraining(NodeId),
     /// A member is on this unregistered node.
     Unknown(NodeId),
     /// No eligible node is up in the zone with this index.
@@ -56,19 +56,19 @@ pub(super) enum Reason {
 
 impl Reason {
     /// A human-readable description.
-    pub fn words(self, zones: &[Zone<'_>]) -> String {
+    pub fn describe(self, zones: &[Zone<'_>]) -> String {
         match self {
             Reason::NoMajority => "a majority of its replicas is on nodes that are down".to_owned(),
-            Reason::OnlyCopy(node) => format!("its only replica is on node {node}, which is down"),
-            Reason::Alone(node) => {
-                format!("its only replica is on node {node}, and replication requires {COPIES} zones")
+            Reason::SoleFailed(node) => format!("its only replica is on node {node}, which is down"),
+            Reason::SoleDraining(node) => {
+                format!("its only replica is on node {node}, and replication requires {REPLICAS} zones")
             }
             Reason::Unknown(node) => format!("it has a replica on node {node}, which is not registered"),
             Reason::NoNode(zone) => format!("zone {} has no other node that is up", zones[zone].name),
             Reason::NoRoom(zone) => {
                 format!("no other node in zone {} has space for a replica", zones[zone].name)
             }
-            Reason::NoZones => format!("fewer than {COPIES} zones have a running node with free space"),
+            Reason::NoZones => format!("fewer than {REPLICAS} zones have a running node with free space"),
         }
     }
 }
@@ -83,12 +83,12 @@ impl Accounting<'_> {
         if descriptors.len() == 1 {
             return self.growth(group);
         }
-        let works = |at: &usize| self.accounts[group.nodes[*at]].standing.works();
-        let members = (0..descriptors.len()).filter(works).count();
-        let is_copy = |at: &usize| works(at) && descriptors[*at].kind == MemberKind::Storage;
+        let is_live = |at: &usize| self.accounts[group.nodes[*at]].state.is_live();
+        let members = (0..descriptors.len()).filter(is_live).count();
+        let is_copy = |at: &usize| is_live(at) && descriptors[*at].kind == MemberKind::Storage;
         let copies = (0..descriptors.len()).filter(is_copy).count();
         // A lagging replica does not count.
-        let copies = if group.view.needs_copy_soon { copies.min(1) } else { copies };
+        let copies = if group.view.needs_replica { copies.min(1) } else { copies };
         // On a tie the leader is replaced last, because another member must first be able to lead.
         let leads = |at: usize| group.leader(self) == Some(at);
         let faults =
@@ -97,7 +97,7 @@ impl Accounting<'_> {
             None => Ok(None),
             Some(_) if members * 2 <= descriptors.len() => Err(Reason::NoMajority),
             Some((fault, _, at)) => {
-                Ok(Some(Need { left: (copies, members), lack: Deficit::Successor(at, fault) }))
+                Ok(Some(Need { left: (copies, members), deficit: Deficit::Successor(at, fault) }))
             }
         }
     }
@@ -105,11 +105,11 @@ impl Accounting<'_> {
     /// A group with one member grows as soon as there are zones for three.
     fn growth(&self, group: &Group<'_>) -> Result<Option<Need>, Reason> {
         let node = &self.accounts[group.nodes[0]];
-        let has_zones = self.zones.iter().filter(|zone| zone.is_there).count() >= COPIES;
-        match node.standing {
-            Eligibility::Away | Eligibility::Lost => Err(Reason::OnlyCopy(node.id)),
-            Eligibility::Leaving if !has_zones => Err(Reason::Alone(node.id)),
-            _ if has_zones => Ok(Some(Need { left: (1, 1), lack: Deficit::Members })),
+        let has_zones = self.zones.iter().filter(|zone| zone.has_nodes).count() >= REPLICAS;
+        match node.state {
+            Eligibility::Away | Eligibility::Lost => Err(Reason::SoleFailed(node.id)),
+            Eligibility::Leaving if !has_zones => Err(Reason::SoleDraining(node.id)),
+            _ if has_zones => Ok(Some(Need { left: (1, 1), deficit: Deficit::Members })),
             _ => Ok(None),
         }
     }
@@ -119,11 +119,11 @@ impl Accounting<'_> {
         let (node, view) = (&self.accounts[group.nodes[at]], group.view);
         let descriptor = view.descriptors[at];
         let is_log = descriptor.kind == MemberKind::Log;
-        match node.standing {
+        match node.state {
             Eligibility::Lost => Some(ReplaceReason::Lost),
             // The next failure would leave none, so the node is not waited for.
             Eligibility::Away if copies < 2 && !is_log => Some(ReplaceReason::Lost),
-            _ if is_log && (view.needs_copy_soon || !self.may_return(view, descriptor.place, node.zone)) => {
+            _ if is_log && (view.needs_replica || !self.may_return(view, descriptor.place, node.zone)) => {
                 Some(ReplaceReason::LogOnly)
             }
             Eligibility::Leaving => Some(ReplaceReason::Leaving),

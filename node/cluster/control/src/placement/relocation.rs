@@ -5,11 +5,11 @@
 
 use super::Planner;
 use super::accounting::{Eligibility, Group, ReplicaLoad};
-use super::balance::is_whole;
+use super::balance::is_healthy;
 use super::copysets::scatter;
 use super::load_model::{KINDS, LoadModel, MoveCandidate, MoveCandidates};
 use super::view::{Relocation, Step};
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use evenkeel_model::{PartitionId, ShardAddr};
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ type Core = (usize, ShardAddr);
 /// The copysets as targets of moves.
 struct Targets {
     /// The cores of each copyset, if all are up.
-    cores: Vec<Option<[Core; COPIES]>>,
+    cores: Vec<Option<[Core; REPLICAS]>>,
     /// Those that can take a group now, least loaded first: all of them, and those that include each zone.
     lightest: BTreeMap<Option<usize>, Vec<usize>>,
     /// Each node's load of replicas in their leader zone.
@@ -40,14 +40,14 @@ impl Planner<'_> {
                 && view.id != PartitionId::CATALOGUE
                 && let Ok(group) = self.ledger.group(view)
                 && group.leader(&self.ledger).is_some()
-                && is_whole(&self.ledger, &group)
+                && is_healthy(&self.ledger, &group)
                 && let Some((gain, to)) = self.best_target(&group, &targets)
                 && let Some((node, _)) = without(&cores_of(&group), &to).next()
             {
                 offers.add(node, MoveCandidate { gain, group: at, descriptor: 0 });
             }
         }
-        for offer in offers.in_turns() {
+        for offer in offers.interleave() {
             self.slices.yield_if_due().await;
             if let Ok(group) = self.ledger.group(&self.view.groups[offer.group])
                 && let Some((_, to)) = self.best_target(&group, &targets)
@@ -66,7 +66,7 @@ impl Planner<'_> {
             self.slices.yield_if_due().await;
             let core = |at: usize| {
                 let node = *ledger.by_id.get(&set[at].node)?;
-                (ledger.accounts[node].standing == Eligibility::Up).then_some((node, set[at]))
+                (ledger.accounts[node].state == Eligibility::Up).then_some((node, set[at]))
             };
             let set =
                 core(0).zip(core(1)).zip(core(2)).map(|((first, second), third)| [first, second, third]);
@@ -90,26 +90,26 @@ impl Planner<'_> {
     }
 
     /// The copyset that a group should move to now, and the gain per replica moved.
-    fn best_target(&self, group: &Group<'_>, targets: &Targets) -> Option<(f64, [Core; COPIES])> {
-        let (from, load) = (cores_of(group), self.ledger.burden(group.view));
-        let zone = group.leader_zone.filter(|&zone| !self.ledger.zones[zone].takers.is_empty());
+    fn best_target(&self, group: &Group<'_>, targets: &Targets) -> Option<(f64, [Core; REPLICAS])> {
+        let (from, load) = (cores_of(group), self.ledger.weight(group.view));
+        let zone = group.leader_zone.filter(|&zone| !self.ledger.zones[zone].eligible.is_empty());
         let near = from.map(|(_, place)| self.view.copysets.indexes_of(place)).into_iter().flatten();
         // A sample that favours the least loaded: the first, one of the first four, one of the first sixteen, and so on.
         let lightest = targets.lightest.get(&zone).map_or(&[][..], Vec::as_slice);
         let spans = (0..).map(|power| 1 << (2 * power)).take_while(|span| span / 4 < lightest.len());
         let far = spans.map(|span: usize| &lightest[scatter(group.view.id.0) % span.min(lightest.len())]);
-        let fits = |to: &[Core; COPIES]| {
+        let fits = |to: &[Core; REPLICAS]| {
             (zone.is_none() || self.node_in(to, zone).is_some())
                 && without(to, &from)
                     .all(|(node, place)| self.ledger.accounts[node].has_headroom(place, &load))
         };
         let candidates = near.chain(far).filter_map(|&index| targets.cores[index]);
-        let distance = |to: &[Core; COPIES]| without(to, &from).count();
+        let distance = |to: &[Core; REPLICAS]| without(to, &from).count();
         let is_stray = !candidates.clone().any(|to| distance(&to) == 0 && fits(&to));
         let nearest =
             is_stray.then(|| candidates.clone().filter(fits).map(|to| distance(&to)).min()).flatten();
         let threshold = GAIN_MIN * load.shares.iter().sum::<f64>();
-        let offer = |to: [Core; COPIES]| {
+        let offer = |to: [Core; REPLICAS]| {
             let moved = Some(distance(&to)).filter(|&moved| moved > 0)?;
             let gain =
                 (self.gain(&from, &to, &load) + self.preferred_gain(group, &to, targets)) / moved as f64;
@@ -124,8 +124,8 @@ impl Planner<'_> {
     }
 
     /// The improvement in the balance of nodes and cores.
-    fn gain(&self, from: &[Core; COPIES], to: &[Core; COPIES], load: &ReplicaLoad) -> f64 {
-        let total = |these, others: &[Core; COPIES], value: fn(&LoadModel, usize, &_) -> f64| {
+    fn gain(&self, from: &[Core; REPLICAS], to: &[Core; REPLICAS], load: &ReplicaLoad) -> f64 {
+        let total = |these, others: &[Core; REPLICAS], value: fn(&LoadModel, usize, &_) -> f64| {
             let of_core = |(node, place): Core| {
                 let account = &self.ledger.accounts[node];
                 let core =
@@ -135,19 +135,19 @@ impl Planner<'_> {
             };
             without(these, others).map(of_core).sum::<f64>()
         };
-        total(from, to, LoadModel::relief) - total(to, from, LoadModel::cost)
+        total(from, to, LoadModel::benefit) - total(to, from, LoadModel::cost)
     }
 
     /// The improvement in the balance of leaders within the group's leader zone. A partial view cannot tell.
-    fn preferred_gain(&self, group: &Group<'_>, to: &[Core; COPIES], targets: &Targets) -> f64 {
+    fn preferred_gain(&self, group: &Group<'_>, to: &[Core; REPLICAS], targets: &Targets) -> f64 {
         let Some(from) = group.preferred(&self.ledger).filter(|_| !self.view.is_partial) else { return 0.0 };
-        let (from, shares) = (group.nodes[from], self.ledger.burden(group.view).shares);
+        let (from, shares) = (group.nodes[from], self.ledger.weight(group.view).shares);
         let to = self.node_in(to, group.leader_zone).filter(|&to| to != from);
-        to.map_or(0.0, |to| targets.preferred.relief(from, &shares) - targets.preferred.cost(to, &shares))
+        to.map_or(0.0, |to| targets.preferred.benefit(from, &shares) - targets.preferred.cost(to, &shares))
     }
 
-    fn move_group(&mut self, group: &Group<'_>, to: &[Core; COPIES], preferred: &mut LoadModel) -> Step {
-        let (from, load) = (cores_of(group), self.ledger.burden(group.view));
+    fn move_group(&mut self, group: &Group<'_>, to: &[Core; REPLICAS], preferred: &mut LoadModel) -> Step {
+        let (from, load) = (cores_of(group), self.ledger.weight(group.view));
         self.node_in(&from, group.leader_zone)
             .into_iter()
             .for_each(|node| preferred.take(node, &load.shares));
@@ -164,14 +164,14 @@ impl Planner<'_> {
         moves.sort_by_key(|(lost, _)| Some(lost.member) == group.view.leader);
         let mut relocation = Relocation::default();
         for (lost, to) in moves {
-            self.ledger.let_go(lost.place, &load);
-            self.ledger.take_in(to, &load);
+            self.ledger.release(lost.place, &load);
+            self.ledger.charge(to, &load);
             relocation.push(lost.member, to);
         }
         Step::Relocate { partition: group.view.id, relocation }
     }
 
-    fn node_in(&self, cores: &[Core; COPIES], zone: Option<usize>) -> Option<usize> {
+    fn node_in(&self, cores: &[Core; REPLICAS], zone: Option<usize>) -> Option<usize> {
         cores.iter().map(|&(node, _)| node).find(|&node| Some(self.ledger.accounts[node].zone) == zone)
     }
 
@@ -185,10 +185,10 @@ impl Planner<'_> {
 }
 
 /// The cores of a group with three members.
-fn cores_of(group: &Group<'_>) -> [Core; COPIES] {
+fn cores_of(group: &Group<'_>) -> [Core; REPLICAS] {
     std::array::from_fn(|at| (group.nodes[at], group.view.descriptors[at].place))
 }
 
-fn without(these: &[Core; COPIES], others: &[Core; COPIES]) -> impl Iterator<Item = Core> {
+fn without(these: &[Core; REPLICAS], others: &[Core; REPLICAS]) -> impl Iterator<Item = Core> {
     these.iter().copied().filter(|core| !others.contains(core))
 }

@@ -19,15 +19,15 @@ impl Planner<'_> {
             }
             let found = self.ledger.group(group).map_err(Reason::Unknown);
             match found.and_then(|group| self.ledger.need(&group)) {
-                Ok(Some(need)) => needs.extend([((need.left, group.id, at), need.lack)]),
+                Ok(Some(need)) => needs.extend([((need.left, group.id, at), need.deficit)]),
                 Ok(None) => {}
                 Err(reason) => self.wait(at, reason),
             }
         }
-        for ((.., at), lack) in needs {
+        for ((.., at), deficit) in needs {
             self.slices.yield_if_due().await;
             let Ok(group) = self.ledger.group(&view.groups[at]) else { continue };
-            let step = match lack {
+            let step = match deficit {
                 Deficit::Members => self.grow(&group),
                 Deficit::Successor(descriptor, fault) => self.replace(&group, descriptor, fault),
             };
@@ -58,7 +58,7 @@ impl Planner<'_> {
         if is_move && self.ledger.accounts[node].is_busy(busy_max) {
             return Ok(None);
         }
-        let burden = self.ledger.burden(group.view);
+        let weight = self.ledger.weight(group.view);
         let zone = self.ledger.accounts[node].zone;
         // If there is no time to wait for a returning replica, readmit it early. It lacks only recent writes.
         let back = self.ledger.returning(group.view, lost.place, zone).filter(|_| is_log);
@@ -78,7 +78,7 @@ impl Planner<'_> {
         };
         for may in choices.into_iter().skip(usize::from(back.is_none())) {
             if matches!(site, Err(Obstacle::NoNode | Obstacle::NoRoom)) {
-                site = self.ledger.site(group, descriptor, &burden, busy_max, may);
+                site = self.ledger.site(group, descriptor, &weight, busy_max, may);
             }
         }
         let to = match site {
@@ -88,9 +88,9 @@ impl Planner<'_> {
             Err(Obstacle::NoNode) => return Err(Reason::NoNode(zone)),
         };
         if is_move && !is_log {
-            self.ledger.let_go(lost.place, &burden);
+            self.ledger.release(lost.place, &weight);
         }
-        self.ledger.take_in(to, &burden);
+        self.ledger.charge(to, &weight);
         let (partition, lost) = (group.view.id, lost.member);
         Ok(Some(Step::Replace { partition, lost, to, kind: MemberKind::Storage }))
     }
@@ -103,13 +103,13 @@ impl Planner<'_> {
         busy_max: u32,
         may: &dyn Fn(ShardAddr) -> bool,
     ) -> Result<Candidate, Obstacle> {
-        let (members, burden) = (&group.view.descriptors, self.ledger.burden(group.view));
+        let (members, weight) = (&group.view.descriptors, self.ledger.weight(group.view));
         let [one, other] = [1, 2].map(|offset| members[(lost + offset) % members.len()].place);
         let cores = self.view.copysets.partners(one).filter(|partners| partners.contains(&other)).flatten();
         let mut obstacle = Obstacle::NoNode;
         let sites = cores.filter(|&core| core != other && may(core)).filter_map(|core| {
             self.ledger
-                .site_at(core, &burden, busy_max)
+                .site_at(core, &weight, busy_max)
                 .inspect_err(|found| obstacle = obstacle.max(*found))
                 .ok()
         });
@@ -118,9 +118,9 @@ impl Planner<'_> {
 
     /// The best two cores that form a copyset with a group's only member.
     fn partners_in_copyset(&self, group: &Group<'_>) -> Result<[ShardAddr; 2], Obstacle> {
-        let (burden, mut obstacle) = (self.ledger.burden(group.view), Obstacle::NoNode);
+        let (weight, mut obstacle) = (self.ledger.weight(group.view), Obstacle::NoNode);
         let cost =
-            |core| self.ledger.site_at(core, &burden, self.limits.repairs_at_once).map(|site| site.cost);
+            |core| self.ledger.site_at(core, &weight, self.limits.repairs_at_once).map(|site| site.cost);
         let costs = self.view.copysets.partners(group.view.descriptors[0].place).filter_map(|partners| {
             let total: Result<f64, Obstacle> = partners.into_iter().map(cost).sum();
             Some((total.inspect_err(|found| obstacle = obstacle.max(*found)).ok()?, partners))
@@ -138,17 +138,17 @@ impl Planner<'_> {
             Err(Obstacle::Busy) => None,
             Err(_) => self.partners_anywhere(group)?,
         };
-        let burden = self.ledger.burden(group.view);
-        to.iter().flatten().for_each(|place| self.ledger.take_in(*place, &burden));
+        let weight = self.ledger.weight(group.view);
+        to.iter().flatten().for_each(|place| self.ledger.charge(*place, &weight));
         Ok(to.map(|to| Step::Grow { partition: group.view.id, to }))
     }
 
     fn partners_anywhere(&self, group: &Group<'_>) -> Result<Option<[ShardAddr; 2]>, Reason> {
-        let burden = self.ledger.burden(group.view);
+        let weight = self.ledger.weight(group.view);
         let own = self.ledger.accounts[group.nodes[0]].zone;
         let (mut sites, mut is_busy) = (Vec::new(), false);
         for zone in (0..self.ledger.zones.len()).filter(|&zone| zone != own) {
-            match self.ledger.site_in(zone, &burden, self.limits.repairs_at_once, &|_| true) {
+            match self.ledger.site_in(zone, &weight, self.limits.repairs_at_once, &|_| true) {
                 Ok(site) => sites.push(site),
                 Err(obstacle) => is_busy |= obstacle == Obstacle::Busy,
             }

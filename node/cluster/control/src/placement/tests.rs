@@ -18,13 +18,13 @@ const SEEDS: u64 = 40;
 
 /// The steps that copy data.
 fn copying(steps: &[Step]) -> Vec<Step> {
-    steps.iter().filter(|step| !step.copies_to().is_empty()).copied().collect()
+    steps.iter().filter(|step| !step.new_shards().is_empty()).copied().collect()
 }
 
 /// Two nodes in each of three zones, with 60 partitions that are spread evenly.
 fn six_nodes() -> World {
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.found(60, 1 << 20);
+    world.populate(60, 1 << 20);
     let steps = copying(&world.settle());
     assert!(steps.is_empty(), "new tables are placed evenly: {steps:?}");
     world
@@ -45,92 +45,92 @@ fn a_node_that_stays_away_is_replaced_and_one_that_comes_back_is_not() {
     let mut world = six_nodes();
     let (before, lost) = (world.copies(), world.copies_on(3));
     for _ in 0..4 {
-        world.turn(3, DOWN);
-        world.stand_ins();
+        world.set_status(3, DOWN);
+        world.add_log_replicas();
         let mut steps = world.settle();
         world.pass(world.limits.replace_after_ms - 1);
         steps.extend(world.settle());
-        world.turn(3, UP);
+        world.set_status(3, UP);
         steps.extend(world.settle());
-        world.take_back(3);
+        world.readmit(3);
         steps.extend(world.settle());
         assert!(copying(&steps).is_empty(), "{steps:?}");
         assert_eq!(world.copies(), before);
     }
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     world.pass(world.limits.replace_after_ms);
     let steps = copying(&world.settle());
-    let to_last = |step: &Step| step.copies_to().iter().all(|place| place.node == NodeId(6));
+    let to_last = |step: &Step| step.new_shards().iter().all(|place| place.node == NodeId(6));
     assert!(steps.len() == lost && steps.iter().all(to_last), "the log replicas are there too: {steps:?}");
     world.assert_whole();
 }
 
 #[test]
-fn a_copy_that_does_not_come_back_with_its_node_is_made_on_another() {
+fn a_replica_that_does_not_return_with_its_node_is_rebuilt() {
     let mut world = six_nodes();
     let lost = world.copies_on(3);
-    world.turn(3, DOWN);
-    world.stand_ins();
-    world.turn(3, UP);
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
+    world.set_status(3, UP);
     assert!(copying(&world.settle()).is_empty(), "it has a moment to come back");
     world.pass(world.limits.replace_after_ms);
     let steps = copying(&world.plan().steps);
     assert_eq!(steps.len(), lost.min(world.limits.repairs_at_once as usize));
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(6)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(6)), "{steps:?}");
 }
 
 #[test]
-fn a_copy_is_not_waited_for_for_ever_because_its_node_comes_and_goes() {
+fn a_flapping_node_does_not_delay_a_rebuild_forever() {
     let mut world = six_nodes();
     let lost = world.copies_on(3);
-    world.turn(3, DOWN);
-    world.stand_ins();
-    world.turn(3, UP);
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
+    world.set_status(3, UP);
     assert!(copying(&world.settle()).is_empty(), "it has just come up");
     world.view.groups.iter_mut().for_each(|group| group.is_overdue = group.former.is_some());
     let steps = copying(&world.settle());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(6)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(6)), "{steps:?}");
     assert_eq!(steps.len(), lost);
 }
 
 #[test]
-fn a_copy_that_was_lost_lately_is_waited_for_however_long_its_node_has_been_up() {
+fn a_recently_lost_replica_is_awaited_regardless_of_uptime() {
     let mut world = six_nodes();
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     // It was only briefly unreachable, so its row does not show it.
-    (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
-    world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.is_some());
+    (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
+    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.is_some());
     assert!(copying(&world.settle()).is_empty());
-    world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = false);
+    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = false);
     assert!(!copying(&world.plan().steps).is_empty());
 }
 
 #[test]
-fn a_copy_that_had_to_make_room_for_its_log_replica_is_not_waited_for() {
+fn a_replica_evicted_by_its_log_replica_is_not_awaited() {
     let mut world = six_nodes();
     let lost = world.copies_on(3);
-    world.turn(3, DOWN);
-    world.stand_ins();
-    world.turn(3, UP);
-    world.turn(6, DOWN);
-    world.stand_ins();
-    world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.is_some());
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
+    world.set_status(3, UP);
+    world.set_status(6, DOWN);
+    world.add_log_replicas();
+    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.is_some());
     assert!(copying(&world.settle()).is_empty(), "node 6 may be back in a moment");
-    world.turn(6, UP);
+    world.set_status(6, UP);
     let steps = copying(&world.settle());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(6)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(6)), "{steps:?}");
     assert_eq!(steps.len(), lost, "the copies of node 6 itself come back");
 }
 
 #[test]
-fn nothing_moves_to_a_node_that_waits_for_its_copies_whatever_others_report() {
+fn nothing_moves_to_a_node_that_awaits_its_replicas() {
     let mut world = six_nodes();
-    world.turn(3, DOWN);
-    world.stand_ins();
-    (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
-    world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.is_some());
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
+    (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
+    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.is_some());
     world.plan();
     // The zone's other node still holds orphaned replicas.
     world.view.nodes[5].shards[0].partitions += 100;
@@ -144,8 +144,8 @@ fn nothing_moves_to_a_node_that_waits_for_its_copies_whatever_others_report() {
 #[test]
 fn a_log_replica_of_unknown_state_waits_for_its_zone() {
     let mut world = six_nodes();
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     world.view.groups.iter_mut().for_each(|group| group.former = None);
     assert!(copying(&world.settle()).is_empty());
     world.pass(world.limits.replace_after_ms);
@@ -156,52 +156,52 @@ fn a_log_replica_of_unknown_state_waits_for_its_zone() {
 #[test]
 fn a_replica_of_unknown_state_is_awaited_unless_its_zone_lost_a_node() {
     let mut world = six_nodes();
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     // A new catalogue leader takes over and finds log replicas.
-    world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = group.former.take().is_some());
-    world.turn(3, NodeStatus::Gone);
+    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = group.former.take().is_some());
+    world.set_status(3, NodeStatus::Gone);
     assert!(!copying(&world.plan().steps).is_empty());
-    (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
+    (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
     let steps = copying(&world.settle());
     assert!(steps.is_empty(), "it was silent for a moment only: {steps:?}");
-    world.view.groups.iter_mut().for_each(|group| group.is_lost_lately = false);
+    world.view.groups.iter_mut().for_each(|group| group.is_recent_loss = false);
     assert!(!copying(&world.plan().steps).is_empty());
 }
 
 #[test]
 fn a_log_replica_that_runs_out_of_room_is_replaced_at_once() {
     let mut world = six_nodes();
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     assert!(copying(&world.settle()).is_empty(), "the node may come back");
     let group = world.view.groups.iter_mut().find(|group| group.former.is_some()).unwrap();
-    group.needs_copy_soon = true;
+    group.needs_replica = true;
     let id = group.id;
     let steps = copying(&world.settle());
     assert_eq!(steps.iter().map(Step::partition).collect::<Vec<_>>(), [id]);
 }
 
 #[test]
-fn a_copy_that_waits_comes_back_if_its_log_replica_runs_out_of_room_and_none_is_made_anew() {
+fn a_full_log_replica_causes_readmission_instead_of_a_rebuild() {
     let mut world = six_nodes();
     let (before, lost) = (world.copies(), world.copies_on(3));
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     // It was only briefly unreachable, and other replicas are lagging too.
-    (world.view.nodes[2].life, world.view.nodes[2].since_ms) = (UP, 0);
+    (world.view.nodes[2].status, world.view.nodes[2].since_ms) = (UP, 0);
     for group in world.view.groups.iter_mut().filter(|group| group.former.is_some()) {
-        (group.is_lost_lately, group.needs_copy_soon) = (true, true);
+        (group.is_recent_loss, group.needs_replica) = (true, true);
     }
     let steps = copying(&world.settle());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(3)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(3)), "{steps:?}");
     assert_eq!((steps.len(), world.copies()), (lost, before));
 }
 
 #[test]
-fn a_part_of_the_groups_is_enough_to_see_who_carries_much() {
+fn a_partial_view_identifies_heavily_loaded_nodes() {
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.found(600, 1 << 20);
+    world.populate(600, 1 << 20);
     world.plan();
     // Of the groups that are left, all have their third member on node 3. The reports show that node 6 has as many.
     let is_seen =
@@ -214,15 +214,15 @@ fn a_part_of_the_groups_is_enough_to_see_who_carries_much() {
     }
     let steps = copying(&plan(&world.view, &world.limits).steps);
     assert!(!steps.is_empty());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(6)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(6)), "{steps:?}");
 }
 
 #[test]
-fn a_group_with_one_copy_left_does_not_wait() {
+fn a_group_with_one_replica_left_is_repaired_at_once() {
     let mut world = six_nodes();
-    world.turn(3, DOWN);
-    world.stand_ins();
-    world.turn(2, DOWN);
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
+    world.set_status(2, DOWN);
     let is_endangered = |group: &&GroupView| {
         group.former.is_some()
             && group.descriptors.iter().any(|descriptor| descriptor.place.node == NodeId(2))
@@ -238,8 +238,8 @@ fn a_group_with_one_copy_left_does_not_wait() {
 #[test]
 fn the_most_endangered_groups_come_first() {
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.turn(2, NodeStatus::Gone);
-    world.turn(3, NodeStatus::Gone);
+    world.set_status(2, NodeStatus::Gone);
+    world.set_status(3, NodeStatus::Gone);
     let place = |node| ShardAddr { node: NodeId(node), shard: ShardId(0) };
     let (storage, log) = (MemberKind::Storage, MemberKind::Log);
     for (id, descriptors) in [
@@ -267,46 +267,46 @@ fn the_most_endangered_groups_come_first() {
 }
 
 #[test]
-fn what_cannot_be_done_is_said_in_words() {
-    let said = |world: &mut World| {
+fn blocked_repairs_report_a_reason() {
+    let reasons = |world: &mut World| {
         let plan = world.plan();
         assert!(copying(&plan.steps).is_empty(), "{plan:?}");
         plan.waiting.iter().map(BlockedPartitions::to_string).collect::<Vec<_>>()
     };
     let mut world = World::new(&["a", "b", "c"]);
-    world.found(6, 1 << 20);
-    assert_eq!(said(&mut world), Vec::<String>::new());
-    world.turn(3, NodeStatus::Draining);
+    world.populate(6, 1 << 20);
+    assert_eq!(reasons(&mut world), Vec::<String>::new());
+    world.set_status(3, NodeStatus::Draining);
     world.settle();
     let alone = "partition 1 and 5 more are waiting: zone c has no other node that is up";
-    assert_eq!(said(&mut world), [alone]);
-    world.turn(3, DOWN);
-    assert_eq!(said(&mut world), Vec::<String>::new(), "it may come back");
+    assert_eq!(reasons(&mut world), [alone]);
+    world.set_status(3, DOWN);
+    assert_eq!(reasons(&mut world), Vec::<String>::new(), "it may come back");
     world.pass(world.limits.replace_after_ms);
-    assert_eq!(said(&mut world), [alone]);
-    world.turn(2, DOWN);
+    assert_eq!(reasons(&mut world), [alone]);
+    world.set_status(2, DOWN);
     let stuck = "partition 1 and 5 more are waiting: a majority of its replicas is on nodes that are down";
-    assert_eq!(said(&mut world), [stuck]);
+    assert_eq!(reasons(&mut world), [stuck]);
 
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.found(4, SPACE / 5 * 2);
-    world.turn(3, NodeStatus::Gone);
+    world.populate(4, SPACE / 5 * 2);
+    world.set_status(3, NodeStatus::Gone);
     let full = "partition 1 and 1 more are waiting: no other node in zone c has space for a replica";
-    assert_eq!(said(&mut world), [full]);
+    assert_eq!(reasons(&mut world), [full]);
 
     let mut world = World::new(&["a"]);
-    world.found(1, 1 << 20);
-    world.turn(1, NodeStatus::Draining);
+    world.populate(1, 1 << 20);
+    world.set_status(1, NodeStatus::Draining);
     let only = "partition 1 is waiting: its only replica is on node 1, and replication requires 3 zones";
-    assert_eq!(said(&mut world), [only]);
-    world.turn(1, DOWN);
-    assert_eq!(said(&mut world), ["partition 1 is waiting: its only replica is on node 1, which is down"]);
+    assert_eq!(reasons(&mut world), [only]);
+    world.set_status(1, DOWN);
+    assert_eq!(reasons(&mut world), ["partition 1 is waiting: its only replica is on node 1, which is down"]);
 }
 
 #[test]
-fn single_copies_get_company_when_there_is_a_third_zone() {
+fn single_replica_groups_grow_when_a_third_zone_appears() {
     let mut world = World::new(&["a"]);
-    world.found(5, 1 << 20);
+    world.populate(5, 1 << 20);
     let catalogue = GroupView { id: PartitionId::CATALOGUE, ..world.view.groups[0].clone() };
     world.view.groups.push(catalogue);
     world.join("b");
@@ -323,7 +323,7 @@ fn single_copies_get_company_when_there_is_a_third_zone() {
 fn a_drained_node_is_emptied_and_nothing_else_moves() {
     let mut world = six_nodes();
     let copies = world.copies_on(3);
-    world.turn(3, NodeStatus::Draining);
+    world.set_status(3, NodeStatus::Draining);
     assert_eq!(copying(&world.settle()).len(), copies);
     assert_eq!((world.copies_on(3), world.leads_on(3)), (0, 0));
     world.assert_whole();
@@ -334,59 +334,59 @@ fn a_drained_leader_asks_another_member_if_one_could_not_lead() {
     let mut world = six_nodes();
     let GroupView { id, descriptors, leader, .. } = world.view.groups[0].clone();
     let leads = descriptors.iter().find(|descriptor| Some(descriptor.member) == leader).unwrap();
-    world.turn(leads.place.node.0, NodeStatus::Draining);
-    let asked = |world: &mut World| {
+    world.set_status(leads.place.node.0, NodeStatus::Draining);
+    let target = |world: &mut World| {
         let successor = |step: &Step| match *step {
             Step::Lead { partition, member } => Some(member).filter(|_| partition == id),
             _ => None,
         };
         world.plan().steps.iter().find_map(successor)
     };
-    let first = asked(&mut world);
+    let first = target(&mut world);
     world.view.groups[0].unready = first;
-    let second = asked(&mut world);
+    let second = target(&mut world);
     assert!(first.is_some() && second.is_some() && first != second, "{first:?}, {second:?}");
     // No other candidate is left.
     let other = descriptors.iter().find(|descriptor| Some(descriptor.member) == second).unwrap();
-    world.turn(other.place.node.0, NodeStatus::Suspect);
-    assert_eq!(asked(&mut world), first);
+    world.set_status(other.place.node.0, NodeStatus::Suspect);
+    assert_eq!(target(&mut world), first);
 }
 
 #[test]
 fn a_new_node_takes_its_share_once_it_has_been_up_for_a_while() {
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.found(120, 1 << 20);
+    world.populate(120, 1 << 20);
     world.settle();
     let new = world.join("a");
     let steps = world.settle();
     assert!(steps.is_empty(), "{steps:?}");
     world.pass(world.limits.replace_after_ms);
     let steps = copying(&world.settle());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(new)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(new)), "{steps:?}");
     assert!((30..=40).contains(&steps.len()), "a third of the zone's copies, and no more: {}", steps.len());
     assert!(world.leads_on(new) > 0);
 }
 
 #[test]
-fn nothing_is_evened_out_until_lost_copies_are_back() {
+fn rebalancing_waits_for_lost_replicas() {
     let mut world = World::new(&["a", "b", "c", "a", "b", "c"]);
-    world.found(120, 1 << 20);
+    world.populate(120, 1 << 20);
     world.settle();
     let new = world.join("a");
     world.pass(world.limits.replace_after_ms);
-    world.turn(3, DOWN);
-    world.stand_ins();
+    world.set_status(3, DOWN);
+    world.add_log_replicas();
     let steps = copying(&world.settle());
     assert!(steps.is_empty(), "{steps:?}");
-    world.turn(3, UP);
-    world.take_back(3);
+    world.set_status(3, UP);
+    world.readmit(3);
     let steps = copying(&world.settle());
     assert!(!steps.is_empty());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(new)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(new)), "{steps:?}");
 }
 
 #[test]
-fn a_group_that_cannot_be_helped_holds_up_no_other() {
+fn an_unrepairable_group_blocks_no_other() {
     let mut world = six_nodes();
     let [one, other] = ["b", "c"].map(|zone| world.join(zone));
     let mut group = GroupView { id: PartitionId(1000), ..world.view.groups[0].clone() };
@@ -394,19 +394,19 @@ fn a_group_that_cannot_be_helped_holds_up_no_other() {
         descriptor.place.node = NodeId(node);
     }
     world.view.groups.push(group);
-    [one, other].into_iter().for_each(|node| world.turn(node, NodeStatus::Gone));
+    [one, other].into_iter().for_each(|node| world.set_status(node, NodeStatus::Gone));
     let new = world.join("a");
     world.pass(world.limits.replace_after_ms);
     assert_eq!(world.plan().waiting.len(), 1, "most of its members are gone");
     let steps = copying(&world.settle());
     assert!(!steps.is_empty());
-    assert!(steps.iter().flat_map(Step::copies_to).all(|place| place.node == NodeId(new)), "{steps:?}");
+    assert!(steps.iter().flat_map(Step::new_shards).all(|place| place.node == NodeId(new)), "{steps:?}");
 }
 
 #[test]
-fn leads_are_evened_out_after_one_node_has_led_everything() {
+fn leaders_are_rebalanced_after_one_node_led_everything() {
     let mut world = World::new(&["a", "b", "c"]);
-    world.found(40, 1 << 20);
+    world.populate(40, 1 << 20);
     for group in &mut world.view.groups {
         let first = group.descriptors.iter().find(|descriptor| descriptor.place.node == NodeId(1)).unwrap();
         group.leader = Some(first.member);
@@ -421,7 +421,7 @@ fn two_hot_children_do_not_stay_on_one_core_while_others_are_idle() {
     for (nodes, shards) in [(3, 2), (3, 4), (6, 1), (6, 2)] {
         let mut world = World::new(&["a", "b", "c"].repeat(nodes / 3));
         world.set_shards(shards);
-        world.found(nodes * shards, 1 << 20);
+        world.populate(nodes * shards, 1 << 20);
         let left = &mut world.view.groups[0];
         (left.bytes, left.traffic) = (left.bytes / 2, 10_000);
         let right = GroupView { id: PartitionId(1000), ..left.clone() };
@@ -429,8 +429,8 @@ fn two_hot_children_do_not_stay_on_one_core_while_others_are_idle() {
         world.view.groups.push(right);
         let steps = copying(&world.settle());
         let copies = world.copies();
-        let [left, right] = ids.map(|half| {
-            let own = copies.iter().filter(|(id, _)| *id == half);
+        let [left, right] = ids.map(|child| {
+            let own = copies.iter().filter(|(id, _)| *id == child);
             own.map(|(_, place)| *place).collect::<BTreeSet<ShardAddr>>()
         });
         assert!(left.is_disjoint(&right), "{nodes} nodes with {shards} shards: {left:?}, {right:?}");
@@ -443,7 +443,7 @@ fn steps_in_flight_count_and_their_groups_are_left_alone() {
     let mut world = six_nodes();
     world.limits.repairs_at_once = 2;
     world.limits.moves_at_once = 2;
-    world.turn(3, NodeStatus::Gone);
+    world.set_status(3, NodeStatus::Gone);
     let first = copying(&world.plan().steps);
     assert_eq!(first.len(), 2);
     world.view.in_flight = first.clone();
@@ -459,7 +459,7 @@ fn steps_in_flight_count_and_their_groups_are_left_alone() {
 }
 
 #[test]
-fn two_members_that_have_come_into_one_zone_are_parted() {
+fn two_members_in_one_zone_are_separated() {
     let mut world = six_nodes();
     let group = &mut world.view.groups[0];
     for (descriptor, node) in group.descriptors.iter_mut().zip([1, 4, 2]) {
@@ -480,25 +480,27 @@ fn two_members_that_have_come_into_one_zone_are_parted() {
 fn disturb(world: &mut World, random: &mut Random) {
     let count = world.view.nodes.len() as u64;
     let one = random.below(count) as u32 + 1;
-    let down = (1..=count as u32).find(|&id| world.life(id) == DOWN);
+    let down = (1..=count as u32).find(|&id| world.node_status(id) == DOWN);
     let is_spare = |world: &World, id: u32| {
         let zone = &world.view.nodes[id as usize - 1].zone;
         let mut others = world.view.nodes.iter().filter(|node| node.id != NodeId(id));
-        others.any(|node| node.zone == *zone && node.life == UP)
+        others.any(|node| node.zone == *zone && node.status == UP)
     };
     match (random.below(6), down) {
-        (0, None) if world.life(one) != NodeStatus::Gone => world.turn(one, DOWN),
+        (0, None) if world.node_status(one) != NodeStatus::Gone => world.set_status(one, DOWN),
         (1, Some(down)) => {
-            world.turn(down, UP);
-            world.take_back(down);
+            world.set_status(down, UP);
+            world.readmit(down);
         }
         (2, Some(down)) if is_spare(world, down) => {
             world.pass(world.limits.replace_after_ms);
             world.settle();
             assert_eq!(world.copies_on(down), 0, "all that it had is elsewhere");
-            world.turn(down, NodeStatus::Gone);
+            world.set_status(down, NodeStatus::Gone);
         }
-        (3, _) if world.life(one) == UP && is_spare(world, one) => world.turn(one, NodeStatus::Draining),
+        (3, _) if world.node_status(one) == UP && is_spare(world, one) => {
+            world.set_status(one, NodeStatus::Draining)
+        }
         (4, _) if count < 12 => {
             let zone = world.view.nodes[one as usize - 1].zone.clone();
             world.join(&zone);
@@ -508,7 +510,7 @@ fn disturb(world: &mut World, random: &mut Random) {
 }
 
 #[test]
-fn random_clusters_become_whole_again_whatever_happens() {
+fn random_clusters_heal_after_any_faults() {
     for seed in seeds(SEEDS) {
         println!("seed={seed}");
         let mut random = Random(seed);
@@ -517,21 +519,21 @@ fn random_clusters_become_whole_again_whatever_happens() {
         world.set_shards(1 + random.below(3) as usize);
         world.limits.repairs_at_once = 1 + random.below(8) as u32;
         world.limits.moves_at_once = 1 + random.below(4) as u32;
-        world.found(1 + random.below(60) as usize, 1 << 20);
+        world.populate(1 + random.below(60) as usize, 1 << 20);
         for group in &mut world.view.groups {
             (group.bytes, group.traffic) = (random.below(1 << 30), random.below(1000));
         }
         for _ in 0..20 {
             disturb(&mut world, &mut random);
             if random.once_in(2) {
-                world.stand_ins();
+                world.add_log_replicas();
             }
             let steps = world.plan().steps;
-            steps.iter().for_each(|step| world.carry_out(step));
+            steps.iter().for_each(|step| world.execute(step));
         }
         for id in 1..=world.view.nodes.len() as u32 {
-            if world.life(id) == DOWN {
-                world.turn(id, UP);
+            if world.node_status(id) == DOWN {
+                world.set_status(id, UP);
             }
         }
         world.pass(2 * world.limits.replace_after_ms);
@@ -542,21 +544,21 @@ fn random_clusters_become_whole_again_whatever_happens() {
 }
 
 #[test]
-fn a_node_leads_nothing_while_it_takes_in_many_copies_unless_others_would_lead_far_more() {
+fn a_node_receiving_many_snapshots_sheds_leaders_within_limits() {
     for (zones, lost, is_relieved) in [(2, &[3][..], true), (2, &[3, 1], false), (3, &[3, 1], false)] {
         let mut world = World::new(&["a", "b", "c"].repeat(zones));
-        world.found(600, 1 << 20);
+        world.populate(600, 1 << 20);
         world.settle();
         world.limits.repairs_at_once = 8;
         let before = world.leads_on(6);
         // No group loses two members at once.
         for &node in lost {
-            world.turn(node, DOWN);
-            world.stand_ins();
+            world.set_status(node, DOWN);
+            world.add_log_replicas();
         }
         world.pass(world.limits.replace_after_ms);
         for _ in 0..8 {
-            world.plan().steps.iter().for_each(|step| world.carry_out(step));
+            world.plan().steps.iter().for_each(|step| world.execute(step));
         }
         assert_eq!(world.leads_on(6) == 0, is_relieved, "{zones} nodes a zone, {lost:?} lost");
         world.settle();

@@ -1,7 +1,7 @@
 //! The input and output types of the planner.
 
 use super::Copysets;
-use crate::limits::COPIES;
+use crate::limits::REPLICAS;
 use crate::registry::reports::KnownNode;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
 use std::fmt;
@@ -37,15 +37,15 @@ pub struct NodeView {
     /// Its shards by number, each as it reported last; the default for one that has not reported.
     pub shards: Vec<ShardLoad>,
     /// Its state. A degraded node is shown as suspect, so it receives nothing.
-    pub life: NodeStatus,
+    pub status: NodeStatus,
     /// Since when, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
 impl NodeView {
     /// Whether it is permanently gone, or has been down past the grace period.
-    pub fn is_given_up(&self, now_ms: u64, replace_after_ms: u64) -> bool {
-        match self.life {
+    pub fn is_abandoned(&self, now_ms: u64, replace_after_ms: u64) -> bool {
+        match self.status {
             NodeStatus::Down => now_ms.saturating_sub(self.since_ms) >= replace_after_ms,
             life => life == NodeStatus::Gone,
         }
@@ -55,9 +55,9 @@ impl NodeView {
 impl From<KnownNode> for NodeView {
     fn from(known: KnownNode) -> NodeView {
         // A node shut down before its drain finished gets no grace period.
-        let life = if known.is_off() { NodeStatus::Gone } else { known.life };
+        let status = if known.is_shut_down() { NodeStatus::Gone } else { known.status };
         let KnownNode { row, shards, .. } = known;
-        NodeView { id: row.id, zone: row.zone, shards, life, since_ms: row.since_ms }
+        NodeView { id: row.id, zone: row.zone, shards, status, since_ms: row.since_ms }
     }
 }
 
@@ -81,7 +81,7 @@ pub struct GroupView {
     /// Requests per second, averaged over minutes so that short peaks cause no moves.
     pub traffic: u64,
     /// Whether its log replica is running out of space because another member lags. Writes are then throttled.
-    pub needs_copy_soon: bool,
+    pub needs_replica: bool,
     /// Whether its members must be left alone for now.
     pub is_busy: bool,
     /// The address of the replica that a log replica replaced. It may return unless the log replica took its shard. If
@@ -90,7 +90,7 @@ pub struct GroupView {
     pub former: Option<ShardAddr>,
     /// Whether that replica was lost so recently that it may return regardless of its node's uptime. A brief outage
     /// does not change the node state.
-    pub is_lost_lately: bool,
+    pub is_recent_loss: bool,
     /// Whether it has been missing too long to wait for. Its node may flap forever.
     pub is_overdue: bool,
 }
@@ -170,8 +170,8 @@ pub enum Step {
 /// Up to three replacements in one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Relocation {
-    lost: [MemberId; COPIES],
-    to: [ShardAddr; COPIES],
+    lost: [MemberId; REPLICAS],
+    to: [ShardAddr; REPLICAS],
     len: usize,
 }
 
@@ -200,7 +200,7 @@ impl Step {
     }
 
     /// The shards on which it creates storage replicas.
-    pub fn copies_to(&self) -> &[ShardAddr] {
+    pub fn new_shards(&self) -> &[ShardAddr] {
         match self {
             Step::Replace { kind: MemberKind::Log, .. } | Step::Lead { .. } => &[],
             Step::Replace { to, .. } | Step::MoveLeader { to, .. } => std::slice::from_ref(to),
@@ -260,11 +260,11 @@ mod tests {
             since_ms: 5,
         };
         let shards = vec![ShardLoad::default()];
-        for (seconds, life) in [(9, NodeStatus::Draining), (10, NodeStatus::Gone)] {
+        for (seconds, status) in [(9, NodeStatus::Draining), (10, NodeStatus::Gone)] {
             let silent_ns = seconds * 1_000_000_000;
-            let known = KnownNode { row: row.clone(), life: row.life, silent_ns, shards: shards.clone() };
+            let known = KnownNode { row: row.clone(), status: row.life, silent_ns, shards: shards.clone() };
             let view = NodeView::from(known);
-            assert_eq!((view.id, view.life, view.since_ms), (NodeId(3), life, 5));
+            assert_eq!((view.id, view.status, view.since_ms), (NodeId(3), status, 5));
         }
     }
 }

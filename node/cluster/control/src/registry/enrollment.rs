@@ -14,13 +14,13 @@ use evenkeel_wire::message::{Enrolled, NamedNode};
 impl NodeController<'_> {
     /// See [`crate::Control::enroll`].
     pub(crate) async fn enroll(self, node: &NamedNode) -> Result<Enrolled, ControlError> {
-        let turn = self.catalogue.turn().await?;
-        self.is_heard_in(turn.term)?;
+        let lock = self.catalogue.lock().await?;
+        self.check_ready(lock.term)?;
         let rows = self.catalogue.enrollments().await?;
         if node.is_member() {
             if rows.iter().all(|row| row.id != node.address.id) {
                 self.catalogue
-                    .put_enrollment(turn.term, &EnrollmentRow::new(node.address.id, &node.name, 0, None))
+                    .put_enrollment(lock.term, &EnrollmentRow::new(node.address.id, &node.name, 0, None))
                     .await?;
             }
             return Ok(Enrolled::As(node.address.id));
@@ -54,7 +54,7 @@ impl NodeController<'_> {
             return Ok(Enrolled::Wait(format!("there is no id above {highest}; set node.id")));
         };
         self.catalogue
-            .put_enrollment(turn.term, &EnrollmentRow::new(id, &node.name, node.nonce, former))
+            .put_enrollment(lock.term, &EnrollmentRow::new(id, &node.name, node.nonce, former))
             .await?;
         Ok(Enrolled::As(id))
     }
@@ -66,7 +66,7 @@ impl NodeController<'_> {
     pub(super) async fn predecessor(self, id: NodeId, zone: &str) -> Result<Option<NodeId>, ControlError> {
         let rows = self.catalogue.enrollments().await?;
         let Some(own) = rows.iter().find(|row| row.id == id) else { return Ok(None) };
-        self.is_heard_in(self.catalogue.term()?)?;
+        self.check_ready(self.catalogue.term()?)?;
         if self.reports.recorded_state(id).is_some() {
             return Ok(own.replaces);
         }
@@ -84,7 +84,7 @@ impl NodeController<'_> {
     /// Why a node cannot be replaced now by one in this zone.
     async fn obstacle(self, former: NodeId, zone: &str) -> Result<Option<String>, ControlError> {
         match self.reports.node(former, self.runtime.now_ns()) {
-            Some(known) if known.life == NodeStatus::Gone => return Ok(None),
+            Some(known) if known.status == NodeStatus::Gone => return Ok(None),
             Some(known) if known.row.zone != zone => {
                 let zone = known.row.zone;
                 return Ok(Some(format!(

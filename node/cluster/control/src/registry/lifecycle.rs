@@ -13,8 +13,8 @@ use evenkeel_wire::message::{ClusterMap, NodeChange, ShardHealth, ShardReport, S
 use std::rc::Rc;
 
 impl NodeController<'_> {
-    /// See [`crate::Control::hear`].
-    pub(crate) async fn hear(self, report: &ShardReport) -> Result<ShardReportAck, ControlError> {
+    /// See [`crate::Control::on_report`].
+    pub(crate) async fn on_report(self, report: &ShardReport) -> Result<ShardReportAck, ControlError> {
         self.take_report(report, None).await
     }
 
@@ -25,7 +25,7 @@ impl NodeController<'_> {
         health: Option<&ShardHealth>,
     ) -> Result<ShardReportAck, ControlError> {
         let term = self.catalogue.term()?;
-        self.is_heard_in(term)?;
+        self.check_ready(term)?;
         let id = report.place.node;
         let state = self.reports.recorded_state(id);
         if state == Some(NodeStatus::Gone) {
@@ -40,11 +40,11 @@ impl NodeController<'_> {
                 Some(row) => row.generation != group.generation || lists(&row, &group.descriptors),
                 None => !is_awaited,
             };
-            self.reports.note_group(group, listed);
+            self.reports.record_group(group, listed);
             is_listed &= listed;
         }
         self.control.health.insert(report.place, health, self.runtime.now_ns());
-        self.reports.hear(report, self.runtime.now_ns());
+        self.reports.on_report(report, self.runtime.now_ns());
         if state == Some(NodeStatus::Joining) {
             self.persist_node_states(term, &[id]).await?;
         }
@@ -58,8 +58,8 @@ impl NodeController<'_> {
     ///
     /// # Errors
     /// It leads, but does not know the nodes yet.
-    pub(crate) fn is_heard_in(self, term: Term) -> Result<(), ControlError> {
-        match self.reports.are_of(term) {
+    pub(crate) fn check_ready(self, term: Term) -> Result<(), ControlError> {
+        match self.reports.is_for_term(term) {
             true => Ok(()),
             false => Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into()),
         }
@@ -68,7 +68,7 @@ impl NodeController<'_> {
     /// Starts accepting heartbeats, with the nodes in the catalogue.
     pub(crate) fn begin_reports(self, term: Term, rows: Vec<NodeRow>) {
         self.reports.begin(term, rows, self.runtime.now_ns());
-        self.draw_map();
+        self.rebuild_map();
         let control = Rc::clone(self.control);
         self.runtime.spawn(async move {
             let _end = control.begin_work();
@@ -84,14 +84,14 @@ impl NodeController<'_> {
                 self.reports.nodes(self.runtime.now_ns()).iter().map(|node| node.row.id).collect();
             let recorded = self.persist_node_states(term, &nodes).await;
             recording.record(&recorded.map_err(|error| format!("recording node states: {error}")));
-            self.draw_map();
+            self.rebuild_map();
             let began_ns = self.runtime.now_ns();
             if self.catalogue.sleep_while_leading(NODE_CHECK_INTERVAL).await {
                 return;
             }
             let now_ns = self.runtime.now_ns();
             if now_ns - began_ns >= NODE_SUSPECT_AFTER.as_nanos() as u64 {
-                self.reports.forgive(now_ns);
+                self.reports.reset_timeouts(now_ns);
             }
         }
     }
@@ -102,7 +102,7 @@ impl NodeController<'_> {
         if !nodes.iter().any(|id| next(id).is_some()) {
             return Ok(());
         }
-        let turn = self.catalogue.turn().await?;
+        let lock = self.catalogue.lock().await?;
         self.catalogue.check(term)?;
         for id in nodes {
             let known = self.reports.node(*id, self.runtime.now_ns());
@@ -114,7 +114,7 @@ impl NodeController<'_> {
                 }
                 _ => tracing::info!("node {id} is {life}"),
             }
-            self.put_node(turn.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
+            self.put_node(lock.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await?;
         }
         Ok(())
     }
@@ -122,24 +122,24 @@ impl NodeController<'_> {
     /// Writes a node's row and publishes it to the shards.
     pub(crate) async fn put_node(self, term: Term, row: NodeRow) -> Result<(), ControlError> {
         self.catalogue.put_node(term, &row).await?;
-        self.reports.note_node(row);
-        self.draw_map();
+        self.reports.record_node(row);
+        self.rebuild_map();
         Ok(())
     }
 
-    fn draw_map(self) {
+    fn rebuild_map(self) {
         let holders = self.catalogue.partition().redirect().members.places;
-        self.reports.draw_map(holders, self.runtime.now_ns());
+        self.reports.rebuild_map(holders, self.runtime.now_ns());
     }
 
     /// See [`crate::Control::change_node`].
     pub(crate) async fn change_node(self, id: NodeId, change: NodeChange) -> Result<(), ControlError> {
-        self.is_heard_in(self.catalogue.term()?)?;
-        let turn = self.catalogue.turn().await?;
-        self.is_heard_in(turn.term)?;
+        self.check_ready(self.catalogue.term()?)?;
+        let lock = self.catalogue.lock().await?;
+        self.check_ready(lock.term)?;
         if change == NodeChange::Remove {
             // The lock prevents a concurrent removal that would make this node necessary.
-            self.check_removal(turn.term, id).await?;
+            self.check_removal(lock.term, id).await?;
         }
         let known = self.reports.node(id, self.runtime.now_ns());
         let row = known.ok_or(ControlError::NodeNotFound(id))?.row;
@@ -155,21 +155,22 @@ impl NodeController<'_> {
             return Ok(());
         }
         tracing::info!("node {id} is {life}");
-        self.put_node(turn.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
+        self.put_node(lock.term, NodeRow { life, since_ms: self.control.now_ms(), ..row }).await
     }
 
     /// Checks whether a node may be permanently removed.
     async fn check_removal(self, term: Term, id: NodeId) -> Result<(), ControlError> {
         let known = self.reports.node(id, self.runtime.now_ns());
         let known = known.ok_or(ControlError::NodeNotFound(id))?;
-        if known.life == NodeStatus::Gone {
+        if known.status == NodeStatus::Gone {
             return Ok(());
         }
         self.control.health().until_reported().await;
         let copies = self.control.health().replicas_on(id).await?;
         self.catalogue.check(term)?;
         // A draining node is never marked as down.
-        let is_down = known.life == NodeStatus::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
+        let is_down =
+            known.status == NodeStatus::Down || known.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64;
         let reason = if copies.all > 0 && !is_down {
             format!(
                 "it holds {}; run `evenkeel node drain {id}` to move its replicas to other nodes",

@@ -32,7 +32,7 @@ pub(crate) struct RejoinProgress {
 /// The outcome for one member.
 enum MemberOutcome {
     /// It is intact, or does not belong here.
-    Whole,
+    Intact,
     /// It was replaced.
     Replaced,
     /// No other replica has its missing data.
@@ -96,7 +96,7 @@ impl<'a> RejoinController<'a> {
     pub(crate) fn lost_on(self, id: PartitionId) -> Vec<NodeId> {
         let (rejoining, term) = (self.rejoining.borrow(), self.catalogue.term().ok());
         let lost = rejoining.iter().filter(|(_, known)| Some(known.term) == term && known.lost.contains(&id));
-        lost.map(|(at, _)| at.node).filter(|&node| !self.control.is_away(node)).collect()
+        lost.map(|(at, _)| at.node).filter(|&node| !self.control.is_offline(node)).collect()
     }
 
     /// Whether any of these shards has reported lost replicas since this time, in milliseconds since the Unix epoch.
@@ -145,10 +145,10 @@ impl<'a> RejoinController<'a> {
                 rows.iter().filter(is_here).map(|row| row.id).filter(|id| known.lost.contains(id)).collect();
         }
         let (mut waits, mut replaced, mut gone) = (Ok(()), false, Vec::new());
-        let looks = rows.iter().map(|row| self.replace_member(term, row, at, &unfinished));
-        for (row, found) in rows.iter().zip(at_most(GROUPS_AT_ONCE, looks).await) {
+        let checks = rows.iter().map(|row| self.replace_member(term, row, at, &unfinished));
+        for (row, found) in rows.iter().zip(at_most(GROUPS_AT_ONCE, checks).await) {
             match found {
-                Ok(MemberOutcome::Whole) => {}
+                Ok(MemberOutcome::Intact) => {}
                 Ok(MemberOutcome::Replaced) => replaced = true,
                 Ok(MemberOutcome::Gone) => gone.push(row.id),
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
@@ -156,7 +156,7 @@ impl<'a> RejoinController<'a> {
                 Err(error) => waits = Err(error),
             }
         }
-        self.control.restores().begin_anew(&mut gone).await?;
+        self.control.restores().restart_lost(&mut gone).await?;
         waits?;
         // Reported once, by the last round.
         for id in gone.iter().filter(|_| !replaced) {
@@ -177,13 +177,13 @@ impl<'a> RejoinController<'a> {
         unfinished: &HashSet<TableId>,
     ) -> Result<MemberOutcome, StepError> {
         let lost = row.replicas.iter().copied().find(|descriptor| descriptor.place == at);
-        let Some(lost) = lost else { return Ok(MemberOutcome::Whole) };
+        let Some(lost) = lost else { return Ok(MemberOutcome::Intact) };
         self.catalogue.check(term)?;
         let found = self.control.groups().state_at(at, row).await?;
         let is_intact = found.is_some_and(|found| found.member == lost.member);
         self.set_lost(at, row.id, !is_intact && !unfinished.contains(&row.table));
         if is_intact {
-            return Ok(MemberOutcome::Whole);
+            return Ok(MemberOutcome::Intact);
         }
         if row.replicas.len() == 1 {
             return Ok(MemberOutcome::Gone);
@@ -202,7 +202,7 @@ impl<'a> RejoinController<'a> {
         }
         if replaced.is_err() && unfinished.contains(&row.table) && row.founders.len() > 1 {
             // Its data was to be restored here and on one other core, so the group may never elect a leader.
-            self.control.restores().begin_anew(&mut vec![row.id]).await?;
+            self.control.restores().restart_lost(&mut vec![row.id]).await?;
         }
         replaced.map(|()| MemberOutcome::Replaced)
     }

@@ -23,7 +23,7 @@ pub struct KnownNode {
     /// Its row, whose state does not reflect brief outages.
     pub row: NodeRow,
     /// Its current state.
-    pub life: NodeStatus,
+    pub status: NodeStatus,
     /// Time since its last heartbeat.
     pub silent_ns: u64,
     /// The last reported load of each shard, by number; zeros before the first report.
@@ -32,8 +32,8 @@ pub struct KnownNode {
 
 impl KnownNode {
     /// Whether it was shut down while draining. Such a node is never recorded as down.
-    pub fn is_off(&self) -> bool {
-        self.life == NodeStatus::Draining && self.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64
+    pub fn is_shut_down(&self) -> bool {
+        self.status == NodeStatus::Draining && self.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64
     }
 }
 
@@ -112,27 +112,27 @@ impl Reports {
     /// Starts a catalogue leader term with these nodes.
     pub(crate) fn begin(&self, term: Term, rows: Vec<NodeRow>, now_ns: u64) {
         let mut state = State { term: Some(term), since_ns: now_ns, ..State::default() };
-        rows.into_iter().for_each(|row| state.note(row));
+        rows.into_iter().for_each(|row| state.record(row));
         *self.0.borrow_mut() = state;
     }
 
     /// Whether these reports belong to this term.
-    pub(super) fn are_of(&self, term: Term) -> bool {
+    pub(super) fn is_for_term(&self, term: Term) -> bool {
         self.0.borrow().term == Some(term)
     }
 
     /// A node's row was written.
-    pub(super) fn note_node(&self, row: NodeRow) {
-        self.0.borrow_mut().note(row);
+    pub(super) fn record_node(&self, row: NodeRow) {
+        self.0.borrow_mut().record(row);
     }
 
     /// Restarts a node's timeout. Its new shards would otherwise count as unreachable since the term began.
-    pub(super) fn note_added_shards(&self, id: NodeId, now_ns: u64) {
+    pub(super) fn record_new_shards(&self, id: NodeId, now_ns: u64) {
         self.0.borrow_mut().grown_ns.insert(id, now_ns);
     }
 
     /// Records a shard's heartbeat.
-    pub(crate) fn hear(&self, report: &ShardReport, now_ns: u64) {
+    pub(crate) fn on_report(&self, report: &ShardReport, now_ns: u64) {
         let state = &mut *self.0.borrow_mut();
         state.shards.insert(report.place, LastReport { at_ns: now_ns, load: report.load });
         for group in report.changed.iter().chain(&report.led) {
@@ -150,7 +150,7 @@ impl Reports {
     }
 
     /// Records whether the catalogue lists a group's current members.
-    pub(crate) fn note_group(&self, group: &GroupReport, is_listed: bool) {
+    pub(crate) fn record_group(&self, group: &GroupReport, is_listed: bool) {
         let changed = &mut self.0.borrow_mut().changed;
         match is_listed {
             true => drop(changed.remove(&group.partition)),
@@ -159,7 +159,7 @@ impl Reports {
     }
 
     /// Records a group's new leader, whose own report may come much later.
-    pub(crate) fn note_leader(&self, id: PartitionId, leader: MemberId) {
+    pub(crate) fn record_leader(&self, id: PartitionId, leader: MemberId) {
         let groups = &mut self.0.borrow_mut().groups;
         groups.get_mut(&id).into_iter().for_each(|group| group.leader = leader);
     }
@@ -193,7 +193,7 @@ impl Reports {
     }
 
     /// Restarts the heartbeat timeouts after this process has stalled, which says nothing about other nodes.
-    pub(super) fn forgive(&self, now_ns: u64) {
+    pub(super) fn reset_timeouts(&self, now_ns: u64) {
         self.0.borrow_mut().since_ns = now_ns;
     }
 
@@ -221,12 +221,12 @@ impl Reports {
     }
 
     /// Rebuilds the cluster map if it has changed.
-    pub(super) fn draw_map(&self, catalogue: Vec<ShardAddr>, now_ns: u64) {
+    pub(super) fn rebuild_map(&self, catalogue: Vec<ShardAddr>, now_ns: u64) {
         let mut state = self.0.borrow_mut();
         let node = |row: &NodeRow| MapNode {
             address: address_of(row),
             store: row.store,
-            life: state.known(row, now_ns).life,
+            life: state.known(row, now_ns).status,
         };
         let nodes: Vec<MapNode> = state.nodes.values().map(node).collect();
         let mut hasher = DefaultHasher::new();
@@ -239,7 +239,7 @@ impl Reports {
 }
 
 impl State {
-    fn note(&mut self, row: NodeRow) {
+    fn record(&mut self, row: NodeRow) {
         // A replaced node's own row does not record the replacement.
         if self.nodes.values().any(|successor| successor.replaces == Some(row.id)) {
             self.nodes.insert(row.id, NodeRow { life: NodeStatus::Gone, ..row });
@@ -254,10 +254,10 @@ impl State {
     fn known(&self, row: &NodeRow, now_ns: u64) -> KnownNode {
         let silent_ns = self.silent_ns(row, now_ns);
         let is_suspect = row.life == NodeStatus::Up && silent_ns >= NODE_SUSPECT_AFTER.as_nanos() as u64;
-        let life = if is_suspect { NodeStatus::Suspect } else { row.life };
+        let status = if is_suspect { NodeStatus::Suspect } else { row.life };
         let load = |place: ShardAddr| self.shards.get(&place).map(|last| last.load).unwrap_or_default();
         let shards = places(row.id, row.shards).map(load).collect();
-        KnownNode { row: row.clone(), life, silent_ns, shards }
+        KnownNode { row: row.clone(), status, silent_ns, shards }
     }
 
     fn is_heard(&self, id: NodeId, shards: u16) -> bool {
@@ -265,17 +265,17 @@ impl State {
     }
 
     fn silent_ns(&self, row: &NodeRow, now_ns: u64) -> u64 {
-        let heard =
+        let reported =
             |place: ShardAddr| self.shards.get(&place).map_or(0, |last| last.at_ns).max(self.since_ns);
-        let first = places(row.id, row.shards).map(heard).min();
+        let first = places(row.id, row.shards).map(reported).min();
         now_ns.saturating_sub(first.max(self.grown_ns.get(&row.id).copied()).unwrap_or(self.since_ns))
     }
 
     fn next_node_state(&self, row: &NodeRow, now_ns: u64) -> Option<NodeStatus> {
         let silent_ns = self.silent_ns(row, now_ns);
-        let speaks = self.is_heard(row.id, row.shards) && silent_ns < NODE_SUSPECT_AFTER.as_nanos() as u64;
+        let is_live = self.is_heard(row.id, row.shards) && silent_ns < NODE_SUSPECT_AFTER.as_nanos() as u64;
         match row.life {
-            NodeStatus::Joining | NodeStatus::Down if speaks => Some(NodeStatus::Up),
+            NodeStatus::Joining | NodeStatus::Down if is_live => Some(NodeStatus::Up),
             NodeStatus::Up if silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64 => Some(NodeStatus::Down),
             _ => None,
         }
@@ -330,7 +330,7 @@ mod tests {
             descriptors: vec![ReplicaDescriptor { member: MemberId(1), kind: MemberKind::Storage, place }],
             bytes: 0,
             traffic: 0,
-            needs_copy_soon: false,
+            needs_replica: false,
         }
     }
 
@@ -338,43 +338,43 @@ mod tests {
     fn a_node_is_up_once_all_its_shards_have_reported() {
         let reports = Reports::default();
         reports.begin(TERM, vec![row(1, NodeStatus::Joining)], 0);
-        reports.hear(&report(1, 0, Vec::new()), SECOND);
+        reports.on_report(&report(1, 0, Vec::new()), SECOND);
         assert_eq!(
             (reports.is_heard(NodeId(1), 2), reports.next_node_state(NodeId(1), SECOND)),
             (false, None)
         );
-        reports.hear(&report(1, 1, Vec::new()), SECOND);
+        reports.on_report(&report(1, 1, Vec::new()), SECOND);
         assert_eq!(reports.next_node_state(NodeId(1), SECOND), Some(NodeStatus::Up));
         let known = reports.node(NodeId(1), SECOND).unwrap();
-        assert_eq!(known.life, NodeStatus::Joining, "until its row says so");
+        assert_eq!(known.status, NodeStatus::Joining, "until its row says so");
         assert_eq!(known.shards.iter().map(|shard| shard.partitions).collect::<Vec<_>>(), [7, 7]);
     }
 
     #[test]
-    fn silence_makes_a_node_suspect_and_then_down_and_counts_for_each_shard() {
+    fn missed_heartbeats_of_any_shard_make_a_node_suspect_then_down() {
         let reports = Reports::default();
         reports.begin(TERM, vec![row(1, NodeStatus::Up), row(2, NodeStatus::Draining)], 100 * SECOND);
-        let life = |at: u64| reports.node(NodeId(1), at * SECOND).unwrap().life;
+        let node_status = |at: u64| reports.node(NodeId(1), at * SECOND).unwrap().status;
         let next = |at: u64| reports.next_node_state(NodeId(1), at * SECOND);
         assert_eq!(
-            (life(101), next(101)),
+            (node_status(101), next(101)),
             (NodeStatus::Up, None),
             "silence from before this term does not count"
         );
         for at in 102..120 {
-            reports.hear(&report(1, 1, Vec::new()), at * SECOND);
+            reports.on_report(&report(1, 1, Vec::new()), at * SECOND);
         }
-        assert_eq!((life(103), next(103)), (NodeStatus::Suspect, None));
+        assert_eq!((node_status(103), next(103)), (NodeStatus::Suspect, None));
         assert_eq!(
-            (life(110), next(110)),
+            (node_status(110), next(110)),
             (NodeStatus::Suspect, Some(NodeStatus::Down)),
             "shard 0 says nothing"
         );
-        reports.forgive(109 * SECOND);
-        assert_eq!(life(110), NodeStatus::Up);
-        reports.note_node(row(1, NodeStatus::Down));
-        assert_eq!((life(120), next(120)), (NodeStatus::Down, None));
-        reports.hear(&report(1, 0, Vec::new()), 120 * SECOND);
+        reports.reset_timeouts(109 * SECOND);
+        assert_eq!(node_status(110), NodeStatus::Up);
+        reports.record_node(row(1, NodeStatus::Down));
+        assert_eq!((node_status(120), next(120)), (NodeStatus::Down, None));
+        reports.on_report(&report(1, 0, Vec::new()), 120 * SECOND);
         assert_eq!(next(120), Some(NodeStatus::Up));
         assert_eq!(reports.next_node_state(NodeId(2), 200 * SECOND), None, "it may be switched off");
     }
@@ -383,19 +383,19 @@ mod tests {
     fn added_shards_get_the_full_timeout_for_their_first_heartbeat() {
         let reports = Reports::default();
         reports.begin(TERM, vec![NodeRow { shards: 1, ..row(1, NodeStatus::Up) }], 0);
-        reports.note_added_shards(NodeId(1), 100 * SECOND);
-        reports.note_node(row(1, NodeStatus::Up));
-        reports.hear(&report(1, 0, Vec::new()), 109 * SECOND);
+        reports.record_new_shards(NodeId(1), 100 * SECOND);
+        reports.record_node(row(1, NodeStatus::Up));
+        reports.on_report(&report(1, 0, Vec::new()), 109 * SECOND);
         let next = [109, 110].map(|at| reports.next_node_state(NodeId(1), at * SECOND));
         assert_eq!(next, [None, Some(NodeStatus::Down)]);
     }
 
     #[test]
-    fn only_a_node_that_was_heard_before_is_said_to_be_silent() {
+    fn only_a_node_that_has_reported_counts_as_unreachable() {
         let reports = Reports::default();
         reports.begin(TERM, vec![row(1, NodeStatus::Up)], 0);
         assert!(!reports.is_silent(NodeId(1), 9 * SECOND));
-        (0..2).for_each(|shard| reports.hear(&report(1, shard, Vec::new()), SECOND));
+        (0..2).for_each(|shard| reports.on_report(&report(1, shard, Vec::new()), SECOND));
         assert!(!reports.is_silent(NodeId(1), 2 * SECOND));
         assert!(reports.is_silent(NodeId(1), 3 * SECOND));
     }
@@ -408,20 +408,20 @@ mod tests {
         {
             let reports = Reports::default();
             reports.begin(TERM, rows, 0);
-            let lives: Vec<NodeStatus> = reports.nodes(0).iter().map(|node| node.life).collect();
-            assert!(lives.contains(&NodeStatus::Gone) && lives.contains(&NodeStatus::Up), "{lives:?}");
+            let states: Vec<NodeStatus> = reports.nodes(0).iter().map(|node| node.status).collect();
+            assert!(states.contains(&NodeStatus::Gone) && states.contains(&NodeStatus::Up), "{states:?}");
         }
     }
 
     #[test]
     fn the_newest_members_of_a_group_count_and_stay_changed_until_the_catalogue_lists_them() {
         let reports = Reports::default();
-        reports.hear(&report(1, 0, vec![group(2, 5)]), 0);
-        reports.hear(&report(2, 0, vec![group(1, 6)]), 0);
+        reports.on_report(&report(1, 0, vec![group(2, 5)]), 0);
+        reports.on_report(&report(2, 0, vec![group(1, 6)]), 0);
         assert_eq!(reports.group(PartitionId(4)), Some(group(2, 5)), "a deposed leader is behind");
-        reports.note_group(&group(2, 5), false);
+        reports.record_group(&group(2, 5), false);
         assert_eq!(reports.changed(), [group(2, 5)]);
-        reports.note_group(&group(2, 5), true);
+        reports.record_group(&group(2, 5), true);
         assert!(reports.changed().is_empty());
         reports.forget_group(reports.pop_new_group().unwrap());
         assert_eq!(reports.group(PartitionId(4)), None);
@@ -434,10 +434,10 @@ mod tests {
         one.begin(TERM, vec![row(1, NodeStatus::Up)], 0);
         other.begin(Term(9), vec![row(1, NodeStatus::Up)], 77);
         assert_eq!(one.map().version, 0);
-        one.draw_map(catalogue.clone(), 0);
-        other.draw_map(catalogue.clone(), 77);
+        one.rebuild_map(catalogue.clone(), 0);
+        other.rebuild_map(catalogue.clone(), 77);
         assert_eq!((one.map(), one.map().nodes.len()), (other.map(), 1));
-        one.draw_map(catalogue, 2 * SECOND);
+        one.rebuild_map(catalogue, 2 * SECOND);
         assert_ne!(one.map().version, other.map().version, "node 1 is suspect");
     }
 }

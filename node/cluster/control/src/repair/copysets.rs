@@ -67,8 +67,9 @@ impl RepairController<'_> {
         for (lost, to) in relocation.moves() {
             let Some(row) = self.catalogue.partition_row(partition).await? else { return Ok(()) };
             let (generation, (leader, members)) = (row.generation, groups.leader_of(&row).await?);
-            let is_healthy =
-                |member: ReplicaDescriptor| member.kind == kind && !self.control.is_away(member.place.node);
+            let is_healthy = |member: ReplicaDescriptor| {
+                member.kind == kind && !self.control.is_offline(member.place.node)
+            };
             if !members.configuration.contains(lost) || !members.descriptors().all(is_healthy) {
                 return Err(waiting(&row, "it has lost a replica while moving"));
             }
@@ -77,10 +78,10 @@ impl RepairController<'_> {
             if followers.iter().all(|follower| follower.member != lost) {
                 let successor = followers[self.runtime.random() as usize % followers.len()].member;
                 let hand_over = Command::Lead(PassLead { partition, generation, to: successor });
-                groups.carry_out(term, &row, &hand_over, hold).await?;
+                groups.execute(term, &row, &hand_over, hold).await?;
             }
             let replace = Command::Replace(ReplaceMember { partition, generation, lost, to, kind });
-            groups.carry_out(term, &row, &replace, hold).await?;
+            groups.execute(term, &row, &replace, hold).await?;
         }
         Ok(())
     }

@@ -12,15 +12,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Losses further apart than this are separate episodes.
-const MOMENT_MS: u64 = 30_000;
+const EPISODE_MS: u64 = 30_000;
 /// A node receives nothing for this long after a repeated loss. By then its replicas have rejoined.
-const REST_MS: u64 = 300_000;
+const COOLDOWN_MS: u64 = 300_000;
 /// A node's history is cleared after this long without a loss.
-const FORGOTTEN_AFTER_MS: u64 = 600_000;
+const EXPIRE_AFTER_MS: u64 = 600_000;
 /// A node flapping for this long is treated as lost. This minimum applies even if down nodes time out sooner.
-const GIVEN_UP_AFTER_MS: u64 = 300_000;
+const LOST_AFTER_MS: u64 = 300_000;
 /// Minimum episodes before a node is treated as lost. Two may be restarts: a change and its rollback.
-const MOMENTS_MIN: u32 = 3;
+const EPISODES_MIN: u32 = 3;
 
 /// Recent member losses, by node.
 type FlapHistory = BTreeMap<NodeId, FlapPeriod>;
@@ -29,7 +29,7 @@ type FlapHistory = BTreeMap<NodeId, FlapPeriod>;
 #[derive(Debug, Default)]
 pub(crate) struct FlappingNodes {
     /// Those that were up all the time.
-    weak: FlapHistory,
+    flaky: FlapHistory,
     /// Those that were briefly unreachable.
     stopped: FlapHistory,
 }
@@ -40,38 +40,38 @@ struct FlapPeriod {
     first_ms: u64,
     last_ms: u64,
     /// The number of episodes, and when the last began.
-    moments: u32,
-    moment_ms: u64,
+    episodes: u32,
+    episode_ms: u64,
 }
 
 impl FlappingNodes {
     /// A group has replaced its member on a node, which is up.
-    pub fn note(&mut self, node: NodeId, now_ms: u64) {
+    pub fn record(&mut self, node: NodeId, now_ms: u64) {
         self.forget(now_ms);
-        note_in(&mut self.weak, node, now_ms);
+        record_in(&mut self.flaky, node, now_ms);
     }
 
     /// The same for a node that is unreachable but not yet down.
-    pub fn note_stop(&mut self, node: NodeId, now_ms: u64) {
+    pub fn record_stop(&mut self, node: NodeId, now_ms: u64) {
         self.forget(now_ms);
-        note_in(&mut self.stopped, node, now_ms);
+        record_in(&mut self.stopped, node, now_ms);
     }
 
     fn forget(&mut self, now_ms: u64) {
-        for spells in [&mut self.weak, &mut self.stopped] {
-            spells.retain(|_, spell| now_ms.saturating_sub(spell.last_ms) < FORGOTTEN_AFTER_MS);
-            for spell in spells.values_mut() {
+        for periods in [&mut self.flaky, &mut self.stopped] {
+            periods.retain(|_, period| now_ms.saturating_sub(period.last_ms) < EXPIRE_AFTER_MS);
+            for period in periods.values_mut() {
                 // If the clock was set back, do not wait for it to catch up.
-                spell.first_ms = spell.first_ms.min(now_ms);
-                spell.last_ms = spell.last_ms.min(now_ms);
-                spell.moment_ms = spell.moment_ms.min(now_ms);
+                period.first_ms = period.first_ms.min(now_ms);
+                period.last_ms = period.last_ms.min(now_ms);
+                period.episode_ms = period.episode_ms.min(now_ms);
             }
         }
     }
 
     /// The effective state of a node that is up, and its start time. After a single loss the node counts as up since
     /// then, so that its replicas are expected back.
-    pub fn life(
+    pub fn node_status(
         &mut self,
         node: NodeId,
         since_ms: u64,
@@ -79,47 +79,47 @@ impl FlappingNodes {
         replace_after: Duration,
     ) -> (NodeStatus, u64) {
         self.forget(now_ms);
-        let goes_on = |spell: &&FlapPeriod| {
-            spell.moments >= MOMENTS_MIN && now_ms.saturating_sub(spell.last_ms) < REST_MS
+        let continues = |period: &&FlapPeriod| {
+            period.episodes >= EPISODES_MIN && now_ms.saturating_sub(period.last_ms) < COOLDOWN_MS
         };
-        let stops = self.stopped.get(&node).filter(goes_on);
-        match (self.life_of_weak(node, since_ms, now_ms, replace_after), stops) {
-            ((NodeStatus::Up, _), Some(spell)) => (NodeStatus::Suspect, spell.first_ms),
+        let stops = self.stopped.get(&node).filter(continues);
+        match (self.flaky_status(node, since_ms, now_ms, replace_after), stops) {
+            ((NodeStatus::Up, _), Some(period)) => (NodeStatus::Suspect, period.first_ms),
             (found, _) => found,
         }
     }
 
-    fn life_of_weak(
+    fn flaky_status(
         &self,
         node: NodeId,
         since_ms: u64,
         now_ms: u64,
         replace_after: Duration,
     ) -> (NodeStatus, u64) {
-        let given_up_after_ms = GIVEN_UP_AFTER_MS.max(replace_after.as_millis() as u64);
-        match self.weak.get(&node) {
-            Some(spell)
-                if spell.last_ms - spell.first_ms >= given_up_after_ms && spell.moments >= MOMENTS_MIN =>
+        let lost_after_ms = LOST_AFTER_MS.max(replace_after.as_millis() as u64);
+        match self.flaky.get(&node) {
+            Some(period)
+                if period.last_ms - period.first_ms >= lost_after_ms && period.episodes >= EPISODES_MIN =>
             {
-                (NodeStatus::Down, spell.first_ms)
+                (NodeStatus::Down, period.first_ms)
             }
-            Some(spell) if spell.last_ms - spell.first_ms < MOMENT_MS => {
-                (NodeStatus::Up, spell.last_ms.max(since_ms))
+            Some(period) if period.last_ms - period.first_ms < EPISODE_MS => {
+                (NodeStatus::Up, period.last_ms.max(since_ms))
             }
-            Some(spell) if now_ms.saturating_sub(spell.last_ms) < REST_MS => {
-                (NodeStatus::Suspect, spell.first_ms)
+            Some(period) if now_ms.saturating_sub(period.last_ms) < COOLDOWN_MS => {
+                (NodeStatus::Suspect, period.first_ms)
             }
             _ => (NodeStatus::Up, since_ms),
         }
     }
 }
 
-fn note_in(spells: &mut FlapHistory, node: NodeId, now_ms: u64) {
-    let first = FlapPeriod { first_ms: now_ms, last_ms: now_ms, moments: 1, moment_ms: now_ms };
-    let spell = spells.entry(node).or_insert(first);
-    spell.last_ms = now_ms;
-    if now_ms - spell.moment_ms >= MOMENT_MS {
-        (spell.moments, spell.moment_ms) = (spell.moments + 1, now_ms);
+fn record_in(periods: &mut FlapHistory, node: NodeId, now_ms: u64) {
+    let first = FlapPeriod { first_ms: now_ms, last_ms: now_ms, episodes: 1, episode_ms: now_ms };
+    let period = periods.entry(node).or_insert(first);
+    period.last_ms = now_ms;
+    if now_ms - period.episode_ms >= EPISODE_MS {
+        (period.episodes, period.episode_ms) = (period.episodes + 1, now_ms);
     }
 }
 
@@ -130,63 +130,63 @@ mod tests {
     const NODE: NodeId = NodeId(3);
     const REPLACE_AFTER: Duration = Duration::from_secs(10);
 
-    fn life(flapping: &mut FlappingNodes, now_ms: u64) -> NodeStatus {
-        flapping.life(NODE, 5, now_ms, REPLACE_AFTER).0
+    fn node_status(flapping: &mut FlappingNodes, now_ms: u64) -> NodeStatus {
+        flapping.node_status(NODE, 5, now_ms, REPLACE_AFTER).0
     }
 
     #[test]
     fn a_node_that_loses_members_again_is_left_alone_for_a_while() {
         let mut flapping = FlappingNodes::default();
-        assert_eq!(flapping.life(NODE, 5, 1000, REPLACE_AFTER), (NodeStatus::Up, 5));
-        flapping.note(NODE, 1000);
-        flapping.note(NODE, 2000);
-        assert_eq!(flapping.life(NODE, 5, 3000, REPLACE_AFTER), (NodeStatus::Up, 2000));
-        flapping.note(NODE, 1000 + MOMENT_MS);
-        assert_eq!(life(&mut flapping, MOMENT_MS + REST_MS), NodeStatus::Suspect);
-        assert_eq!(life(&mut flapping, 1000 + MOMENT_MS + REST_MS), NodeStatus::Up);
+        assert_eq!(flapping.node_status(NODE, 5, 1000, REPLACE_AFTER), (NodeStatus::Up, 5));
+        flapping.record(NODE, 1000);
+        flapping.record(NODE, 2000);
+        assert_eq!(flapping.node_status(NODE, 5, 3000, REPLACE_AFTER), (NodeStatus::Up, 2000));
+        flapping.record(NODE, 1000 + EPISODE_MS);
+        assert_eq!(node_status(&mut flapping, EPISODE_MS + COOLDOWN_MS), NodeStatus::Suspect);
+        assert_eq!(node_status(&mut flapping, 1000 + EPISODE_MS + COOLDOWN_MS), NodeStatus::Up);
     }
 
     #[test]
     fn a_node_that_was_restarted_twice_is_not_given_up() {
         let mut flapping = FlappingNodes::default();
-        for restart_ms in [1000, 1000 + GIVEN_UP_AFTER_MS] {
-            (0..10).for_each(|second| flapping.note(NODE, restart_ms + second * 1000));
+        for restart_ms in [1000, 1000 + LOST_AFTER_MS] {
+            (0..10).for_each(|second| flapping.record(NODE, restart_ms + second * 1000));
         }
-        assert_eq!(life(&mut flapping, 20_000 + GIVEN_UP_AFTER_MS), NodeStatus::Suspect);
-        assert_eq!(life(&mut flapping, 20_000 + GIVEN_UP_AFTER_MS + REST_MS), NodeStatus::Up);
+        assert_eq!(node_status(&mut flapping, 20_000 + LOST_AFTER_MS), NodeStatus::Suspect);
+        assert_eq!(node_status(&mut flapping, 20_000 + LOST_AFTER_MS + COOLDOWN_MS), NodeStatus::Up);
     }
 
     #[test]
-    fn a_node_that_stops_for_seconds_again_and_again_is_given_nothing_new_and_not_given_up() {
+    fn a_node_that_often_stalls_gets_no_replicas_but_is_not_abandoned() {
         let mut flapping = FlappingNodes::default();
-        let stops = (0..20).map(|stop| 1000 + stop * MOMENT_MS);
-        let lives = stops.map(|now_ms| {
-            flapping.note_stop(NODE, now_ms);
-            life(&mut flapping, now_ms)
+        let stops = (0..20).map(|stop| 1000 + stop * EPISODE_MS);
+        let states = stops.map(|now_ms| {
+            flapping.record_stop(NODE, now_ms);
+            node_status(&mut flapping, now_ms)
         });
-        let lives: Vec<NodeStatus> = lives.collect();
-        assert_eq!(lives[..2], [NodeStatus::Up; 2], "these may be restarts");
-        assert_eq!(lives[2..], [NodeStatus::Suspect; 18]);
-        assert_eq!(life(&mut flapping, 1000 + 19 * MOMENT_MS + REST_MS), NodeStatus::Up);
+        let states: Vec<NodeStatus> = states.collect();
+        assert_eq!(states[..2], [NodeStatus::Up; 2], "these may be restarts");
+        assert_eq!(states[2..], [NodeStatus::Suspect; 18]);
+        assert_eq!(node_status(&mut flapping, 1000 + 19 * EPISODE_MS + COOLDOWN_MS), NodeStatus::Up);
     }
 
     #[test]
     fn a_clock_that_is_set_back_prolongs_nothing() {
         let mut flapping = FlappingNodes::default();
-        flapping.note(NODE, 900_000);
-        assert_eq!(flapping.life(NODE, 5, 1000, REPLACE_AFTER), (NodeStatus::Up, 1000));
-        assert_eq!(flapping.life(NODE, 5, 2000, REPLACE_AFTER), (NodeStatus::Up, 1000));
+        flapping.record(NODE, 900_000);
+        assert_eq!(flapping.node_status(NODE, 5, 1000, REPLACE_AFTER), (NodeStatus::Up, 1000));
+        assert_eq!(flapping.node_status(NODE, 5, 2000, REPLACE_AFTER), (NodeStatus::Up, 1000));
     }
 
     #[test]
-    fn a_node_that_goes_on_losing_members_is_given_up_and_later_tried_again() {
+    fn a_flapping_node_is_abandoned_and_retried_later() {
         let (mut flapping, mut now_ms) = (FlappingNodes::default(), 1000);
-        while life(&mut flapping, now_ms) != NodeStatus::Down {
-            assert!(now_ms <= 1000 + GIVEN_UP_AFTER_MS);
-            flapping.note(NODE, now_ms);
+        while node_status(&mut flapping, now_ms) != NodeStatus::Down {
+            assert!(now_ms <= 1000 + LOST_AFTER_MS);
+            flapping.record(NODE, now_ms);
             now_ms += 100_000;
         }
-        assert_eq!(flapping.life(NODE, 5, now_ms, REPLACE_AFTER), (NodeStatus::Down, 1000));
-        assert_eq!(life(&mut flapping, now_ms + FORGOTTEN_AFTER_MS), NodeStatus::Up);
+        assert_eq!(flapping.node_status(NODE, 5, now_ms, REPLACE_AFTER), (NodeStatus::Down, 1000));
+        assert_eq!(node_status(&mut flapping, now_ms + EXPIRE_AFTER_MS), NodeStatus::Up);
     }
 }

@@ -42,7 +42,7 @@ impl ReturnDelays {
         now: Duration,
         slices: Slices<'_>,
     ) {
-        let up = nodes.iter().filter(|node| node.life == NodeStatus::Up);
+        let up = nodes.iter().filter(|node| node.status == NodeStatus::Up);
         let zones: HashMap<_, _> = up.map(|node| (node.id, node.zone.as_str())).collect();
         for group in groups {
             slices.yield_if_due().await;
@@ -79,7 +79,7 @@ mod tests {
     fn the_delay_restarts_with_an_outage_doubles_with_a_return_and_is_reset() {
         let mut delays = ReturnDelays::default();
         let place = ShardAddr { node: NodeId(1), shard: ShardId(0) };
-        for (second, life, leader, is_delayed) in [
+        for (second, status, leader, is_delayed) in [
             (0, Up, 2, true),
             (5, Suspect, 2, false),
             (6, Up, 2, true),
@@ -94,7 +94,7 @@ mod tests {
             (660, Up, 2, false),
         ] {
             let node =
-                NodeView { id: place.node, zone: "a".to_owned(), shards: Vec::new(), life, since_ms: 0 };
+                NodeView { id: place.node, zone: "a".to_owned(), shards: Vec::new(), status, since_ms: 0 };
             let mut groups = [GroupView {
                 descriptors: vec![ReplicaDescriptor {
                     member: MemberId(1),

@@ -5,7 +5,7 @@ use super::copysets::CachedCopysets;
 use crate::ControlError;
 use crate::catalogue::view::{CatalogueView, Subset};
 use crate::limits::{
-    COPY_EXPECTED_FOR, GROUPS_IN_WINDOW, GROUPS_PLANNED_MAX, HEAL_EVERY_AT_REST, LEAD_AGAIN_AFTER,
+    GROUPS_IN_WINDOW, GROUPS_PLANNED_MAX, HEAL_INTERVAL_IDLE, RETURN_TIMEOUT, TRANSFER_BACKOFF,
 };
 use crate::placement::{GroupView, NodeView, Step, View};
 use crate::registry::reports::KnownNode;
@@ -50,7 +50,7 @@ struct IdleSurvey {
     /// When the next survey is due regardless.
     until_ns: u64,
     /// Groups whose leaders had not reported. Each shard reports a few per second, so that may take minutes.
-    unheard: Vec<PartitionId>,
+    unreported: Vec<PartitionId>,
 }
 
 /// A replica that a log replica has replaced.
@@ -68,7 +68,7 @@ type InputVersion = (Slot, u64);
 impl Survey {
     /// Starts a new term. Replicas lost long ago may have returned and been lost again under other leaders.
     pub(crate) fn begin(&self, now_ms: u64) {
-        let expected_ms = COPY_EXPECTED_FOR.as_millis() as u64;
+        let expected_ms = RETURN_TIMEOUT.as_millis() as u64;
         let is_recent = |former: &FormerReplica| now_ms.saturating_sub(former.lost_ms) < expected_ms;
         self.formers.borrow_mut().retain(|_, former| is_recent(former));
         self.returns.take();
@@ -82,7 +82,7 @@ impl Survey {
     }
 
     /// Records the new membership of a group whose row is outdated.
-    pub(crate) fn note_members(
+    pub(crate) fn record_members(
         &self,
         row: &PartitionRow,
         descriptors: &[ReplicaDescriptor],
@@ -100,20 +100,20 @@ impl Survey {
             !descriptors.contains(old) && descriptors.iter().all(|new| new == log || zone(new) != zone(old))
         };
         let is_up =
-            |old: &ReplicaDescriptor| node(old.place.node).is_some_and(|node| node.life == NodeStatus::Up);
+            |old: &ReplicaDescriptor| node(old.place.node).is_some_and(|node| node.status == NodeStatus::Up);
         let lost = row.replicas.iter().filter(is_lost).min_by_key(|old| (zone(old) != zone(log), is_up(old)));
         if let Some(lost) = lost.filter(|lost| lost.kind == MemberKind::Storage) {
             formers.insert(row.id, FormerReplica { place: Some(lost.place), lost_ms: now_ms });
-            match node(lost.place.node).map(|node| node.life) {
-                Some(NodeStatus::Up) => self.flapping.borrow_mut().note(lost.place.node, now_ms),
-                Some(NodeStatus::Suspect) => self.flapping.borrow_mut().note_stop(lost.place.node, now_ms),
+            match node(lost.place.node).map(|node| node.status) {
+                Some(NodeStatus::Up) => self.flapping.borrow_mut().record(lost.place.node, now_ms),
+                Some(NodeStatus::Suspect) => self.flapping.borrow_mut().record_stop(lost.place.node, now_ms),
                 _ => {}
             }
         }
     }
 
     /// Records a failed placement step.
-    pub(super) fn note_failure(&self, step: &Step, now_ms: u64) {
+    pub(super) fn record_failure(&self, step: &Step, now_ms: u64) {
         if let Step::Lead { partition, member } | Step::MoveLeader { partition, interim: member, .. } = *step
         {
             self.unready.borrow_mut().insert(partition, (member, now_ms));
@@ -129,29 +129,29 @@ impl Survey {
 
     /// Whether nothing has changed since the cluster was last healthy. The last outstanding leader report counts as a
     /// change.
-    pub(super) fn is_at_rest(
+    pub(super) fn is_quiescent(
         &self,
         basis: InputVersion,
         now_ns: u64,
         is_heard: impl Fn(PartitionId) -> bool,
     ) -> bool {
         let mut rest = self.rest.borrow_mut();
-        let goes_on = rest.as_mut().is_some_and(|rest| {
-            let waited = !rest.unheard.is_empty();
-            while rest.unheard.pop_if(|id| is_heard(*id)).is_some() {}
-            rest.basis == basis && now_ns < rest.until_ns && !(waited && rest.unheard.is_empty())
+        let continues = rest.as_mut().is_some_and(|rest| {
+            let waited = !rest.unreported.is_empty();
+            while rest.unreported.pop_if(|id| is_heard(*id)).is_some() {}
+            rest.basis == basis && now_ns < rest.until_ns && !(waited && rest.unreported.is_empty())
         });
-        if !goes_on {
+        if !continues {
             *rest = None;
         }
-        goes_on
+        continues
     }
 
     /// Records that the cluster is healthy, as far as these groups show.
     pub(super) fn rest(&self, basis: InputVersion, now_ns: u64, groups: &[GroupView]) {
-        let unheard = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
-        let until_ns = now_ns + HEAL_EVERY_AT_REST.as_nanos() as u64;
-        self.rest.replace(Some(IdleSurvey { basis, until_ns, unheard }));
+        let unreported = groups.iter().filter(|group| group.leader.is_none()).map(|group| group.id).collect();
+        let until_ns = now_ns + HEAL_INTERVAL_IDLE.as_nanos() as u64;
+        self.rest.replace(Some(IdleSurvey { basis, until_ns, unreported }));
     }
 }
 
@@ -165,10 +165,14 @@ impl RepairController<'_> {
     /// The planner's view of a node, downgraded if it is flapping.
     pub(crate) fn node_view(self, known: KnownNode) -> NodeView {
         let mut view = NodeView::from(known);
-        if view.life == NodeStatus::Up {
+        if view.status == NodeStatus::Up {
             let mut flapping = self.survey.flapping.borrow_mut();
-            (view.life, view.since_ms) =
-                flapping.life(view.id, view.since_ms, self.control.now_ms(), (self.control.replace_after)());
+            (view.status, view.since_ms) = flapping.node_status(
+                view.id,
+                view.since_ms,
+                self.control.now_ms(),
+                (self.control.replace_after)(),
+            );
         }
         view
     }
@@ -181,13 +185,13 @@ impl RepairController<'_> {
         let (nodes, mut zones) = (self.node_views(), HashMap::new());
         let selected = self.select(&catalogue, &nodes, &in_flight).await;
         let (now_ms, survey) = (self.control.now_ms(), self.survey);
-        let overdue_after = (self.control.replace_after)().saturating_add(COPY_EXPECTED_FOR);
+        let overdue_after = (self.control.replace_after)().saturating_add(RETURN_TIMEOUT);
         let steps: HashSet<PartitionId> = in_flight.iter().map(|step| step.partition()).collect();
-        let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < LEAD_AGAIN_AFTER.as_millis() as u64;
+        let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < TRANSFER_BACKOFF.as_millis() as u64;
         survey.unready.borrow_mut().retain(|_, (_, at_ms)| is_recent(*at_ms));
         // A new replica of these might crash its node too.
         let quarantined = self.control.quarantined();
-        let is_up = |zone: &str| nodes.iter().any(|node| node.zone == zone && node.life == NodeStatus::Up);
+        let is_up = |zone: &str| nodes.iter().any(|node| node.zone == zone && node.status == NodeStatus::Up);
         let mut group = |row: &PartitionRow| {
             let status = catalogue.status(row.table)?;
             let zone = zones
@@ -206,12 +210,12 @@ impl RepairController<'_> {
                 leader: known.as_ref().map(|known| known.leader),
                 leader_zone: zone.clone().or_else(|| catalogue.ledger_zone(row).map(Rc::from)),
                 is_return_delayed: false,
-                needs_copy_soon: known.as_ref().is_some_and(|known| known.needs_copy_soon),
+                needs_replica: known.as_ref().is_some_and(|known| known.needs_replica),
                 traffic: known.map_or(0, |known| known.traffic),
                 is_busy: !is_open || is_held || quarantined.contains(&row.id),
                 unready: survey.unready.borrow().get(&row.id).map(|&(member, _)| member),
                 former: former.and_then(|former| former.place),
-                is_lost_lately: lost_for.is_some_and(|lost_for| lost_for < COPY_EXPECTED_FOR),
+                is_recent_loss: lost_for.is_some_and(|lost_for| lost_for < RETURN_TIMEOUT),
                 is_overdue: lost_for.is_some_and(|lost_for| lost_for >= overdue_after)
                     || former.is_some_and(|former| self.is_wiped(row, former)),
                 descriptors: row.replicas.clone(),
@@ -260,7 +264,7 @@ impl RepairController<'_> {
         let returning: Vec<_> = survey.returns.borrow().waiting().take(GROUPS_IN_WINDOW).collect();
         let urgent = self.control.health().urgent();
         slices.for_each(returning.into_iter().chain(urgent), |id| selected.extend([id])).await;
-        let not_up = nodes.iter().filter(|node| node.life != NodeStatus::Up);
+        let not_up = nodes.iter().filter(|node| node.status != NodeStatus::Up);
         let may_lack: Vec<_> = not_up.map(|node| Subset::Node(node.id)).chain([Subset::Short]).collect();
         let mut window = survey.window.take();
         for subsets in [&may_lack[..], &[Subset::All]] {
@@ -286,21 +290,21 @@ mod tests {
     }
 
     fn up(id: NodeId, zone: u32) -> Option<NodeView> {
-        Some(NodeView { id, zone: zone.to_string(), shards: Vec::new(), life: NodeStatus::Up, since_ms: 0 })
+        Some(NodeView { id, zone: zone.to_string(), shards: Vec::new(), status: NodeStatus::Up, since_ms: 0 })
     }
 
     #[test]
-    fn a_copy_that_has_moved_is_not_taken_for_the_one_that_is_lost() {
+    fn a_moved_replica_is_not_mistaken_for_the_lost_one() {
         let survey = Survey::default();
         let copies = [1, 2, 3].map(|id| descriptor(id, id, MemberKind::Storage));
         let (moved, log) = (descriptor(4, 4, MemberKind::Storage), descriptor(5, 5, MemberKind::Log));
-        survey.note_members(&row(copies.to_vec()), &[moved, log, copies[2]], |id| up(id, id.0 % 3), 1000);
+        survey.record_members(&row(copies.to_vec()), &[moved, log, copies[2]], |id| up(id, id.0 % 3), 1000);
         let former = survey.former(&row(vec![moved, log, copies[2]]), 2000);
         assert_eq!(former, Some(FormerReplica { place: Some(copies[1].place), lost_ms: 1000 }));
     }
 
     #[test]
-    fn the_place_of_a_lost_copy_is_known_until_there_is_another_one() {
+    fn the_address_of_a_lost_replica_is_kept_until_it_is_replaced() {
         let survey = Survey::default();
         let former = || {
             let former = survey.formers.borrow().get(&PartitionId(7)).copied();
@@ -310,16 +314,16 @@ mod tests {
         let with = |third| vec![copies[0], copies[1], third];
         let (log, moved) = (descriptor(4, 4, MemberKind::Log), descriptor(5, 5, MemberKind::Log));
         let up = |id: NodeId| up(id, id.0.min(3));
-        survey.note_members(&row(copies.to_vec()), &with(log), up, 1000);
+        survey.record_members(&row(copies.to_vec()), &with(log), up, 1000);
         assert_eq!(former(), Some((Some(3), 1000)));
-        survey.note_members(&row(with(log)), &with(moved), up, 2000);
+        survey.record_members(&row(with(log)), &with(moved), up, 2000);
         assert_eq!(former(), Some((Some(3), 1000)), "a log replica that moves on is no copy");
         let since_ms = |node| {
             let mut flapping = survey.flapping.borrow_mut();
-            flapping.life(NodeId(node), 0, 3000, Duration::ZERO).1
+            flapping.node_status(NodeId(node), 0, 3000, Duration::ZERO).1
         };
         assert_eq!((since_ms(3), since_ms(4)), (1000, 0), "one has lost a copy although it was up");
-        survey.note_members(&row(with(moved)), &with(descriptor(6, 6, MemberKind::Storage)), up, 3000);
+        survey.record_members(&row(with(moved)), &with(descriptor(6, 6, MemberKind::Storage)), up, 3000);
         assert_eq!(former(), None);
 
         let successor = Survey::default();
@@ -327,7 +331,7 @@ mod tests {
         let found = [4000, 5000].map(|now_ms| successor.former(&row(with(log)), now_ms));
         assert_eq!(found, [unknown; 2], "the next leader of the catalogue has to find out");
         assert_eq!(successor.former(&row(copies.to_vec()), 5000), None);
-        let later_ms = 4000 + COPY_EXPECTED_FOR.as_millis() as u64;
+        let later_ms = 4000 + RETURN_TIMEOUT.as_millis() as u64;
         for (begins_ms, lost_ms) in [(later_ms - 1, 4000), (later_ms, later_ms)] {
             successor.begin(begins_ms);
             let found = successor.former(&row(with(log)), begins_ms);
@@ -340,22 +344,22 @@ mod tests {
     }
 
     #[test]
-    fn rest_ends_with_a_change_with_its_time_or_when_the_last_leader_is_heard() {
+    fn quiescence_ends_on_a_change_a_timeout_or_the_last_leader_report() {
         let (survey, basis) = (Survey::default(), (Slot(9), 1));
         let group = |id, leader| GroupView { id: PartitionId(id), leader, ..GroupView::default() };
         let groups = [group(1, Some(MemberId(1))), group(2, None), group(3, None)];
-        let is_at_rest = |heard: &[u64]| survey.is_at_rest(basis, 0, |id| heard.contains(&id.0));
+        let is_quiescent = |reported: &[u64]| survey.is_quiescent(basis, 0, |id| reported.contains(&id.0));
         survey.rest(basis, 0, &groups);
-        assert!(is_at_rest(&[1]) && is_at_rest(&[1, 3]));
-        assert!(!is_at_rest(&[1, 2, 3]));
-        assert!(!is_at_rest(&[1, 2, 3]), "until a look has found nothing to do");
+        assert!(is_quiescent(&[1]) && is_quiescent(&[1, 3]));
+        assert!(!is_quiescent(&[1, 2, 3]));
+        assert!(!is_quiescent(&[1, 2, 3]), "until a look has found nothing to do");
 
-        let until_ns = HEAL_EVERY_AT_REST.as_nanos() as u64;
-        for (then, now_ns, goes_on) in
+        let until_ns = HEAL_INTERVAL_IDLE.as_nanos() as u64;
+        for (then, now_ns, continues) in
             [(basis, until_ns - 1, true), (basis, until_ns, false), ((Slot(10), 1), 0, false)]
         {
             survey.rest(basis, 0, &groups[..1]);
-            assert_eq!(survey.is_at_rest(then, now_ns, |_| true), goes_on, "{then:?} at {now_ns}");
+            assert_eq!(survey.is_quiescent(then, now_ns, |_| true), continues, "{then:?} at {now_ns}");
         }
     }
 }

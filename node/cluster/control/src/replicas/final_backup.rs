@@ -20,13 +20,13 @@ impl ReplicaController<'_> {
         max_wait: Duration,
     ) -> Result<(), StepError> {
         let backups = self.control.backups();
-        if self.catalogue.recovery(table.id).await?.is_none() || backups.need_archive().await.is_err() {
+        if self.catalogue.recovery(table.id).await?.is_none() || backups.require_archive().await.is_err() {
             return Ok(());
         }
         let point = backups.cut_table(&table.name, None, max_wait).await?;
         let (regions, partitions) = (self.regions()?, self.catalogue.partitions_of(table).await?);
         let count = async |row: &PartitionRow| {
-            self.control.groups().ask_leader(row, async |at| Ok(regions.count(at, row).await?)).await
+            self.control.groups().call_leader(row, async |at| Ok(regions.count(at, row).await?)).await
         };
         // The counts are estimates, so a partition that has just split does not fail the backup.
         let counts = at_most(GROUPS_AT_ONCE, partitions.iter().map(count)).await;

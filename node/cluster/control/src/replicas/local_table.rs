@@ -27,7 +27,7 @@ impl ReplicaController<'_> {
         edit(&checked, &mut next).await?;
         template::validate(&next, &table.name)?;
 
-        let turn = self.catalogue.turn_of(&table.name).await?;
+        let lock = self.catalogue.lock_table(&table.name).await?;
         let (table, now_ms) = (tables.active_table(table.name.clone()).await?, self.control.now_ms());
         let old = self.sole_replica(&table, id).await?;
         if old.descriptor != checked.descriptor || self.is_global(&table).await? {
@@ -38,11 +38,11 @@ impl ReplicaController<'_> {
             let mut streaming = table.clone();
             streaming.duties.stream =
                 Some(Stream { view: StreamView::NewAndOldImages, since: 0, made_ms, is_on: true });
-            tables.commit_change(turn.term, &table, streaming, Vec::new()).await?;
+            tables.commit_change(lock.term, &table, streaming, Vec::new()).await?;
         }
         let mut row = old.clone();
         membership::adopt(&mut row, membership::seal(&old, next), now_ms);
-        self.store(turn.term, &old, &mut row).await?;
+        self.store(lock.term, &old, &mut row).await?;
         Ok(row)
     }
 
@@ -86,11 +86,11 @@ impl ReplicaController<'_> {
 
     /// Atomically writes the rows of a new replica and of its table, unless the name is taken.
     pub(super) async fn create_local(self, row: &GlobalTableRow) -> Result<(), ControlError> {
-        let turn = self.catalogue.turn_of(row.name()).await?;
+        let lock = self.catalogue.lock_table(row.name()).await?;
         if self.catalogue.table(row.name()).await?.is_some() {
             return Ok(());
         }
-        let (term, tables, now_ms) = (turn.term, self.control.tables(), self.control.now_ms());
+        let (term, tables, now_ms) = (lock.term, self.control.tables(), self.control.now_ms());
         let TableRow { name, schema, mut duties, .. } = template::of_table(&row.descriptor.template);
         duties.stream = duties.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
         duties.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
@@ -128,8 +128,8 @@ impl ReplicaController<'_> {
         if !is_due(known) {
             return Ok(None);
         }
-        let turn = self.catalogue.turn_of(known.name()).await?;
-        let (term, tables, indexes) = (turn.term, self.control.tables(), self.control.indexes());
+        let lock = self.catalogue.lock_table(known.name()).await?;
+        let (term, tables, indexes) = (lock.term, self.control.tables(), self.control.indexes());
         let Some(row) = self.catalogue.global_table(known.name()).await?.filter(is_due) else {
             return Ok(None);
         };
@@ -137,7 +137,7 @@ impl ReplicaController<'_> {
         let wanted = GlobalTableRow { descriptor: capacity::effective(&row), ..row.clone() };
         let (mut table, capacity) = (old.clone(), template::index_capacity(&wanted));
         let is_complete = template::follow(&wanted, &mut table, self.control.now_ms());
-        let mut hidden = indexes.pay_for_indexes(&table, &capacity).await?;
+        let mut hidden = indexes.apply_billing(&table, &capacity).await?;
         hidden.extend(tables.or_sweep(term, indexes.lay_out_indexes(term, &mut table, &capacity)).await?);
         let mut delivered = None;
         if table != old || !hidden.is_empty() {
@@ -168,7 +168,7 @@ impl ReplicaController<'_> {
 
     /// Starts to delete the table of a replica that has left. No other region can override its deletion protection.
     pub(super) async fn delete_local(self, known: &GlobalTableRow) -> Result<(), ControlError> {
-        let turn = self.catalogue.turn_of(known.name()).await?;
+        let lock = self.catalogue.lock_table(known.name()).await?;
         let is_idle = |table: &TableRow| {
             let mut statuses = table.duties.global.iter().map(|index| index.status);
             table.status == TableStatus::Active
@@ -183,13 +183,13 @@ impl ReplicaController<'_> {
                 &mut row,
                 Some("the replica was deleted, but its table has deletion protection".to_owned()),
             );
-            return self.store(turn.term, &old, &mut row).await;
+            return self.store(lock.term, &old, &mut row).await;
         }
         tracing::info!(table = old.name(), "deleting a replica of a global table");
         let table = self
-            .audited("DeleteTableReplica", old.name(), self.control.tables().give_up(turn.term, table))
+            .audited("DeleteTableReplica", old.name(), self.control.tables().mark_deleting(lock.term, table))
             .await?;
-        self.control.tables().finish_in_background(turn.term, table, Vec::new());
+        self.control.tables().finish_in_background(lock.term, table, Vec::new());
         Ok(())
     }
 
@@ -198,7 +198,7 @@ impl ReplicaController<'_> {
         if self.row_of(table).await?.is_none() {
             return Ok(());
         }
-        let _turn = self.catalogue.turn_of(&table.name).await?;
+        let _lock = self.catalogue.lock_table(&table.name).await?;
         if self.catalogue.table(&table.name).await?.is_some_and(|current| current.id == table.id) {
             self.catalogue.delete(term, global_table_key(&table.name)).await?;
         }

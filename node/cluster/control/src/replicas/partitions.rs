@@ -206,14 +206,14 @@ impl ReplicaController<'_> {
         let regions = self.regions()?;
         let request =
             AskPartitionReport { partition: partition.id, generation: partition.generation, close_after_ms };
-        let ask = async |at| Ok(regions.report(at, &request).await?);
-        self.control.groups().ask_leader(partition, ask).await
+        let call = async |at| Ok(regions.report(at, &request).await?);
+        self.control.groups().call_leader(partition, call).await
     }
 
     async fn configure(self, row: &PartitionRow, config: &ReplicationConfig) -> Result<Timestamp, StepError> {
         let regions = self.regions()?;
         let request =
             ConfigureReplication { partition: row.id, generation: row.generation, config: config.clone() };
-        self.control.groups().ask_leader(row, async |at| Ok(regions.configure(at, &request).await?)).await
+        self.control.groups().call_leader(row, async |at| Ok(regions.configure(at, &request).await?)).await
     }
 }

@@ -221,12 +221,12 @@ impl ReplicaController<'_> {
         let row = self.change_settings(name, self.deadline(SETTINGS_TIMEOUT), edit).await?;
         // The change is durable. If this fails, the reconciler repeats it.
         let delivered = self.apply_settings(&row).await.unwrap_or_default();
-        let turn = self.catalogue.turn_of(name).await?;
+        let lock = self.catalogue.lock_table(name).await?;
         let old = tables.active_table(name.to_owned()).await?;
         let mut table = old.clone();
         tables.change_regional(&mut table, change.table).await?;
         if table != old {
-            self.catalogue.put_table(turn.term, &table).await?;
+            self.catalogue.put_table(lock.term, &table).await?;
         }
         Ok((table, delivered))
     }

@@ -2,7 +2,7 @@
 
 use super::host::Clock;
 use crate::limits::{GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX};
-use crate::placement::{NodeView, stand_in};
+use crate::placement::{NodeView, pick_shard};
 use crate::{CallError, MemberState, Members, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
@@ -106,7 +106,7 @@ impl Cluster {
     pub fn views(&self) -> Vec<NodeView> {
         let view = |(id, node): (u32, &Node)| {
             let (zone, shards) = (node.zone.to_string(), node.shards.iter().map(Shard::load).collect());
-            NodeView { id: NodeId(id), zone, shards, life: NodeStatus::Up, since_ms: 0 }
+            NodeView { id: NodeId(id), zone, shards, status: NodeStatus::Up, since_ms: 0 }
         };
         (1..).zip(&self.nodes).map(view).collect()
     }
@@ -155,7 +155,7 @@ impl Cluster {
         for id in (0..=self.shape.partitions).map(PartitionId) {
             let members = self.group(id).members;
             if let Some(lost) = members.iter().position(|member| !self.runs(member.place))
-                && let Some(to) = stand_in(map, id, members[lost], &members).filter(|&to| self.runs(to))
+                && let Some(to) = pick_shard(map, id, members[lost], &members).filter(|&to| self.runs(to))
             {
                 self.swap(id, lost, to, MemberKind::Log);
             }
@@ -186,7 +186,7 @@ impl Cluster {
                 descriptors: members.to_vec(),
                 bytes: PARTITION_BYTES,
                 traffic: 0,
-                needs_copy_soon: false,
+                needs_replica: false,
             }
         };
         let problems = |&partition: &PartitionId| {
@@ -309,26 +309,26 @@ impl Cluster {
         Ok(())
     }
 
-    fn hand_over(&mut self, at: ShardAddr, order: &PassLead) -> Result<(), CallError> {
-        let group = self.led_at(at, order.partition)?;
-        let leader = group.members.iter().position(|one| one.member == order.to && self.serves(one));
+    fn hand_over(&mut self, at: ShardAddr, command: &PassLead) -> Result<(), CallError> {
+        let group = self.led_at(at, command.partition)?;
+        let leader = group.members.iter().position(|one| one.member == command.to && self.serves(one));
         let leader = leader.ok_or_else(|| refused(at, "that member cannot lead"))?;
-        self.update(order.partition, Group { leader, ..group });
+        self.update(command.partition, Group { leader, ..group });
         (self.commands, self.last_command_ns) = (self.commands + 1, self.clock.now_ns());
         Ok(())
     }
 }
 
 impl Members for RefCell<Cluster> {
-    fn replace_member<'a>(&'a self, at: ShardAddr, order: &'a ReplaceMember) -> Reply<'a, ()> {
-        Box::pin(ready(self.borrow_mut().replace(at, order)))
+    fn replace_member<'a>(&'a self, at: ShardAddr, command: &'a ReplaceMember) -> Reply<'a, ()> {
+        Box::pin(ready(self.borrow_mut().replace(at, command)))
     }
 
-    fn pass_lead<'a>(&'a self, at: ShardAddr, order: &'a PassLead) -> Reply<'a, ()> {
-        Box::pin(ready(self.borrow_mut().hand_over(at, order)))
+    fn pass_lead<'a>(&'a self, at: ShardAddr, command: &'a PassLead) -> Reply<'a, ()> {
+        Box::pin(ready(self.borrow_mut().hand_over(at, command)))
     }
 
-    fn ask_member<'a>(
+    fn query_member<'a>(
         &'a self,
         at: ShardAddr,
         request: &'a PartitionState,
@@ -343,7 +343,7 @@ impl Members for RefCell<Cluster> {
         Box::pin(ready(self.borrow().led_at(at, request.partition).map(state).map(Some)))
     }
 
-    fn make_member<'a>(&'a self, at: ShardAddr, _: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn create_member<'a>(&'a self, at: ShardAddr, _: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         not_simulated(at)
     }
 
@@ -371,7 +371,7 @@ impl Members for RefCell<Cluster> {
         not_simulated(at)
     }
 
-    fn ask_feed<'a>(&'a self, at: ShardAddr, _: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn query_feed<'a>(&'a self, at: ShardAddr, _: &'a AskFeed) -> Reply<'a, FeedState> {
         not_simulated(at)
     }
 

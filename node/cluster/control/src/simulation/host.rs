@@ -225,7 +225,7 @@ impl LocalShard for Host {
         no_replica()
     }
 
-    fn make_member<'a>(&'a self, _: PartitionId, _: &'a [u8], _: Member) -> Fallible<'a, (), CreateError> {
+    fn create_member<'a>(&'a self, _: PartitionId, _: &'a [u8], _: Member) -> Fallible<'a, (), CreateError> {
         no_replica()
     }
 

@@ -87,7 +87,7 @@ fn a_leader_that_loads_its_view_slowly_suspects_no_node() {
     simulation.run_until("the view is not loaded", |this| !nodes(this).is_empty()).unwrap();
     assert!(simulation.cost.simulated_s > NODE_DOWN_AFTER.as_secs());
     simulation.pass(NODE_DOWN_AFTER.as_secs() + 2);
-    assert!(nodes(&simulation).iter().all(|node| node.life == NodeStatus::Up && node.row.since_ms == 0));
+    assert!(nodes(&simulation).iter().all(|node| node.status == NodeStatus::Up && node.row.since_ms == 0));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::ControlError;
 use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::catalogue::view::Subset;
-use crate::limits::{PARTITIONS_A_SHARD_MAX, SHARDS_PER_SPLIT, SPLITS_AT_ONCE};
+use crate::limits::{SHARD_PARTITIONS_MAX, SHARDS_PER_SPLIT, SPLITS_AT_ONCE};
 use crate::placement::{initial_partitions, shard_count};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::streams::remnant_of;
@@ -23,7 +23,7 @@ impl SplitController<'_> {
     /// See [`crate::Control::handle_split_requests`].
     pub(crate) fn handle_split_requests(self, requests: &ShardWishes) -> Result<(), ControlError> {
         let term = self.catalogue.term()?;
-        self.control.registry().is_heard_in(term)?;
+        self.control.registry().check_ready(term)?;
         // Handle one shard at a time, so that the limit on splits holds.
         if self.control.is_closing() || self.splits.is_choosing.replace(true) {
             return Ok(());
@@ -71,7 +71,7 @@ impl SplitController<'_> {
         if split_request.reason == SplitReason::Traffic && !self.may_spread(table).await? {
             return Ok(None);
         }
-        let _turn = self.catalogue.turn_of(table).await?;
+        let _lock = self.catalogue.lock_table(table).await?;
         self.catalogue.check(term)?;
         let table = self.catalogue.table(table).await?.filter(|table| table.status == TableStatus::Active);
         let row = self.catalogue.partition_row(split_request.partition).await?;
@@ -97,8 +97,7 @@ impl SplitController<'_> {
         let view = self.catalogue.view().await?;
         let shards = shard_count(&self.control.repair().node_views());
         // A table that starts with many partitions can still split a hot one.
-        let most =
-            PARTITIONS_A_SHARD_MAX * shards + initial_partitions(&table, shards).saturating_sub(shards);
+        let most = SHARD_PARTITIONS_MAX * shards + initial_partitions(&table, shards).saturating_sub(shards);
         let planned = view.rows(Subset::Splitting).filter(|row| row.table == table.id).count();
         Ok(view.ids(Subset::Table(table.id)).len() + planned < most)
     }
@@ -107,7 +106,7 @@ impl SplitController<'_> {
     /// repair first, and the key might be stale by then.
     fn split_at(self, table: &TableRow, row: &PartitionRow, split_request: &SplitRequest) -> Option<Vec<u8>> {
         let is_there = |descriptor: &ReplicaDescriptor| {
-            descriptor.kind == MemberKind::Storage && !self.control.is_away(descriptor.place.node)
+            descriptor.kind == MemberKind::Storage && !self.control.is_offline(descriptor.place.node)
         };
         let may_split = row.generation == split_request.generation
             && row.split.is_none()

@@ -52,7 +52,7 @@ impl CleanupController<'_> {
         }
         // Reread the rows: a node may have been replaced since the deletion began.
         let rows = self.catalogue.partitions_of(table).await?;
-        let (rows, _holds) = self.seize(term, rows).await?;
+        let (rows, _holds) = self.lock_groups(term, rows).await?;
         let dropped = self.drop_groups(term, rows).await?;
         let is_left = dropped.left.is_some();
         if let Some(error) = dropped.left.filter(|_| dropped.is_alive) {
@@ -63,7 +63,7 @@ impl CleanupController<'_> {
             self.catalogue.delete(term, security_key(&setting.name)).await?;
         }
         let partitions = dropped.whole.iter().map(|&id| partition_key(id));
-        let recovery = self.control.backups().need_archive().await.ok().map(|()| recovery_key(table.id));
+        let recovery = self.control.backups().require_archive().await.ok().map(|()| recovery_key(table.id));
         let keys = [table_key(&table.name), told_key(table.id)].into_iter().chain(recovery).chain(partitions);
         let mut removed = all(keys.map(|key| self.catalogue.delete(term, key))).await.into_iter();
         // Once the table's row is gone, its name may be given to another table. So the groups' rows must not make this
@@ -78,7 +78,7 @@ impl CleanupController<'_> {
     /// Drops what is left of groups without a table, until nothing is left.
     pub(crate) fn sweep_in_background(self, term: Term) {
         let work = move |control: Rc<Control>| async move {
-            control.at_leisure(control.cleanup().sweep(term)).await
+            control.with_backoff(control.cleanup().sweep(term)).await
         };
         self.control.background_task(
             term,
@@ -93,7 +93,7 @@ impl CleanupController<'_> {
         let mut last = Ok(());
         while !orphans.is_empty() {
             let rest = orphans.split_off(GROUPS_AT_ONCE.min(orphans.len()));
-            let (rows, _holds) = match self.seize(term, std::mem::replace(&mut orphans, rest)).await {
+            let (rows, _holds) = match self.lock_groups(term, std::mem::replace(&mut orphans, rest)).await {
                 Ok(seized) => seized,
                 Err(error @ StepError::Catalogue(_)) => return Err(error),
                 Err(error) => {
@@ -113,7 +113,7 @@ impl CleanupController<'_> {
     /// The partitions whose tables are gone. Takes the catalogue lock, because a table being created has partition rows
     /// before its own row.
     pub(crate) async fn orphans(self) -> Result<Vec<PartitionRow>, ControlError> {
-        let _turn = self.catalogue.turn().await?;
+        let _lock = self.catalogue.lock().await?;
         self.catalogue.partitions_without_table().await
     }
 
@@ -126,7 +126,7 @@ impl CleanupController<'_> {
 
     /// Locks groups against membership changes until the returned guards are dropped. The returned rows list the latest
     /// known members.
-    async fn seize(
+    async fn lock_groups(
         self,
         term: Term,
         mut rows: Vec<PartitionRow>,
@@ -142,7 +142,7 @@ impl CleanupController<'_> {
             // A replica dropped now must not be recreated.
             let unmade = std::mem::take(&mut row.unmade);
             if !unmade.is_empty() {
-                self.control.groups().strike_unmade(term, row.id, &unmade).await?;
+                self.control.groups().mark_created(term, row.id, &unmade).await?;
             }
             let known = self.reports.group(row.id).filter(|known| known.generation == row.generation);
             if let Some(known) = known.filter(|known| is_newer(&known.descriptors, &row.replicas)) {
@@ -154,17 +154,17 @@ impl CleanupController<'_> {
     }
 
     /// Whether a node's replicas are rebuilt elsewhere, because it is permanently gone or has been down too long.
-    pub(crate) fn is_given_up(self, node: &NodeView) -> bool {
-        node.is_given_up(self.control.now_ms(), (self.control.replace_after)().as_millis() as u64)
+    pub(crate) fn is_abandoned(self, node: &NodeView) -> bool {
+        node.is_abandoned(self.control.now_ms(), (self.control.replace_after)().as_millis() as u64)
     }
 
     /// All nodes treated as lost.
-    pub(crate) fn given_up(self) -> HashSet<NodeId> {
+    pub(crate) fn abandoned(self) -> HashSet<NodeId> {
         self.control
             .repair()
             .node_views()
             .iter()
-            .filter(|node| self.is_given_up(node))
+            .filter(|node| self.is_abandoned(node))
             .map(|node| node.id)
             .collect()
     }
@@ -179,7 +179,7 @@ impl CleanupController<'_> {
             control.groups().drop_member(term, &row, &descriptor).await
         };
         let mut left = self.control.groups().for_members(present, drop).await;
-        let given_up = self.given_up();
+        let abandoned = self.abandoned();
         let mut dropped = DropProgress::default();
         for row in rows {
             let mut left = left.remove(&row.id).unwrap_or_default();
@@ -191,7 +191,7 @@ impl CleanupController<'_> {
                 let mut descriptors = row.replicas.iter();
                 is_alive
                     || !descriptors.any(|descriptor| {
-                        descriptor.member == member && given_up.contains(&descriptor.place.node)
+                        descriptor.member == member && abandoned.contains(&descriptor.place.node)
                     })
             };
             left.retain(|(member, _)| is_awaited(*member));

@@ -42,10 +42,10 @@ impl TableController<'_> {
     /// See [`crate::Control::create_full_table`].
     pub(crate) async fn create_full_table(
         self,
-        asked: &ArchivedCreateFullTable<'_>,
+        wanted: &ArchivedCreateFullTable<'_>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        self.create_with(asked, None, IndexCapacity::default(), max_wait).await
+        self.create_with(wanted, None, IndexCapacity::default(), max_wait).await
     }
 
     /// See [`crate::Control::create_table_with_policy`].
@@ -78,44 +78,44 @@ impl TableController<'_> {
 
     async fn create_with(
         self,
-        asked: &ArchivedCreateFullTable<'_>,
+        wanted: &ArchivedCreateFullTable<'_>,
         security: Option<&TableSecurity>,
         capacity: IndexCapacity,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let mut table = self.requested_table(&asked.table, (&asked.settings).into())?;
+        let mut table = self.requested_table(&wanted.table, (&wanted.settings).into())?;
         table.duties =
-            first_features(TableFeatures::decode(&asked.duties).map_err(malformed)?, table.created_ms);
+            first_features(TableFeatures::decode(&wanted.duties).map_err(malformed)?, table.created_ms);
         check_features(&table)?;
-        let capacity = capacity.with(&asked.billings);
+        let capacity = capacity.with(&wanted.billings);
         capacity.check(&table)?;
         if !table.duties.is_none() {
-            self.until_features_are_read(max_wait).await?;
+            self.await_feature_support(max_wait).await?;
         }
-        self.make_table(table, &capacity, None, security, max_wait).await
+        self.add_table(table, &capacity, None, security, max_wait).await
     }
 
     /// See [`crate::Control::update_full_table`].
     pub(crate) async fn update_full_table(
         self,
-        asked: &ArchivedUpdateFullTable,
+        wanted: &ArchivedUpdateFullTable,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        self.update_with(asked, IndexCapacity::default(), max_wait).await
+        self.update_with(wanted, IndexCapacity::default(), max_wait).await
     }
 
     pub(super) async fn update_with(
         self,
-        asked: &ArchivedUpdateFullTable,
+        wanted: &ArchivedUpdateFullTable,
         capacity: IndexCapacity,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
-        let (began_ns, capacity) = (self.runtime.now_ns(), capacity.with(&asked.billings));
-        if asked.index.is_some() || asked.stream.is_some() || asked.expiry.is_some() {
-            self.until_features_are_read(max_wait).await?;
+        let (began_ns, capacity) = (self.runtime.now_ns(), capacity.with(&wanted.billings));
+        if wanted.index.is_some() || wanted.stream.is_some() || wanted.expiry.is_some() {
+            self.await_feature_support(max_wait).await?;
         }
         let changed =
-            self.change_table(&asked.change, (&asked.settings).into(), Some(asked), &capacity).await?;
+            self.change_table(&wanted.change, (&wanted.settings).into(), Some(wanted), &capacity).await?;
         let (mut table, told) = changed;
         if table.duties.told < table.duties.version
             && let Some(told) = told
@@ -128,7 +128,7 @@ impl TableController<'_> {
 
     /// Waits until all catalogue replicas support table features, which an older leader would lose. An unreachable
     /// replica is soon replaced.
-    pub(crate) async fn until_features_are_read(self, max_wait: Duration) -> Result<(), ControlError> {
+    pub(crate) async fn await_feature_support(self, max_wait: Duration) -> Result<(), ControlError> {
         let began_ns = self.runtime.now_ns();
         while !self.catalogue.partition().reads_features() {
             self.catalogue.term()?;
@@ -147,25 +147,25 @@ impl TableController<'_> {
         self,
         term: Term,
         table: &mut TableRow,
-        asked: Option<&ArchivedUpdateFullTable>,
+        wanted: Option<&ArchivedUpdateFullTable>,
         capacity: &IndexCapacity,
     ) -> Result<Vec<TableRow>, ControlError> {
         let now_ms = self.control.now_ms();
-        let Some(asked) = asked else {
-            return self.control.indexes().pay_for_indexes(table, capacity).await;
+        let Some(wanted) = wanted else {
+            return self.control.indexes().apply_billing(table, capacity).await;
         };
-        if let Some(change) = asked.stream.as_ref() {
+        if let Some(change) = wanted.stream.as_ref() {
             change_stream(table, change, now_ms)?;
         }
-        if let Some(change) = asked.expiry.as_ref() {
+        if let Some(change) = wanted.expiry.as_ref() {
             change_expiry(table, change)?;
         }
-        if let Some(change) = asked.index.as_ref() {
+        if let Some(change) = wanted.index.as_ref() {
             change_indexes(table, change, now_ms)?;
         }
         check_features(table)?;
         capacity.check(table)?;
-        let mut rows = self.control.indexes().pay_for_indexes(table, capacity).await?;
+        let mut rows = self.control.indexes().apply_billing(table, capacity).await?;
         rows.extend(
             self.or_sweep(term, self.control.indexes().lay_out_indexes(term, table, capacity)).await?,
         );
@@ -182,14 +182,14 @@ pub(crate) fn malformed(error: RowError) -> ControlError {
 }
 
 /// The initial features of a table.
-fn first_features(asked: TableFeatures, now_ms: u64) -> TableFeatures {
-    let TableFeatures { mut local, global, stream, expiry, .. } = asked;
+fn first_features(wanted: TableFeatures, now_ms: u64) -> TableFeatures {
+    let TableFeatures { mut local, global, stream, expiry, .. } = wanted;
     for (at, index) in local.iter_mut().enumerate() {
         // There are far fewer, or the table is rejected.
         index.id = u8::try_from(at + 1).unwrap_or(u8::MAX);
     }
     let global: Vec<_> = global.into_iter().map(|index| first_index(index, now_ms)).collect();
-    let stream = stream.map(|asked| Stream { since: FIRST_VERSION, made_ms: now_ms, is_on: true, ..asked });
+    let stream = stream.map(|wanted| Stream { since: FIRST_VERSION, made_ms: now_ms, is_on: true, ..wanted });
     let has_any = !local.is_empty() || !global.is_empty() || stream.is_some() || expiry.is_some();
     let version = if has_any { FIRST_VERSION } else { 0 };
     TableFeatures { version, local, global, stream, expiry, ..TableFeatures::default() }
@@ -197,8 +197,8 @@ fn first_features(asked: TableFeatures, now_ms: u64) -> TableFeatures {
 
 /// The initial features of a restored table. Local indexes are part of its data and keep their ids; global indexes are
 /// backfilled.
-pub(crate) fn restored_features(asked: TableFeatures, now_ms: u64) -> TableFeatures {
-    let TableFeatures { local, global, .. } = asked;
+pub(crate) fn restored_features(wanted: TableFeatures, now_ms: u64) -> TableFeatures {
+    let TableFeatures { local, global, .. } = wanted;
     let global: Vec<_> = global
         .into_iter()
         .map(|index| GlobalIndex { status: IndexStatus::Backfilling, ..first_index(index, now_ms) })
@@ -208,8 +208,8 @@ pub(crate) fn restored_features(asked: TableFeatures, now_ms: u64) -> TableFeatu
 }
 
 /// A new global index, without a hidden table yet.
-fn first_index(asked: GlobalIndex, now_ms: u64) -> GlobalIndex {
-    GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..asked }
+fn first_index(wanted: GlobalIndex, now_ms: u64) -> GlobalIndex {
+    GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..wanted }
 }
 
 pub(crate) fn change_stream(
@@ -269,8 +269,8 @@ pub(crate) fn change_indexes(
         ArchivedIndexChange::Create(_) if is_in_flight => {
             return Err(ControlError::IndexInProgress(table.name.clone()));
         }
-        ArchivedIndexChange::Create(asked) => {
-            let index = first_index(GlobalIndex::decode(asked).map_err(malformed)?, now_ms);
+        ArchivedIndexChange::Create(wanted) => {
+            let index = first_index(GlobalIndex::decode(wanted).map_err(malformed)?, now_ms);
             if indexes.iter().any(|other| other.name == index.name) {
                 return invalid("Attempting to create an index which already exists");
             }

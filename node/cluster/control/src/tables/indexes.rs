@@ -15,7 +15,7 @@ use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
-use crate::limits::{GROUPS_AT_ONCE, ORDER_AGAIN_AFTER, ORDER_AGAIN_AFTER_MAX, RETRY_PAUSE};
+use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, GROUPS_AT_ONCE, RETRY_PAUSE};
 use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::new_table;
 use crate::{ControlError, StepError};
@@ -31,7 +31,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The action required before an index can advance.
-enum Need {
+enum Action {
     /// All partitions must acknowledge the table's row.
     Propagate,
     /// A hidden table must be created or deleted.
@@ -76,7 +76,7 @@ impl IndexController<'_> {
     }
 
     /// Applies `capacity` and the table's billing mode to its indexes. Returns the changed rows.
-    pub(crate) async fn pay_for_indexes(
+    pub(crate) async fn apply_billing(
         self,
         table: &TableRow,
         capacity: &IndexCapacity,
@@ -132,7 +132,7 @@ impl IndexController<'_> {
         while let Some(row) = self.catalogue.table(&name).await?.filter(is_begun) {
             let partitions = self.catalogue.partitions_of(&row).await?;
             let partitions: Vec<_> = partitions.into_iter().map(Rc::new).collect();
-            match self.control.tables().finish_alone(term, &row, &partitions).await {
+            match self.control.tables().finish_one(term, &row, &partitions).await {
                 Err(StepError::Lost(_)) => drop(self.control.tables().lay_out_again(term, &row).await?),
                 finished => return finished,
             }
@@ -141,7 +141,7 @@ impl IndexController<'_> {
     }
 
     /// Drives a table's indexes to their final status. One task per table.
-    pub(crate) fn see_to_indexes_in_background(self, term: Term, table: &TableRow) {
+    pub(crate) fn advance_in_background(self, term: Term, table: &TableRow) {
         let id = table.id;
         if !self.indexing.borrow_mut().insert((term, id)) {
             return;
@@ -153,21 +153,21 @@ impl IndexController<'_> {
         let name = Rc::<str>::from(table.name.as_str());
         self.control.in_background(term, format!("indexes of table {name}"), move |control| {
             let (name, _until_done) = (Rc::clone(&name), &end);
-            async move { control.indexes().see_to_indexes(term, id, &name).await }
+            async move { control.indexes().advance_indexes(term, id, &name).await }
         });
     }
 
-    async fn see_to_indexes(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
-        let mut filling = BackfillProgress::default();
-        while let Some(need) = self.next_need(term, id, name, &mut filling).await? {
-            match need {
-                Need::Propagate => self.control.tables().propagate_settings(term, id, name).await?,
-                Need::Finish(hidden) => self.finish_index(term, hidden).await?,
-                Need::Fill => self.ask_for_items(&mut filling).await?,
-                Need::Replicate if self.control.is_closing() => {
+    async fn advance_indexes(self, term: Term, id: TableId, name: &str) -> Result<(), StepError> {
+        let mut backfill = BackfillProgress::default();
+        while let Some(action) = self.next_action(term, id, name, &mut backfill).await? {
+            match action {
+                Action::Propagate => self.control.tables().propagate_settings(term, id, name).await?,
+                Action::Finish(hidden) => self.finish_index(term, hidden).await?,
+                Action::Fill => self.poll_backfill(&mut backfill).await?,
+                Action::Replicate if self.control.is_closing() => {
                     return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
                 }
-                Need::Replicate => self.catalogue.back_off(RETRY_PAUSE).await,
+                Action::Replicate => self.catalogue.back_off(RETRY_PAUSE).await,
             }
         }
         Ok(())
@@ -175,19 +175,19 @@ impl IndexController<'_> {
 
     /// Persists an index's next status if it is ready. Returns the next action, or `None` if all indexes are final.
     /// Decides under the table lock, so no new change is missed.
-    async fn next_need(
+    async fn next_action(
         self,
         term: Term,
         id: TableId,
         name: &str,
-        filling: &mut BackfillProgress,
-    ) -> Result<Option<Need>, StepError> {
-        let _turn = self.catalogue.turn_of(name).await?;
+        backfill: &mut BackfillProgress,
+    ) -> Result<Option<Action>, StepError> {
+        let _lock = self.catalogue.lock_table(name).await?;
         self.catalogue.check(term)?;
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(mut table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(None) };
         if table.duties.told < table.duties.version {
-            return Ok(Some(Need::Propagate));
+            return Ok(Some(Action::Propagate));
         }
         let at = table.duties.global.iter().position(|index| index.status != IndexStatus::Active);
         let Some(mut at) = at else { return Ok(None) };
@@ -196,7 +196,7 @@ impl IndexController<'_> {
             let can_advance =
                 |index: &GlobalIndex| matches!(index.status, IndexStatus::Creating | IndexStatus::Deleting);
             let Some(other) = table.duties.global.iter().position(can_advance) else {
-                return Ok(Some(Need::Replicate));
+                return Ok(Some(Action::Replicate));
             };
             at = other;
         }
@@ -209,8 +209,8 @@ impl IndexController<'_> {
             }
             (IndexStatus::Backfilling, _) => {
                 let index = index.table;
-                if !self.is_filled(&table, index, filling).await? {
-                    return Ok(Some(Need::Fill));
+                if !self.is_filled(&table, index, backfill).await? {
+                    return Ok(Some(Action::Fill));
                 }
                 table.duties.global[at].status = IndexStatus::Active;
             }
@@ -220,13 +220,13 @@ impl IndexController<'_> {
             (IndexStatus::Deleting, Some(row)) if row.status != TableStatus::Deleting => {
                 let row = TableRow { status: TableStatus::Deleting, ..row };
                 self.catalogue.put_table(term, &row).await?;
-                return Ok(Some(Need::Finish(hidden)));
+                return Ok(Some(Action::Finish(hidden)));
             }
-            _ => return Ok(Some(Need::Finish(hidden))),
+            _ => return Ok(Some(Action::Finish(hidden))),
         }
         table.count_change(before, &were, self.control.now_ms());
         self.catalogue.put_table(term, &table).await?;
-        Ok(Some(Need::Propagate))
+        Ok(Some(Action::Propagate))
     }
 
     /// Whether all current partitions have backfilled an index. The caller holds the table lock, so the set cannot
@@ -235,31 +235,31 @@ impl IndexController<'_> {
         self,
         table: &TableRow,
         index: TableId,
-        filling: &mut BackfillProgress,
+        backfill: &mut BackfillProgress,
     ) -> Result<bool, ControlError> {
-        if filling.index != index {
-            *filling = BackfillProgress { index, pause: ORDER_AGAIN_AFTER, ..BackfillProgress::default() };
+        if backfill.index != index {
+            *backfill = BackfillProgress { index, pause: COMMAND_BACKOFF, ..BackfillProgress::default() };
         }
-        if filling.left.is_empty() {
-            filling.left = self.catalogue.partitions_of(table).await?;
-            filling.left.retain(|row| !filling.done.contains(&row.id));
+        if backfill.left.is_empty() {
+            backfill.left = self.catalogue.partitions_of(table).await?;
+            backfill.left.retain(|row| !backfill.done.contains(&row.id));
         }
-        Ok(filling.left.is_empty())
+        Ok(backfill.left.is_empty())
     }
 
     /// Polls some partitions for backfill completion, and sleeps if one is unfinished.
-    async fn ask_for_items(self, filling: &mut BackfillProgress) -> Result<(), StepError> {
-        let first = filling.left.len().saturating_sub(GROUPS_AT_ONCE);
-        let asked = filling.left.split_off(first);
-        let answers = all(asked.iter().map(|row| self.has_sent_items(row, filling.index))).await;
-        let are_done = answers.iter().all(|answer| matches!(answer, Ok(true)));
-        for (row, answer) in asked.into_iter().zip(answers) {
-            self.control.shard.health().record(Job::Backfill, row.id, &answer);
-            match answer {
+    async fn poll_backfill(self, backfill: &mut BackfillProgress) -> Result<(), StepError> {
+        let first = backfill.left.len().saturating_sub(GROUPS_AT_ONCE);
+        let batch = backfill.left.split_off(first);
+        let replies = all(batch.iter().map(|row| self.has_backfilled(row, backfill.index))).await;
+        let are_done = replies.iter().all(|reply| matches!(reply, Ok(true)));
+        for (row, reply) in batch.into_iter().zip(replies) {
+            self.control.shard.health().record(Job::Backfill, row.id, &reply);
+            match reply {
                 Ok(true) => {
-                    filling.done.insert(row.id);
+                    backfill.done.insert(row.id);
                 }
-                Ok(false) => filling.left.push(row),
+                Ok(false) => backfill.left.push(row),
                 // It may have split; the catalogue lists its children.
                 Err(error) => {
                     tracing::debug!(%error, "a partition has not reported its index backfill progress")
@@ -272,18 +272,18 @@ impl IndexController<'_> {
         if self.control.is_closing() {
             return Err(StepError::Waiting("the next catalogue leader resumes polling".to_owned()));
         }
-        self.catalogue.sleep_while_leading(filling.pause).await;
-        filling.pause = (filling.pause * 2).min(ORDER_AGAIN_AFTER_MAX);
+        self.catalogue.sleep_while_leading(backfill.pause).await;
+        backfill.pause = (backfill.pause * 2).min(COMMAND_BACKOFF_MAX);
         Ok(())
     }
 
-    async fn has_sent_items(self, row: &PartitionRow, index: TableId) -> Result<bool, StepError> {
-        let asked = AskFeed { partition: row.id, generation: row.generation };
-        let ask = async |at: ShardAddr| match at == self.control.own {
-            true => self.control.shard.feed_state(&asked).map_err(|error| waiting(row, &error.to_string())),
-            false => self.control.members.ask_feed(at, &asked).await.map_err(StepError::from),
+    async fn has_backfilled(self, row: &PartitionRow, index: TableId) -> Result<bool, StepError> {
+        let request = AskFeed { partition: row.id, generation: row.generation };
+        let call = async |at: ShardAddr| match at == self.control.own {
+            true => self.control.shard.feed_state(&request).map_err(|error| waiting(row, &error.to_string())),
+            false => self.control.members.query_feed(at, &request).await.map_err(StepError::from),
         };
-        let feed = self.control.groups().ask_leader(row, ask).await?;
+        let feed = self.control.groups().call_leader(row, call).await?;
         Ok(feed.sent.iter().any(|sent| sent.index == index && sent.is_filled))
     }
 }

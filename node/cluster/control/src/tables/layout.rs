@@ -55,7 +55,7 @@ impl TableController<'_> {
         term: Term,
         table: &TableRow,
     ) -> Result<Option<(TableRow, Vec<PartitionRow>)>, ControlError> {
-        let turn = self.catalogue.turn_of(&table.name).await?;
+        let lock = self.catalogue.lock_table(&table.name).await?;
         let is_same = |now: &TableRow| now.id == table.id && now.status == TableStatus::Creating;
         let Some(now) = self.catalogue.table(&table.name).await?.filter(is_same) else { return Ok(None) };
         let writes = async {
@@ -71,7 +71,7 @@ impl TableController<'_> {
             Ok((again, partitions))
         };
         let (again, partitions) = self.or_sweep(term, writes).await?;
-        drop(turn);
+        drop(lock);
         tracing::info!("placing table {} again: nodes were lost during its creation", again.name);
         self.control.cleanup().sweep_in_background(term);
         Ok(Some((again, partitions)))
@@ -89,8 +89,8 @@ impl TableController<'_> {
         let mut gone = self.control.cleanup().gone().await?;
         let nodes = self.control.repair().node_views();
         let has_successor = |lost: &&NodeView| {
-            self.control.cleanup().is_given_up(lost)
-                && nodes.iter().any(|node| node.zone == lost.zone && node.life == NodeStatus::Up)
+            self.control.cleanup().is_abandoned(lost)
+                && nodes.iter().any(|node| node.zone == lost.zone && node.status == NodeStatus::Up)
         };
         gone.extend(nodes.iter().filter(has_successor).map(|lost| lost.id));
         let is_gone = |member: MemberId| {

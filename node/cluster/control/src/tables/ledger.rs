@@ -12,16 +12,15 @@ use std::time::Duration;
 impl TableController<'_> {
     /// See [`crate::Control::make_ledger`].
     pub(crate) async fn make_ledger(self, max_wait: Duration) -> Result<Vec<u8>, ControlError> {
-        self.until_features_are_read(max_wait).await?;
+        self.await_feature_support(max_wait).await?;
         let expiry = Some(Expiry { attribute: ledger::GONE_AT.to_owned() });
         let duties =
             TableFeatures { version: FIRST_VERSION, role: Role::Ledger, expiry, ..TableFeatures::default() };
         let row = new_table(LEDGER.to_owned(), ledger::schema(), None, self.control.now_ms());
-        let made = self
-            .make_table(TableRow { duties, ..row }, &IndexCapacity::default(), None, None, max_wait)
-            .await;
-        if !matches!(made, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
-            return made;
+        let created =
+            self.add_table(TableRow { duties, ..row }, &IndexCapacity::default(), None, None, max_wait).await;
+        if !matches!(created, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
+            return created;
         }
         // Another transaction created it first.
         let row = self.catalogue.table(LEDGER).await?;

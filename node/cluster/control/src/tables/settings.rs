@@ -44,7 +44,7 @@ impl TableController<'_> {
     }
 
     /// Updates all partitions that may have outdated settings.
-    pub(crate) fn tell_all_settings_in_background(self, term: Term) {
+    pub(crate) fn propagate_all_in_background(self, term: Term) {
         let what = "sending table settings to partitions".to_owned();
         self.control.in_background(term, what, move |control| async move {
             control.tables().propagate_all_settings(term).await
@@ -58,14 +58,14 @@ impl TableController<'_> {
         let may_forget = self.catalogue.partition().redirect().members.places.len() == 1;
         let mut tables = self.catalogue.tables().await?;
         tables.retain(|table| {
-            let is_told = told.remove(&table.id).is_some_and(|version| version >= table.version);
-            table.status == TableStatus::Active && (may_forget || !is_told)
+            let is_acked = told.remove(&table.id).is_some_and(|version| version >= table.version);
+            table.status == TableStatus::Active && (may_forget || !is_acked)
         });
         // What is left belongs to tables that are gone.
         let forgotten = all(told.into_keys().map(|table| self.catalogue.delete(term, told_key(table)))).await;
         forgotten.into_iter().collect::<Result<(), ControlError>>()?;
-        let telling = tables.iter().map(|table| self.propagate_settings(term, table.id, &table.name));
-        let ended = at_most(TABLES_AT_ONCE, telling).await;
+        let sends = tables.iter().map(|table| self.propagate_settings(term, table.id, &table.name));
+        let ended = at_most(TABLES_AT_ONCE, sends).await;
         // One blocked table delays no other.
         let waiting = tables.iter().zip(ended).filter(|(_, ended)| ended.is_err());
         waiting.for_each(|(table, _)| drop(self.propagate_settings_in_background(term, table)));
@@ -83,7 +83,7 @@ impl TableController<'_> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
         let told = self.send_to_groups(&table).await;
-        let _turn = self.catalogue.turn_of(name).await?;
+        let _lock = self.catalogue.lock_table(name).await?;
         let now = self.catalogue.table(name).await?.filter(is_open);
         let Some(mut now) = now.filter(|now| now.version == table.version) else {
             // The table is being deleted, or a concurrent update sends the newer settings.
@@ -108,31 +108,31 @@ impl TableController<'_> {
 
     /// Sends this table row to all its partitions.
     pub(super) async fn send_to_groups(self, table: &TableRow) -> Result<(), StepError> {
-        let (news, rows) = (SettingsUpdate::from(table), self.catalogue.partitions_of(table).await?);
-        let told = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.send_to_group(row, &news))).await;
-        told.into_iter().collect()
+        let (update, rows) = (SettingsUpdate::from(table), self.catalogue.partitions_of(table).await?);
+        let acked = at_most(GROUPS_AT_ONCE, rows.iter().map(|row| self.send_to_group(row, &update))).await;
+        acked.into_iter().collect()
     }
 
     /// Sends the update to one group's leader.
-    async fn send_to_group(self, row: &PartitionRow, news: &SettingsUpdate) -> Result<(), StepError> {
+    async fn send_to_group(self, row: &PartitionRow, update: &SettingsUpdate) -> Result<(), StepError> {
         let (partition, generation) = (row.id, row.generation);
-        let settings = RenewSettings { partition, generation, settings: news.settings };
-        let duties = news.row.as_deref().map(|row| RenewDuties { partition, generation, row });
-        let tell = async |at: ShardAddr| -> Result<(), StepError> {
+        let settings = RenewSettings { partition, generation, settings: update.settings };
+        let features = update.row.as_deref().map(|row| RenewDuties { partition, generation, row });
+        let send = async |at: ShardAddr| -> Result<(), StepError> {
             if at != self.control.own {
                 self.control.members.renew_settings(at, &settings).await?;
-                if let Some(duties) = &duties {
-                    self.control.members.renew_features(at, duties).await?;
+                if let Some(features) = &features {
+                    self.control.members.renew_features(at, features).await?;
                 }
                 return Ok(());
             }
             let failed = |error: WriteError| waiting(row, &error.to_string());
             self.control.shard.renew_settings(&settings).await.map_err(failed)?;
-            if let Some(duties) = &duties {
-                self.control.shard.renew_features(duties).await.map_err(failed)?;
+            if let Some(features) = &features {
+                self.control.shard.renew_features(features).await.map_err(failed)?;
             }
             Ok(())
         };
-        self.control.groups().ask_leader(row, tell).await
+        self.control.groups().call_leader(row, send).await
     }
 }

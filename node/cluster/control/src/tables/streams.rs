@@ -120,7 +120,7 @@ impl StreamController<'_> {
         }
         let remnant = remnant(table);
         let is_sealed = remnant_of(&table.name).is_none() && self.seal(term, &remnant).await?;
-        let turn = self.catalogue.turn_of(&table.name).await?;
+        let lock = self.catalogue.lock_table(&table.name).await?;
         if self.catalogue.table(&table.name).await?.is_none_or(|current| current.id != table.id) {
             return Ok(true);
         }
@@ -145,7 +145,7 @@ impl StreamController<'_> {
         let keys = keys.chain([recovery_key(table.id), table_key(&table.name)]);
         let changes: Vec<_> = keys.map(|key| (key, None)).chain([put_table(&remnant)]).collect();
         self.catalogue.write_all(term, &changes).await?;
-        drop(turn);
+        drop(lock);
         // The name is free, so this deletion must not run again. The expiry task retries.
         if let Err(error) = self.evict(term).await {
             tracing::debug!("evicting the streams of deleted tables: {error}");
@@ -156,10 +156,10 @@ impl StreamController<'_> {
     /// Deletes the remnants that exceed the limits or have a replica on a full disk.
     async fn evict(self, term: Term) -> Result<(), ControlError> {
         for (name, reason) in self.excess().await? {
-            let _turn = self.catalogue.turn_of(&name).await?;
+            let _lock = self.catalogue.lock_table(&name).await?;
             let remnant = self.catalogue.table(&name).await?;
             let Some(remnant) = remnant.filter(|row| row.status == TableStatus::Active) else { continue };
-            let remnant = self.control.tables().give_up(term, remnant).await?;
+            let remnant = self.control.tables().mark_deleting(term, remnant).await?;
             tracing::info!(table = name, reason, "discarding the streams of a deleted table early");
             self.control.tables().finish_in_background(term, remnant, Vec::new());
         }
@@ -173,7 +173,7 @@ impl StreamController<'_> {
         streams.sort_by_key(|retired| Reverse((retired.retired_ms, retired.table.id)));
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let mut full = BTreeSet::new();
-        for node in nodes.iter().filter(|node| node.life == NodeStatus::Up) {
+        for node in nodes.iter().filter(|node| node.status == NodeStatus::Up) {
             let shards = node.shards.iter().enumerate().filter(|(_, load)| is_full(load));
             full.extend(shards.map(|(shard, _)| (node.id, shard)));
         }
@@ -263,7 +263,7 @@ impl StreamController<'_> {
     /// Deletes a stream's rows, and the remnant with its last stream.
     async fn expire(self, term: Term, retired: &RetiredStream) -> Result<(), ControlError> {
         let RetiredStream { table, stream, .. } = retired;
-        let _turn = self.catalogue.turn_of(&table.name).await?;
+        let _lock = self.catalogue.lock_table(&table.name).await?;
         let mut rows =
             self.catalogue.security_rows(&stream_security_name(table.id, stream.made_ms, "")).await?;
         rows.push(retired.to_row());

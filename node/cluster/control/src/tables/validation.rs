@@ -59,7 +59,7 @@ fn is_name(name: &str) -> bool {
     (TABLE_NAME_BYTES_MIN..=TABLE_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(allowed)
 }
 
-pub(crate) fn read_schema(asked: &ArchivedCreateTable) -> Result<KeySchema, ControlError> {
+pub(crate) fn read_schema(request: &ArchivedCreateTable) -> Result<KeySchema, ControlError> {
     let attribute = |archived: &key::ArchivedKeyAttribute| {
         let name = archived.name.to_string();
         if name.is_empty() || name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX {
@@ -68,8 +68,8 @@ pub(crate) fn read_schema(asked: &ArchivedCreateTable) -> Result<KeySchema, Cont
         }
         Ok(KeyAttribute { name, key_type: KeyType::from(&archived.key_type) })
     };
-    let partition = attribute(&asked.schema.partition)?;
-    let sort = asked.schema.sort.as_ref().map(attribute).transpose()?;
+    let partition = attribute(&request.schema.partition)?;
+    let sort = request.schema.sort.as_ref().map(attribute).transpose()?;
     if sort.as_ref().is_some_and(|sort| sort.name == partition.name) {
         return Err(ControlError::Invalid("partition key and sort key have the same name".to_owned()));
     }

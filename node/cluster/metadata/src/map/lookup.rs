@@ -30,15 +30,15 @@ impl LookupBuffers {
 
 impl Map {
     /// Serves a batch of lookups.
-    pub fn look_up(&self, asked: &ArchivedLookUps<'_>) -> LookupResponse<'_> {
-        self.look_up_in(asked, &mut LookupBuffers::default())
+    pub fn look_up(&self, request: &ArchivedLookUps<'_>) -> LookupResponse<'_> {
+        self.look_up_in(request, &mut LookupBuffers::default())
     }
 
     /// The same, reusing memory. Several lookups descend together, which overlaps memory fetches with work.
     pub fn look_up_in(&self, asked: &ArchivedLookUps<'_>, buffers: &mut LookupBuffers) -> LookupResponse<'_> {
         let LookupBuffers { answers, routes, bounds, keys, nodes } = buffers;
         let count = asked.asked.len();
-        routes.extend(answers.drain(count.min(answers.len())..).filter_map(|answer| answer.route));
+        routes.extend(answers.drain(count.min(answers.len())..).filter_map(|reply| reply.route));
         answers.resize_with(count, || LookupResult { table: None, route: routes.pop() });
         nodes.clear();
         let (mut tables, mut previous) = (Vec::new(), None);
@@ -89,15 +89,15 @@ impl Map {
 }
 
 /// Writes the exclusive upper bound for the start of the partition that a lookup seeks, if it seeks one.
-fn write_end(to: &mut Vec<u8>, table: &KnownTable, question: &ArchivedLookup<'_>) -> Option<()> {
+fn write_end(to: &mut Vec<u8>, table: &KnownTable, query: &ArchivedLookup<'_>) -> Option<()> {
     let TableId(id) = table.id;
     // Appending a 0 gives a key's immediate successor.
-    let (id, key, behind): (u64, &[u8], &[u8]) = match question.sought {
+    let (id, key, behind): (u64, &[u8], &[u8]) = match query.sought {
         ArchivedLookupTarget::Nothing => return None,
         ArchivedLookupTarget::Last => (id.saturating_add(1), &[], &[]),
-        ArchivedLookupTarget::Below => (id, &question.key, &[]),
-        ArchivedLookupTarget::Owner => (id, &question.key, &[0]),
-        ArchivedLookupTarget::Item => (id, &key_in(&table.schema, &question.key)?, &[0]),
+        ArchivedLookupTarget::Below => (id, &query.key, &[]),
+        ArchivedLookupTarget::Owner => (id, &query.key, &[0]),
+        ArchivedLookupTarget::Item => (id, &key_in(&table.schema, &query.key)?, &[0]),
     };
     to.extend_from_slice(&id.to_be_bytes());
     to.extend_from_slice(key);

@@ -83,8 +83,9 @@ impl List {
                 let known = map.owner(TableId(owner.table), key).unwrap();
                 let mut word = known.word;
                 (word.version, word.ballot) = (version, Ballot { round: 1, replica: 2 });
-                let is_news = map.hear(&PartitionLocation { word, copies: vec![place(version)], ..known });
-                assert_eq!(is_news, version > owner.version);
+                let is_new =
+                    map.merge_route(&PartitionLocation { word, copies: vec![place(version)], ..known });
+                assert_eq!(is_new, version > owner.version);
                 let listed = self.partitions.iter_mut().find(|listed| listed.id == owner.id);
                 listed.unwrap().version = version.max(owner.version);
             }
@@ -156,7 +157,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_map_finds_what_a_list_has_and_another_one_follows_it(past in events()) {
+    fn a_map_matches_the_model_and_a_follower_converges(past in events()) {
         let (mut list, mut map, mut follower) = (List::default(), Map::new(), Map::new());
         let keys: Vec<Vec<u8>> = past.iter().map(|(_, _, key)| key.clone()).collect();
         for (at, (event, name, key)) in past.into_iter().enumerate() {

@@ -18,7 +18,7 @@ struct Change<'a> {
 }
 
 /// The split point of a node that overflowed at index `changed`. Sequential inserts leave full nodes.
-fn parted_at(len: usize, changed: usize) -> usize {
+fn split_index(len: usize, changed: usize) -> usize {
     if changed + 1 == len { changed } else { len / 2 }
 }
 
@@ -37,7 +37,7 @@ impl Tree {
             let first = (std::mem::take(&mut self.root), self.total);
             (self.root, self.total) = Node::fork(Page::new(&[Entry::new(&bound, &[])]), [first, second]);
         }
-        while let Node::Fork(fork) = &mut self.root
+        while let Node::Inner(fork) = &mut self.root
             && fork.nodes.len() == 1
             && let Some(only) = fork.nodes.pop().zip(fork.totals.pop())
         {
@@ -58,14 +58,14 @@ impl Node {
         parts.extend(below);
         let fork = Branch { bounds, nodes: parts.0, totals: parts.1 };
         let total = fork.total();
-        (Node::Fork(Box::new(fork)), total)
+        (Node::Inner(Box::new(fork)), total)
     }
 
     /// How much of its width is in use.
     fn len(&self) -> usize {
         match self {
             Node::Page(page) => page.len(),
-            Node::Fork(fork) => fork.nodes.len(),
+            Node::Inner(fork) => fork.nodes.len(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Node {
                 (*self, *total) = own;
                 parted
             }
-            Node::Fork(fork) => {
+            Node::Inner(fork) => {
                 let parted = fork.change(change);
                 *total = fork.total();
                 parted
@@ -97,7 +97,7 @@ impl Node {
                 let joined = Node::page(&entries, total.sum + behind.sum);
                 (*self, *total) = joined;
             }
-            (Node::Fork(first), Node::Fork(second)) => {
+            (Node::Inner(first), Node::Inner(second)) => {
                 let between = [Entry::new(bound, &[])];
                 let bounds = first.bounds.entries().chain(between).chain(second.bounds.entries());
                 first.bounds = Page::new(&bounds.collect::<Vec<_>>());
@@ -105,7 +105,7 @@ impl Node {
                 first.totals.extend(second.totals);
                 *total = first.total();
             }
-            (Node::Page(_), Node::Fork(_)) | (Node::Fork(_), Node::Page(_)) => {
+            (Node::Page(_), Node::Inner(_)) | (Node::Inner(_), Node::Page(_)) => {
                 unreachable!("all pages are equally deep")
             }
         }
@@ -138,9 +138,9 @@ impl Change<'_> {
         if entries.len() <= WIDTH {
             return (Node::page(&entries, sum), None);
         }
-        let (first, second) = entries.split_at(parted_at(entries.len(), at));
+        let (first, second) = entries.split_at(split_index(entries.len(), at));
         let behind = second.iter().fold(Sum::default(), |sum, entry| sum + entry.sum(self.hash));
-        let parted = (second[0].key_behind(0), Node::page(second, behind));
+        let parted = (second[0].key_suffix(0), Node::page(second, behind));
         (Node::page(first, sum - behind), Some(parted))
     }
 }
@@ -170,10 +170,10 @@ impl Branch {
             self.bounds = Page::new(&bounds);
             return None;
         }
-        let parted_at = parted_at(self.nodes.len(), at + 1);
-        let (first, second) = bounds.split_at(parted_at - 1);
-        let behind = self.nodes.drain(parted_at..).zip(self.totals.drain(parted_at..));
-        let parted = (second[0].key_behind(0), Node::fork(Page::new(&second[1..]), behind));
+        let split_index = split_index(self.nodes.len(), at + 1);
+        let (first, second) = bounds.split_at(split_index - 1);
+        let behind = self.nodes.drain(split_index..).zip(self.totals.drain(split_index..));
+        let parted = (second[0].key_suffix(0), Node::fork(Page::new(&second[1..]), behind));
         self.bounds = Page::new(first);
         Some(parted)
     }
@@ -200,7 +200,7 @@ impl Branch {
     /// Removes a bound. If only one node was there, there is none.
     fn take_bound(&mut self, at: usize) -> Vec<u8> {
         let mut bounds: Vec<Entry<'_>> = self.bounds.entries().collect();
-        let bound = if bounds.is_empty() { Vec::new() } else { bounds.remove(at).key_behind(0) };
+        let bound = if bounds.is_empty() { Vec::new() } else { bounds.remove(at).key_suffix(0) };
         self.bounds = Page::new(&bounds);
         bound
     }

@@ -117,7 +117,7 @@ mod tests {
     use crate::key::encode_item_key;
 
     #[test]
-    fn a_row_of_the_ledger_comes_back_from_its_item() {
+    fn a_ledger_row_round_trips() {
         for state in [State::Pending, State::Committed, State::Cancelled] {
             let groups = vec![("orders".to_owned(), vec![1, 2]), ("stock".to_owned(), Vec::new())];
             let row = LedgerRow { id: 5 << 100, state, groups, time: 1 << 60, gone_at: 7 };
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_committed_row_says_when_it_was_decided() {
+    fn only_a_committed_row_has_a_decision_time() {
         let committed = [(DECIDED, integer(1 << 60))].into_iter().collect();
         assert_eq!((decided_in(&committed), decided_in(&key_attributes(5))), (1 << 60, 0));
     }

@@ -57,14 +57,14 @@ mod tests {
     use evenkeel_model::Units;
 
     #[test]
-    fn shares_come_back_as_they_were_sent() {
+    fn share_messages_round_trip() {
         let usage = |reads, writes| Usage { reads: Units(reads), writes: Units::whole(writes) };
         let (table, share) = (TableId(7), usage(1, 2));
         let limit = Rates { read_units: None, write_units: Some(1000) };
         let uses = TableUse { table, version: 9, limit, used: usage(3, 4), refused: usage(5, 6), share };
-        let asked = TakeShares { asker: 1 << 60, tables: vec![uses] };
-        let frame = frame::open(encode(&asked, 1, 0)).unwrap();
-        assert_eq!(TakeShares::from(decode::<TakeShares>(&frame).unwrap()), asked);
+        let request = TakeShares { asker: 1 << 60, tables: vec![uses] };
+        let frame = frame::open(encode(&request, 1, 0)).unwrap();
+        assert_eq!(TakeShares::from(decode::<TakeShares>(&frame).unwrap()), request);
         let given = Shares { tables: vec![TableShare { table, share }] };
         let frame = frame::open(encode(&given, 1, 0)).unwrap();
         assert_eq!(Shares::from(decode::<Shares>(&frame).unwrap()), given);

@@ -168,10 +168,10 @@ mod tests {
     const GENERATION: Generation = Generation(2);
 
     #[test]
-    fn words_about_a_feed_come_back_as_they_were_sent() {
-        let asked = AskFeed { partition: PARTITION, generation: GENERATION };
-        let frame = frame::open(encode(&asked, 1, 0)).unwrap();
-        assert_eq!(AskFeed::from(decode::<AskFeed>(&frame).unwrap()), asked);
+    fn feed_messages_round_trip() {
+        let request = AskFeed { partition: PARTITION, generation: GENERATION };
+        let frame = frame::open(encode(&request, 1, 0)).unwrap();
+        assert_eq!(AskFeed::from(decode::<AskFeed>(&frame).unwrap()), request);
         let shard = ShardState {
             partition: PARTITION,
             parent: Some(PartitionId(6)),
@@ -192,8 +192,8 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_of_a_stream_says_where_it_is() {
-        let asked = ReadChanges {
+    fn stream_reads_carry_a_position() {
+        let request = ReadChanges {
             partition: PARTITION,
             generation: GENERATION,
             stream: 1 << 50,
@@ -202,9 +202,9 @@ mod tests {
             records_max: 1000,
             bytes_max: 1 << 20,
         };
-        for asked in [asked, ReadChanges { before: None, ..asked }] {
-            let frame = frame::open(encode(&asked, 1, 0)).unwrap();
-            assert_eq!(ReadChanges::from(decode::<ReadChanges>(&frame).unwrap()), asked);
+        for request in [request, ReadChanges { before: None, ..request }] {
+            let frame = frame::open(encode(&request, 1, 0)).unwrap();
+            assert_eq!(ReadChanges::from(decode::<ReadChanges>(&frame).unwrap()), request);
         }
     }
 }

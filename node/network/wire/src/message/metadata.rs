@@ -49,7 +49,7 @@ pub struct PartitionLocation {
 
 /// The timeout value that marks [`LookUps`] as background requests. The server may briefly delay their responses to
 /// batch them. Older servers respond at once.
-pub const LOOKUPS_UNAWAITED_US: u64 = u64::MAX;
+pub const LOOKUPS_BACKGROUND_US: u64 = u64::MAX;
 
 /// A batch of route look-ups. Every item request causes one look-up, even on a cache hit.
 #[derive(Archive, Serialize, Clone, Debug)]
@@ -265,7 +265,7 @@ mod tests {
         ShardAddr { node: NodeId(node), shard: ShardId(1) }
     }
 
-    fn whereabouts() -> PartitionLocation {
+    fn location() -> PartitionLocation {
         let ballot = Ballot { round: 1 << 40, replica: 2 };
         let word = RouteVersion { partition: PartitionId(7), generation: Generation(9), version: 3, ballot };
         let (lower, upper) = (b"a".to_vec(), Some(b"b".to_vec()));
@@ -280,8 +280,8 @@ mod tests {
     }
 
     #[test]
-    fn the_children_of_a_partition_count_more_than_it_does_and_a_later_leader_more_than_an_earlier_one() {
-        let word = whereabouts().word;
+    fn route_versions_order_by_split_then_by_leader() {
+        let word = location().word;
         let half = RouteVersion { partition: PartitionId(8), ..RouteVersion::default() };
         let swapped = RouteVersion { version: 4, ballot: Ballot::default(), ..word };
         let elected = RouteVersion { ballot: Ballot { replica: 3, ..word.ballot }, ..word };
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_and_answers_are_read_as_they_were_written() {
+    fn lookup_messages_round_trip() {
         let asked = vec![Lookup { table: "orders", sought: LookupTarget::Owner, key: b"key" }];
         let frame = frame::open(encode(&LookUps { is_sure: true, asked }, 1, 0)).unwrap();
         let read = decode::<LookUps>(&frame).unwrap();
@@ -297,21 +297,21 @@ mod tests {
         assert_eq!((read.is_sure, &*look_up.table, &*look_up.key), (true, "orders", &b"key"[..]));
         assert!(matches!(look_up.sought, ArchivedLookupTarget::Owner));
 
-        let answer = LookupResult { table: Some(0), route: Some(whereabouts()) };
+        let answer = LookupResult { table: Some(0), route: Some(location()) };
         let (tables, nodes) = (vec![Table { row: b"row" }], Vec::new());
         let frame =
             frame::open(encode(&LookupResponse { tables, nodes, answers: vec![answer] }, 1, 0)).unwrap();
         let read = decode::<LookupResponse>(&frame).unwrap();
         assert_eq!(&*read.tables[0].row, b"row");
-        assert_eq!(read.answers[0].route.as_ref().map(PartitionLocation::from), Some(whereabouts()));
+        assert_eq!(read.answers[0].route.as_ref().map(PartitionLocation::from), Some(location()));
     }
 
     #[test]
-    fn what_servers_tell_each_other_comes_back_as_it_was_sent() {
+    fn metadata_sync_messages_round_trip() {
         let asked = AskLed { after: 1 << 50, turn: PartitionId(3) };
         let frame = frame::open(encode(&asked, 1, 0)).unwrap();
         assert_eq!(AskLed::from(decode::<AskLed>(&frame).unwrap()), asked);
-        let led = LedResponse { incarnation: 4, upto: 5, turn: PartitionId(6), groups: vec![whereabouts()] };
+        let led = LedResponse { incarnation: 4, upto: 5, turn: PartitionId(6), groups: vec![location()] };
         let frame = frame::open(encode(&led, 1, 0)).unwrap();
         assert_eq!(LedResponse::from(decode::<LedResponse>(&frame).unwrap()), led);
 
@@ -322,14 +322,14 @@ mod tests {
             assert_eq!(CompareMaps::from(decode::<CompareMaps>(&frame).unwrap()), question);
         }
         let rows = vec![MapRow { key: b"k".to_vec(), row: b"r".to_vec() }];
-        let told = MapRange { lower: b"a".to_vec(), upper: None, rows, routes: vec![whereabouts()] };
+        let told = MapRange { lower: b"a".to_vec(), upper: None, rows, routes: vec![location()] };
         let compared = MapsCompared { slot: Slot(9), differing: vec![range], told: vec![told] };
         let frame = frame::open(encode(&compared, 1, 0)).unwrap();
         assert_eq!(MapsCompared::from(decode::<MapsCompared>(&frame).unwrap()), compared);
     }
 
     #[test]
-    fn the_state_of_a_server_comes_back_as_it_was_sent() {
+    fn metadata_state_round_trips() {
         let server = |place| MetadataServer { address: "db1:7101".to_owned(), place };
         let servers = vec![server(Some(place(1))), server(None)];
         let state = MetadataState { servers, is_whole: true, look_ups: 1 << 40, ..MetadataState::default() };

@@ -51,7 +51,7 @@ pub struct GroupReport {
     /// The leader's item requests per second, averaged over a few minutes.
     pub traffic: u64,
     /// Whether its log replica is running out of space because another member lags.
-    pub needs_copy_soon: bool,
+    pub needs_replica: bool,
 }
 
 /// A shard's heartbeat to the catalogue's leader, once per second. Its size is bounded: excess groups are reported
@@ -234,7 +234,7 @@ mod tests {
     use evenkeel_model::{MemberKind, ShardId};
 
     #[test]
-    fn a_report_and_its_answer_come_back_as_they_were_sent() {
+    fn shard_report_and_ack_round_trip() {
         let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
         let group = GroupReport {
             partition: PartitionId(7),
@@ -244,7 +244,7 @@ mod tests {
             descriptors: vec![ReplicaDescriptor { member: MemberId(4), kind: MemberKind::Log, place }],
             bytes: 1 << 33,
             traffic: 9,
-            needs_copy_soon: true,
+            needs_replica: true,
         };
         let load = ShardLoad { used_bytes: 1, free_bytes: 2, partitions: 3, leaders: 4, traffic: 5 };
         let report = ShardReport {

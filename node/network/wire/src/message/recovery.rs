@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_orders_between_nodes_are_frozen() {
+    fn the_bytes_of_node_commands_are_frozen() {
         let hex = |message: &[u8]| Hex(&message[HEADER_BYTES..]).to_string();
         let (partition, generation) = (PartitionId(7), Generation(2));
         let order = ArchiveUpTo { partition, generation, time: Timestamp(9) };
@@ -227,12 +227,12 @@ mod tests {
              21000000000000000000000000000000\
              050000000000000006000000000000000900000000000000"
         );
-        let asked = CompareReference { partition, generation, begin: true };
-        assert_eq!(hex(&encode(&asked, 1, 0)), "07000000000000000200000001");
+        let request = CompareReference { partition, generation, begin: true };
+        assert_eq!(hex(&encode(&request, 1, 0)), "07000000000000000200000001");
     }
 
     #[test]
-    fn what_cores_say_of_the_archive_comes_back_as_it_was_sent() {
+    fn archive_messages_round_trip() {
         let order =
             ArchiveUpTo { partition: PartitionId(7), generation: Generation(2), time: Timestamp(1 << 60) };
         assert_eq!(ArchiveUpTo::from(decode::<ArchiveUpTo>(&sent(&order)).unwrap()), order);
@@ -253,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_restores_comes_back_as_it_was_sent() {
+    fn restore_messages_round_trip() {
         let changes = [None, Some(RecoveryChange::Off), Some(RecoveryChange::On(None))];
         for change in changes.into_iter().chain([Some(RecoveryChange::On(Some(7)))]) {
-            let asked = ChangeRecovery { table: "orders".to_owned(), change };
-            let frame = sent(&asked);
+            let request = ChangeRecovery { table: "orders".to_owned(), change };
+            let frame = sent(&request);
             let read = decode::<ChangeRecovery>(&frame).unwrap();
             assert_eq!(
                 (read.table.as_str(), read.change.as_ref().map(RecoveryChange::from)),

@@ -41,7 +41,7 @@ mod tests {
     use evenkeel_model::catalogue::{Rates, Throughput};
 
     #[test]
-    fn settings_come_back_as_they_were_sent() {
+    fn settings_messages_round_trip() {
         let none = PartitionSettings::default();
         let throughput = Some(Throughput { read_units: 5, write_units: 1 << 40 });
         let on_demand_max = Rates { read_units: None, write_units: Some(7) };

@@ -120,7 +120,7 @@ mod tests {
     use evenkeel_model::{NodeId, ShardId, Units};
 
     #[test]
-    fn words_about_splits_come_back_as_they_were_sent() {
+    fn split_messages_round_trip() {
         let (partition, generation, key) = (PartitionId(7), Generation(2), b"key".to_vec());
         let place = ShardAddr { node: NodeId(3), shard: ShardId(1) };
         let split_request = |reason| SplitRequest { partition, generation, key: key.clone(), reason };

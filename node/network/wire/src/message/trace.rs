@@ -101,7 +101,7 @@ mod tests {
     use evenkeel_model::{Generation, PartitionId};
 
     #[test]
-    fn the_slowest_requests_come_back_as_they_were_sent() {
+    fn slowest_requests_round_trip() {
         let frame = frame::open(encode(&AskSlowest { count: 20 }, 1, 0)).unwrap();
         assert_eq!(u32::from(decode::<AskSlowest>(&frame).unwrap().count), 20);
         let (id, place, what) = ("REQUEST".to_owned(), "router db1".to_owned(), "GetItem".to_owned());
@@ -112,12 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn a_followed_request_travels_whole_and_its_parts_come_back_as_they_were_sent() {
+    fn traced_requests_and_trace_parts_round_trip() {
         let get = Get { partition: PartitionId(7), generation: Generation(2), consistent: true, key: b"key" };
         let (whole, id) = (encode(&get, 5, 9), "REQUEST");
         let outer = frame::open(encode(&Traced { id, frame: &whole }, 5, 9)).unwrap();
         let traced = decode::<Traced>(&outer).unwrap();
-        let inner = frame::open_whole(outer.body.slice_ref(&traced.frame)).unwrap();
+        let inner = frame::open_exact(outer.body.slice_ref(&traced.frame)).unwrap();
         assert_eq!((&*traced.id, inner.header.request_id, inner.header.timeout_us), (id, 5, 9));
         assert_eq!(&*decode::<Get>(&inner).unwrap().key, b"key");
         let steps = vec![TraceStep { after_ns: 3, what: "it has arrived".to_owned() }];

@@ -215,7 +215,7 @@ mod tests {
     const GENERATION: Generation = Generation(2);
 
     #[test]
-    fn a_decision_comes_back_as_it_was_sent() {
+    fn a_decision_round_trips() {
         for commits in [true, false] {
             let (transaction, key) = (5 << 100, &b"key"[..]);
             let order = Finish {

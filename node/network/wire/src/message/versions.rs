@@ -40,7 +40,7 @@ mod tests {
     use crate::{decode, encode, frame};
 
     #[test]
-    fn versions_come_back_as_they_were_sent() {
+    fn version_messages_round_trip() {
         let versions = Versions::own(2);
         let frame = frame::open(encode(&versions, 1, 0)).unwrap();
         assert_eq!(Versions::from(decode::<Versions>(&frame).unwrap()), versions);

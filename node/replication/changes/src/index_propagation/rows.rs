@@ -20,25 +20,25 @@ pub(super) struct Row {
 pub(super) type Rows = BTreeMap<Vec<u8>, Row>;
 
 /// How an index is derived from its table.
-pub(super) struct Shape<'a> {
+pub(super) struct IndexMapper<'a> {
     index: &'a GlobalIndex,
     held: Option<BTreeSet<&'a str>>,
 }
 
-impl<'a> Shape<'a> {
+impl<'a> IndexMapper<'a> {
     /// `schema` is the key schema of the base table.
-    pub fn new(index: &'a GlobalIndex, schema: &'a KeySchema) -> Shape<'a> {
-        Shape { index, held: index.held(schema) }
+    pub fn new(index: &'a GlobalIndex, schema: &'a KeySchema) -> IndexMapper<'a> {
+        IndexMapper { index, held: index.held(schema) }
     }
 
     /// Whether a change is a backfill for this index only.
-    pub fn is_refill(&self, change: &Change<'_>) -> bool {
+    pub fn is_backfill(&self, change: &Change<'_>) -> bool {
         change.cause == Cause::Refill && change.index == self.index.table
     }
 
     /// Adds the row updates derived from a change in a slot.
     pub fn add(&self, slot: Slot, change: &Change<'_>, rows: &mut Rows) {
-        if change.cause == Cause::Refill && !self.is_refill(change) {
+        if change.cause == Cause::Refill && !self.is_backfill(change) {
             return;
         }
         let row = |image: Option<&[u8]>| self.row(change.key, image?);
@@ -105,7 +105,7 @@ mod tests {
     /// Derives rows from the changes between consecutive items, in slots from 1.
     fn rows(items: &[Option<Vec<u8>>], cause: Cause, is_whole: bool) -> Rows {
         let (index, schema) = (index(), KeySchema { partition: attribute("id"), sort: None });
-        let (shape, mut rows) = (Shape::new(&index, &schema), Rows::new());
+        let (shape, mut rows) = (IndexMapper::new(&index, &schema), Rows::new());
         let table_key = encode_key(&KeyValue::S("i".to_owned()), None);
         for (slot, pair) in (1..).zip(items.windows(2)) {
             let change = Change {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_that_changes_its_place_leaves_the_old_one() {
+    fn an_index_key_change_deletes_the_old_row() {
         let all = [Some(item(&[("group", "a")])), Some(item(&[("group", "b"), ("other", "x")]))];
         let moved = rows(&all, Cause::Request, false);
         let expected = [(key_in("a"), row(1, None)), (key_in("b"), row(1, Some(item(&[("group", "b")]))))];
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_nothing_for_the_index_is_left_out_if_the_old_item_is_known() {
+    fn no_op_updates_are_skipped_if_the_old_item_is_known() {
         let all = [item(&[("group", "a"), ("other", "x")]), item(&[("group", "a"), ("other", "y")])];
         let all = all.map(Some);
         assert!(rows(&all, Cause::Request, true).is_empty());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn items_that_another_index_lacks_are_no_change() {
+    fn backfills_of_other_indexes_are_ignored() {
         assert!(rows(&[None, Some(item(&[("group", "a")]))], Cause::Refill, false).is_empty());
     }
 }

@@ -8,7 +8,7 @@ use crate::error::{ReadError, WriteError};
 use crate::mutants;
 use crate::partition::Image;
 use crate::partition::multi_write::ExtraRows;
-use crate::ttl::{DUE_SINCE_MS_MAX, ExpiredRow, due_ms, kept_until_ms};
+use crate::ttl::{ExpiredRow, TTL_AGE_MS_MAX, expiry_ms, token_expiry_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::{Backfill, Cause, Change};
@@ -59,11 +59,11 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         walk: &Backfill,
         items_max: usize,
     ) -> Result<BackfillProgress, WriteError> {
-        self.walk_filtered(term, walk, items_max, &|key, image| is_wanted(walk.index, key, image)).await
+        self.backfill_where(term, walk, items_max, &|key, image| is_covered(walk.index, key, image)).await
     }
 
     /// The same for the rows that `filter` accepts.
-    pub(crate) async fn walk_filtered(
+    pub(crate) async fn backfill_where(
         self,
         term: u64,
         walk: &Backfill,
@@ -79,7 +79,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let careless = self.mutant_enabled(mutants::REFILL_WITHOUT_LATCH);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|(key, _)| key.clone()).filter(|_| !careless).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
-        let (mut beside, mut entry_bytes) = (ExtraRows::default(), 0);
+        let (mut extra, mut entry_bytes) = (ExtraRows::default(), 0);
         for (key, read) in rows {
             self.partition.hub.runtime.yield_if_due().await;
             let image = match careless {
@@ -96,17 +96,17 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             }
             entry_bytes += found_bytes;
             match found {
-                BackfillAction::Refill(change) => beside.changes.push(change),
-                BackfillAction::Purge(row) => beside.put.push((row, system_row_image(&[]))),
+                BackfillAction::Refill(change) => extra.changes.push(change),
+                BackfillAction::Purge(row) => extra.put.push((row, system_row_image(&[]))),
                 BackfillAction::Due(due) => {
-                    beside.put.push((due.row(&self.partition.margin), system_row_image(&[])))
+                    extra.put.push((due.row(&self.partition.system), system_row_image(&[])))
                 }
             }
         }
         if entry_bytes > 0 {
-            let proposal = self.partition.propose_many(&[], beside, term)?;
+            let proposal = self.partition.propose_many(&[], extra, term)?;
             drop(latches);
-            self.partition.life.chosen(proposal).await?;
+            self.partition.lifecycle.chosen(proposal).await?;
             walked.slot = proposal.slot;
         }
         Ok(walked)
@@ -118,10 +118,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         from: &[u8],
         most: usize,
     ) -> Result<(Page, Option<Vec<u8>>), ReadError> {
-        let (margin, from) = (&self.partition.margin, from.max(&self.partition.row.lower));
+        let (system, from) = (&self.partition.system, from.max(&self.partition.row.lower));
         let (begin, end) = match self.partition.global().proposed() {
-            Some(_) => bookkeeping_rows(margin),
-            None => (margin.begin().to_vec(), margin.end().to_vec()),
+            Some(_) => bookkeeping_rows(system),
+            None => (system.begin().to_vec(), system.end().to_vec()),
         };
         let is_before = from < &begin[..];
         let (lower, upper) = match is_before {
@@ -152,7 +152,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         image: &[u8],
     ) -> Result<Option<BackfillAction>, WriteError> {
         if index == TableId(0) {
-            return self.found_due(table, key, image);
+            return self.expiry_action(table, key, image);
         }
         let Some(table) = table else { return Ok(None) };
         let Some(index) = table.duties.global.iter().find(|one| one.table == index) else { return Ok(None) };
@@ -175,24 +175,24 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     }
 
     /// A row's expiry time, if any.
-    fn found_due(
+    fn expiry_action(
         self,
         table: Option<&TableRow>,
         key: &[u8],
         image: &[u8],
     ) -> Result<Option<BackfillAction>, WriteError> {
         if let Some(deleted) = deleted_key(key, image) {
-            let row = schedule_key(&self.partition.margin, Version::of(image)?.time, deleted);
+            let row = schedule_key(&self.partition.system, Version::of(image)?.time, deleted);
             return Ok(Some(BackfillAction::Purge(row)));
         }
         let at_ms = if is_item(key) {
             let expiry = table.and_then(|table| table.duties.expiry.as_ref());
             let Some(expiry) = expiry else { return Ok(None) };
             let now_ms = self.hub().runtime.wall_ns() / 1_000_000;
-            due_ms(&ItemView::parse(image)?, &expiry.attribute)
-                .filter(|at_ms| at_ms.saturating_add(DUE_SINCE_MS_MAX) >= now_ms)
+            expiry_ms(&ItemView::parse(image)?, &expiry.attribute)
+                .filter(|at_ms| at_ms.saturating_add(TTL_AGE_MS_MAX) >= now_ms)
         } else {
-            Some(kept_until_ms(StoredHeader::read(image)?))
+            Some(token_expiry_ms(StoredHeader::read(image)?))
         };
         Ok(at_ms.map(|at_ms| BackfillAction::Due(ExpiredRow { at_ms, key: key.to_vec() })))
     }
@@ -208,7 +208,7 @@ impl BackfillAction {
 }
 
 /// Whether a backfill covers this key: items for an index, plus their transaction tokens and tombstones for TTL.
-fn is_wanted(index: TableId, key: &[u8], image: &[u8]) -> bool {
+fn is_covered(index: TableId, key: &[u8], image: &[u8]) -> bool {
     let token = behind_item(&[], SystemRow::Token, &[]);
     let is_token =
         || key.len().checked_sub(size_of::<u128>()).is_some_and(|end| key[..end].ends_with(&token));
@@ -223,12 +223,12 @@ mod tests {
     use evenkeel_model::{KeyValue, Number};
 
     #[test]
-    fn a_walk_looks_at_items_and_only_one_for_what_is_due_at_names_of_transactions() {
+    fn only_a_ttl_backfill_covers_transaction_tokens() {
         let text = |text: &str| KeyValue::S(text.to_owned());
         let item = encode_key(&text("p"), Some(&KeyValue::N(Number::from(300))));
         let token = behind_item(&item, SystemRow::Token, &[0; 16]);
         let local = local_key(2, &text("a long enough sort key"), &item).unwrap();
-        let wanted = |index| [&item, &token, &local].map(|key| is_wanted(TableId(index), key, &[]));
+        let wanted = |index| [&item, &token, &local].map(|key| is_covered(TableId(index), key, &[]));
         assert_eq!((wanted(0), wanted(9)), ([true, true, false], [true, false, false]));
     }
 }

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Maximum cursors per engine read.
-const READ_AT_ONCE: usize = 10_000;
+const PAGE_ROWS: usize = 10_000;
 
 /// A partition's feed cursors, as last proposed in this term.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl Cursors {
         self.known.take();
     }
 
-    fn are_known(&self) -> bool {
+    fn are_loaded(&self) -> bool {
         self.known.borrow().is_some()
     }
 
@@ -65,7 +65,7 @@ impl Cursors {
         self.known.borrow().as_ref().map(|known| known.get(&feed).copied().unwrap_or_default())
     }
 
-    fn note(&self, feed: u64, cursor: Cursor) {
+    fn record(&self, feed: u64, cursor: Cursor) {
         if let Some(known) = self.known.borrow_mut().as_mut() {
             let before = known.insert(feed, cursor).unwrap_or_default();
             assert!(before.at <= cursor.at, "cursors are updated in log order");
@@ -74,13 +74,13 @@ impl Cursors {
 }
 
 /// The key and the image of a cursor.
-fn row(margin: &SystemRange, feed: u64, upto: Slot) -> (Rc<[u8]>, Vec<u8>) {
-    (Rc::from(margin.key(SystemRow::Cursor, &feed.to_be_bytes())), system_row_image(&upto.0.to_le_bytes()))
+fn row(system: &SystemRange, feed: u64, upto: Slot) -> (Rc<[u8]>, Vec<u8>) {
+    (Rc::from(system.key(SystemRow::Cursor, &feed.to_be_bytes())), system_row_image(&upto.0.to_le_bytes()))
 }
 
 /// The feed and the slot that such a row names.
-fn parse(margin: &SystemRange, key: &[u8], image: &[u8]) -> Result<(u64, Slot), ItemError> {
-    let feed = margin.parse(key).and_then(|(_, feed)| feed.try_into().ok()).map(u64::from_be_bytes);
+fn parse(system: &SystemRange, key: &[u8], image: &[u8]) -> Result<(u64, Slot), ItemError> {
+    let feed = system.parse(key).and_then(|(_, feed)| feed.try_into().ok()).map(u64::from_be_bytes);
     let upto = image.get(HEADER_BYTES..).and_then(|slot| slot.try_into().ok()).map(u64::from_le_bytes);
     let malformed = || ItemError::Malformed("invalid change feed cursor".to_owned());
     feed.zip(upto.map(Slot)).ok_or_else(malformed)
@@ -97,7 +97,7 @@ component! {
 
 impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     /// Applies a batch if it starts at the cursor. Returns the durable cursor.
-    pub async fn take_changes(self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
+    pub async fn apply_changes(self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
         self.partition.count_request();
         let rows = self.partition.check_all(batch.rows.iter().copied())?;
         self.partition.lead().await?;
@@ -107,7 +107,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         if !is_index {
             return Err(Refused::Busy.into());
         }
-        self.know_cursors().await?;
+        self.load_cursors().await?;
         // Nothing is awaited from here to the proposal.
         let known = self.partition.term().zip(self.cursors.of(batch.feed));
         let Some((term, cursor)) = known else { return Err(self.partition.redirect().into()) };
@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
             return Ok(cursor.upto);
         }
         let proposal = self.propose_batch(rows, batch, term)?;
-        self.cursors.note(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
+        self.cursors.record(batch.feed, Cursor { upto: batch.upto, at: proposal.slot });
         if !self.mutant_enabled(mutants::CURSOR_BEFORE_CHOSEN) {
             self.partition.committed(proposal).await?;
         }
@@ -133,7 +133,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         batch: &Batch<'_>,
         term: u64,
     ) -> Result<Proposal, WriteError> {
-        let (key, image) = row(&self.partition.margin, batch.feed, batch.upto);
+        let (key, image) = row(&self.partition.system, batch.feed, batch.upto);
         let cursor = (key, Some((&image[..], header_of(&image))));
         if self.mutant_enabled(mutants::CURSOR_APART) {
             self.partition.propose_all(&rows, term)?;
@@ -144,19 +144,19 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     }
 
     /// Loads the cursors once per term, after all adopted entries are applied.
-    pub(super) async fn know_cursors(self) -> Result<(), WriteError> {
-        if self.cursors.are_known() {
+    pub(super) async fn load_cursors(self) -> Result<(), WriteError> {
+        if self.cursors.are_loaded() {
             return Ok(());
         }
-        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(SystemRow::Cursor, &[]));
+        let reading: Rc<[u8]> = Rc::from(self.partition.system.key(SystemRow::Cursor, &[]));
         let _one_at_a_time = self.partition.latches.hold(&reading).await;
-        if self.cursors.are_known() {
+        if self.cursors.are_loaded() {
             return Ok(());
         }
         let term = self.partition.leader_term()?;
         let end = self.partition.group.borrow().replica.end().slot;
         if !self.mutant_enabled(mutants::CURSORS_READ_EARLY) {
-            self.partition.life.chosen(Proposal { slot: end, term }).await?;
+            self.partition.lifecycle.chosen(Proposal { slot: end, term }).await?;
         }
         let known = self.read_cursors().await.map_err(WriteError::from_read)?;
         self.partition.check_term(term)?;
@@ -165,14 +165,14 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     }
 
     async fn read_cursors(self) -> Result<BTreeMap<u64, Cursor>, ReadError> {
-        let (mut lower, upper) = self.partition.margin.rows(SystemRow::Cursor);
+        let (mut lower, upper) = self.partition.system.rows(SystemRow::Cursor);
         let mut known = BTreeMap::new();
         loop {
-            let (items_max, bytes_max) = (READ_AT_ONCE, usize::MAX);
+            let (items_max, bytes_max) = (PAGE_ROWS, usize::MAX);
             let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
             let page = self.partition.read_rows(rows).await?;
             for (key, image) in &page.items {
-                let (feed, upto) = parse(&self.partition.margin, key, image)?;
+                let (feed, upto) = parse(&self.partition.system, key, image)?;
                 known.insert(feed, Cursor { upto, at: Slot(0) });
             }
             match page.items.last().filter(|_| page.more) {
@@ -185,7 +185,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     /// The cursors as last proposed, as rows of another system range.
     pub(super) fn cursor_rows(
         self,
-        margin: &SystemRange,
+        system: &SystemRange,
         slot: Slot,
         timestamp: Timestamp,
     ) -> Vec<Operation> {
@@ -194,7 +194,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         }
         let known = self.cursors.known.borrow();
         let put = |(&feed, cursor): (&u64, &Cursor)| {
-            let (key, image) = row(margin, feed, cursor.upto);
+            let (key, image) = row(system, feed, cursor.upto);
             Operation::Put { key, image: stamped(&image, header_of(&image), slot, timestamp) }
         };
         known.iter().flatten().map(put).collect()
@@ -208,11 +208,11 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_cursor_are_frozen() {
-        let margin = SystemRange::of(&[7; 8]);
-        let (key, image) = row(&margin, 0x0102, Slot(0x0304));
+        let system = SystemRange::of(&[7; 8]);
+        let (key, image) = row(&system, 0x0102, Slot(0x0304));
         assert_eq!(Hex(&key).to_string(), "0707070707070707000000030000000000000102");
         assert_eq!(Hex(&image[HEADER_BYTES..]).to_string(), "0403000000000000");
-        assert_eq!(parse(&margin, &key, &image), Ok((0x0102, Slot(0x0304))));
-        assert!(parse(&margin, &key[..15], &image).is_err() && parse(&margin, &key, &image[..39]).is_err());
+        assert_eq!(parse(&system, &key, &image), Ok((0x0102, Slot(0x0304))));
+        assert!(parse(&system, &key[..15], &image).is_err() && parse(&system, &key, &image[..39]).is_err());
     }
 }

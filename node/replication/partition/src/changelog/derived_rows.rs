@@ -2,14 +2,14 @@
 //! and the TTL row.
 
 use super::ChangeLog;
-use super::features::Task;
+use super::features::FeaturePlan;
 use crate::error::WriteError;
 use crate::global::versions::Versioning;
 use crate::mutants;
 use crate::partition::entry_size::{change_bytes_max, check_item_key};
 use crate::partition::write::stamped;
 use crate::partition::{Change as ItemChange, Image};
-use crate::ttl::{DUE_SINCE_MS_MAX, due_key, due_ms};
+use crate::ttl::{TTL_AGE_MS_MAX, expiry_ms, ttl_key};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, TableFeatures};
@@ -84,7 +84,7 @@ impl<'a> Item<'a> {
 }
 
 /// Builds the put of a system row.
-pub(crate) fn put_aside(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Timestamp) -> Operation {
+pub(crate) fn system_put(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Timestamp) -> Operation {
     let header = StoredHeader::read(image).expect("it was made here");
     Operation::Put { key: Rc::from(key), image: stamped(image, header, slot, timestamp) }
 }
@@ -105,12 +105,12 @@ pub(crate) fn row_key(index: &LocalIndex, item: &ItemView<'_>, key: &[u8]) -> Op
 
 /// Why an item is invalid for an index, with type errors first. A pre-existing violation is ignored, because the index
 /// may be newer than the item.
-fn fault(duties: &TableFeatures, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
-    let local = duties.local.iter().filter_map(|index| {
+fn fault(features: &TableFeatures, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
+    let local = features.local.iter().filter_map(|index| {
         let fault = |item: &ItemView<'_>| sort_value(index, item).err();
         new_fault(old, new, fault)
     });
-    let global = duties.followed().filter_map(|index| {
+    let global = features.followed().filter_map(|index| {
         let fault = |item: &ItemView<'_>| index.key.values(&index.name, item).err();
         new_fault(old, new, fault)
     });
@@ -144,15 +144,15 @@ struct NeededImages {
 /// The change image for global indexes and the stream, if the write affects them. An item of which no reader needs
 /// anything has an empty image.
 fn change_of(
-    task: &Task,
+    task: &FeaturePlan,
     key: &[u8],
     [old, new]: [Option<Item<'_>>; 2],
     cause: Cause,
     needed: NeededImages,
 ) -> Option<Vec<u8>> {
-    let (stream, duties) = (task.stream(), &task.table.duties);
+    let (stream, features) = (task.stream(), &task.table.duties);
     let is_indexed = [old, new].iter().flatten().any(|item| {
-        duties.followed().any(|index| matches!(index.key.values(&index.name, &item.view), Ok(Some(_))))
+        features.followed().any(|index| matches!(index.key.values(&index.name, &item.view), Ok(Some(_))))
     });
     if (stream == 0 && !is_indexed) || old.map(Item::attributes) == new.map(Item::attributes) {
         return None;
@@ -201,7 +201,7 @@ pub(crate) fn index_update<'a>(key: &'a [u8], new: Option<&'a [u8]>) -> Change<'
 /// The change of a remote row whose complete images exceed `bytes_max`. The old image, and if necessary the new one, keeps
 /// only its valid index keys.
 fn reduced_change(
-    task: &Task,
+    task: &FeaturePlan,
     key: &[u8],
     old: Option<Item<'_>>,
     new: Option<Item<'_>>,
@@ -233,14 +233,14 @@ impl DerivedRows {
     }
 
     /// Appends the rows to an entry's operations, after its items.
-    pub(crate) fn add_to(self, margin: &SystemRange, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
+    pub(crate) fn add_to(self, system: &SystemRange, slot: Slot, timestamp: Timestamp, to: &mut Operations) {
         to.extend(self.rows.into_iter().map(|(key, image)| match image {
-            Some(image) => put_aside(key, &image, slot, timestamp),
+            Some(image) => system_put(key, &image, slot, timestamp),
             None => Operation::Delete { key: Rc::from(key) },
         }));
         to.extend((0..).zip(self.changes).map(|(ordinal, (image, outgoing))| {
-            let key = margin.key(SystemRow::Change, &FeedPosition { slot, ordinal }.to_bytes());
-            let mut row = put_aside(key, &image, slot, timestamp);
+            let key = system.key(SystemRow::Change, &FeedPosition { slot, ordinal }.to_bytes());
+            let mut row = system_put(key, &image, slot, timestamp);
             if let (Some(versioning), Operation::Put { image, .. }) = (outgoing, &mut row) {
                 mark_outgoing(Rc::get_mut(image).expect("made above"), versioning.at(timestamp));
             }
@@ -264,7 +264,7 @@ impl DerivedRows {
         self.changes.iter().map(|(image, _)| image.len() as u64).sum()
     }
 
-    fn add_local(&mut self, task: &Task, key: &[u8], old: Option<Item<'_>>, new: Option<Item<'_>>) {
+    fn add_local(&mut self, task: &FeaturePlan, key: &[u8], old: Option<Item<'_>>, new: Option<Item<'_>>) {
         for (index, held) in task.table.duties.local.iter().zip(&task.local) {
             let row = |item: Item<'_>| {
                 let row = row_key(index, &item.view, key)?;
@@ -285,9 +285,9 @@ impl DerivedRows {
     }
 
     /// Moves an item's TTL row from its old expiry time to the new one.
-    fn add_due(
+    fn add_ttl_row(
         &mut self,
-        margin: &SystemRange,
+        system: &SystemRange,
         key: &[u8],
         old_ms: Option<u64>,
         new_ms: Option<u64>,
@@ -296,9 +296,9 @@ impl DerivedRows {
         if old_ms == new_ms {
             return;
         }
-        let row = |ms: u64| due_key(margin, ms, key);
+        let row = |ms: u64| ttl_key(system, ms, key);
         self.rows.extend(old_ms.map(|ms| (row(ms), None)));
-        let expires = new_ms.filter(|ms| ms.saturating_add(DUE_SINCE_MS_MAX) >= now_ms);
+        let expires = new_ms.filter(|ms| ms.saturating_add(TTL_AGE_MS_MAX) >= now_ms);
         self.rows.extend(expires.map(|ms| (row(ms), Some(system_row_image(&[])))));
     }
 }
@@ -308,38 +308,38 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     ///
     /// # Errors
     /// A client's item is invalid for an index. For other causes the item is just omitted from that index.
-    pub(crate) fn consequences(
+    pub(crate) fn derive_rows(
         self,
-        task: &Task,
+        task: &FeaturePlan,
         key: &[u8],
         old: Option<&Image>,
         new: Option<&[u8]>,
         cause: Cause,
     ) -> Result<DerivedRows, WriteError> {
         let source = if cause == Cause::Request { Source::Request } else { Source::Validated(cause) };
-        self.follow(task, key, old, new, source)
+        self.derive(task, key, old, new, source)
     }
 
     /// The same. An item validated earlier, possibly under other features, is omitted from indexes for which it is
     /// invalid.
-    pub(crate) fn follow(
+    pub(crate) fn derive(
         self,
-        task: &Task,
+        task: &FeaturePlan,
         key: &[u8],
         old: Option<&Image>,
         new: Option<&[u8]>,
         source: Source,
     ) -> Result<DerivedRows, WriteError> {
         let mut found = DerivedRows::default();
-        if !task.has_consequences() {
+        if !task.has_derived_rows() {
             return Ok(found);
         }
-        let duties = &task.table.duties;
+        let features = &task.table.duties;
         let (old, new) = (old.map(Item::stored).transpose()?, new.map(Item::new).transpose()?);
         found.add_local(task, key, old, new);
         let is_checked = source != Source::Request;
         if let Some(new) = new.filter(|_| !is_checked) {
-            if let Some(fault) = fault(duties, old.map(|old| old.view), new.view) {
+            if let Some(fault) = fault(features, old.map(|old| old.view), new.view) {
                 return Err(fault.into());
             }
             if u64::from(new.view.header().item_bytes) + found.indexed_bytes > ITEM_BYTES_MAX as u64 {
@@ -375,15 +375,15 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             found.changes.extend(change.clone());
         }
         found.changes.extend(change);
-        if let Some(expiry) = &duties.expiry {
-            let due = |item: Item<'_>| due_ms(&item.view, &expiry.attribute);
+        if let Some(expiry) = &features.expiry {
+            let due = |item: Item<'_>| expiry_ms(&item.view, &expiry.attribute);
             let now_ms = self.hub().runtime.wall_ns() / 1_000_000;
-            found.add_due(&self.partition.margin, key, old.and_then(due), new.and_then(due), now_ms);
+            found.add_ttl_row(&self.partition.system, key, old.and_then(due), new.and_then(due), now_ms);
         }
         Ok(found)
     }
 
-    fn needed_images(self, task: &Task) -> NeededImages {
+    fn needed_images(self, task: &FeaturePlan) -> NeededImages {
         let (old, new) =
             match task.table.duties.stream.filter(|stream| stream.is_on).map(|stream| stream.view) {
                 Some(_) if self.engine().log_version() < COMPACT_CHANGES_FROM => (true, true),
@@ -421,7 +421,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         self.partition.global().check_serving()?;
         // Boxed, because few partitions are that large.
         Ok(self.check_write(key)?
-            && Box::pin(self.partition.weigh(key)).await.map_err(WriteError::from_read)?
+            && Box::pin(self.partition.measure(key)).await.map_err(WriteError::from_read)?
                 >= COLLECTION_BYTES_MAX)
     }
 
@@ -432,18 +432,18 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// [`WriteError::NotForClients`] and [`WriteError::Behind`].
     pub(crate) fn check_write(self, key: &[u8]) -> Result<bool, WriteError> {
         let Some(task) = self.work.newest() else { return Ok(false) };
-        if task.is_of_index() {
+        if task.is_index() {
             return Err(WriteError::NotForClients);
         }
         check_item_key(key)?;
         if !is_item(key) {
             return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
-        let duties = &task.table.duties;
-        if let Some(behind) = self.work.behind(|| self.hub().runtime.now_ns()) {
-            let index = duties.global.iter().find(|index| index.table == behind);
+        let features = &task.table.duties;
+        if let Some(lagging) = self.work.lagging(|| self.hub().runtime.now_ns()) {
+            let index = features.global.iter().find(|index| index.table == lagging);
             return Err(WriteError::Behind(index.map_or_else(String::new, |index| index.name.clone())));
         }
-        Ok(!duties.local.is_empty() && self.engine().counts(self.id()).bytes >= COLLECTION_BYTES_MAX)
+        Ok(!features.local.is_empty() && self.engine().counts(self.id()).bytes >= COLLECTION_BYTES_MAX)
     }
 }

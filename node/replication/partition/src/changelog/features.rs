@@ -2,7 +2,7 @@
 //! term thus derives its rows by the same rules, regardless of the previous leader.
 
 use super::lag::Lag;
-use crate::format::features::KnownTable;
+use crate::format::features::StoredTable;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, Role};
 use evenkeel_model::catalogue::streams::remnant_of;
@@ -16,7 +16,7 @@ use std::rc::Rc;
 /// The features active in this term.
 #[derive(Default)]
 pub(crate) struct ActiveFeatures {
-    newest: RefCell<Option<Rc<Task>>>,
+    newest: RefCell<Option<Rc<FeaturePlan>>>,
     /// Boxed, because few partitions have one.
     feed: RefCell<Option<Box<Feed>>>,
     /// Changes before this position are trimmed.
@@ -27,7 +27,7 @@ pub(crate) struct ActiveFeatures {
 
 /// A table's features, prepared for the write path.
 #[derive(Debug)]
-pub struct Task {
+pub struct FeaturePlan {
     /// The table's row.
     pub table: TableRow,
     /// The slot of the entry that set them, or a later one.
@@ -66,22 +66,23 @@ fn key_of(index: &GlobalIndex) -> impl Iterator<Item = &str> {
     names(index.key.partition.iter().chain(&index.key.sort))
 }
 
-impl Task {
+impl FeaturePlan {
     /// Precomputes what each item write needs.
-    pub(crate) fn new(table: TableRow, slot: Slot) -> Task {
-        let (schema, duties) = (&table.schema, &table.duties);
+    pub(crate) fn new(table: TableRow, slot: Slot) -> FeaturePlan {
+        let (schema, features) = (&table.schema, &table.duties);
         let own = || names([&schema.partition].into_iter().chain(&schema.sort));
-        let local = duties.local.iter().map(|index| {
+        let local = features.local.iter().map(|index| {
             let held = projected(&index.projection, own().chain([index.sort.name.as_str()]));
             held.map_or(Projection::All, only)
         });
         let local = local.collect();
-        let global = duties.followed().map(|index| projected(&index.projection, own().chain(key_of(index))));
+        let global =
+            features.followed().map(|index| projected(&index.projection, own().chain(key_of(index))));
         let global: Option<Vec<BTreeSet<&str>>> = global.collect();
         let global = global.map(|held| held.into_iter().flatten().collect::<BTreeSet<_>>());
         let global = global.map_or(Projection::All, only);
-        let global_keys = only(duties.followed().flat_map(key_of).collect::<BTreeSet<_>>());
-        Task { is_deleted: remnant_of(&table.name).is_some(), table, slot, local, global, global_keys }
+        let global_keys = only(features.followed().flat_map(key_of).collect::<BTreeSet<_>>());
+        FeaturePlan { is_deleted: remnant_of(&table.name).is_some(), table, slot, local, global, global_keys }
     }
 
     /// The version of the row that switched on the stream; 0 if none is on.
@@ -92,17 +93,17 @@ impl Task {
 
     /// Whether items must be validated against an index.
     pub(crate) fn has_indexes(&self) -> bool {
-        let duties = &self.table.duties;
-        !duties.local.is_empty() || duties.followed().next().is_some()
+        let features = &self.table.duties;
+        !features.local.is_empty() || features.followed().next().is_some()
     }
 
     /// Whether item writes have derived rows.
-    pub(crate) fn has_consequences(&self) -> bool {
+    pub(crate) fn has_derived_rows(&self) -> bool {
         self.has_indexes() || self.stream() > 0 || self.table.duties.expiry.is_some()
     }
 
     /// Whether the partition belongs to an index itself.
-    pub(crate) fn is_of_index(&self) -> bool {
+    pub(crate) fn is_index(&self) -> bool {
         self.table.duties.role == Role::Index
     }
 }
@@ -126,8 +127,8 @@ impl ActiveFeatures {
 
     /// Whether item writes have derived rows and so must read the old item. A table may no longer have its former
     /// indexes.
-    pub fn follows_items(&self) -> bool {
-        self.newest.borrow().as_deref().is_some_and(Task::has_consequences)
+    pub fn derives_rows(&self) -> bool {
+        self.newest.borrow().as_deref().is_some_and(FeaturePlan::has_derived_rows)
     }
 
     /// Whether the deletion of the table is in the log.
@@ -136,24 +137,24 @@ impl ActiveFeatures {
     }
 
     /// The features that apply to new proposals.
-    pub fn newest(&self) -> Option<Rc<Task>> {
+    pub fn newest(&self) -> Option<Rc<FeaturePlan>> {
         self.newest.borrow().clone()
     }
 
     /// Starts a term. `newest` is the last table row in the log with its slot, and `end` is the log's last slot.
-    pub fn begin_term(&self, newest: Option<(Slot, Rc<KnownTable>)>, end: Slot) {
+    pub fn begin_term(&self, newest: Option<(Slot, Rc<StoredTable>)>, end: Slot) {
         self.feed.replace(newest.is_some().then(|| Box::new(Feed { end, ..Feed::default() })));
         self.newest.replace(None);
         if let Some((slot, known)) = newest {
-            self.set(Task::new(known.row.clone(), slot));
+            self.set(FeaturePlan::new(known.row.clone(), slot));
         }
     }
 
     /// Switches to a new table row.
-    pub(crate) fn set(&self, task: Task) {
-        if !task.is_of_index() {
+    pub(crate) fn set(&self, task: FeaturePlan) {
+        if !task.is_index() {
             let followed = task.table.duties.followed().map(|index| index.table);
-            self.with_feed(|feed| feed.lag.follow(followed));
+            self.with_feed(|feed| feed.lag.track(followed));
         }
         self.newest.replace(Some(Rc::new(task)));
     }
@@ -185,7 +186,7 @@ impl ActiveFeatures {
     }
 
     /// Records a proposed entry with `bytes` of changes.
-    pub(crate) fn note_changes(&self, slot: Slot, bytes: u64, now_ns: u64) {
+    pub(crate) fn record_changes(&self, slot: Slot, bytes: u64, now_ns: u64) {
         self.with_feed(|feed| {
             feed.end = slot;
             feed.lag.grow(slot, bytes, now_ns);
@@ -193,13 +194,13 @@ impl ActiveFeatures {
     }
 
     /// Records that an index has all changes up to a slot.
-    pub(super) fn note_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
-        self.with_feed(|feed| feed.lag.reach(index, upto, unsent_bytes));
+    pub(super) fn record_sent(&self, index: TableId, upto: Slot, unsent_bytes: u64) {
+        self.with_feed(|feed| feed.lag.advance(index, upto, unsent_bytes));
     }
 
     /// An index that lags too far, if any.
-    pub(crate) fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
-        self.feed.borrow().as_ref().and_then(|feed| feed.lag.behind(now_ns))
+    pub(crate) fn lagging(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
+        self.feed.borrow().as_ref().and_then(|feed| feed.lag.lagging(now_ns))
     }
 }
 
@@ -239,7 +240,7 @@ mod tests {
         }
     }
 
-    fn task(global: Vec<GlobalIndex>) -> Task {
+    fn task(global: Vec<GlobalIndex>) -> FeaturePlan {
         let mut row = table(5).row.clone();
         row.duties.local = vec![LocalIndex {
             id: 1,
@@ -248,7 +249,7 @@ mod tests {
             projection: Projection::KeysOnly,
         }];
         row.duties.global = global;
-        Task::new(row, Slot(4))
+        FeaturePlan::new(row, Slot(4))
     }
 
     fn include(names: &[&str]) -> Projection {
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn all_global_indexes_together_say_what_a_change_holds() {
+    fn a_change_holds_the_union_of_global_projections() {
         let some = global(8, "a", include(&["x"]));
         let one = task(vec![some.clone(), global(9, "b", Projection::KeysOnly)]);
         assert_eq!(one.local, [include(&["at", "id"])]);
@@ -265,19 +266,19 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_from_items_once_a_table_has_nothing_to_do_any_more() {
+    fn a_table_without_features_derives_no_rows() {
         let work = ActiveFeatures::default();
-        assert!(!work.follows_items());
+        assert!(!work.derives_rows());
         work.set(task(Vec::new()));
-        assert!(work.follows_items(), "there is a local index");
+        assert!(work.derives_rows(), "there is a local index");
         let mut row = table(6).row.clone();
         row.duties.expiry = None;
-        work.set(Task::new(row, Slot(5)));
-        assert!(work.is_any() && !work.follows_items());
+        work.set(FeaturePlan::new(row, Slot(5)));
+        assert!(work.is_any() && !work.derives_rows());
     }
 
     #[test]
-    fn an_index_is_filled_once_it_has_the_last_of_what_was_read_for_it() {
+    fn a_backfill_completes_when_its_last_change_is_acknowledged() {
         let work = ActiveFeatures::default();
         work.set(task(vec![global(8, "a", Projection::All)]));
         assert_eq!(work.report(), None, "the head was not read");
@@ -287,7 +288,7 @@ mod tests {
             work.set(task(vec![global(8, "a", Projection::All)]));
             let sent = IndexCursor { filled: Slot(filled), ..sent };
             work.set_head(Some(Head { sent: vec![sent], ..Head::default() }));
-            work.note_sent(TableId(8), Slot(upto), 0);
+            work.record_sent(TableId(8), Slot(upto), 0);
             let report = work.report().flatten().expect("there is a head");
             assert_eq!(report.sent, [(TableId(8), Slot(upto), is_filled)]);
         }

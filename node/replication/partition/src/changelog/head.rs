@@ -29,8 +29,8 @@ impl EntryStamp {
 }
 
 /// The version that switched on the stream, if one is on.
-fn streams_since(duties: &TableFeatures) -> Option<u64> {
-    duties.stream.filter(|stream| stream.is_on).map(|stream| stream.since)
+fn streams_since(features: &TableFeatures) -> Option<u64> {
+    features.stream.filter(|stream| stream.is_on).map(|stream| stream.since)
 }
 
 pub(super) fn end_shards(head: &mut Head, slot: Slot) {
@@ -42,11 +42,11 @@ fn open_shard(head: &Head) -> Option<StreamShard> {
 }
 
 /// Closes the open shard, if any, and opens its child.
-pub(super) fn rotate(head: &mut Head, made: EntryStamp) {
+pub(super) fn rotate(head: &mut Head, stamp: EntryStamp) {
     let Some(parent) = open_shard(head) else { return };
-    let hash = xxh3_64([head.feed, made.slot.0].map(u64::to_le_bytes).as_flattened());
-    end_shards(head, made.slot);
-    head.shards.push(made.shard(PartitionId(ROTATED | hash), Some(parent)));
+    let hash = xxh3_64([head.feed, stamp.slot.0].map(u64::to_le_bytes).as_flattened());
+    end_shards(head, stamp.slot);
+    head.shards.push(stamp.shard(PartitionId(ROTATED | hash), Some(parent)));
 }
 
 /// Undoes a rotation that a change of leader could still undo.
@@ -58,54 +58,54 @@ pub(super) fn hide_unchosen_rotation(shards: &mut Vec<StreamShard>, applied: Slo
 }
 
 /// The head after an entry that changes the table features. `None` without a feed.
-pub(crate) fn renewed(
+pub(crate) fn updated(
     head: Option<Head>,
     own: &PartitionRow,
     before: &TableFeatures,
-    duties: &TableFeatures,
-    made: EntryStamp,
+    features: &TableFeatures,
+    stamp: EntryStamp,
 ) -> Option<Head> {
-    let (old_stream, stream) = (streams_since(before), streams_since(duties));
-    let needs_one = duties.followed().next().is_some() || stream.is_some() || duties.expiry.is_some();
-    let first = || Head { feed: own.id.0, begins: made.slot, ..Head::default() };
+    let (old_stream, stream) = (streams_since(before), streams_since(features));
+    let needs_one = features.followed().next().is_some() || stream.is_some() || features.expiry.is_some();
+    let first = || Head { feed: own.id.0, begins: stamp.slot, ..Head::default() };
     let mut head = head.or_else(|| needs_one.then(first))?;
 
-    let is_followed = |index: TableId| duties.followed().any(|followed| followed.table == index);
+    let is_followed = |index: TableId| features.followed().any(|followed| followed.table == index);
     head.sent.retain(|sent| is_followed(sent.index));
     head.walks.retain(|walk| walk.index == DUE || is_followed(walk.index));
     let from_the_beginning = |index| Backfill { index, from: own.lower.clone() };
-    for index in duties.followed().map(|followed| followed.table) {
+    for index in features.followed().map(|followed| followed.table) {
         if head.sent.iter().all(|sent| sent.index != index) {
-            head.sent.push(IndexCursor { index, since: made.slot, upto: made.slot, filled: Slot(0) });
+            head.sent.push(IndexCursor { index, since: stamp.slot, upto: stamp.slot, filled: Slot(0) });
             head.walks.push(from_the_beginning(index));
         }
     }
-    if duties.expiry.is_some() && duties.expiry != before.expiry {
+    if features.expiry.is_some() && features.expiry != before.expiry {
         head.walks.retain(|walk| walk.index != DUE);
         head.walks.push(from_the_beginning(DUE));
     }
-    if before.stream.zip(duties.stream).is_some_and(|(old, new)| old.since != new.since) {
+    if before.stream.zip(features.stream).is_some_and(|(old, new)| old.since != new.since) {
         // The shards of a replaced stream move to a row of their own.
         head.shards.clear();
     }
     if stream.is_none() {
-        end_shards(&mut head, made.slot);
+        end_shards(&mut head, stamp.slot);
     } else if stream != old_stream {
-        head.shards = vec![made.shard(own.id, None)];
+        head.shards = vec![stamp.shard(own.id, None)];
     }
     Some(head)
 }
 
-/// The heads of both children after a split. With `has_due`, the TTL rows stay in the left child and the right one
+/// The heads of both children after a split. With `has_ttl_rows`, the TTL rows stay in the left child and the right one
 /// backfills its own.
-pub(crate) fn parted(
+pub(crate) fn child_heads(
     head: Option<Head>,
     own: &PartitionRow,
     split: &PlannedSplit,
-    has_due: bool,
-    made: EntryStamp,
+    has_ttl_rows: bool,
+    stamp: EntryStamp,
 ) -> [Option<Head>; 2] {
-    let mut right = Head { feed: split.right.0, begins: made.slot, ..Head::default() };
+    let mut right = Head { feed: split.right.0, begins: stamp.slot, ..Head::default() };
     if let Some(head) = &head {
         right.parent = Some(Origin { feed: head.feed, lower: own.lower.clone() });
         right.sent = head.sent.iter().map(|sent| IndexCursor { upto: Slot(0), ..*sent }).collect();
@@ -114,15 +114,15 @@ pub(crate) fn parted(
             .map(|walk| Backfill { index: walk.index, from: walk.from.clone().max(split.key.clone()) })
             .collect();
     }
-    if has_due {
+    if has_ttl_rows {
         right.walks.push(Backfill { index: DUE, from: split.key.clone() });
     }
-    let has_right = head.is_some() || has_due;
+    let has_right = head.is_some() || has_ttl_rows;
     let left = head.map(|mut head| {
         if let Some(parent) = open_shard(&head) {
-            end_shards(&mut head, made.slot);
-            head.shards.push(made.shard(split.left, Some(parent)));
-            right.shards.push(made.shard(split.right, Some(parent)));
+            end_shards(&mut head, stamp.slot);
+            head.shards.push(stamp.shard(split.left, Some(parent)));
+            right.shards.push(stamp.shard(split.right, Some(parent)));
         }
         head
     });
@@ -139,7 +139,7 @@ mod tests {
         PartitionRow { id: PartitionId(7), lower: vec![10], ..PartitionRow::catalogue(Vec::new()) }
     }
 
-    fn made(slot: u64) -> EntryStamp {
+    fn stamp(slot: u64) -> EntryStamp {
         EntryStamp { slot: Slot(slot), timestamp: Timestamp(slot * 1_000_000) }
     }
 
@@ -154,7 +154,7 @@ mod tests {
         }
     }
 
-    fn duties(indexes: &[u64], stream: Option<u64>, expiry: Option<&str>) -> TableFeatures {
+    fn table_features(indexes: &[u64], stream: Option<u64>, expiry: Option<&str>) -> TableFeatures {
         let on = |since| Stream { view: StreamView::KeysOnly, since, made_ms: 0, is_on: true };
         TableFeatures {
             version: 1,
@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn a_feed_begins_with_the_first_feature_that_needs_one() {
         let none = TableFeatures::default();
-        assert_eq!(renewed(None, &own(), &none, &duties(&[], None, None), made(3)), None);
-        let head = renewed(None, &own(), &none, &duties(&[9], Some(5), None), made(3)).unwrap();
+        assert_eq!(updated(None, &own(), &none, &table_features(&[], None, None), stamp(3)), None);
+        let head = updated(None, &own(), &none, &table_features(&[9], Some(5), None), stamp(3)).unwrap();
         assert_eq!((head.feed, head.begins, &head.parent), (7, Slot(3), &None));
         let sent = IndexCursor { index: TableId(9), since: Slot(3), upto: Slot(3), filled: Slot(0) };
         assert_eq!((&head.sent[..], walks(&head)), (&[sent][..], vec![(9, &[10][..])]));
@@ -186,32 +186,33 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_goes_through_all_items_and_what_is_gone_is_forgotten() {
-        let first = duties(&[9], Some(5), Some("a"));
-        let head = renewed(None, &own(), &TableFeatures::default(), &first, made(3)).unwrap();
+    fn new_features_start_backfills_and_removed_ones_are_dropped() {
+        let first = table_features(&[9], Some(5), Some("a"));
+        let head = updated(None, &own(), &TableFeatures::default(), &first, stamp(3)).unwrap();
         assert_eq!(walks(&head), [(9, &[10][..]), (0, &[10][..])]);
         let mut later = head.clone();
         later.walks.iter_mut().for_each(|walk| walk.from = vec![12]);
-        assert_eq!(renewed(Some(later.clone()), &own(), &first, &first, made(4)), Some(later.clone()));
+        assert_eq!(updated(Some(later.clone()), &own(), &first, &first, stamp(4)), Some(later.clone()));
 
-        let next = duties(&[8], None, Some("b"));
-        let next_head = renewed(Some(later), &own(), &first, &next, made(5)).unwrap();
+        let next = table_features(&[8], None, Some("b"));
+        let next_head = updated(Some(later), &own(), &first, &next, stamp(5)).unwrap();
         assert_eq!(next_head.sent.iter().map(|sent| sent.index.0).collect::<Vec<_>>(), [8]);
         assert_eq!(walks(&next_head), [(8, &[10][..]), (0, &[10][..])]);
         assert_eq!(shards(&next_head), [(7, Some(5))], "the stream is off");
 
-        let again = duties(&[8], Some(6), Some("b"));
-        let head = renewed(Some(next_head), &own(), &next, &again, made(6)).unwrap();
+        let again = table_features(&[8], Some(6), Some("b"));
+        let head = updated(Some(next_head), &own(), &next, &again, stamp(6)).unwrap();
         assert_eq!(shards(&head), [(7, None)], "the head lists only the latest stream");
     }
 
     #[test]
-    fn the_left_half_goes_on_with_the_feed_and_the_right_one_begins_its_own() {
+    fn the_left_child_continues_the_feed_and_the_right_starts_one() {
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
-        let first = duties(&[8, 9], Some(5), Some("a"));
-        let mut head = renewed(None, &own(), &TableFeatures::default(), &first, made(3)).unwrap();
+        let first = table_features(&[8, 9], Some(5), Some("a"));
+        let mut head = updated(None, &own(), &TableFeatures::default(), &first, stamp(3)).unwrap();
         head.walks[0].from = vec![17];
-        let [left, right] = parted(Some(head.clone()), &own(), &split, true, made(6)).map(Option::unwrap);
+        let [left, right] =
+            child_heads(Some(head.clone()), &own(), &split, true, stamp(6)).map(Option::unwrap);
         assert_eq!((left.feed, &left.sent, &left.walks), (7, &head.sent, &head.walks));
         assert_eq!(shards(&left), [(7, Some(6)), (11, None)]);
         assert_eq!((right.feed, right.begins), (12, Slot(6)));
@@ -220,8 +221,8 @@ mod tests {
         assert_eq!(walks(&right), [(8, &[17][..]), (9, &[15][..]), (0, &[15][..])]);
         assert_eq!((shards(&right), right.shards[0].parent), (vec![(12, None)], Some(PartitionId(7))));
 
-        assert_eq!(parted(None, &own(), &split, false, made(6)), [None, None]);
-        let [left, right] = parted(None, &own(), &split, true, made(6));
+        assert_eq!(child_heads(None, &own(), &split, false, stamp(6)), [None, None]);
+        let [left, right] = child_heads(None, &own(), &split, true, stamp(6));
         assert_eq!((left, walks(&right.unwrap())), (None, vec![(0, &[15][..])]));
     }
 }

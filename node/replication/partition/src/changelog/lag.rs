@@ -5,13 +5,13 @@ use evenkeel_model::{Slot, TableId};
 use std::collections::VecDeque;
 
 /// Writes are rejected once an index lags by this many bytes.
-const LACKING_BYTES_MAX: u64 = 64 * 1024 * 1024;
+const LAG_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Writes are rejected once an index lags by this long, unless its backlog is small.
-const LATE_AFTER_NS: u64 = 300_000_000_000;
+const LAG_NS_MAX: u64 = 300_000_000_000;
 /// The granularity of feed measurements. A backlog below this counts as small.
 const STEP_BYTES: u64 = 1024 * 1024;
 /// Maximum steps tracked. By then writes are rejected, except those exempt from throttling.
-const STEPS_MAX: usize = 4 * (LACKING_BYTES_MAX / STEP_BYTES) as usize;
+const STEPS_MAX: usize = 4 * (LAG_BYTES_MAX / STEP_BYTES) as usize;
 
 /// The changes written in this term, and each index's progress.
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct IndexProgress {
 
 impl Lag {
     /// Sets the indexes to track.
-    pub fn follow(&mut self, indexes: impl Iterator<Item = TableId>) {
+    pub fn track(&mut self, indexes: impl Iterator<Item = TableId>) {
         let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
         let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {
             Some(at) => known.swap_remove(at),
@@ -70,7 +70,7 @@ impl Lag {
     }
 
     /// Records that an index has all changes up to a slot.
-    pub fn reach(&mut self, index: TableId, upto: Slot, unsent_bytes: u64) {
+    pub fn advance(&mut self, index: TableId, upto: Slot, unsent_bytes: u64) {
         let Some(reached) = self.indexes.iter_mut().find(|reached| reached.index == index) else { return };
         (reached.upto, reached.unsent_bytes) = (reached.upto.max(upto), unsent_bytes);
         if upto >= self.end {
@@ -91,12 +91,12 @@ impl Lag {
     }
 
     /// An index that lags too far, if any.
-    pub fn behind(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
+    pub fn lagging(&self, now_ns: impl FnOnce() -> u64) -> Option<TableId> {
         let oldest = self.steps.front();
-        let late = oldest.filter(|step| now_ns().saturating_sub(step.at_ns) >= LATE_AFTER_NS);
+        let late = oldest.filter(|step| now_ns().saturating_sub(step.at_ns) >= LAG_NS_MAX);
         let is_behind = |reached: &&IndexProgress| {
             let lacking_bytes = (self.bytes - reached.bytes).max(reached.unsent_bytes);
-            lacking_bytes >= LACKING_BYTES_MAX || late.is_some_and(|step| reached.upto < step.slot)
+            lacking_bytes >= LAG_BYTES_MAX || late.is_some_and(|step| reached.upto < step.slot)
         };
         self.indexes.iter().find(is_behind).map(|reached| reached.index)
     }
@@ -108,48 +108,48 @@ mod tests {
 
     const INDEXES: [TableId; 2] = [TableId(8), TableId(9)];
 
-    fn behind(lag: &Lag, now_ns: u64) -> Option<TableId> {
-        lag.behind(|| now_ns)
+    fn lagging(lag: &Lag, now_ns: u64) -> Option<TableId> {
+        lag.lagging(|| now_ns)
     }
 
     #[test]
-    fn writers_wait_for_an_index_that_lacks_much() {
+    fn a_large_index_backlog_blocks_writes() {
         let mut lag = Lag::default();
-        lag.grow(Slot(1), LACKING_BYTES_MAX, 0);
-        lag.follow(INDEXES.into_iter());
-        assert_eq!(behind(&lag, 0), None, "that was before");
+        lag.grow(Slot(1), LAG_BYTES_MAX, 0);
+        lag.track(INDEXES.into_iter());
+        assert_eq!(lagging(&lag, 0), None, "that was before");
         (1..=64).for_each(|slot| lag.grow(Slot(slot), STEP_BYTES, 0));
-        lag.reach(INDEXES[0], Slot(64), 0);
-        assert_eq!(behind(&lag, 0), Some(INDEXES[1]));
-        lag.reach(INDEXES[1], Slot(1), 0);
-        assert_eq!(behind(&lag, 0), None);
-        lag.reach(INDEXES[1], Slot(2), LACKING_BYTES_MAX);
-        assert_eq!(behind(&lag, 0), Some(INDEXES[1]), "the sender knows of more");
-        lag.follow(INDEXES[..1].iter().copied());
-        assert_eq!((behind(&lag, 0), lag.upto(INDEXES[0])), (None, Slot(64)));
+        lag.advance(INDEXES[0], Slot(64), 0);
+        assert_eq!(lagging(&lag, 0), Some(INDEXES[1]));
+        lag.advance(INDEXES[1], Slot(1), 0);
+        assert_eq!(lagging(&lag, 0), None);
+        lag.advance(INDEXES[1], Slot(2), LAG_BYTES_MAX);
+        assert_eq!(lagging(&lag, 0), Some(INDEXES[1]), "the sender knows of more");
+        lag.track(INDEXES[..1].iter().copied());
+        assert_eq!((lagging(&lag, 0), lag.upto(INDEXES[0])), (None, Slot(64)));
     }
 
     #[test]
-    fn writers_wait_for_an_index_that_is_late_unless_it_lacks_little() {
+    fn an_old_index_backlog_blocks_writes_unless_small() {
         let mut lag = Lag::default();
-        lag.follow(INDEXES.into_iter());
+        lag.track(INDEXES.into_iter());
         lag.grow(Slot(1), STEP_BYTES - 1, 0);
-        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS), None);
-        lag.grow(Slot(2), 1, LATE_AFTER_NS);
-        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS - 1), None);
-        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS), Some(INDEXES[0]));
-        INDEXES.into_iter().for_each(|index| lag.reach(index, Slot(2), 0));
-        assert_eq!(behind(&lag, 2 * LATE_AFTER_NS), None);
+        assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), None);
+        lag.grow(Slot(2), 1, LAG_NS_MAX);
+        assert_eq!(lagging(&lag, 2 * LAG_NS_MAX - 1), None);
+        assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), Some(INDEXES[0]));
+        INDEXES.into_iter().for_each(|index| lag.advance(index, Slot(2), 0));
+        assert_eq!(lagging(&lag, 2 * LAG_NS_MAX), None);
     }
 
     #[test]
-    fn what_is_known_of_an_index_that_is_away_has_a_limit() {
+    fn lag_tracking_of_a_stalled_index_is_bounded() {
         let mut lag = Lag::default();
-        lag.follow(INDEXES.into_iter());
+        lag.track(INDEXES.into_iter());
         (1..=1000).for_each(|slot| lag.grow(Slot(slot), STEP_BYTES, 0));
         assert_eq!(lag.steps.len(), STEPS_MAX);
-        INDEXES.into_iter().for_each(|index| lag.reach(index, Slot(1000), 0));
+        INDEXES.into_iter().for_each(|index| lag.advance(index, Slot(1000), 0));
         assert!(lag.steps.is_empty());
-        assert_eq!(behind(&lag, u64::MAX), None, "they lack nothing any more");
+        assert_eq!(lagging(&lag, u64::MAX), None, "they lack nothing any more");
     }
 }

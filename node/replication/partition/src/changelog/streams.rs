@@ -8,7 +8,7 @@
 //! | `trimmed` | the [`FeedPosition`] after the last expired record |
 
 use super::ChangeLog;
-use super::derived_rows::put_aside;
+use super::derived_rows::system_put;
 use super::head::{EntryStamp, end_shards, rotate};
 use crate::error::{ReadError, WriteError};
 use crate::partition::multi_write::ExtraRows;
@@ -33,7 +33,7 @@ fn written_ms(image: &[u8]) -> Result<u64, ItemError> {
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     fn replaced_key(self, stream: u64) -> Vec<u8> {
-        self.partition.margin.key(SystemRow::Head, &[REPLACED_SUFFIX, &stream.to_be_bytes()].concat())
+        self.partition.system.key(SystemRow::Head, &[REPLACED_SUFFIX, &stream.to_be_bytes()].concat())
     }
 
     /// The row that keeps the shards of a stream, if this change of features replaces it.
@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let old = before.stream.filter(|old| after.stream.is_some_and(|new| new.since != old.since))?;
         let mut kept = Head { shards: head?.shards.clone(), ..Head::default() };
         end_shards(&mut kept, entry.slot);
-        Some(put_aside(self.replaced_key(old.since), &kept.encode(), entry.slot, entry.timestamp))
+        Some(system_put(self.replaced_key(old.since), &kept.encode(), entry.slot, entry.timestamp))
     }
 
     /// The shards of the latest or a replaced stream, and an upper bound on the slot of its last record. Both are chosen:
@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let slot = bounds.chain(latest.map(|(_, slot)| slot)).max().unwrap_or_default();
         let end = self.feed_end().min(self.partition.applied());
         if slot > self.partition.applied()
-            && self.partition.life.chosen(Proposal { slot, term }).await.is_err()
+            && self.partition.lifecycle.chosen(Proposal { slot, term }).await.is_err()
         {
             return Err(self.partition.redirect().into());
         }
@@ -82,17 +82,18 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
                 rotate(&mut head, EntryStamp { slot, timestamp });
-                let operations = Operations::from([put_aside(key.to_vec(), &head.encode(), slot, timestamp)]);
+                let operations =
+                    Operations::from([system_put(key.to_vec(), &head.encode(), slot, timestamp)]);
                 Entry { slot, timestamp, operations, ..Entry::default() }
             });
-        let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
+        let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
         self.work.set_head(Some(head));
         drop(latch);
-        self.partition.life.chosen(Proposal { slot, term }).await
+        self.partition.lifecycle.chosen(Proposal { slot, term }).await
     }
 
     /// Deletes the shard lists of the streams that were replaced before this time.
-    pub async fn forget_replaced_streams(self, term: u64, before_ms: u64) -> Result<(), WriteError> {
+    pub async fn delete_replaced_streams(self, term: u64, before_ms: u64) -> Result<(), WriteError> {
         loop {
             let (lower, upper) = (self.replaced_key(0), Some(self.replaced_key(u64::MAX)));
             let query =
@@ -109,24 +110,24 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
 
     /// Records that the stream records before this position are about to be trimmed, so that later leaders know it.
     pub async fn save_trim_point(self, term: u64, point: FeedPosition) -> Result<(), WriteError> {
-        let key = self.partition.margin.key(SystemRow::Head, TRIMMED_SUFFIX);
+        let key = self.partition.system.key(SystemRow::Head, TRIMMED_SUFFIX);
         let put = vec![(key, system_row_image(&point.to_bytes()))];
         self.commit_rows(term, ExtraRows { put, ..ExtraRows::default() }).await
     }
 
     /// A stream reader that has reached this position has missed no records.
     pub async fn trim_point(self) -> Result<FeedPosition, ReadError> {
-        let key = Rc::from(self.partition.margin.key(SystemRow::Head, TRIMMED_SUFFIX));
+        let key = Rc::from(self.partition.system.key(SystemRow::Head, TRIMMED_SUFFIX));
         let image = self.partition.newest(&key).await?.image;
         let saved = image.and_then(|image| FeedPosition::from_bytes(image.get(HEADER_BYTES..)?));
-        Ok(saved.unwrap_or_default().max(self.records_begin()))
+        Ok(saved.unwrap_or_default().max(self.records_start()))
     }
 
     /// The position that separates the changes before a time from the others. Timestamps rise with slots, so this is a
     /// binary search.
     pub async fn seek(self, at_ms: u64) -> Result<FeedPosition, ReadError> {
         self.partition.readable().await?;
-        let (mut low, mut high) = (self.changes_begin().slot, self.partition.applied().next());
+        let (mut low, mut high) = (self.changes_start().slot, self.partition.applied().next());
         while at_ms > 0 && low < high {
             let middle = Slot(low.0.midpoint(high.0));
             match self.stored_changes(FeedPosition::first_of(middle), 1, 0).await?.rows.first() {
@@ -150,6 +151,6 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
 
     async fn commit_rows(self, term: u64, rows: ExtraRows) -> Result<(), WriteError> {
         let proposal = self.partition.propose_many(&[], rows, term)?;
-        self.partition.life.chosen(proposal).await
+        self.partition.lifecycle.chosen(proposal).await
     }
 }

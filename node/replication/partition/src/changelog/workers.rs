@@ -8,7 +8,7 @@ use evenkeel_model::changes::FeedPosition;
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// Waits until the workers for this term and table row version should stop: the term has ended, the row is
     /// superseded, or no background work is left. Later work is queued as a new item.
-    pub async fn until_seen_to(self, term: u64, version: u64) {
+    pub async fn until_outdated(self, term: u64, version: u64) {
         // Unapplied adopted entries may still add work.
         let adopted = self.partition.group.borrow().replica.end().slot;
         let is_done = || {
@@ -17,7 +17,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 self.partition.is_closed() || self.partition.term() != Some(term) || known > version;
             is_over || self.partition.applied() >= adopted && !self.needs_workers()
         };
-        self.partition.life.until(is_done).await;
+        self.partition.lifecycle.until(is_done).await;
     }
 
     fn needs_workers(self) -> bool {
@@ -26,17 +26,17 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     }
 
     /// All changes before this position are known to be trimmed.
-    pub fn changes_begin(self) -> FeedPosition {
+    pub fn changes_start(self) -> FeedPosition {
         self.work.trimmed.get()
     }
 
     /// A stream reader that has reached this position has missed no records, as far as is known here.
-    pub fn records_begin(self) -> FeedPosition {
+    pub fn records_start(self) -> FeedPosition {
         self.work.outdated.get()
     }
 
     /// Records that changes before `before` are trimmed, including stream records before `records`.
-    pub fn note_trimmed(self, before: FeedPosition, records: FeedPosition) {
+    pub fn record_trim(self, before: FeedPosition, records: FeedPosition) {
         assert!(records <= before, "stream records expire only with their changes");
         self.work.trimmed.set(self.work.trimmed.get().max(before));
         self.work.outdated.set(self.work.outdated.get().max(records));

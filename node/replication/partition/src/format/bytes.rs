@@ -34,7 +34,7 @@ impl Writer {
     }
 
     /// Writes length-prefixed bytes.
-    pub fn counted(&mut self, bytes: &[u8]) {
+    pub fn prefixed(&mut self, bytes: &[u8]) {
         self.u32(u32::try_from(bytes.len()).expect("notes are smaller than 4 GiB"));
         self.raw(bytes);
     }
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn counted(&mut self) -> Option<&'a [u8]> {
+    pub fn prefixed(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(length)
     }

@@ -5,7 +5,7 @@
 //! a consistency point, and anything else is a token.
 
 use crate::format::bytes::{Reader, Writer};
-use crate::format::features::{KnownTable, TransactionState};
+use crate::format::features::{StoredTable, TransactionState};
 use crate::format::membership::Membership;
 use crate::global::state::GlobalState;
 use crate::sessions::TokenMetadata;
@@ -25,7 +25,7 @@ const MARK: u8 = 3;
 const SETTINGS: u8 = 4;
 const SPLIT: u8 = 5;
 const TABLE: u8 = 6;
-const STANDING: u8 = 7;
+const TXN_STATE: u8 = 7;
 const GLOBAL: u8 = 8;
 
 const MARK_WITHOUT_KIND: &[u8] = b"mark";
@@ -44,9 +44,9 @@ pub(crate) enum EntryMetadata<'a> {
     /// The log ends here, and the child partitions take over.
     Split(Box<Split>),
     /// The table features from here on.
-    Table(Rc<KnownTable>),
+    Table(Rc<StoredTable>),
     /// The transaction state after this entry.
-    Standing(TransactionState),
+    TxnState(TransactionState),
     /// The replication state of a global table from here on.
     Global(Rc<GlobalState>),
 }
@@ -83,14 +83,14 @@ impl<'a> EntryMetadata<'a> {
             }
             EntryMetadata::Table(table) => {
                 to.raw(&[TABLE, VERSION]);
-                to.counted(&table.stored);
+                to.prefixed(&table.stored);
             }
             EntryMetadata::Global(state) => {
                 to.raw(&[GLOBAL, VERSION]);
                 state.write(&mut to);
             }
-            EntryMetadata::Standing(standing) => {
-                to.raw(&[STANDING, VERSION]);
+            EntryMetadata::TxnState(standing) => {
+                to.raw(&[TXN_STATE, VERSION]);
                 standing.write(&mut to);
                 to.u64(standing.decided.0);
             }
@@ -119,15 +119,15 @@ impl<'a> EntryMetadata<'a> {
             (SETTINGS, settings::VERSION) => settings::read(&mut from).map(EntryMetadata::Settings),
             (SPLIT, VERSION) => Split::read(&mut from).map(|split| EntryMetadata::Split(Box::new(split))),
             (TABLE, VERSION) => {
-                let table = from.counted().and_then(|stored| KnownTable::parse(stored).ok());
+                let table = from.prefixed().and_then(|stored| StoredTable::parse(stored).ok());
                 table.map(|table| EntryMetadata::Table(Rc::new(table)))
             }
             (GLOBAL, VERSION) => {
                 GlobalState::read(&mut from).map(|state| EntryMetadata::Global(Rc::new(state)))
             }
-            (STANDING, VERSION) => {
+            (TXN_STATE, VERSION) => {
                 TransactionState::read(&mut from).zip(from.u64()).map(|(standing, decided)| {
-                    EntryMetadata::Standing(TransactionState { decided: Timestamp(decided), ..standing })
+                    EntryMetadata::TxnState(TransactionState { decided: Timestamp(decided), ..standing })
                 })
             }
             _ => None,
@@ -215,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_notes_are_frozen() {
+    fn the_bytes_of_entry_metadata_are_frozen() {
         let standing = TransactionState { prepared: 5, has_tokens: true, decided: Timestamp(0x0302) };
         for (note, frozen) in [
             (EntryMetadata::Members(members()), format!("0101{MEMBERS_BYTES}")),
             (EntryMetadata::Token(token()), format!("0201{TOKEN_BYTES}")),
             (EntryMetadata::Mark, "0301".to_owned()),
             (EntryMetadata::Settings(settings()), format!("0401{SETTINGS_BYTES}")),
-            (EntryMetadata::Standing(standing), "070105000000010203000000000000".to_owned()),
+            (EntryMetadata::TxnState(standing), "070105000000010203000000000000".to_owned()),
         ] {
             let entry = note.entry();
             assert_eq!(entry.note[..], bytes(&frozen), "{note:?}");
@@ -235,8 +235,8 @@ mod tests {
     fn a_split_holds_the_last_members_and_the_stored_rows_of_both_children() {
         let entry = split().entry();
         let rows = halves().map(|row| encode_item(&row.to_attributes()));
-        let counted = |row: &[u8]| [&(row.len() as u32).to_le_bytes()[..], row].concat();
-        let frozen = [bytes("0501"), bytes(LAST_MEMBERS_BYTES), counted(&rows[0]), counted(&rows[1])];
+        let prefixed = |row: &[u8]| [&(row.len() as u32).to_le_bytes()[..], row].concat();
+        let frozen = [bytes("0501"), bytes(LAST_MEMBERS_BYTES), prefixed(&rows[0]), prefixed(&rows[1])];
         assert_eq!(entry.note[..], frozen.concat());
         assert!(entry.lasting);
         assert_eq!(EntryMetadata::of(&entry), Ok(Some(split())));
@@ -252,23 +252,23 @@ mod tests {
     }
 
     #[test]
-    fn what_a_table_has_partitions_do_is_its_stored_row() {
+    fn table_features_are_encoded_as_the_stored_row() {
         let known = table(7);
         let entry = EntryMetadata::Table(known.clone()).entry();
         let length = (known.stored.len() as u32).to_le_bytes();
         assert_eq!(entry.note[..], [&[TABLE, VERSION][..], &length, &known.stored].concat());
-        assert!(entry.lasting && EntryMetadata::Standing(TransactionState::default()).entry().lasting);
+        assert!(entry.lasting && EntryMetadata::TxnState(TransactionState::default()).entry().lasting);
         assert_eq!(EntryMetadata::of(&entry), Ok(Some(EntryMetadata::Table(known))));
     }
 
     #[test]
-    fn the_note_of_nearly_every_write_lies_in_its_entry() {
+    fn typical_write_metadata_is_stored_inline() {
         let note = EntryMetadata::Token(TokenMetadata { old: None, ..token() }).entry().note;
         assert!(!note.spilled(), "{} bytes", note.len());
     }
 
     #[test]
-    fn notes_without_a_kind_are_read() {
+    fn metadata_without_a_kind_is_decoded() {
         let without = |note: Vec<u8>, lasting| Entry { note: note.into(), lasting, ..Entry::default() };
         assert_eq!(EntryMetadata::members(&without(bytes(MEMBERS_BYTES), true)), Some(members()));
         assert_eq!(
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_of_a_newer_program_is_refused_by_name() {
+    fn metadata_of_a_newer_release_is_rejected() {
         for note in [vec![9, 1], vec![3, 2], vec![3, 1, 0], vec![1, 1, 7]] {
             let entry = Entry { note: note.clone().into(), has_kind: true, ..Entry::default() };
             assert_eq!(EntryMetadata::of(&entry), Err(UnknownMetadata { kind: note[0], version: note[1] }));

@@ -27,7 +27,7 @@ const VERSION_GLOBAL: u8 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FeatureState {
     /// The table row, if the table has features.
-    pub table: Option<Rc<KnownTable>>,
+    pub table: Option<Rc<StoredTable>>,
     pub standing: TransactionState,
     /// The replication state, if the table is or was global.
     pub global: Option<Rc<GlobalState>>,
@@ -47,7 +47,7 @@ pub(crate) struct TransactionState {
 
 /// A table's row, as its partitions know it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct KnownTable {
+pub(crate) struct StoredTable {
     pub row: TableRow,
     /// The row as it is stored.
     pub stored: Vec<u8>,
@@ -55,10 +55,10 @@ pub(crate) struct KnownTable {
     pub is_deleted: bool,
 }
 
-impl KnownTable {
-    pub fn parse(stored: &[u8]) -> Result<KnownTable, InvalidRow> {
+impl StoredTable {
+    pub fn parse(stored: &[u8]) -> Result<StoredTable, InvalidRow> {
         let row = TableRow::from_attributes(&ItemView::check(stored)?.to_attributes())?;
-        Ok(KnownTable { is_deleted: remnant_of(&row.name).is_some(), row, stored: stored.to_vec() })
+        Ok(StoredTable { is_deleted: remnant_of(&row.name).is_some(), row, stored: stored.to_vec() })
     }
 }
 
@@ -87,12 +87,12 @@ impl FeatureState {
 
     /// Whether a leader must run background workers.
     pub fn needs_workers(&self) -> bool {
-        let has_features = |table: &KnownTable| table.row.duties.role != Role::Index;
+        let has_features = |table: &StoredTable| table.row.duties.role != Role::Index;
         self.standing.is_any() || self.table.as_deref().is_some_and(has_features)
     }
 
     /// The initial state of a child partition. Nothing is prepared at a split.
-    pub fn for_half(&self) -> FeatureState {
+    pub fn for_child(&self) -> FeatureState {
         FeatureState {
             table: self.table.clone(),
             global: self.global.clone(),
@@ -105,13 +105,13 @@ impl FeatureState {
         let needed_it = self.needs_workers();
         match note {
             EntryMetadata::Table(table) => {
-                let is_newer = |known: &Rc<KnownTable>| known.row.version < table.row.version;
+                let is_newer = |known: &Rc<StoredTable>| known.row.version < table.row.version;
                 if self.table.as_ref().is_none_or(is_newer) {
                     self.table = Some(table.clone());
                     self.global.take_if(|_| table.is_deleted);
                 }
             }
-            EntryMetadata::Standing(standing) => {
+            EntryMetadata::TxnState(standing) => {
                 self.standing = TransactionState { decided: Timestamp(0), ..*standing }
             }
             EntryMetadata::Global(state) => self.global = Some(state.clone()),
@@ -136,7 +136,7 @@ impl FeatureState {
             Some(version @ (VERSION | VERSION_GLOBAL)) => {
                 let standing = TransactionState::read(from)?;
                 let table = match from.optional()? {
-                    Some(stored) => Some(Rc::new(KnownTable::parse(stored).ok()?)),
+                    Some(stored) => Some(Rc::new(StoredTable::parse(stored).ok()?)),
                     None => None,
                 };
                 let global = if version == VERSION { None } else { Some(Rc::new(GlobalState::read(from)?)) };
@@ -154,7 +154,7 @@ pub(crate) mod tests {
     use evenkeel_model::{KeyAttribute, KeySchema, KeyType, TableId, encode_item};
 
     /// The row of a table whose items expire.
-    pub fn table(version: u64) -> Rc<KnownTable> {
+    pub fn table(version: u64) -> Rc<StoredTable> {
         let partition = KeyAttribute { name: "id".into(), key_type: KeyType::S };
         let duties = TableFeatures {
             version,
@@ -166,24 +166,24 @@ pub(crate) mod tests {
             duties,
             ..TableRow::new(TableId(3), "sessions", KeySchema { partition, sort: None })
         };
-        Rc::new(KnownTable { stored: encode_item(&row.to_attributes()), row, is_deleted: false })
+        Rc::new(StoredTable { stored: encode_item(&row.to_attributes()), row, is_deleted: false })
     }
 
     #[test]
-    fn the_newest_row_and_the_last_standing_count() {
+    fn the_newest_row_and_last_transaction_state_win() {
         let mut kept = FeatureState::default();
         assert!(kept.is_none() && !kept.needs_workers());
         assert!(kept.pass(&EntryMetadata::Table(table(5))), "there is something to see to");
         assert!(!kept.pass(&EntryMetadata::Table(table(4))) && !kept.pass(&EntryMetadata::Mark));
         assert_eq!(kept.table, Some(table(5)));
         let standing = TransactionState { prepared: 2, has_tokens: true, ..TransactionState::default() };
-        let note = EntryMetadata::Standing(TransactionState { decided: Timestamp(9), ..standing });
+        let note = EntryMetadata::TxnState(TransactionState { decided: Timestamp(9), ..standing });
         kept.pass(&note);
         assert_eq!(kept.standing, standing, "when something was decided is said of one entry");
         assert_eq!(crate::decided_in(true, &note.entry().note), Some(Timestamp(9)));
         assert_eq!(crate::decided_in(true, &EntryMetadata::Mark.entry().note), None);
-        assert_eq!(kept.for_half().standing, TransactionState { prepared: 0, ..standing });
-        kept.pass(&EntryMetadata::Standing(TransactionState::default()));
+        assert_eq!(kept.for_child().standing, TransactionState { prepared: 0, ..standing });
+        kept.pass(&EntryMetadata::TxnState(TransactionState::default()));
         assert_eq!(
             kept,
             FeatureState { global: None, table: Some(table(5)), standing: TransactionState::default() }
@@ -191,7 +191,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_kept_survives_being_written_down_and_is_read_whole_or_not_at_all() {
+    fn feature_state_round_trips_and_rejects_truncation() {
         let standing = TransactionState { prepared: 7, ..TransactionState::default() };
         for kept in [
             FeatureState::default(),

@@ -25,11 +25,11 @@ impl GlobalState {
         to.u32(u32::try_from(peers.len()).expect("the peers fit into a message"));
         for (peer, progress) in peers.iter().zip(&self.progress) {
             to.u64(peer.replica.0);
-            to.counted(peer.region.as_bytes());
+            to.prefixed(peer.region.as_bytes());
             to.u64(peer.round);
             to.u64(progress.sent.0);
             to.optional(progress.resync.as_deref());
-            to.counted(&progress.notes);
+            to.prefixed(&progress.notes);
         }
     }
 
@@ -40,12 +40,12 @@ impl GlobalState {
         let (mut peers, mut progress) = (Vec::new(), Vec::new());
         for _ in 0..from.u32()? {
             let (replica, region) =
-                (ReplicaId(from.u64()?), str::from_utf8(from.counted()?).ok()?.to_owned());
+                (ReplicaId(from.u64()?), str::from_utf8(from.prefixed()?).ok()?.to_owned());
             peers.push(Peer { replica, region, round: from.u64()? });
             progress.push(PeerProgress {
                 sent: Slot(from.u64()?),
                 resync: from.optional()?.map(<[u8]>::to_vec),
-                notes: from.counted()?.to_vec(),
+                notes: from.prefixed()?.to_vec(),
             });
         }
         let config =

@@ -28,7 +28,7 @@ pub struct Membership {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BootstrapRecord {
     pub member: Member,
-    pub founders: Membership,
+    pub initial_members: Membership,
     /// The catalogue's row of the partition, as it is stored.
     pub row: Vec<u8>,
 }
@@ -93,7 +93,7 @@ impl BootstrapRecord {
         to.u32(BOOTSTRAP_RECORD_FORMAT);
         to.u32(self.member.id.0);
         to.u32(kind_number(self.member.kind).into());
-        self.founders.write(&mut to);
+        self.initial_members.write(&mut to);
         to.raw(&self.row);
         to.bytes.into_vec()
     }
@@ -105,8 +105,8 @@ impl BootstrapRecord {
         }
         let id = MemberId(from.u32()?);
         let kind = kind(u8::try_from(from.u32()?).ok()?)?;
-        let founders = Membership::read(&mut from)?;
-        Some(BootstrapRecord { member: Member { id, kind }, founders, row: from.rest().to_vec() })
+        let initial_members = Membership::read(&mut from)?;
+        Some(BootstrapRecord { member: Member { id, kind }, initial_members, row: from.rest().to_vec() })
     }
 }
 
@@ -136,13 +136,13 @@ mod tests {
             kind,
             place: ShardAddr { node: NodeId(node), shard: ShardId(shard) },
         };
-        let founders = Membership::first(&[
+        let initial_members = Membership::first(&[
             descriptor(1, MemberKind::Storage, 0x11, 0x21),
             descriptor(2, MemberKind::Log, 0x12, 0x22),
         ]);
         let bootstrap_record = BootstrapRecord {
             member: Member { id: MemberId(2), kind: MemberKind::Log },
-            founders,
+            initial_members,
             row: b"row".to_vec(),
         };
         let bytes = bootstrap_record.encode();

@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Maximum concurrent reads per batch.
-pub(super) const READS_AT_ONCE_MAX: usize = 16;
+pub(super) const READ_CONCURRENCY: usize = 16;
 /// Maximum keys latched together. Local writes of them wait, and their old items are in memory.
 const LATCHED_MAX: usize = 32;
 /// Item bytes per group of rows, unless one is larger. With both images in the changes, they fill an ordinary WAL frame.
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             rows.iter().try_for_each(|row| self.check_row(row))?;
         }
         self.partition.lead().await?;
-        let (term, transactions) = (self.partition.life.term(), self.partition.transactions());
+        let (term, transactions) = (self.partition.lifecycle.term(), self.partition.transactions());
         self.floor_for(batch)?;
         transactions.load_locks().await.map_err(WriteError::from_read)?;
         let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new() };
@@ -127,7 +127,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             return Err(WriteError::Conflict.into());
         }
         // A row may have lost to a write that is not chosen yet.
-        transactions.all_settled(term).await?;
+        transactions.all_chosen(term).await?;
         Ok(merge.merged)
     }
 
@@ -177,7 +177,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             pending_groups += 1;
             pending_bytes += group.iter().map(size).sum::<usize>();
             if pending_groups >= PENDING_GROUPS_MAX || pending_bytes >= PENDING_BYTES_MAX {
-                self.partition.transactions().all_settled(merge.term).await?;
+                self.partition.transactions().all_chosen(merge.term).await?;
                 (pending_groups, pending_bytes) = (0, 0);
             }
             self.hub().runtime.yield_if_due().await;
@@ -214,7 +214,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             // The next attempt finds these rows again.
             merge.merged.conflicts = conflicts;
             merge.locked.truncate(locked_count);
-            self.partition.transactions().all_settled(merge.term).await?;
+            self.partition.transactions().all_chosen(merge.term).await?;
             self.hub().runtime.sleep(BUSY_PAUSE).await;
         }
         Err(WriteError::Refused(Refused::Busy).into())
@@ -224,7 +224,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|row| Rc::from(row.key)).collect();
         let _latches = self.partition.latches.hold_all(&keys).await;
         let reads = keys.into_iter().zip(rows).map(|(key, row)| self.read_stored(key, *row));
-        let stored = at_most(READS_AT_ONCE_MAX, reads).await;
+        let stored = at_most(READ_CONCURRENCY, reads).await;
         // Nothing is awaited from here to the proposals.
         let floor = self.floor_for(merge.batch)?;
         let keeps_ties = self.mutant_enabled(mutants::VERSION_TIE_KEPT);

@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     }
 
     /// Records a proposed local write.
-    pub(crate) fn note_outgoing(self, slot: Slot, key: &[u8], item: Option<&[u8]>) {
+    pub(crate) fn record_outgoing(self, slot: Slot, key: &[u8], item: Option<&[u8]>) {
         self.active.with(|leader| {
             leader.outgoing_end = slot;
             leader.outgoing_bytes += (key.len() + item.map_or(0, <[u8]>::len)) as u64;

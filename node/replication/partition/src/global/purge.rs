@@ -4,7 +4,7 @@
 //! leaves them in the left child, and the right child's TTL backfill writes its own.
 
 use super::GlobalReplica;
-use super::merge::READS_AT_ONCE_MAX;
+use super::merge::READ_CONCURRENCY;
 use crate::error::WriteError;
 use crate::partition::multi_write::ExtraRows;
 use evenkeel_host::join::at_most;
@@ -17,11 +17,11 @@ use evenkeel_storage::limits::ENTRY_BYTES_MAX;
 use std::rc::Rc;
 
 /// Maximum tombstones purged per entry.
-const PURGED_AT_ONCE_MAX: usize = 128;
+const PURGE_BATCH_MAX: usize = 128;
 /// Schedule rows per read when counting.
-const COUNTED_AT_ONCE: usize = 1024;
+const COUNT_PAGE_ROWS: usize = 1024;
 
-const _: () = assert!(PURGED_AT_ONCE_MAX * 2 * ENCODED_KEY_BYTES_MAX <= ENTRY_BYTES_MAX);
+const _: () = assert!(PURGE_BATCH_MAX * 2 * ENCODED_KEY_BYTES_MAX <= ENTRY_BYTES_MAX);
 
 /// The result of one step of a purge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,12 +50,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         rows_max: usize,
     ) -> Result<Purged, WriteError> {
         self.partition.catch_up().delay_write().await;
-        let due = self.schedule(from, self.purge_limit(upto), rows_max.clamp(1, PURGED_AT_ONCE_MAX)).await?;
+        let due = self.schedule(from, self.purge_limit(upto), rows_max.clamp(1, PURGE_BATCH_MAX)).await?;
         let Some(&(newest, _)) = due.rows.last() else { return Ok(Purged::default()) };
         let owned: Vec<_> = due.rows.iter().filter(|(_, key)| self.partition.row.owns(key)).collect();
         let keys: Vec<Rc<[u8]>> = owned.iter().map(|(_, key)| key.clone()).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
-        let stored = at_most(READS_AT_ONCE_MAX, keys.iter().map(|key| self.tombstone(key))).await;
+        let stored = at_most(READ_CONCURRENCY, keys.iter().map(|key| self.tombstone(key))).await;
         if newest > self.purge_limit(upto) {
             // The table has become global again meanwhile.
             return Ok(Purged::default());
@@ -67,12 +67,12 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             }
         }
         let count = delete.len();
-        delete.extend(due.rows.iter().map(|(time, key)| schedule_key(&self.partition.margin, *time, key)));
+        delete.extend(due.rows.iter().map(|(time, key)| schedule_key(&self.partition.system, *time, key)));
         let proposal =
             self.partition.propose_many(&[], ExtraRows { delete, ..ExtraRows::default() }, term)?;
         self.active.with(|leader| leader.purged = leader.purged.max(newest.min(leader.state.floor())));
         drop(latches);
-        self.partition.life.chosen(proposal).await?;
+        self.partition.lifecycle.chosen(proposal).await?;
         Ok(Purged { count, next: due.next })
     }
 
@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let (mut count, mut read, mut next) = (0, 0, Some(Vec::new()));
         while let Some(from) = next.filter(|_| read < count_max) {
             let page =
-                self.schedule(&from, Timestamp(u64::MAX), COUNTED_AT_ONCE.min(count_max - read)).await?;
+                self.schedule(&from, Timestamp(u64::MAX), COUNT_PAGE_ROWS.min(count_max - read)).await?;
             count += page.rows.iter().filter(|(_, key)| self.partition.row.owns(key)).count();
             (read, next) = (read + page.rows.len(), page.next);
             self.hub().runtime.yield_if_due().await;
@@ -103,16 +103,16 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         upto: Timestamp,
         items_max: usize,
     ) -> Result<SchedulePage, WriteError> {
-        let margin = &self.partition.margin;
-        let lower = schedule_key(margin, Timestamp(0), &[]).max(from.to_vec());
-        let upper = schedule_key(margin, Timestamp(upto.0.saturating_add(1)), &[]);
+        let system = &self.partition.system;
+        let lower = schedule_key(system, Timestamp(0), &[]).max(from.to_vec());
+        let upper = schedule_key(system, Timestamp(upto.0.saturating_add(1)), &[]);
         if lower >= upper {
             return Ok(SchedulePage { rows: Vec::new(), next: None });
         }
         let query =
             RangeQuery { lower, upper: Some(upper), reverse: false, items_max, bytes_max: usize::MAX };
         let page = self.partition.read_rows(query).await.map_err(WriteError::from_read)?;
-        let rows = page.items.iter().filter_map(|(key, _)| parse_schedule_key(margin, key));
+        let rows = page.items.iter().filter_map(|(key, _)| parse_schedule_key(system, key));
         Ok(SchedulePage {
             rows: rows.map(|(time, key)| (time, Rc::from(key))).collect(),
             next: page.items.last().filter(|_| page.more).map(|(key, _)| [&key[..], &[0]].concat()),

@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
             .into_iter()
             .chain(self.partition.row.upper.clone())
             .min();
-        let (begin, end) = bookkeeping_rows(&self.partition.margin);
+        let (begin, end) = bookkeeping_rows(&self.partition.system);
         let before = (from.to_vec(), upper.clone().into_iter().chain([begin]).min());
         let mut page = Page { items: Vec::new(), more: false };
         for (lower, upper) in [before, (from.max(&end).to_vec(), upper)] {
@@ -125,7 +125,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         } else if let Some(item_key) = item_of_token(&key).filter(|_| deleted_key(&key, &image).is_none()) {
             last = tombstone_key(item_key);
             let stored = self.engine().reader().get(self.id(), &last).await;
-            let stored = stored.map_err(|error| self.partition.repair().cannot_read(error))?;
+            let stored = stored.map_err(|error| self.partition.repair().read_error(error))?;
             page.items.extend(stored.map(|image| (Rc::from(&last[..]), image)));
         }
         last.push(0);

@@ -4,7 +4,7 @@
 //! removed the tombstone, a scan could pass the key without seeing either. The item's latch covers both rows.
 
 use super::GlobalReplica;
-use crate::changelog::derived_rows::put_aside;
+use crate::changelog::derived_rows::system_put;
 use crate::error::WriteError;
 use crate::mutants;
 use crate::partition::Image;
@@ -46,19 +46,19 @@ impl Versioning {
     pub fn add_tombstone(
         self,
         key: &[u8],
-        margin: &SystemRange,
+        system: &SystemRange,
         slot: Slot,
         timestamp: Timestamp,
         to: &mut Operations,
     ) {
         let (time, empty) = (self.at(timestamp).time, system_row_image(&[]));
-        let mut tombstone = put_aside(tombstone_key(key), &empty, slot, timestamp);
+        let mut tombstone = system_put(tombstone_key(key), &empty, slot, timestamp);
         if let Operation::Put { image, .. } = &mut tombstone {
             self.stamp(image, timestamp);
         }
-        to.extend([tombstone, put_aside(schedule_key(margin, time, key), &empty, slot, timestamp)]);
+        to.extend([tombstone, system_put(schedule_key(system, time, key), &empty, slot, timestamp)]);
         let replaced = self.tombstone.filter(|&old| old != time);
-        to.extend(replaced.map(|old| Operation::Delete { key: Rc::from(schedule_key(margin, old, key)) }));
+        to.extend(replaced.map(|old| Operation::Delete { key: Rc::from(schedule_key(system, old, key)) }));
     }
 }
 
@@ -158,6 +158,6 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let write = Write { key, before, item, cause: Cause::Request, versioning };
         let proposal = self.partition.propose_many(&[write], ExtraRows::default(), term)?;
         drop(latch);
-        self.partition.life.chosen(proposal).await
+        self.partition.lifecycle.chosen(proposal).await
     }
 }

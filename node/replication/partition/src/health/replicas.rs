@@ -97,7 +97,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         {
             let registry = hub.registry.borrow();
             ids.extend(hub.announcing.borrow().iter().chain(&registry.damaged));
-            ids.extend(common(&registry.restless, &registry.led));
+            ids.extend(common(&registry.maybe_orphans, &registry.led));
             ids.extend(failing.iter().flat_map(|&core| common(registry.shared(core), &registry.led)));
         }
         let partitions = self.core.partitions.borrow();

@@ -8,13 +8,13 @@ use std::cell::Cell;
 
 /// Allowed divergence per comparison window. A lease spans few windows, so the total stays below the grantors' safety
 /// margin.
-const APART_NS: u64 = 1_000_000;
+const SKEW_NS_MAX: u64 = 1_000_000;
 /// They may also diverge by 1/N of the elapsed time, which exceeds any clock slewing.
 const RATE_SHARE: u64 = 500;
 /// The comparison window, after which both readings are reset.
-const STRETCH_NS: u64 = 150_000_000;
+const WINDOW_NS: u64 = 150_000_000;
 /// The second clock's rate is measured for at least this long before the clocks are compared.
-const MEASURED_NS: u64 = 20_000_000;
+const CALIBRATION_NS: u64 = 20_000_000;
 
 /// Compares two clocks, of which the second has an unknown rate.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Clocks {
     begun: Cell<Reading>,
     ns_per_tick: Cell<Option<f64>>,
     /// Whether they had diverged at the last comparison.
-    moved_apart: Cell<bool>,
+    diverged: Cell<bool>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ impl Clocks {
             origin: Cell::new(begun),
             begun: Cell::new(begun),
             ns_per_tick: Cell::default(),
-            moved_apart: Cell::default(),
+            diverged: Cell::default(),
         }
     }
 
@@ -51,10 +51,10 @@ impl Clocks {
         let passed_ns = now_ns.saturating_sub(begun.now_ns);
         if let Some(ns_per_tick) = self.ns_per_tick.get() {
             let counted_ns = ticks.wrapping_sub(begun.ticks) as f64 * ns_per_tick;
-            let may_differ_ns = APART_NS + passed_ns / RATE_SHARE;
+            let may_differ_ns = SKEW_NS_MAX + passed_ns / RATE_SHARE;
             if (counted_ns - passed_ns as f64).abs() > may_differ_ns as f64 {
                 // Twice in a row: this may be another machine, whose counter has another rate.
-                if self.moved_apart.replace(true) {
+                if self.diverged.replace(true) {
                     self.ns_per_tick.set(None);
                 }
                 self.origin.set(now);
@@ -62,12 +62,12 @@ impl Clocks {
                 return false;
             }
         }
-        let least_ns = if self.ns_per_tick.get().is_some() { STRETCH_NS } else { MEASURED_NS };
+        let least_ns = if self.ns_per_tick.get().is_some() { WINDOW_NS } else { CALIBRATION_NS };
         if passed_ns >= least_ns {
             let origin = self.origin.get();
-            let (measured_ns, counted) = (now_ns - origin.now_ns, ticks.wrapping_sub(origin.ticks));
-            self.ns_per_tick.set((counted > 0).then(|| measured_ns as f64 / counted as f64));
-            self.moved_apart.set(false);
+            let (measured_ns, prefixed) = (now_ns - origin.now_ns, ticks.wrapping_sub(origin.ticks));
+            self.ns_per_tick.set((prefixed > 0).then(|| measured_ns as f64 / prefixed as f64));
+            self.diverged.set(false);
             self.begun.set(now);
         }
         true
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_go_on_together_agree_however_often_or_seldom_they_are_read() {
+    fn synchronous_clocks_agree_at_any_read_interval() {
         for pause_ns in [1000, 30 * MS, 200 * MS, 3_600_000 * MS] {
             let mut machine = Machine::new();
             assert!((0..100_000).all(|_| machine.agrees_after(pause_ns, 2_900)), "{pause_ns}");

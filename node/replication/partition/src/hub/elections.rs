@@ -11,11 +11,11 @@ use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
 /// Maximum concurrent elections.
-const ELECTIONS_AT_ONCE: usize = 32;
+const ELECTIONS_MAX: usize = 32;
 /// Between regions elections mostly wait, so as many more may run for each of these in the round trip.
 const PATH_STEP_NS: u64 = 20_000_000;
 /// The limit for groups without a reachable quorum, whose elections take long.
-const HOPELESS_AT_ONCE: usize = ELECTIONS_AT_ONCE / 4;
+const NO_QUORUM_MAX: usize = ELECTIONS_MAX / 4;
 /// After this timeout an election no longer blocks others.
 const TIMEOUT_NS: u64 = 500_000_000;
 
@@ -23,7 +23,7 @@ const TIMEOUT_NS: u64 = 500_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Candidate {
     /// Too few other members are reachable.
-    pub is_hopeless: bool,
+    pub lacks_quorum: bool,
     /// This member's rank in the group.
     pub place: usize,
     pub id: PartitionId,
@@ -41,18 +41,18 @@ pub(crate) struct Elections {
 
 impl Elections {
     /// Whether a group may proceed with its election. If not, [`Elections::begin`] returns it later.
-    pub fn may_proceed(&mut self, seeker: Candidate) -> bool {
-        let may = seeker.id == PartitionId::CATALOGUE || self.in_flight.contains_key(&seeker.id);
+    pub fn may_proceed(&mut self, candidate: Candidate) -> bool {
+        let may = candidate.id == PartitionId::CATALOGUE || self.in_flight.contains_key(&candidate.id);
         if !may {
-            self.waiting.insert(seeker);
+            self.waiting.insert(candidate);
         }
         may
     }
 
     /// Another core has become reachable, so more groups may have a quorum.
-    pub fn hope(&mut self) {
+    pub fn on_peer_up(&mut self) {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
-        self.waiting = waiting.map(|seeker| Candidate { is_hopeless: false, ..seeker }).collect();
+        self.waiting = waiting.map(|candidate| Candidate { lacks_quorum: false, ..candidate }).collect();
     }
 
     /// Ends a group's election. Returns whether another group may be waiting.
@@ -83,12 +83,12 @@ impl Elections {
 
     /// Whether the limits admit the first waiting group.
     fn is_free(&self) -> bool {
-        let is_hopeless = self.waiting.first().is_some_and(|seeker| seeker.is_hopeless);
-        self.in_flight.len() < if is_hopeless { HOPELESS_AT_ONCE } else { self.limit() }
+        let lacks_quorum = self.waiting.first().is_some_and(|candidate| candidate.lacks_quorum);
+        self.in_flight.len() < if lacks_quorum { NO_QUORUM_MAX } else { self.limit() }
     }
 
     fn limit(&self) -> usize {
-        ELECTIONS_AT_ONCE * (1 + (self.round_trip_ns / PATH_STEP_NS) as usize)
+        ELECTIONS_MAX * (1 + (self.round_trip_ns / PATH_STEP_NS) as usize)
     }
 }
 
@@ -96,8 +96,8 @@ impl Elections {
 mod tests {
     use super::*;
 
-    fn seeker(id: u64, place: usize) -> Candidate {
-        Candidate { is_hopeless: false, place, id: PartitionId(id) }
+    fn candidate(id: u64, place: usize) -> Candidate {
+        Candidate { lacks_quorum: false, place, id: PartitionId(id) }
     }
 
     fn begin(elections: &mut Elections, now: u64) -> Vec<u64> {
@@ -105,15 +105,19 @@ mod tests {
     }
 
     #[test]
-    fn some_begin_and_the_others_when_those_have_ended_or_take_too_long() {
+    fn queued_elections_start_when_others_end_or_time_out() {
         let mut elections = Elections::default();
-        assert!(elections.may_proceed(Candidate { is_hopeless: true, place: 2, id: PartitionId::CATALOGUE }));
-        let most = ELECTIONS_AT_ONCE as u64;
-        assert!((1..=most + 3).all(|id| !elections.may_proceed(seeker(id, 0))));
+        assert!(elections.may_proceed(Candidate {
+            lacks_quorum: true,
+            place: 2,
+            id: PartitionId::CATALOGUE
+        }));
+        let most = ELECTIONS_MAX as u64;
+        assert!((1..=most + 3).all(|id| !elections.may_proceed(candidate(id, 0))));
         assert_eq!(elections.due(), Some(Time(0)));
         assert_eq!(elections.begin(Time(1), 2), [PartitionId(1), PartitionId(2)]);
         assert_eq!(begin(&mut elections, 1), (3..=most).collect::<Vec<_>>());
-        assert!(elections.may_proceed(seeker(5, 0)), "one that is under way goes on");
+        assert!(elections.may_proceed(candidate(5, 0)), "one that is under way goes on");
         assert_eq!(elections.due(), Some(Time(1 + TIMEOUT_NS)));
 
         assert!(!elections.end(PartitionId(most + 1)), "it has not begun");
@@ -124,17 +128,17 @@ mod tests {
     }
 
     #[test]
-    fn those_begin_first_that_come_first_and_last_those_without_hope() {
+    fn elections_start_by_rank_and_those_without_quorum_last() {
         let mut elections = Elections::default();
         for id in 1000..1020 {
-            elections.may_proceed(Candidate { is_hopeless: true, ..seeker(id, 0) });
+            elections.may_proceed(Candidate { lacks_quorum: true, ..candidate(id, 0) });
         }
         for (id, place) in [(1, 2), (2, 1), (3, 0), (4, 7), (5, 0)] {
-            elections.may_proceed(seeker(id, place));
+            elections.may_proceed(candidate(id, place));
         }
         let begun = begin(&mut elections, 1);
-        assert_eq!((&begun[..6], begun.len()), (&[3, 5, 2, 1, 4, 1000][..], HOPELESS_AT_ONCE));
-        elections.hope();
-        assert_eq!(begin(&mut elections, 1).len(), 25 - HOPELESS_AT_ONCE);
+        assert_eq!((&begun[..6], begun.len()), (&[3, 5, 2, 1, 4, 1000][..], NO_QUORUM_MAX));
+        elections.on_peer_up();
+        assert_eq!(begin(&mut elections, 1).len(), 25 - NO_QUORUM_MAX);
     }
 }

@@ -18,89 +18,89 @@ const PERIODS_STALLED: u64 = 2;
 /// A core lags if it was behind in more than half of about this many rounds.
 const ROUNDS: f32 = 100.0;
 /// The outage count decays to about a third in this time.
-const STUMBLES_KEPT_NS: f32 = 600e9;
+const OUTAGE_DECAY_NS: f32 = 600e9;
 /// A core with this many outages is degraded, if the last was recent.
-const STUMBLES_MAX: f32 = 3.5;
+const OUTAGES_MAX: f32 = 3.5;
 /// How long an outage counts as recent.
-const MOMENT_NS: u64 = 30_000_000_000;
+const RECENT_NS: u64 = 30_000_000_000;
 /// The weight of persistent lag, in outages.
 const LAG_WEIGHT: f32 = 4.0;
 /// How long a core without outages must be healthy to count as stable. Each outage doubles it.
-const REST_NS: u64 = 1_500_000_000;
+const STABLE_NS: u64 = 1_500_000_000;
 /// Upper limit of that time.
-const REST_NS_MAX: u64 = 300_000_000_000;
+const STABLE_NS_MAX: u64 = 300_000_000_000;
 
 /// The health of one core.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerHealth {
     /// Its last heartbeat.
-    heard: Time,
+    last_seen: Time,
     /// Its last outage, or first contact.
-    troubled: Time,
+    last_outage: Time,
     /// The end of the last period in which it was not watched.
     resumed: Time,
     /// Its decaying outage count.
-    stumbles: f32,
+    outages: f32,
     /// The fraction of recent rounds in which it lagged.
     lag: f32,
     /// The last round.
-    looked: Time,
+    last_round: Time,
 }
 
 impl PeerHealth {
     /// Starts tracking a core.
     pub fn new(now: Time) -> PeerHealth {
-        PeerHealth { heard: now, troubled: now, resumed: now, stumbles: 0.0, lag: 0.0, looked: now }
+        PeerHealth { last_seen: now, last_outage: now, resumed: now, outages: 0.0, lag: 0.0, last_round: now }
     }
 
     /// Records a heartbeat from a core whose WAL is making progress. One is expected per period.
-    pub fn hear(&mut self, now: Time, period_ns: u64) {
-        if now >= self.heard.after(period_ns * PERIODS_MISSED) {
-            self.stumble(now, 1.0);
+    pub fn heartbeat(&mut self, now: Time, period_ns: u64) {
+        if now >= self.last_seen.after(period_ns * PERIODS_MISSED) {
+            self.record_outage(now, 1.0);
         }
-        self.heard = self.heard.max(now);
+        self.last_seen = self.last_seen.max(now);
     }
 
     /// Records a round. `lags` is whether the core was behind.
-    pub fn look(&mut self, now: Time, lags: bool) {
-        let passed_ns = now.0.saturating_sub(self.looked.0);
-        self.looked = now;
-        self.stumbles *= (-(passed_ns as f32) / STUMBLES_KEPT_NS).exp();
+    pub fn end_round(&mut self, now: Time, lags: bool) {
+        let passed_ns = now.0.saturating_sub(self.last_round.0);
+        self.last_round = now;
+        self.outages *= (-(passed_ns as f32) / OUTAGE_DECAY_NS).exp();
         let lagged = self.lag > 0.5;
         self.lag += (f32::from(u8::from(lags)) - self.lag) / ROUNDS;
         match self.lag > 0.5 {
-            true if !lagged => self.stumble(now, LAG_WEIGHT),
-            true => self.troubled = now,
+            true if !lagged => self.record_outage(now, LAG_WEIGHT),
+            true => self.last_outage = now,
             false => {}
         }
     }
 
-    fn stumble(&mut self, now: Time, weight: f32) {
-        self.stumbles += weight;
-        self.troubled = now;
+    fn record_outage(&mut self, now: Time, weight: f32) {
+        self.outages += weight;
+        self.last_outage = now;
     }
 
-    /// Discounts heartbeats missed during a local stall of `deaf_ns`.
-    pub fn forgive(&mut self, now: Time, deaf_ns: u64) {
-        self.heard = self.heard.after(deaf_ns).min(now).max(self.heard);
+    /// Discounts heartbeats missed during a local stall of `stalled_ns`.
+    pub fn discount_stall(&mut self, now: Time, stalled_ns: u64) {
+        self.last_seen = self.last_seen.after(stalled_ns).min(now).max(self.last_seen);
     }
 
     /// Time since its last heartbeat.
     pub fn silent_ns(&self, now: Time) -> u64 {
-        now.0.saturating_sub(self.heard.0)
+        now.0.saturating_sub(self.last_seen.0)
     }
 
     /// Whether it is degraded, so that other cores should take over.
     pub fn is_degraded(&self, now: Time) -> bool {
-        let is_recent = now < self.troubled.after(MOMENT_NS);
-        self.lag > 0.5 || self.stumbles > STUMBLES_MAX && is_recent
+        let is_recent = now < self.last_outage.after(RECENT_NS);
+        self.lag > 0.5 || self.outages > OUTAGES_MAX && is_recent
     }
 
     /// Whether it has been healthy long enough to get its work back.
     pub fn is_steady(&self, now: Time, period_ns: u64) -> bool {
-        let rest_ns = (REST_NS as f32 * self.stumbles.exp2()).min(REST_NS_MAX as f32) as u64;
+        let rest_ns = (STABLE_NS as f32 * self.outages.exp2()).min(STABLE_NS_MAX as f32) as u64;
         let is_heard = self.silent_ns(now) < period_ns * PERIODS_MISSED;
-        is_heard && now >= self.troubled.max(self.resumed).after(rest_ns) && !self.is_degraded(now)
+        is_heard && now >= self.last_outage.max(self.resumed).after(rest_ns) && !self.is_degraded(now)
     }
 }
 
@@ -131,7 +131,7 @@ impl FailureDetector {
     }
 
     /// Adds a peer.
-    pub fn meet(&mut self, now: Time) {
+    pub fn add_peer(&mut self, now: Time) {
         if self.others.is_empty() {
             self.own = PeerHealth::new(now);
         }
@@ -151,22 +151,22 @@ impl FailureDetector {
         if other.silent_ns(now) >= self.period_ns * PERIODS_MISSED {
             other.resumed = now;
         }
-        other.heard = now;
+        other.last_seen = now;
     }
 
     /// Records a heartbeat from a peer whose WAL is making progress.
-    pub fn hear(&mut self, core: usize, now: Time) {
+    pub fn heartbeat(&mut self, core: usize, now: Time) {
         if !self.watched.contains(&core) {
             return;
         }
-        let deaf_ns = self.deaf_ns(now);
+        let stalled_ns = self.stalled_ns(now);
         let other = &mut self.others[core];
-        other.forgive(now, deaf_ns);
-        other.hear(now, self.period_ns);
+        other.discount_stall(now, stalled_ns);
+        other.heartbeat(now, self.period_ns);
     }
 
     /// How long this core has been stalled; 0 if it has not.
-    fn deaf_ns(&self, now: Time) -> u64 {
+    fn stalled_ns(&self, now: Time) -> u64 {
         let silent_ns = self.own.silent_ns(now);
         if silent_ns >= self.period_ns * PERIODS_STALLED { silent_ns } else { 0 }
     }
@@ -177,20 +177,25 @@ impl FailureDetector {
     }
 
     /// Ends a round with these lagging cores and chosen slots. `None` is this core.
-    pub fn look(&mut self, now: Time, lagging: &BTreeSet<Option<usize>>, chosen: HashMap<PartitionId, Slot>) {
+    pub fn end_round(
+        &mut self,
+        now: Time,
+        lagging: &BTreeSet<Option<usize>>,
+        chosen: HashMap<PartitionId, Slot>,
+    ) {
         if self.others.is_empty() {
             // Without peers there are no rounds.
             return;
         }
-        let deaf_ns = self.deaf_ns(now);
-        self.others.iter_mut().for_each(|other| other.forgive(now, deaf_ns));
+        let stalled_ns = self.stalled_ns(now);
+        self.others.iter_mut().for_each(|other| other.discount_stall(now, stalled_ns));
         let kept = (2 * self.round_trip_ns).div_ceil(self.period_ns) as usize;
         self.chosen.drain(..self.chosen.len().saturating_sub(kept));
         self.chosen.push_back(chosen);
-        self.own.hear(now, self.period_ns);
-        self.own.look(now, lagging.contains(&None));
+        self.own.heartbeat(now, self.period_ns);
+        self.own.end_round(now, lagging.contains(&None));
         for (core, other) in self.others.iter_mut().enumerate() {
-            other.look(now, lagging.contains(&Some(core)));
+            other.end_round(now, lagging.contains(&Some(core)));
         }
     }
 
@@ -216,11 +221,11 @@ impl FailureDetector {
 
     /// Time since a peer's last heartbeat, excluding local stalls.
     fn missed_ns(&self, core: usize, now: Time) -> u64 {
-        self.others[core].silent_ns(now).saturating_sub(self.deaf_ns(now))
+        self.others[core].silent_ns(now).saturating_sub(self.stalled_ns(now))
     }
 
     /// The minimum time until a core can have been unreachable for `silence_ns`. `None` if one is already failing.
-    pub fn well_for(&self, silence_ns: u64, now: Time) -> Option<u64> {
+    pub fn healthy_for(&self, silence_ns: u64, now: Time) -> Option<u64> {
         let missed_ns = self.watched.iter().copied().map(|core| self.missed_ns(core, now)).max().unwrap_or(0);
         self.failing(silence_ns, now).is_empty().then(|| silence_ns - missed_ns)
     }
@@ -240,13 +245,13 @@ mod tests {
 
     /// A core, and the time.
     struct Core {
-        pulse: PeerHealth,
+        health: PeerHealth,
         now: Time,
     }
 
     impl Core {
         fn new() -> Core {
-            Core { pulse: PeerHealth::new(Time(SECOND)), now: Time(SECOND) }
+            Core { health: PeerHealth::new(Time(SECOND)), now: Time(SECOND) }
         }
 
         /// Advances time, with or without heartbeats and lag.
@@ -254,14 +259,14 @@ mod tests {
             for _ in 0..(seconds * 5.0).round() as u32 {
                 self.now = self.now.after(PERIOD_NS);
                 if is_heard {
-                    self.pulse.hear(self.now, PERIOD_NS);
+                    self.health.heartbeat(self.now, PERIOD_NS);
                 }
-                self.pulse.look(self.now, lags);
+                self.health.end_round(self.now, lags);
             }
         }
 
         fn is_steady(&self) -> bool {
-            self.pulse.is_steady(self.now, PERIOD_NS)
+            self.health.is_steady(self.now, PERIOD_NS)
         }
 
         /// The time until the core is stable, if it stays healthy.
@@ -275,21 +280,21 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_was_away_once_is_soon_trusted_again() {
+    fn a_core_is_stable_soon_after_one_outage() {
         let mut core = Core::new();
         assert!(core.steady_after() < 2.0);
         core.pass(60.0, false, false);
-        assert_eq!((core.pulse.silent_ns(core.now), core.is_steady()), (60 * SECOND, false));
+        assert_eq!((core.health.silent_ns(core.now), core.is_steady()), (60 * SECOND, false));
         core.pass(0.2, true, false);
-        assert!(!core.is_steady() && !core.pulse.is_degraded(core.now));
+        assert!(!core.is_steady() && !core.health.is_degraded(core.now));
         assert!(core.steady_after() < 4.0);
     }
 
     #[test]
-    fn a_core_that_stops_again_and_again_is_degraded_and_must_rest_for_long() {
+    fn a_flapping_core_is_degraded_and_recovers_slowly() {
         let mut core = Core::new();
         let mut stops = 0;
-        while !core.pulse.is_degraded(core.now) {
+        while !core.health.is_degraded(core.now) {
             core.pass(1.0, false, false);
             core.pass(4.0, true, false);
             stops += 1;
@@ -305,15 +310,15 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_is_behind_for_a_moment_is_well_and_one_that_stays_behind_is_not() {
+    fn only_persistent_lag_degrades_a_core() {
         let mut core = Core::new();
         for _ in 0..20 {
             core.pass(2.0, true, true);
             core.pass(4.0, true, false);
-            assert!(!core.pulse.is_degraded(core.now));
+            assert!(!core.health.is_degraded(core.now));
         }
         core.pass(20.0, true, true);
-        assert!(core.pulse.is_degraded(core.now) && !core.is_steady());
+        assert!(core.health.is_degraded(core.now) && !core.is_steady());
         assert!(core.steady_after() > 20.0);
     }
 
@@ -321,10 +326,10 @@ mod tests {
     fn a_stalled_core_suspects_no_peer() {
         let mut now = Time(SECOND);
         let mut detector = FailureDetector::new(now, PERIOD_NS);
-        detector.meet(now);
+        detector.add_peer(now);
         let round = |detector: &mut FailureDetector, now| {
-            detector.hear(0, now);
-            detector.look(now, &BTreeSet::new(), HashMap::new());
+            detector.heartbeat(0, now);
+            detector.end_round(now, &BTreeSet::new(), HashMap::new());
         };
         for _ in 0..10 {
             now = now.after(PERIOD_NS);
@@ -339,18 +344,18 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_except_while_this_core_has_stood_still() {
+    fn missed_heartbeats_exclude_local_stalls() {
         let mut now = Time(SECOND);
         let mut detector = FailureDetector::new(now, PERIOD_NS);
-        detector.meet(now);
-        assert_eq!(detector.well_for(2 * SECOND, now), Some(2 * SECOND));
+        detector.add_peer(now);
+        assert_eq!(detector.healthy_for(2 * SECOND, now), Some(2 * SECOND));
         // Runs rounds without heartbeats from the peer. Returns how many periods it has missed.
         let mut pass = |rounds: u32, round_ns: u64| {
             for _ in 0..rounds {
                 now = now.after(round_ns);
-                detector.look(now, &BTreeSet::new(), HashMap::new());
+                detector.end_round(now, &BTreeSet::new(), HashMap::new());
             }
-            (detector.others[0].silent_ns(now) / PERIOD_NS, detector.well_for(2 * SECOND, now))
+            (detector.others[0].silent_ns(now) / PERIOD_NS, detector.healthy_for(2 * SECOND, now))
         };
         assert_eq!(pass(7, PERIOD_NS), (7, Some(3 * PERIOD_NS)));
         assert_eq!(pass(1, 3 * SECOND), (7, Some(3 * PERIOD_NS)), "this core was not listening");
@@ -361,14 +366,14 @@ mod tests {
     fn a_core_to_which_most_others_seem_degraded_is_degraded_itself() {
         let mut now = Time(SECOND);
         let mut detector = FailureDetector::new(now, PERIOD_NS);
-        (0..4).for_each(|_| detector.meet(now));
+        (0..4).for_each(|_| detector.add_peer(now));
         // Some of the cores are behind in every round for half a minute.
         let mut rounds = |lagging: &[usize]| {
             let lagging = lagging.iter().copied().map(Some).collect();
             for _ in 0..150 {
                 now = now.after(PERIOD_NS);
-                (0..4).for_each(|core| detector.hear(core, now));
-                detector.look(now, &lagging, HashMap::new());
+                (0..4).for_each(|core| detector.heartbeat(core, now));
+                detector.end_round(now, &lagging, HashMap::new());
             }
             let degraded = [None, Some(0), Some(1), Some(2)].map(|core| detector.is_degraded(core, now));
             (degraded, detector.failing(2 * SECOND, now).len())

@@ -40,7 +40,7 @@ pub(crate) struct Peers<R> {
     config: CoreConfig,
     timers: Rc<Timers>,
     registry: Rc<RefCell<GroupRegistry>>,
-    cores: RefCell<Vec<Neighbour>>,
+    cores: RefCell<Vec<PeerCore>>,
     numbers: RefCell<BTreeMap<ShardAddr, usize>>,
     /// The peers whose links are in use.
     linked: RefCell<BTreeSet<usize>>,
@@ -59,14 +59,14 @@ pub(crate) struct Peers<R> {
 
 /// Another core.
 #[derive(Default)]
-struct Neighbour {
+struct PeerCore {
     place: ShardAddr,
     /// Since when it has been needed; `None` while it is idle.
     since: Option<Time>,
     /// When a group last named it.
     named: Time,
     /// When it last sent a heartbeat or WAL position.
-    heard: Time,
+    last_seen: Time,
     credit: u8,
     slow_until: Time,
     /// Whether support given and support received were live at the last check.
@@ -74,12 +74,12 @@ struct Neighbour {
 }
 
 impl<R: Runtime> Peers<R> {
-    /// `life` counts the core's starts from 1; `unclean` if it may have granted a lease before.
+    /// `incarnation` counts the core's starts from 1; `unclean` if it may have granted a lease before.
     pub fn new(
         runtime: R,
         config: CoreConfig,
         (timers, registry): (Rc<Timers>, Rc<RefCell<GroupRegistry>>),
-        (life, unclean): (u32, bool),
+        (incarnation, unclean): (u32, bool),
         witness: Witness,
     ) -> Peers<R> {
         let clocks = runtime.clocks();
@@ -90,7 +90,7 @@ impl<R: Runtime> Peers<R> {
             numbers: RefCell::default(),
             linked: RefCell::default(),
             idle_check_due: Cell::new(now),
-            supports: RefCell::new(SupportTable::new(config.support.clone(), life, 0, votes_from)),
+            supports: RefCell::new(SupportTable::new(config.support.clone(), incarnation, 0, votes_from)),
             support_due: Cell::new(now),
             clocks: Clocks::new(clocks),
             pauses: Cell::new(0),
@@ -145,9 +145,9 @@ impl<R: Runtime> Peers<R> {
         let now = Time(clocks.0);
         if !self.clocks.agree(clocks) && !self.runtime.mutant_enabled(mutants::PAUSE_UNNOTICED) {
             self.pauses.set(self.pauses.get() + 1);
-            self.supports.borrow_mut().doubt(now);
+            self.supports.borrow_mut().invalidate(now);
             self.support_due.set(now);
-            self.timers.look_by(now);
+            self.timers.wake_by(now);
         }
         now
     }
@@ -201,7 +201,7 @@ impl<R: Runtime> Peers<R> {
     /// The peer number of a message's sender.
     fn sender(&self, place: ShardAddr) -> Option<usize> {
         let core = self.number(place)?;
-        self.cores.borrow_mut()[core].heard = self.now();
+        self.cores.borrow_mut()[core].last_seen = self.now();
         self.linked.borrow_mut().insert(core);
         Some(core)
     }
@@ -212,10 +212,10 @@ impl<R: Runtime> Peers<R> {
         }
         Some(*self.numbers.borrow_mut().entry(place).or_insert_with(|| {
             let now = self.now();
-            self.cores.borrow_mut().push(Neighbour { place, named: now, ..Neighbour::default() });
-            self.witness.borrow_mut().meet(place);
-            self.detector.borrow_mut().meet(now);
-            self.registry.borrow_mut().meet();
+            self.cores.borrow_mut().push(PeerCore { place, named: now, ..PeerCore::default() });
+            self.witness.borrow_mut().add_peer(place);
+            self.detector.borrow_mut().add_peer(now);
+            self.registry.borrow_mut().add_peer();
             let number = self.supports.borrow_mut().add_peer();
             assert_eq!(number + 1, self.cores.borrow().len(), "all tables number peers alike");
             self.activate(number);
@@ -231,7 +231,7 @@ impl<R: Runtime> Peers<R> {
             self.linked.borrow_mut().insert(core);
             self.detector.borrow_mut().resume(core, now);
             self.support_due.set(now);
-            self.timers.look_by(now);
+            self.timers.wake_by(now);
         }
     }
 
@@ -244,7 +244,7 @@ impl<R: Runtime> Peers<R> {
         self.idle_check_due.set(now.after(IDLE_CHECK_NS));
         let count = self.cores.borrow().len();
         for core in 0..count {
-            let Neighbour { place, named, heard, .. } = self.cores.borrow()[core];
+            let PeerCore { place, named, last_seen, .. } = self.cores.borrow()[core];
             if now < named.after(IDLE_CHECK_NS) || is_needed(core) {
                 self.activate(core);
                 continue;
@@ -252,7 +252,7 @@ impl<R: Runtime> Peers<R> {
             let peer = &mut self.cores.borrow_mut()[core];
             peer.since = None;
             self.detector.borrow_mut().suspend(core);
-            if now >= heard.after(IDLE_CHECK_NS) && peer.live == (false, false) {
+            if now >= last_seen.after(IDLE_CHECK_NS) && peer.live == (false, false) {
                 self.linked.borrow_mut().remove(&core);
                 self.config.outbox.release(place);
             }
@@ -277,7 +277,7 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// Whether a node has known cores and all of them send heartbeats.
-    pub fn hears(&self, node: NodeId) -> bool {
+    pub fn is_alive(&self, node: NodeId) -> bool {
         let now = self.now();
         self.all_of(node, |given, _| given.live(now))
     }
@@ -286,16 +286,16 @@ impl<R: Runtime> Peers<R> {
     pub fn supported(&self, from: ShardAddr, support: &Support) -> Option<usize> {
         let core = self.sender(from)?;
         let now = self.now();
-        if support.wish.is_some() {
+        if support.request.is_some() {
             let credit = &mut self.cores.borrow_mut()[core].credit;
             *credit = (*credit + CREDIT_EARNED).min(CREDIT_MAX);
         }
         let began = self.supports.borrow_mut().receive(now, core, support);
-        if support.wish.is_some() && self.supports.borrow().received(core).live(now) {
-            self.detector.borrow_mut().hear(core, now);
+        if support.request.is_some() && self.supports.borrow().received(core).live(now) {
+            self.detector.borrow_mut().heartbeat(core, now);
         }
-        if support.wish.is_some() && support.answer.is_none() {
-            self.answer_at_once(now, core, from);
+        if support.request.is_some() && support.answer.is_none() {
+            self.respond_now(now, core, from);
         }
         began.then(|| {
             self.timers.retry_elections();
@@ -305,7 +305,7 @@ impl<R: Runtime> Peers<R> {
 
     /// Responds to a support request ahead of the next heartbeat. The response contains no request, so it triggers no
     /// reply.
-    fn answer_at_once(&self, now: Time, core: usize, to: ShardAddr) {
+    fn respond_now(&self, now: Time, core: usize, to: ShardAddr) {
         if self.witness.borrow().may_send_to(core) {
             let support = self.supports.borrow_mut().message(now, core, false);
             self.config.outbox.send(to, CoreMessage::Support { support, chosen: Vec::new() });
@@ -333,7 +333,7 @@ impl<R: Runtime> Peers<R> {
     /// a core.
     pub fn send_support(
         &self,
-        log_moves: impl FnOnce() -> bool,
+        wal_is_live: impl FnOnce() -> bool,
         chosen: impl Fn(usize) -> Vec<GroupMessage>,
     ) -> bool {
         let now = self.now();
@@ -342,17 +342,17 @@ impl<R: Runtime> Peers<R> {
         }
         let now = self.now_for_lease();
         self.support_due.set(now.after(self.config.support.period_ns));
-        let log_moves = log_moves();
+        let wal_is_live = wal_is_live();
         let recipients = self.recipients();
         self.measure_paths(&recipients);
         for (core, place) in recipients {
             if !self.witness.borrow().may_send_to(core) {
                 continue;
             }
-            if let Neighbour { since: None, credit, .. } = &mut self.cores.borrow_mut()[core] {
+            if let PeerCore { since: None, credit, .. } = &mut self.cores.borrow_mut()[core] {
                 *credit -= CREDIT_SPENT;
             }
-            let support = self.supports.borrow_mut().message(now, core, log_moves);
+            let support = self.supports.borrow_mut().message(now, core, wal_is_live);
             self.config.outbox.send(place, CoreMessage::Support { support, chosen: chosen(core) });
         }
         true
@@ -368,10 +368,10 @@ impl<R: Runtime> Peers<R> {
 
     /// Sends a group message to a core that has confirmed the local WAL is not stale. Requests that confirmation if it
     /// has not yet done so.
-    pub fn say(&self, core: Option<usize>, to: ShardAddr, message: GroupMessage) {
+    pub fn send(&self, core: Option<usize>, to: ShardAddr, message: GroupMessage) {
         let core = core.filter(|&core| !self.witness.borrow().may_send_to(core));
         let Some(core) = core else { return self.config.outbox.send(to, CoreMessage::Group(message)) };
-        self.speak_of_logs(core, to, None);
+        self.send_wal_report(core, to, None);
     }
 
     /// Reuses the entries last sent to another core, if they match ([`crate::Outbox::repeat`]).
@@ -381,11 +381,11 @@ impl<R: Runtime> Peers<R> {
     }
 
     /// Sends any due stale-disk messages to all peers. `end` is the local WAL position.
-    pub fn compare_logs(&self, end: Option<LogEnd>) {
-        self.recipients().into_iter().for_each(|(core, place)| self.speak_of_logs(core, place, end));
+    pub fn send_wal_reports(&self, end: Option<LogEnd>) {
+        self.recipients().into_iter().for_each(|(core, place)| self.send_wal_report(core, place, end));
     }
 
-    fn speak_of_logs(&self, core: usize, to: ShardAddr, end: Option<LogEnd>) {
+    fn send_wal_report(&self, core: usize, to: ShardAddr, end: Option<LogEnd>) {
         let wal_report = self.witness.borrow_mut().wal_report(core, self.now(), end);
         wal_report
             .into_iter()
@@ -398,13 +398,13 @@ impl<R: Runtime> Peers<R> {
         let mut witness = self.witness.borrow_mut();
         let reply = match wal_report {
             WalReport::Question { run } => Some(witness.answer(core, run)),
-            WalReport::Report(end) => witness.note(core, end, self.now()),
+            WalReport::Report(end) => witness.record(core, end, self.now()),
             WalReport::Answer { run, known } => {
                 let is_held = known.is_none_or(holds);
                 if witness.compare(core, run, is_held) {
                     // Send what was held back.
                     self.support_due.set(self.now());
-                    self.timers.look_by(self.now());
+                    self.timers.wake_by(self.now());
                 }
                 None
             }
@@ -441,12 +441,12 @@ pub struct CoreConfig {
     pub read_back_bytes: u64,
     /// Initial limit on the log entries kept for the receiver of a snapshot. Writes are throttled from half of it on. The
     /// limit grows as the transfer advances; most of the entries are kept on disk.
-    pub copy_tail_bytes_max: u64,
+    pub catch_up_bytes_max: u64,
     /// Memory for the outcomes of one partition's writes; at most [`OUTCOMES_BYTES_MAX`].
     pub outcomes_bytes_max: usize,
     /// Interval between consistency points of a partition that receives writes
     /// ([`Engine::mark`](evenkeel_storage::Engine::mark)).
-    pub mark_interval_ns: u64,
+    pub check_interval_ns: u64,
     /// Approximate bytes of keys and images in one piece of a snapshot.
     pub piece_bytes: usize,
     /// Concurrent incoming snapshots, from 1 to the default. Their window shrinks in proportion.
@@ -469,11 +469,11 @@ impl CoreConfig {
             support: SupportSettings::default(),
             tail_bytes_max: 4 * 1024 * 1024,
             read_back_bytes: 1024 * 1024,
-            copy_tail_bytes_max: 64 * 1024 * 1024,
+            catch_up_bytes_max: 64 * 1024 * 1024,
             outcomes_bytes_max: OUTCOMES_BYTES_MAX,
-            mark_interval_ns: 3_600_000_000_000,
+            check_interval_ns: 3_600_000_000_000,
             piece_bytes: 128 * 1024,
-            transfers_max: crate::snapshot::limits::COPIES_MAX,
+            transfers_max: crate::snapshot::limits::TRANSFERS_MAX,
             snapshot_bytes_per_second: Rc::new(|| 0),
             outbox,
             verifier: None,

@@ -20,10 +20,10 @@ pub(crate) struct GroupStatus {
     /// It is led here, and its last membership change is not yet proven chosen.
     pub is_unsettled: bool,
     /// The local replica knows that it is not a member.
-    pub is_outside: bool,
+    pub is_orphan: bool,
     /// Its leader may be unavailable, or the local replica may have missed its removal. Healthy active groups also set
     /// this occasionally.
-    pub is_restless: bool,
+    pub maybe_orphan: bool,
     /// The content here is damaged.
     pub is_damaged: bool,
 }
@@ -36,8 +36,8 @@ pub(crate) struct GroupRegistry {
     /// The groups with each status; see [`GroupStatus`].
     pub led: Ids,
     pub unsettled: Ids,
-    pub outside: Ids,
-    pub restless: Ids,
+    pub orphans: Ids,
+    pub maybe_orphans: Ids,
     pub damaged: Ids,
     /// Groups halted because the engine rejected a consensus write.
     pub halted: Ids,
@@ -68,8 +68,8 @@ impl GroupRegistry {
     }
 
     /// Deregisters a group with this status.
-    pub fn leave(&mut self, id: PartitionId, is_copy: bool, stand: GroupStatus) {
-        self.change(id, stand, GroupStatus::default());
+    pub fn leave(&mut self, id: PartitionId, is_copy: bool, status: GroupStatus) {
+        self.change(id, status, GroupStatus::default());
         let was_here = self.here.remove(&id);
         assert!(was_here, "only a registered replica leaves");
         self.halted.remove(&id);
@@ -81,8 +81,8 @@ impl GroupRegistry {
         for (list, was_listed, is_listed) in [
             (&mut self.led, before.led.is_some(), now.led.is_some()),
             (&mut self.unsettled, before.is_unsettled, now.is_unsettled),
-            (&mut self.outside, before.is_outside, now.is_outside),
-            (&mut self.restless, before.is_restless, now.is_restless),
+            (&mut self.orphans, before.is_orphan, now.is_orphan),
+            (&mut self.maybe_orphans, before.maybe_orphan, now.maybe_orphan),
             (&mut self.damaged, before.is_damaged, now.is_damaged),
         ] {
             if was_listed != is_listed {
@@ -106,14 +106,14 @@ impl GroupRegistry {
     }
 
     /// Subscribes to leadership changes.
-    pub fn listen(&mut self) -> LeadershipWatch {
+    pub fn subscribe(&mut self) -> LeadershipWatch {
         let news = Rc::new(RefCell::new(self.led.clone()));
         self.listeners.push(Rc::downgrade(&news));
         LeadershipWatch(news)
     }
 
     /// Adds a peer under the next number.
-    pub fn meet(&mut self) {
+    pub fn add_peer(&mut self) {
         self.shared.push(Ids::new());
     }
 
@@ -123,7 +123,7 @@ impl GroupRegistry {
     }
 
     /// Removes that association.
-    pub fn share_no_more(&mut self, core: usize, id: PartitionId) {
+    pub fn unshare(&mut self, core: usize, id: PartitionId) {
         self.shared[core].remove(&id);
     }
 
@@ -135,7 +135,7 @@ impl GroupRegistry {
     /// Some locally led groups that may have members on these failing cores, active ones first.
     pub fn suspects(&mut self, cores: BTreeSet<usize>, active: &Ids, most: usize) -> Vec<PartitionId> {
         let GroupRegistry { suspects, shared, led, .. } = self;
-        suspects.follow(cores, |core| common(&shared[core], led).collect());
+        suspects.track(cores, |core| common(&shared[core], led).collect());
         suspects.next(active, most)
     }
 }
@@ -158,19 +158,19 @@ mod tests {
 
     /// A group's count in each status set.
     fn listed(registry: &GroupRegistry) -> [usize; 5] {
-        let GroupRegistry { led, unsettled, outside, restless, damaged, .. } = registry;
-        [led, unsettled, outside, restless, damaged].map(Ids::len)
+        let GroupRegistry { led, unsettled, orphans, maybe_orphans, damaged, .. } = registry;
+        [led, unsettled, orphans, maybe_orphans, damaged].map(Ids::len)
     }
 
     #[test]
-    fn a_group_is_on_a_list_while_it_stands_so_and_on_none_when_it_is_gone() {
+    fn status_sets_follow_a_group_until_it_is_removed() {
         let mut registry = GroupRegistry::default();
         registry.enter(ID, true);
         assert_eq!((listed(&registry), registry.here.len(), registry.copies), ([0; 5], 1, 1));
         let all = GroupStatus {
             is_unsettled: true,
-            is_outside: true,
-            is_restless: true,
+            is_orphan: true,
+            maybe_orphan: true,
             is_damaged: true,
             ..led(1)
         };
@@ -186,15 +186,19 @@ mod tests {
     }
 
     #[test]
-    fn each_listener_hears_once_of_what_is_led_and_of_what_changes_about_that() {
+    fn each_subscriber_sees_each_leadership_change_once() {
         let mut registry = GroupRegistry::default();
-        let early = registry.listen();
-        let restless = GroupStatus { is_restless: true, ..GroupStatus::default() };
+        let early = registry.subscribe();
+        let maybe_orphans = GroupStatus { maybe_orphan: true, ..GroupStatus::default() };
         for id in 1..=3 {
             registry.enter(PartitionId(id), true);
-            registry.change(PartitionId(id), GroupStatus::default(), if id == 2 { restless } else { led(0) });
+            registry.change(
+                PartitionId(id),
+                GroupStatus::default(),
+                if id == 2 { maybe_orphans } else { led(0) },
+            );
         }
-        let late = registry.listen();
+        let late = registry.subscribe();
         let take = |news: &LeadershipWatch| news.take().into_iter().map(|id| id.0).collect::<Vec<_>>();
         assert_eq!((take(&early), take(&late)), (vec![1, 3], vec![1, 3]));
         registry.change(PartitionId(3), led(0), led(2));
@@ -209,7 +213,7 @@ mod tests {
     #[test]
     fn groups_are_found_by_the_cores_that_they_are_shared_with() {
         let mut registry = GroupRegistry::default();
-        (0..2).for_each(|_| registry.meet());
+        (0..2).for_each(|_| registry.add_peer());
         for (core, id) in [(0, 1), (0, 2), (1, 2), (1, 2), (1, 3)] {
             registry.share(core, PartitionId(id));
         }
@@ -219,7 +223,7 @@ mod tests {
         assert!(registry.shared(1).iter().copied().eq([2, 3].map(PartitionId)));
         let suspects = registry.suspects(BTreeSet::from([0]), &Ids::new(), 9);
         assert_eq!(suspects, [PartitionId(2)], "group 1 is led elsewhere");
-        registry.share_no_more(1, PartitionId(2));
+        registry.unshare(1, PartitionId(2));
         assert_eq!(registry.shared(1).len(), 1);
     }
 }

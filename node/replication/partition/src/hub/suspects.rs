@@ -15,12 +15,12 @@ pub(crate) struct Suspects {
     cores: BTreeSet<usize>,
     groups: Ids,
     /// The rotation cursor.
-    turn: PartitionId,
+    cursor: PartitionId,
 }
 
 impl Suspects {
     /// Updates the failing cores. `led_on` returns the locally led groups with a member on a core.
-    pub fn follow(&mut self, cores: BTreeSet<usize>, led_on: impl Fn(usize) -> Vec<PartitionId>) {
+    pub fn track(&mut self, cores: BTreeSet<usize>, led_on: impl Fn(usize) -> Vec<PartitionId>) {
         for &core in cores.difference(&self.cores) {
             self.groups.extend(led_on(core));
         }
@@ -47,10 +47,10 @@ impl Suspects {
         let catalogue = Some(PartitionId::CATALOGUE).filter(|id| self.groups.contains(id));
         let active = common(&self.groups, active).filter(|id| *id != PartitionId::CATALOGUE);
         let mut next: Vec<PartitionId> = catalogue.into_iter().chain(active).take(most).collect();
-        let behind = self.groups.range((Excluded(self.turn), Unbounded));
-        let others = behind.chain(self.groups.range(..=self.turn)).filter(|id| !next.contains(id));
+        let behind = self.groups.range((Excluded(self.cursor), Unbounded));
+        let others = behind.chain(self.groups.range(..=self.cursor)).filter(|id| !next.contains(id));
         let mut others: Vec<PartitionId> = others.take(most - next.len()).copied().collect();
-        others.last().into_iter().for_each(|last| self.turn = *last);
+        others.last().into_iter().for_each(|last| self.cursor = *last);
         others.sort_unstable();
         next.append(&mut others);
         next
@@ -79,22 +79,22 @@ mod tests {
         let mut suspects = Suspects::default();
         suspects.add(PartitionId(3));
         assert!(next(&mut suspects, &[], 99).is_empty(), "no core fails");
-        suspects.follow(BTreeSet::from([0]), led_on);
+        suspects.track(BTreeSet::from([0]), led_on);
         assert_eq!(next(&mut suspects, &[], 99), [0, 2, 4, 6, 8]);
         (0..9).for_each(|id| suspects.clear(PartitionId(id)));
-        suspects.follow(BTreeSet::from([0]), led_on);
+        suspects.track(BTreeSet::from([0]), led_on);
         suspects.add(PartitionId(3));
         assert_eq!(next(&mut suspects, &[], 99), [3], "the others were looked at before");
-        suspects.follow(BTreeSet::from([0, 1]), led_on);
+        suspects.track(BTreeSet::from([0, 1]), led_on);
         assert_eq!(next(&mut suspects, &[], 99), [3, 5, 6, 7, 8, 9]);
-        suspects.follow(BTreeSet::new(), led_on);
+        suspects.track(BTreeSet::new(), led_on);
         assert!(next(&mut suspects, &[], 99).is_empty());
     }
 
     #[test]
-    fn of_too_many_the_urgent_ones_come_first_and_the_others_in_turn() {
+    fn urgent_suspects_come_first_and_the_rest_rotate() {
         let mut suspects = Suspects::default();
-        suspects.follow(BTreeSet::from([0, 1]), led_on);
+        suspects.track(BTreeSet::from([0, 1]), led_on);
         let rounds = [(); 3].map(|()| next(&mut suspects, &[1, 8], 4));
         assert_eq!(rounds, [[0, 8, 2, 4], [0, 8, 5, 6], [0, 8, 7, 9]]);
         assert_eq!(next(&mut suspects, &[1, 8], 99), [0, 8, 2, 4, 5, 6, 7, 9], "all of them are in order");

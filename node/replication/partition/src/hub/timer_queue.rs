@@ -38,15 +38,15 @@ mod tests {
 
     #[test]
     fn groups_are_notified_once_in_time_order() {
-        let mut alarms = TimerQueue::default();
+        let mut deadlines = TimerQueue::default();
         for (id, at) in [(1, 9), (2, 5), (3, 5), (4, 7)] {
-            alarms.set(PartitionId(id), None, Some(Time(at)));
+            deadlines.set(PartitionId(id), None, Some(Time(at)));
         }
-        alarms.set(PartitionId(1), Some(Time(9)), Some(Time(6)));
-        alarms.set(PartitionId(4), Some(Time(7)), None);
-        assert_eq!((alarms.next(), alarms.take(Time(4), 9)), (Some(Time(5)), Vec::new()));
-        assert_eq!(alarms.take(Time(9), 2), [PartitionId(2), PartitionId(3)]);
-        assert_eq!(alarms.take(Time(9), 2), [PartitionId(1)]);
-        assert_eq!((alarms.next(), alarms.take(Time(9), 2)), (None, Vec::new()));
+        deadlines.set(PartitionId(1), Some(Time(9)), Some(Time(6)));
+        deadlines.set(PartitionId(4), Some(Time(7)), None);
+        assert_eq!((deadlines.next(), deadlines.take(Time(4), 9)), (Some(Time(5)), Vec::new()));
+        assert_eq!(deadlines.take(Time(9), 2), [PartitionId(2), PartitionId(3)]);
+        assert_eq!(deadlines.take(Time(9), 2), [PartitionId(1)]);
+        assert_eq!((deadlines.next(), deadlines.take(Time(9), 2)), (None, Vec::new()));
     }
 }

@@ -11,25 +11,33 @@ use std::task::{Context, Waker};
 /// Maximum groups ticked before yielding.
 const GROUPS_PER_TURN: usize = 64;
 /// Maximum sleep of the timer task. A new deadline wakes it earlier.
-const REST_NS: u64 = 3_600_000_000_000;
+const SLEEP_NS_MAX: u64 = 3_600_000_000_000;
 
 pub(crate) struct Timers {
     /// Consensus timeouts.
-    alarms: RefCell<TimerQueue>,
+    deadlines: RefCell<TimerQueue>,
     /// When leaders write their next consistency check point.
     marks: RefCell<TimerQueue>,
     elections: RefCell<Elections>,
     notices: RefCell<CommitNotices>,
     /// When the timer task runs next, and how to wake it earlier.
     planned: Cell<Time>,
-    map_updater: RefCell<Option<Waker>>,
+    task_waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
 }
 
 impl Timers {
     pub fn new() -> Timers {
-        let (alarms, marks, elections, notices, map_updater, closed) = Default::default();
-        Timers { alarms, marks, elections, notices, planned: Cell::new(Time(u64::MAX)), map_updater, closed }
+        let (deadlines, marks, elections, notices, task_waker, closed) = Default::default();
+        Timers {
+            deadlines,
+            marks,
+            elections,
+            notices,
+            planned: Cell::new(Time(u64::MAX)),
+            task_waker,
+            closed,
+        }
     }
 
     pub fn set_round_trip(&self, round_trip_ns: u64) {
@@ -38,78 +46,78 @@ impl Timers {
 
     /// A peer has become reachable, so elections that lacked a quorum may succeed.
     pub fn retry_elections(&self) {
-        self.elections.borrow_mut().hope();
+        self.elections.borrow_mut().on_peer_up();
     }
 
     /// Schedules a commit notice to a group's followers.
-    pub fn notice_soon(&self, now: Time, id: PartitionId) {
+    pub fn schedule_notice(&self, now: Time, id: PartitionId) {
         let at = self.notices.borrow_mut().add(now, id);
-        self.look_by(at);
+        self.wake_by(at);
     }
 
     /// A batch of groups whose commit notices are due.
-    pub fn noticing(&self, now: Time) -> Vec<PartitionId> {
+    pub fn due_notices(&self, now: Time) -> Vec<PartitionId> {
         self.notices.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
     /// Moves a group's deadline from `before` to `at`.
-    pub fn set_alarm(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
-        self.alarms.borrow_mut().set(id, before, at);
-        at.into_iter().for_each(|at| self.look_by(at));
+    pub fn set_deadline(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
+        self.deadlines.borrow_mut().set(id, before, at);
+        at.into_iter().for_each(|at| self.wake_by(at));
     }
 
     /// A batch of groups whose deadlines have passed.
     pub fn due(&self, now: Time) -> Vec<PartitionId> {
-        self.alarms.borrow_mut().take(now, GROUPS_PER_TURN)
+        self.deadlines.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
-    /// Like [`Timers::set_alarm`], for a group's next consistency point.
-    pub fn set_mark(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
+    /// Like [`Timers::set_deadline`], for a group's next consistency point.
+    pub fn set_check(&self, id: PartitionId, before: Option<Time>, at: Option<Time>) {
         self.marks.borrow_mut().set(id, before, at);
-        at.into_iter().for_each(|at| self.look_by(at));
+        at.into_iter().for_each(|at| self.wake_by(at));
     }
 
     /// A batch of groups whose consistency points are due.
-    pub fn marking(&self, now: Time) -> Vec<PartitionId> {
+    pub fn due_checks(&self, now: Time) -> Vec<PartitionId> {
         self.marks.borrow_mut().take(now, GROUPS_PER_TURN)
     }
 
-    /// Whether a group may proceed with an election. If not, [`Timers::electing`] returns it later.
-    pub fn may_seek(&self, seeker: Candidate) -> bool {
-        self.elections.borrow_mut().may_proceed(seeker)
+    /// Whether a group may proceed with an election. If not, [`Timers::due_elections`] returns it later.
+    pub fn may_campaign(&self, candidate: Candidate) -> bool {
+        self.elections.borrow_mut().may_proceed(candidate)
     }
 
     /// A batch of groups that may start elections now.
-    pub fn electing(&self, now: Time) -> Vec<PartitionId> {
+    pub fn due_elections(&self, now: Time) -> Vec<PartitionId> {
         self.elections.borrow_mut().begin(now, GROUPS_PER_TURN)
     }
 
     /// Ends the election of a group that has a leader or is gone, so that another may start.
-    pub fn settle(&self, id: PartitionId, now: impl FnOnce() -> Time) {
+    pub fn end_election(&self, id: PartitionId, now: impl FnOnce() -> Time) {
         if self.elections.borrow_mut().end(id) {
-            self.look_by(now());
+            self.wake_by(now());
         }
     }
 
     /// The timer task's next deadline.
     pub fn next_due(&self, now: Time, support: Option<Time>) -> Time {
-        let (alarm, mark) = (self.alarms.borrow().next(), self.marks.borrow().next());
+        let (deadline, mark) = (self.deadlines.borrow().next(), self.marks.borrow().next());
         let (election, notice) = (self.elections.borrow().due(), self.notices.borrow().next());
-        let all = [alarm, mark, election, notice, support].into_iter().flatten();
-        let next = all.fold(now.after(REST_NS), Time::min);
+        let all = [deadline, mark, election, notice, support].into_iter().flatten();
+        let next = all.fold(now.after(SLEEP_NS_MAX), Time::min);
         self.planned.set(next);
         next
     }
 
-    pub fn look_by(&self, at: Time) {
+    pub fn wake_by(&self, at: Time) {
         if at < self.planned.get() {
             self.planned.set(at);
-            self.wake_keeper();
+            self.wake_task();
         }
     }
 
-    pub fn set_keeper(&self, context: &Context<'_>) {
-        *self.map_updater.borrow_mut() = Some(context.waker().clone());
+    pub fn set_waker(&self, context: &Context<'_>) {
+        *self.task_waker.borrow_mut() = Some(context.waker().clone());
     }
 
     /// Whether any deadline is earlier than `planned`.
@@ -117,16 +125,16 @@ impl Timers {
         self.closed.get() || self.planned.get() < planned
     }
 
-    fn wake_keeper(&self) {
-        if let Some(map_updater) = self.map_updater.borrow().as_ref() {
-            map_updater.wake_by_ref();
+    fn wake_task(&self) {
+        if let Some(task_waker) = self.task_waker.borrow().as_ref() {
+            task_waker.wake_by_ref();
         }
     }
 
     /// The core stops.
     pub fn close(&self) {
         self.closed.set(true);
-        self.wake_keeper();
+        self.wake_task();
     }
 
     pub fn is_closed(&self) -> bool {

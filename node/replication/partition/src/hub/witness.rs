@@ -14,7 +14,7 @@ use evenkeel_storage::LogEnd;
 use std::collections::BTreeMap;
 
 /// Maximum delay before a new position is persisted.
-const WRITTEN_AFTER_NS: u64 = 60_000_000_000;
+const PERSIST_DELAY_NS: u64 = 60_000_000_000;
 /// Minimum interval between queries to one peer.
 const QUERY_INTERVAL_NS: u64 = 10_000_000;
 /// The stored format version. It is followed, for each core, by node u32, shard u16, run u64, frame u64.
@@ -48,9 +48,9 @@ pub(crate) struct Witness {
     is_fresh: bool,
     others: Vec<PeerWal>,
     /// Positions from an earlier run, for peers not yet added in this one.
-    remembered: BTreeMap<ShardAddr, LogEnd>,
+    persisted: BTreeMap<ShardAddr, LogEnd>,
     /// A peer that has seen more than the local WAL holds.
-    outdone_by: Option<ShardAddr>,
+    newer_at: Option<ShardAddr>,
     write_by: Time,
 }
 
@@ -61,7 +61,7 @@ struct PeerWal {
     known: Option<LogEnd>,
     has_answered: bool,
     /// When it may be queried again.
-    ask_from: Time,
+    next_query: Time,
     /// The last local WAL frame reported to it.
     reported: u64,
 }
@@ -73,27 +73,27 @@ impl Witness {
             run,
             is_fresh,
             others: Vec::new(),
-            remembered: read_memo(memo).unwrap_or_default(),
-            outdone_by: None,
+            persisted: read_memo(memo).unwrap_or_default(),
+            newer_at: None,
             write_by: Time::default(),
         }
     }
 
     /// Adds a core that shares groups with this one.
-    pub fn meet(&mut self, place: ShardAddr) {
-        let known = self.remembered.remove(&place);
+    pub fn add_peer(&mut self, place: ShardAddr) {
+        let known = self.persisted.remove(&place);
         self.others.push(PeerWal {
             place,
             known,
             has_answered: false,
-            ask_from: Time::default(),
+            next_query: Time::default(),
             reported: 0,
         });
     }
 
     /// Whether this core may send heartbeats and group messages to a peer.
     pub fn may_send_to(&self, core: usize) -> bool {
-        self.outdone_by.is_none() && (self.is_fresh || self.others[core].has_answered)
+        self.newer_at.is_none() && (self.is_fresh || self.others[core].has_answered)
     }
 
     /// The next message for a peer. Called once per period, and when another message was held back. `end` is the local
@@ -101,11 +101,11 @@ impl Witness {
     pub fn wal_report(&mut self, core: usize, now: Time, end: Option<LogEnd>) -> Option<WalReport> {
         let other = &mut self.others[core];
         if !other.has_answered {
-            let may_ask = now >= other.ask_from;
-            other.ask_from = if may_ask { now.after(QUERY_INTERVAL_NS) } else { other.ask_from };
+            let may_ask = now >= other.next_query;
+            other.next_query = if may_ask { now.after(QUERY_INTERVAL_NS) } else { other.next_query };
             return may_ask.then_some(WalReport::Question { run: self.run });
         }
-        let end = end.filter(|end| end.frame > other.reported && self.outdone_by.is_none())?;
+        let end = end.filter(|end| end.frame > other.reported && self.newer_at.is_none())?;
         other.reported = end.frame;
         Some(WalReport::Report(end))
     }
@@ -120,7 +120,7 @@ impl Witness {
 
     /// Records a peer's WAL position. If it has regressed, responds with the known one: its machine may have been
     /// restored from a live snapshot, memory included.
-    pub fn note(&mut self, core: usize, end: LogEnd, now: Time) -> Option<WalReport> {
+    pub fn record(&mut self, core: usize, end: LogEnd, now: Time) -> Option<WalReport> {
         let other = &mut self.others[core];
         if let Some(known) = other.known.filter(|known| known.frame >= end.frame) {
             return (known != end).then_some(WalReport::Answer { run: end.run, known: Some(known) });
@@ -128,7 +128,7 @@ impl Witness {
         // A WAL forgets old runs. Persist a restart immediately, or a forgotten run could stay on record if no local
         // run lasts a minute.
         let has_started = other.known.replace(end).is_some_and(|known| known.run != end.run);
-        self.write_by = self.write_by.min(if has_started { now } else { now.after(WRITTEN_AFTER_NS) });
+        self.write_by = self.write_by.min(if has_started { now } else { now.after(PERSIST_DELAY_NS) });
         None
     }
 
@@ -140,19 +140,19 @@ impl Witness {
             return false;
         }
         if !is_held {
-            self.outdone_by = Some(other.place);
+            self.newer_at = Some(other.place);
             return false;
         }
         !std::mem::replace(&mut other.has_answered, true)
     }
 
     /// A peer that has seen more than the local WAL holds, which proves the disk stale.
-    pub fn outdone_by(&self) -> Option<ShardAddr> {
-        self.outdone_by
+    pub fn newer_at(&self) -> Option<ShardAddr> {
+        self.newer_at
     }
 
     /// Persists soon, because a peer has become unreachable and may need its position on return.
-    pub fn write_soon(&mut self) {
+    pub fn persist_soon(&mut self) {
         self.write_by = Time::default();
     }
 
@@ -200,9 +200,9 @@ mod tests {
     }
 
     #[test]
-    fn a_core_is_spoken_to_once_it_has_answered_this_run() {
+    fn sending_waits_for_the_peers_response_in_this_run() {
         let mut witness = Witness::new(7, false, &[]);
-        witness.meet(place(2));
+        witness.add_peer(place(2));
         assert!(!witness.may_send_to(0));
         assert_eq!(witness.wal_report(0, NOW, None), Some(WalReport::Question { run: 7 }));
         assert_eq!(witness.wal_report(0, NOW, None), None, "asked a moment ago");
@@ -217,39 +217,39 @@ mod tests {
     #[test]
     fn a_core_with_a_stale_disk_sends_nothing() {
         let mut witness = Witness::new(7, false, &[]);
-        [2, 3].map(place).into_iter().for_each(|place| witness.meet(place));
+        [2, 3].map(place).into_iter().for_each(|place| witness.add_peer(place));
         assert!(witness.compare(0, 7, true) && !witness.compare(1, 7, false));
-        assert_eq!(witness.outdone_by(), Some(place(3)));
+        assert_eq!(witness.newer_at(), Some(place(3)));
         assert!(!witness.may_send_to(0) && !witness.may_send_to(1));
         assert_eq!(witness.wal_report(0, NOW, Some(LogEnd { run: 7, frame: 9 })), None);
     }
 
     #[test]
-    fn what_is_known_is_written_down_and_found_again() {
+    fn peer_positions_survive_a_restart() {
         let mut witness = Witness::new(7, true, &[]);
-        witness.meet(place(2));
+        witness.add_peer(place(2));
         assert_eq!(witness.memo(NOW), Some(vec![MEMO_FORMAT]), "the run itself is to be written down");
         assert_eq!(witness.memo(NOW), None);
         let end = LogEnd { run: 5, frame: 9 };
-        assert_eq!(witness.note(0, end, NOW), None);
+        assert_eq!(witness.record(0, end, NOW), None);
         let answer = WalReport::Answer { run: 5, known: Some(end) };
-        assert_eq!(witness.note(0, LogEnd { run: 5, frame: 8 }, NOW), Some(answer), "it had come further");
+        assert_eq!(witness.record(0, LogEnd { run: 5, frame: 8 }, NOW), Some(answer), "it had come further");
         assert_eq!(witness.memo(NOW), None);
-        let memo = witness.memo(NOW.after(WRITTEN_AFTER_NS)).unwrap();
+        let memo = witness.memo(NOW.after(PERSIST_DELAY_NS)).unwrap();
         let mut next = Witness::new(8, false, &memo);
-        next.meet(place(2));
+        next.add_peer(place(2));
         assert_eq!(next.answer(0, 6), WalReport::Answer { run: 6, known: Some(end) });
-        next.write_soon();
+        next.persist_soon();
         assert_eq!(next.memo(NOW), Some(memo));
     }
 
     #[test]
-    fn the_next_run_of_a_core_is_written_down_at_once() {
+    fn a_peers_new_run_is_persisted_immediately() {
         let mut witness = Witness::new(7, true, &[]);
-        witness.meet(place(2));
+        witness.add_peer(place(2));
         witness.memo(NOW);
         let mut is_written = |run, frame| {
-            witness.note(0, LogEnd { run, frame }, NOW);
+            witness.record(0, LogEnd { run, frame }, NOW);
             witness.memo(NOW).is_some()
         };
         let found = [is_written(5, 9), is_written(5, 10), is_written(6, 11), is_written(6, 12)];

@@ -80,7 +80,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             };
             Entry { slot, timestamp, operations: changes.iter().map(operation).collect(), ..Entry::default() }
         });
-        let slot = proposed.map_err(|refused| self.not_written(refused))?;
+        let slot = proposed.map_err(|refused| self.write_error(refused))?;
         Ok(Proposal { slot, term })
     }
 }

@@ -32,9 +32,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             self.observe(time);
             // Consensus may recreate an empty entry without its timestamp.
             let proposal = self.write_settings(self.newest_settings())?;
-            self.life.chosen(proposal).await?;
+            self.lifecycle.chosen(proposal).await?;
         }
-        let term = self.life.term();
+        let term = self.lifecycle.term();
         while self.oldest_prepared().await?.is_some_and(|prepared| prepared <= time)
             && !self.mutant_enabled(mutants::CLOSED_WHILE_PREPARED)
         {
@@ -82,7 +82,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         for (transaction, _) in self.transactions().open_transactions() {
             // A commit in several entries may delete the first rows meanwhile.
             for (ordinal, _) in self.locks.items_of(transaction) {
-                let key = Image::from(row_key(&self.margin, transaction, ordinal));
+                let key = Image::from(row_key(&self.system, transaction, ordinal));
                 if let Some(row) = self.newest(&key).await.map_err(WriteError::from_read)?.image {
                     times.push(StoredHeader::read(&row)?.timestamp);
                     break;
@@ -102,7 +102,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             });
         }
         let slot = self.group.borrow().replica.end().slot;
-        self.life.chosen(Proposal { slot, term }).await?;
+        self.lifecycle.chosen(Proposal { slot, term }).await?;
         let id = self.row.id;
         // If it has split meanwhile, its children take over.
         let is_here = self.engine.generation(id) == Some(self.row.generation);
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// See [`TooManyFrozen`]. The limit is 0 if this replica has no readable data.
     pub fn content(&self) -> Result<(Pinned<D, R>, Position, Timestamp), TooManyFrozen> {
         let id = self.row.id;
-        if !self.shows_content() || self.engine.generation(id) != Some(self.row.generation) {
+        if !self.serves_eventual() || self.engine.generation(id) != Some(self.row.generation) {
             return Err(TooManyFrozen { max: 0 });
         }
         Ok((self.engine.reader().pin(id)?, self.engine.applied(id), self.last_timestamp()))

@@ -31,9 +31,9 @@ pub(crate) fn apply_change<'a>(
             let Some(attributes) = program.apply(view.as_ref(), &ItemView::check(key_item)?)? else {
                 return Ok(None);
             };
-            let made = encode_item(&attributes);
-            let header = ItemView::parse(&made)?.header();
-            Ok(Some((Cow::Owned(made), header)))
+            let encoded = encode_item(&attributes);
+            let header = ItemView::parse(&encoded)?.header();
+            Ok(Some((Cow::Owned(encoded), header)))
         }
     }
 }

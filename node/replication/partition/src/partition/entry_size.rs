@@ -146,7 +146,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     #[cold]
     fn pack_rows(&self, group: &Group, operations: &mut [Operation]) {
         let is_change = |operation: &&Operation| match operation {
-            Operation::Put { key, .. } => matches!(self.margin.parse(key), Some((SystemRow::Change, _))),
+            Operation::Put { key, .. } => matches!(self.system.parse(key), Some((SystemRow::Change, _))),
             Operation::Delete { .. } => false,
         };
         // The changes of one entry are read together, and must fit into a message when they are unpacked.
@@ -173,6 +173,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// global index or TTL before the entry is proposed; local indexes never change.
     pub(crate) fn entry_bytes(&self, write: WriteSize) -> usize {
         let local_indexes = self.work.newest().map_or(0, |task| task.table.duties.local.len());
-        write.entry_bytes(local_indexes, self.margin.begin().len())
+        write.entry_bytes(local_indexes, self.system.begin().len())
     }
 }

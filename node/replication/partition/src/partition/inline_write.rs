@@ -64,7 +64,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return None;
         }
         let (mut before, mut versioning) = (None, None);
-        if self.reads_before(change, options) {
+        if self.reads_old(change, options) {
             let newest = before.insert(self.try_newest(key)?);
             // A failed condition waits until the image that it saw is chosen.
             holds(options.condition, newest).ok().filter(|holds| *holds)?;
@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> ReadyWrite<'_, D, R> {
         let previous = old
             .as_ref()
             .map_or(PreviousItem::Unread, |old| PreviousItem::Read(old.as_ref(), versioning.as_ref()));
-        let term = options.term.unwrap_or(partition.life.term());
+        let term = options.term.unwrap_or(partition.lifecycle.term());
         let (new, proposal) = partition.propose_change(&key, change, previous, options, term)?;
         let written = Written::new(proposal.slot, old, new, options);
         Ok(ProposedWrite { proposal, proposed_ns: partition.hub.proposed_ns.get(), key, written })

@@ -49,7 +49,7 @@ impl KeyWatch {
     }
 
     /// Invalidates the watches because the data is being replaced.
-    pub fn lose(&self) {
+    pub fn invalidate(&self) {
         self.keys.0.replace(None);
         self.writes.0.replace(None);
     }
@@ -57,24 +57,24 @@ impl KeyWatch {
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Starts tracking applied keys, up to `most`.
-    pub fn note_keys(&self, most: usize) {
-        self.noted.keys.0.replace(Some((Vec::new(), most)));
+    pub fn watch_keys(&self, most: usize) {
+        self.watches.keys.0.replace(Some((Vec::new(), most)));
     }
 
     /// The applied slot and the keys changed since the last call, possibly with duplicates. The keys are `None` after
-    /// an overflow or a snapshot install: call [`note_keys`](Self::note_keys) again and reread everything.
-    pub fn take_noted(&self) -> (Slot, Option<Vec<Vec<u8>>>) {
-        (self.applied(), self.noted.keys.take())
+    /// an overflow or a snapshot install: call [`watch_keys`](Self::watch_keys) again and reread everything.
+    pub fn take_keys(&self) -> (Slot, Option<Vec<Vec<u8>>>) {
+        (self.applied(), self.watches.keys.take())
     }
 
     /// Starts tracking applied writes, up to `most`.
     pub fn watch_writes(&self, most: usize) {
-        self.noted.writes.0.replace(Some((Vec::new(), most)));
+        self.watches.writes.0.replace(Some((Vec::new(), most)));
     }
 
     /// The keys and new items applied since the last call, in log order. `None` as for
-    /// [`take_noted`](Self::take_noted).
+    /// [`take_keys`](Self::take_keys).
     pub fn take_writes(&self) -> Option<Vec<AppliedWrite>> {
-        self.noted.writes.take()
+        self.watches.writes.take()
     }
 }

@@ -23,11 +23,11 @@ pub(crate) struct Lifecycle {
     is_closed: Cell<bool>,
     is_halted: Cell<bool>,
     halted_by: RefCell<Option<WriteError>>,
-    rests: Cell<bool>,
+    is_suspended: Cell<bool>,
     is_blocked: Cell<bool>,
     is_removed: Cell<bool>,
     is_split: Cell<bool>,
-    is_parted: Cell<bool>,
+    has_children: Cell<bool>,
     missed_since: Cell<Option<Time>>,
     is_out_of_space: Cell<bool>,
 }
@@ -161,16 +161,16 @@ impl Lifecycle {
 
     /// Suspends applying, because a snapshot is about to replace the data.
     pub(crate) fn rest(&self) {
-        self.rests.set(true);
+        self.is_suspended.set(true);
     }
 
-    pub(crate) fn rests(&self) -> bool {
-        self.rests.get()
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.is_suspended.get()
     }
 
     /// Resumes applying. Returns whether it was suspended.
-    pub(crate) fn end_rest(&self) -> bool {
-        self.rests.replace(false)
+    pub(crate) fn resume_apply(&self) -> bool {
+        self.is_suspended.replace(false)
     }
 
     /// Others reach the leader, but this member has not for too long.
@@ -203,12 +203,12 @@ impl Lifecycle {
     /// The children have started on this shard.
     pub(crate) fn part(&self) {
         assert!(self.is_split(), "children start only after the parent has stopped");
-        self.is_parted.set(true);
+        self.has_children.set(true);
         self.waiters.wake_all();
     }
 
-    pub(crate) fn is_parted(&self) -> bool {
-        self.is_parted.get()
+    pub(crate) fn has_children(&self) -> bool {
+        self.has_children.get()
     }
 
     /// Records whether the last snapshot transfer ran out of disk space.

@@ -31,7 +31,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             false => self.has_content().map(|()| None)?,
         };
         let page = match whole {
-            true => self.whole_items(index, asked).await?,
+            true => self.full_items(index, asked).await?,
             false => self.page(asked, index).await?,
         };
         if let Some(term) = term {
@@ -40,7 +40,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(page)
     }
 
-    async fn whole_items(&self, id: u8, asked: RangeRequest<'_>) -> Result<Page, ReadError> {
+    async fn full_items(&self, id: u8, asked: RangeRequest<'_>) -> Result<Page, ReadError> {
         let table = self.group.borrow().meta.kept.table.clone().ok_or(ReadError::NotCaughtUp)?;
         let index = table.row.duties.local.iter().find(|index| index.id == id);
         let index = index.ok_or(ReadError::NotCaughtUp)?;
@@ -75,14 +75,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// The size in bytes of this key's item collection, including local indexes. Excludes writes since the last flush.
-    pub async fn weigh(&self, key: &[u8]) -> Result<u64, ReadError> {
+    pub async fn measure(&self, key: &[u8]) -> Result<u64, ReadError> {
         if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
         self.has_content()?;
         let collection = collection_of(key).and_then(|lower| Some((lower, successor(lower)?)));
         let Some((lower, upper)) = collection else { return Ok(0) };
-        let weighed = self.engine.reader().weigh(self.row.id, lower, &upper).await;
-        weighed.map_err(|error| self.repair().cannot_read(error))
+        let weighed = self.engine.reader().measure(self.row.id, lower, &upper).await;
+        weighed.map_err(|error| self.repair().read_error(error))
     }
 }

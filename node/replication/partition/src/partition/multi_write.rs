@@ -3,7 +3,7 @@
 use super::encoding::checked;
 use super::write::{Proposal, stamped};
 use super::{Image, Partition};
-use crate::changelog::derived_rows::{DerivedRows, Source, put_aside};
+use crate::changelog::derived_rows::{DerivedRows, Source, system_put};
 use crate::error::WriteError;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::format::features::TransactionState;
@@ -32,7 +32,7 @@ impl Write {
     fn add_to(
         &self,
         header: Option<StoredHeader>,
-        margin: &SystemRange,
+        system: &SystemRange,
         slot: Slot,
         timestamp: Timestamp,
         to: &mut Operations,
@@ -50,7 +50,7 @@ impl Write {
             (None, Some(versioning)) => {
                 // Deleting an absent key would lower the item count until the next flush.
                 to.extend(self.before.is_some().then_some(Operation::Delete { key }));
-                versioning.add_tombstone(&self.key, margin, slot, timestamp, to);
+                versioning.add_tombstone(&self.key, system, slot, timestamp, to);
             }
         }
     }
@@ -78,17 +78,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub(crate) fn propose_many(
         &self,
         writes: &[Write],
-        beside: ExtraRows,
+        extra: ExtraRows,
         term: u64,
     ) -> Result<Proposal, WriteError> {
         self.check_open()?;
         self.check_term(term)?;
         if self.work.is_deleted()
-            && (!writes.is_empty() || beside.standing.is_some_and(|state| state.prepared > 0))
+            && (!writes.is_empty() || extra.standing.is_some_and(|state| state.prepared > 0))
         {
             return Err(WriteError::NotOwned(self.row.id));
         }
-        let ExtraRows { put, delete, changes, standing } = beside;
+        let ExtraRows { put, delete, changes, standing } = extra;
         let headers = writes.iter().map(|write| write.item.as_deref().map(checked).transpose());
         let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
@@ -97,41 +97,41 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 self.global().check_versioning(*versioning)?;
                 let is_local = versioning.is_none_or(|versioning| versioning.is_local);
                 let source = if is_local { Source::Validated(*cause) } else { Source::Remote };
-                let rows = self.changelog().follow(&task, key, before.as_ref(), item.as_deref(), source)?;
+                let rows = self.changelog().derive(&task, key, before.as_ref(), item.as_deref(), source)?;
                 more.join(rows.versioned(*versioning));
             }
         }
         more.add_changes(changes);
         let change_bytes = more.change_bytes();
-        let head_key = self.margin.key(SystemRow::Head, &[]);
+        let head_key = self.system.key(SystemRow::Head, &[]);
         let head = put.iter().find(|(key, _)| *key == head_key);
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
             let mut operations = Operations::with_capacity(writes.len());
             for (write, header) in writes.iter().zip(headers) {
-                write.add_to(header, &self.margin, slot, timestamp, &mut operations);
+                write.add_to(header, &self.system, slot, timestamp, &mut operations);
             }
-            more.add_to(&self.margin, slot, timestamp, &mut operations);
-            operations.extend(put.into_iter().map(|(key, image)| put_aside(key, &image, slot, timestamp)));
+            more.add_to(&self.system, slot, timestamp, &mut operations);
+            operations.extend(put.into_iter().map(|(key, image)| system_put(key, &image, slot, timestamp)));
             operations.extend(delete.into_iter().map(|key| Operation::Delete { key: Rc::from(key) }));
-            let said =
-                standing.map_or_else(Entry::default, |standing| EntryMetadata::Standing(standing).entry());
-            Entry { slot, timestamp, operations, ..said }
+            let metadata =
+                standing.map_or_else(Entry::default, |standing| EntryMetadata::TxnState(standing).entry());
+            Entry { slot, timestamp, operations, ..metadata }
         });
-        let slot = proposed.map_err(|refused| self.not_written(refused))?;
+        let slot = proposed.map_err(|refused| self.write_error(refused))?;
         if change_bytes > 0 {
-            self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());
+            self.work.record_changes(slot, change_bytes, self.hub.runtime.now_ns());
         }
         for write in
             writes.iter().filter(|write| write.versioning.is_some_and(|versioning| versioning.is_local))
         {
-            self.global().note_outgoing(slot, &write.key, write.item.as_deref());
+            self.global().record_outgoing(slot, &write.key, write.item.as_deref());
         }
         if head.is_some() {
             self.work.set_head(head);
         }
         if writes.iter().any(|write| write.item.is_none()) {
-            self.locks.note_delete(slot);
+            self.locks.record_delete(slot);
         }
         Ok(Proposal { slot, term })
     }

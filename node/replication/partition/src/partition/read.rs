@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether an eventually consistent read would be answered at this moment.
-    pub fn shows_content(&self) -> bool {
+    pub fn serves_eventual(&self) -> bool {
         !self.is_closed() && self.has_content().is_ok()
     }
 
@@ -98,7 +98,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let group = self.group.borrow();
         let now = if group.replica.is_sole() { Time(0) } else { self.hub.peers.now_for_lease() };
         let facts = self.environment(&group.places);
-        group.replica.may_read(now, &facts).then(|| self.life.term())
+        group.replica.may_read(now, &facts).then(|| self.lifecycle.term())
     }
 
     /// If this member leads, waits briefly for the lease.
@@ -108,11 +108,11 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         let sure = poll_fn(|context| {
             let (term, group) = (self.may_read(), self.group.borrow());
-            let may_be = !self.life.is_over() && (group.leads() || group.replica.is_sole());
+            let may_be = !self.lifecycle.is_over() && (group.leads() || group.replica.is_sole());
             if term.is_some() || !may_be {
                 return Poll::Ready(term);
             }
-            self.life.await_leader(context.waker());
+            self.lifecycle.await_leader(context.waker());
             Poll::Pending
         });
         let term = self.hub.runtime.within(LEASE_TIMEOUT, sure).await.flatten();
@@ -134,7 +134,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         // An initial member that was down during the restore still needs a snapshot.
         let has_begun = self.row.generation != Generation::WITH_CONTENT || self.applied() > Slot(0);
         // A replaced replica keeps its data for a while but receives no more writes.
-        if has_tree && has_begun && !self.life.rests() && !self.life.is_removed() && !self.is_split() {
+        if has_tree
+            && has_begun
+            && !self.lifecycle.is_suspended()
+            && !self.lifecycle.is_removed()
+            && !self.is_split()
+        {
             return Ok(());
         }
         drop(group);
@@ -185,7 +190,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
-        self.engine.reader().get(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
+        self.engine.reader().get(self.row.id, key).await.map_err(|error| self.repair().read_error(error))
     }
 
     /// A page of a range, strongly consistent. The range may reach beyond the partition's own. Other partitions answer
@@ -215,7 +220,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Waits until more than `after` is applied, or the partition closes.
     pub async fn until_changed(&self, after: Slot) {
-        self.life.until(|| self.is_closed() || self.applied() > after).await;
+        self.lifecycle.until(|| self.is_closed() || self.applied() > after).await;
     }
 
     /// How much the partition holds.

@@ -29,7 +29,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let token = options.token.filter(|_| !self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE));
         let Some(token) = token else { return Ok(None) };
         if let Some(slot) = pending_slot(&self.group, token) {
-            self.life.chosen(Proposal { slot, term: self.life.term() }).await?;
+            self.lifecycle.chosen(Proposal { slot, term: self.lifecycle.term() }).await?;
         }
         let sizes = Sizes::default();
         let outcome = match self.known(token, options.is_repeated) {
@@ -86,7 +86,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Logs that a retry failed, if clients do not retry the error and it depends on the stored item. Returns the error to
     /// report.
-    pub(super) async fn make_final(
+    pub(super) async fn log_rejection(
         &self,
         error: WriteError,
         options: &WriteOptions<'_>,
@@ -97,7 +97,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
         // A bare header in place of the old item distinguishes this from a failed condition.
         match self.propose_marker(Marker::Rejected, options, Some(&outline(0)), term) {
-            Ok(Some(slot)) => self.life.chosen(Proposal { slot, term }).await.err().unwrap_or(error),
+            Ok(Some(slot)) => self.lifecycle.chosen(Proposal { slot, term }).await.err().unwrap_or(error),
             Ok(None) => error,
             Err(unlogged) => unlogged,
         }
@@ -124,7 +124,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             timestamp,
             ..entry
         });
-        let slot = proposed.map_err(|refused| self.not_written(refused))?;
+        let slot = proposed.map_err(|refused| self.write_error(refused))?;
         if self.applied() < slot {
             self.group.borrow_mut().pending_tokens.insert((token.session, token.sequence), slot);
         }

@@ -18,7 +18,7 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 
 /// A page ends early once its skipped rows reach this size. The reader resumes from there.
-const LEFT_OUT_BYTES_MAX: usize = 8 * 1024 * 1024;
+const SKIPPED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A key and a stored image.
 type Row = (Rc<[u8]>, Image);
@@ -53,7 +53,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             last: None,
         };
         let mut left_out = Skipped::default();
-        for mut stretch in self.stretches(&request).into_iter().flatten() {
+        for mut stretch in self.subranges(&request).into_iter().flatten() {
             while !stretch.is_empty() {
                 if page.scanned > 0 && page.is_full(&request) {
                     page.more = true;
@@ -62,10 +62,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 let query = stretch.query(&request, &page, left_out);
                 let read = self.engine.reader().range(self.row.id, query).await;
                 let storage::Page { mut items, more } =
-                    read.map_err(|error| self.repair().cannot_read(error))?;
+                    read.map_err(|error| self.repair().read_error(error))?;
                 let end = items.last().map(|(key, _)| key.clone());
-                let others = leave_out(&mut items, index);
-                let is_cut = left_out.rows > 0 && page.cut(&mut items, &request);
+                let others = skip_rows(&mut items, index);
+                let is_cut = left_out.rows > 0 && page.truncate(&mut items, &request);
                 page.take(items, request.filter)?;
                 if is_cut || more && others.rows == 0 {
                     page.more = true;
@@ -74,19 +74,19 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 let Some(end) = end.filter(|_| more) else { break };
                 left_out.add(others);
                 // A full page ends at its last item, whose key the client gets.
-                if left_out.memory_bytes > LEFT_OUT_BYTES_MAX && !(page.scanned > 0 && page.is_full(&request))
+                if left_out.memory_bytes > SKIPPED_BYTES_MAX && !(page.scanned > 0 && page.is_full(&request))
                 {
                     (page.more, page.last) = (true, Some(end));
                     return Ok(page);
                 }
-                stretch.go_on(&end, index, request.reverse);
+                stretch.advance(&end, index, request.reverse);
             }
         }
         Ok(page)
     }
 
     /// The subranges to read, in order: within this partition and outside the system range.
-    fn stretches(&self, request: &RangeRequest<'_>) -> [Option<Subrange>; 2] {
+    fn subranges(&self, request: &RangeRequest<'_>) -> [Option<Subrange>; 2] {
         let lower = request.lower.max(&self.row.lower).to_vec();
         let upper = match (request.upper, self.row.upper.as_deref()) {
             (Some(asked), Some(own)) => Some(asked.min(own).to_vec()),
@@ -95,7 +95,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.work.is_any() && self.group.borrow().meta.kept.is_none() {
             return [Some(Subrange { lower, upper }), None];
         }
-        let (begin, end) = (self.margin.begin(), self.margin.end());
+        let (begin, end) = (self.system.begin(), self.system.end());
         let before = upper.as_deref().map_or(begin, |upper| upper.min(begin)).to_vec();
         let before = Subrange { lower: lower.clone(), upper: Some(before) };
         let behind = Subrange { lower: lower.max(end.to_vec()), upper };
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Applied rows of any kind, system rows included.
     pub(crate) async fn read_rows(&self, query: storage::RangeQuery) -> Result<storage::Page, ReadError> {
-        self.engine.reader().range(self.row.id, query).await.map_err(|error| self.repair().cannot_read(error))
+        self.engine.reader().range(self.row.id, query).await.map_err(|error| self.repair().read_error(error))
     }
 }
 
@@ -126,8 +126,8 @@ impl Subrange {
     }
 
     /// Advances past a row, for a reader of this index.
-    fn go_on(&mut self, row: &[u8], index: u8, reverse: bool) {
-        let next = next_of(row, index, reverse);
+    fn advance(&mut self, row: &[u8], index: u8, reverse: bool) {
+        let next = seek_key(row, index, reverse);
         match reverse {
             false => self.lower = next.unwrap_or_else(|| [row, &[0]].concat()),
             true => self.upper = Some(next.unwrap_or_else(|| row.to_vec())),
@@ -155,7 +155,7 @@ impl Page {
     }
 
     /// Truncates the rows to the page's remaining capacity. Returns whether any were dropped.
-    fn cut(&self, rows: &mut Vec<Row>, request: &RangeRequest<'_>) -> bool {
+    fn truncate(&self, rows: &mut Vec<Row>, request: &RangeRequest<'_>) -> bool {
         let (mut count, mut item_bytes, mut bytes) = (self.scanned, self.scanned_bytes, self.memory_bytes());
         let has_room = |(key, image): &&Row| {
             let has_room = count < request.items_max
@@ -206,7 +206,7 @@ fn index_of(key: &[u8]) -> Option<u8> {
 }
 
 /// Removes the rows that a reader of this index does not want.
-fn leave_out(rows: &mut Vec<Row>, index: u8) -> Skipped {
+fn skip_rows(rows: &mut Vec<Row>, index: u8) -> Skipped {
     let mut left_out = Skipped::default();
     rows.retain(|(key, image)| {
         let is_wanted = match index {
@@ -223,7 +223,7 @@ fn leave_out(rows: &mut Vec<Row>, index: u8) -> Skipped {
 }
 
 /// The key to seek to after a row of another index in the same collection. `None` for any other row.
-fn next_of(row: &[u8], index: u8, reverse: bool) -> Option<Vec<u8>> {
+fn seek_key(row: &[u8], index: u8, reverse: bool) -> Option<Vec<u8>> {
     let (collection, found) = (collection_of(row)?, index_of(row)?);
     if usize::from(found) > LOCAL_INDEXES_MAX {
         return None;

@@ -172,13 +172,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Box::pin(self.transactions().until_unlocked(&key)).await?;
         }
         let is_full = self.work.is_any() && self.changelog().is_full_for(&key).await?;
-        let reads = self.reads_before(change, &terms);
+        let reads = self.reads_old(change, &terms);
         let (old, new, proposal) = if reads || terms.token.is_some() {
             let mut latch = Some(self.latches.hold(&key).await);
             if self.mutant_enabled(mutants::LATCH_NOT_HELD) {
                 latch = None;
             }
-            let term = terms.term.unwrap_or(self.life.term());
+            let term = terms.term.unwrap_or(self.lifecycle.term());
             if let Some(outcome) = self.replay(&key, change, &terms).await? {
                 return Ok(outcome);
             }
@@ -202,12 +202,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             };
             let (new, proposal) = match self.propose_change(&key, change, known, &terms, term) {
                 Ok(proposed) => proposed,
-                Err(error) => return Err(Box::pin(self.make_final(error, &terms, term)).await),
+                Err(error) => return Err(Box::pin(self.log_rejection(error, &terms, term)).await),
             };
             (old, new, proposal)
         } else {
             self.latches.wait_free(&key).await;
-            let term = terms.term.unwrap_or(self.life.term());
+            let term = terms.term.unwrap_or(self.lifecycle.term());
             let (new, proposal) = self.propose_change(&key, change, PreviousItem::Unread, &terms, term)?;
             (None, new, proposal)
         };
@@ -219,18 +219,18 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     /// Whether a write reads the item that it replaces. That depends on the request and its table, never on what is in
     /// memory: equal requests do equal work.
-    pub(super) fn reads_before(&self, change: Change<'_>, options: &WriteOptions<'_>) -> bool {
+    pub(super) fn reads_old(&self, change: Change<'_>, options: &WriteOptions<'_>) -> bool {
         options.return_old != ReturnContent::Nothing
             || options.condition.is_some()
             || matches!(change, Change::Update { .. })
-            || self.work.follows_items()
+            || self.work.derives_rows()
     }
 
     /// Waits until the entry just proposed is chosen, and records its commit latency. Nothing may be awaited in between,
     /// because this reuses the proposal's clock reading.
     pub(crate) async fn committed(&self, proposal: Proposal) -> Result<(), WriteError> {
         let proposed_ns = self.hub.proposed_ns.get();
-        self.life.chosen(proposal).await?;
+        self.lifecycle.chosen(proposal).await?;
         self.hub.commit_latency.record(self.hub.runtime.now_ns().saturating_sub(proposed_ns));
         Ok(())
     }
@@ -262,7 +262,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if group.leads() {
                 return Poll::Ready(Ok(()));
             }
-            if let Some(error) = self.life.halted_by() {
+            if let Some(error) = self.lifecycle.halted_by() {
                 return Poll::Ready(Err(error));
             }
             if self.is_closed() {
@@ -272,7 +272,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 drop(group);
                 return Poll::Ready(Err(self.redirect().into()));
             }
-            self.life.await_change(context.waker());
+            self.lifecycle.await_change(context.waker());
             Poll::Pending
         })
         .await
@@ -283,7 +283,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let image = self.engine.reader().get(self.row.id, key).await?;
             return Ok(LatestImage { image, pending: None });
         }
-        self.engine.reader().newest(self.row.id, key).await.map_err(|error| self.repair().cannot_read(error))
+        self.engine.reader().newest(self.row.id, key).await.map_err(|error| self.repair().read_error(error))
     }
 
     pub(crate) fn try_newest(&self, key: &[u8]) -> Option<LatestImage> {
@@ -297,10 +297,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     /// the entry waits for this, because the entry could still be lost or already be stale.
     pub(crate) async fn settled(&self, pending: Option<Slot>, term: u64) -> Result<(), WriteError> {
         if let Some(slot) = pending {
-            self.life.chosen(Proposal { slot, term }).await?;
+            self.lifecycle.chosen(Proposal { slot, term }).await?;
         }
         self.readable().await.map_err(WriteError::from_read)?;
-        if self.life.term() == term { Ok(()) } else { Err(self.redirect().into()) }
+        if self.lifecycle.term() == term { Ok(()) } else { Err(self.redirect().into()) }
     }
 
     /// Makes the new image from the change and proposes it.
@@ -316,8 +316,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             PreviousItem::Unread => None,
             PreviousItem::Read(image, _) | PreviousItem::Full(image, _) => image,
         };
-        let made = apply_change(change, old)?;
-        let item = made.as_ref().map(|(item, header)| (&item[..], *header));
+        let encoded = apply_change(change, old)?;
+        let item = encoded.as_ref().map(|(item, header)| (&item[..], *header));
         item.map_or(Ok(()), |(item, _)| self.check_item(item, 0))?;
         if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
             && u64::from(header.item_bytes) > old.map_or(0, |old| stored_item_bytes(old))
@@ -346,7 +346,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         term: u64,
     ) -> Result<(Option<Image>, Proposal), WriteError> {
         self.check_open()?;
-        if !self.group.borrow().leads() || self.life.term() != term {
+        if !self.group.borrow().leads() || self.lifecycle.term() != term {
             return Err(self.redirect().into());
         }
         if self.locks.holds(key) {
@@ -356,16 +356,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut versioning = None;
         let more = match (self.work.newest(), before) {
             (Some(task), _) if task.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
-            (Some(task), _) if task.is_of_index() => return Err(WriteError::NotForClients),
+            (Some(task), _) if task.is_index() => return Err(WriteError::NotForClients),
             (Some(task), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
                 versioning = read.copied();
                 self.global().check_versioning(versioning)?;
                 self.changelog()
-                    .consequences(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
+                    .derive_rows(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
                     .versioned(versioning)
             }
             // The table has gained a feature since this write began. The client retries.
-            (Some(task), PreviousItem::Unread) if task.has_consequences() => {
+            (Some(task), PreviousItem::Unread) if task.has_derived_rows() => {
                 return Err(storage::Refused::Busy.into());
             }
             _ => DerivedRows::default(),
@@ -387,9 +387,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             };
             let mut operations = Operations::from([operation]);
             if let (Some(versioning), None) = (versioning, &image) {
-                versioning.add_tombstone(key, &self.margin, slot, timestamp, &mut operations);
+                versioning.add_tombstone(key, &self.system, slot, timestamp, &mut operations);
             }
-            more.add_to(&self.margin, slot, timestamp, &mut operations);
+            more.add_to(&self.system, slot, timestamp, &mut operations);
             let noted = note.map_or_else(Entry::default, |note| EntryMetadata::Token(note).entry());
             Entry { slot, timestamp, operations, ..noted }
         });
@@ -397,20 +397,20 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             Ok(slot) => slot,
             Err(refused) => {
                 drop(group);
-                return Err(self.not_written(refused));
+                return Err(self.write_error(refused));
             }
         };
         if let Some(token) = token.filter(|_| self.applied() < slot) {
             group.pending_tokens.insert((token.session, token.sequence), slot);
         }
         if image.is_none() {
-            self.locks.note_delete(slot);
+            self.locks.record_delete(slot);
         }
         if versioning.is_some() {
-            self.global().note_outgoing(slot, key, image.as_deref());
+            self.global().record_outgoing(slot, key, image.as_deref());
         }
         if change_bytes > 0 {
-            self.work.note_changes(slot, change_bytes, self.hub.runtime.now_ns());
+            self.work.record_changes(slot, change_bytes, self.hub.runtime.now_ns());
         }
         Ok((image, Proposal { slot, term }))
     }
@@ -420,21 +420,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if self.is_closed() {
             return Err(WriteError::NotOwned(self.row.id));
         }
-        self.life.halted_by().map_or(Ok(()), Err)
+        self.lifecycle.halted_by().map_or(Ok(()), Err)
     }
 
     /// The error for an item write whose proposal was rejected.
-    pub(super) fn not_written(&self, refused: ProposalRejected) -> WriteError {
+    pub(super) fn write_error(&self, refused: ProposalRejected) -> WriteError {
         match refused {
             ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
                 WriteError::Unchosen
             }
-            refused => self.not_proposed(refused),
+            refused => self.propose_error(refused),
         }
     }
 
     /// The error for a command whose proposal was rejected.
-    pub(crate) fn not_proposed(&self, refused: ProposalRejected) -> WriteError {
+    pub(crate) fn propose_error(&self, refused: ProposalRejected) -> WriteError {
         match refused {
             ProposalRejected::Engine(refused) => refused.into(),
             ProposalRejected::Group(paxos::ProposeError::SwapPending | paxos::ProposeError::Full) => {
@@ -480,7 +480,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.serves_key(key) {
             return Err(WriteError::NotOwned(self.row.id));
         }
-        if self.margin.contains(key) {
+        if self.system.contains(key) {
             return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
         Ok(())

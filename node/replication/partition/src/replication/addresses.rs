@@ -57,7 +57,7 @@ impl MemberAddresses {
     /// Removes them from the registry.
     pub(crate) fn leave<R: Runtime>(&mut self, hub: &Hub<R>, id: PartitionId) {
         let mut registry = hub.registry.borrow_mut();
-        self.cores().for_each(|core| registry.share_no_more(core, id));
+        self.cores().for_each(|core| registry.unshare(core, id));
         self.listed = None;
     }
 
@@ -80,7 +80,7 @@ impl MemberAddresses {
         match EntryMetadata::of(entry) {
             Ok(Some(EntryMetadata::Members(members))) => self.learn_all(hub, &members),
             Ok(Some(EntryMetadata::Split(split))) => {
-                hub.families.borrow_mut().expect(id, split.ids().map(|(half, _)| half));
+                hub.lineage.borrow_mut().expect(id, split.ids().map(|(half, _)| half));
             }
             _ => {}
         }
@@ -104,7 +104,7 @@ impl MemberAddresses {
     }
 
     /// Marks a member as damaged until the given time.
-    pub fn note_damage(&mut self, member: MemberId, until: Time) {
+    pub fn mark_damaged(&mut self, member: MemberId, until: Time) {
         let known = self.known.iter_mut().find(|known| known.member == member);
         known.into_iter().for_each(|known| known.damaged_until = until);
     }
@@ -114,7 +114,7 @@ impl MemberAddresses {
         self.known(member).map(|known| known.chosen_sent).unwrap_or_default()
     }
 
-    pub(super) fn note_chosen_sent(&mut self, member: MemberId, chosen: Slot) {
+    pub(super) fn set_chosen_sent(&mut self, member: MemberId, chosen: Slot) {
         let known = self.known.iter_mut().find(|known| known.member == member);
         known.into_iter().for_each(|known| known.chosen_sent = known.chosen_sent.max(chosen));
     }

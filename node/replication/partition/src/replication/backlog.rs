@@ -20,7 +20,7 @@ const CHUNK_ENTRIES_MAX: usize = 256;
 /// Unacknowledged log bytes in flight, as a number of full chunks.
 const WINDOW_CHUNKS: u64 = 4;
 
-/// Sizes that follow from [`CoreConfig::copy_tail_bytes_max`](crate::CoreConfig), the initial limit. The figures are for
+/// Sizes that follow from [`CoreConfig::catch_up_bytes_max`](crate::CoreConfig), the initial limit. The figures are for
 /// its default of 64 MiB.
 #[derive(Clone, Copy)]
 struct Sizes {

@@ -59,7 +59,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         } else if !self.mutant_enabled(mutants::BACKLOG_NOT_KEPT) {
             let base = (group.replica.chosen(), *group.replica.configuration());
             let count = self.hub().transfers.backlogs.clone();
-            backlogs.push(Backlog::new(to, base, self.hub().config.copy_tail_bytes_max, count, now_ns));
+            backlogs.push(Backlog::new(to, base, self.hub().config.catch_up_bytes_max, count, now_ns));
             let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
             self.hub().runtime.spawn(expire_backlog(this, runtime, to, now_ns));
         }
@@ -90,7 +90,8 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
             let Some(this) = this.upgrade() else { return };
             let mut backlogs = this.catch_up().backlogs.borrow_mut();
             let Some(at) = backlogs.iter().position(|one| (one.to, one.created_ns) == id) else { return };
-            let (Ok(spilled), Some((last, _)), false) = (spilled, entries.last(), this.life.is_over()) else {
+            let (Ok(spilled), Some((last, _)), false) = (spilled, entries.last(), this.lifecycle.is_over())
+            else {
                 // Memtable flushes need the disk space more urgently.
                 backlogs.remove(at);
                 return;
@@ -117,7 +118,7 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
                 if read.is_none() {
                     this.catch_up().backlogs.borrow_mut().retain(|backlog| backlog.to != to);
                 }
-                this.replication().hand_on(to, after, read);
+                this.replication().deliver(to, after, read);
             });
         }
         true

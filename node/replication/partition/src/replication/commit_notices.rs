@@ -52,15 +52,15 @@ pub(super) fn chosen_in(message: &Message, entry_count: usize) -> Slot {
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     /// Schedules a commit notice, if this member leads.
-    pub(super) fn notice_soon(self, group: &mut Group) {
+    pub(super) fn schedule_notice(self, group: &mut Group) {
         if group.notice.is_none() && group.leads() && !group.replica.is_sole() {
             group.notice = Some(group.replica.chosen().slot);
-            self.hub().timers.notice_soon(self.hub().now(), self.id());
+            self.hub().timers.schedule_notice(self.hub().now(), self.id());
         }
     }
 
     /// Sends the chosen slot to followers that have not received it meanwhile.
-    pub(crate) fn give_notice(self) {
+    pub(crate) fn send_notice(self) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         let Some(wanted) = group.notice.take() else { return };
@@ -72,13 +72,13 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             let chosen_sent = group.places.chosen_sent(id);
             if chosen_sent < wanted {
                 self.send_body(group, id, plain(message));
-                group.places.note_chosen_sent(id, chosen);
+                group.places.set_chosen_sent(id, chosen);
             } else {
                 is_news_left |= chosen_sent < chosen;
             }
         }
         if is_news_left {
-            self.notice_soon(group);
+            self.schedule_notice(group);
         }
     }
 }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn an_accept_tells_no_more_than_it_lets_the_follower_compare() {
+    fn an_accept_commits_only_what_the_follower_can_verify() {
         let (ballot, generation) = (Ballot { round: 1, replica: 1 }, Generation(1));
         let after = Anchor { slot: Slot(5), checksum: 0 };
         let accept = |chosen| Message::Accept { ballot, generation, after, chosen: Slot(chosen) };

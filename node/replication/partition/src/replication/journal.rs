@@ -23,7 +23,7 @@ pub(crate) trait Writes {
     fn send_proposed(&self);
 
     /// Holds the newest durable write not yet reported to the partition.
-    fn untold(&self) -> &Cell<Option<Token>>;
+    fn unreported(&self) -> &Cell<Option<Token>>;
 
     /// All writes up to this one are durable.
     fn persisted(&self, token: Token);
@@ -107,7 +107,7 @@ impl<P: Writes> Journal<P> {
             match result {
                 Ok(()) => {
                     // A partition's writes complete in order, so the last covers all.
-                    let before = partition.untold().replace(Some(token));
+                    let before = partition.unreported().replace(Some(token));
                     assert!(before <= Some(token), "writes become durable in order");
                     if before.is_none() {
                         done.push(partition);
@@ -148,7 +148,7 @@ impl<P: Writes> Journal<P> {
 /// Notifies partitions of their newest durable writes.
 fn notify<P: Writes>(partitions: &mut Vec<Rc<P>>) {
     for partition in partitions.drain(..) {
-        let upto = partition.untold().take().expect("a listed partition has unreported writes");
+        let upto = partition.unreported().take().expect("a listed partition has unreported writes");
         partition.persisted(upto);
     }
 }

@@ -134,18 +134,18 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     fn read_memory(self, after: Slot) -> Option<ReadBack> {
         let start = self.engine().position(self.id(), after)?;
         let most = Slot(after.0 + self.hub().config.settings.entries_per_message_max as u64);
-        let (votes, _) = self.votes_behind(after, most.min(self.group.borrow().replica.chosen().slot));
+        let (votes, _) = self.votes_after(after, most.min(self.group.borrow().replica.chosen().slot));
         let entries =
             (1..=votes.len() as u64).map_while(|at| self.engine().entry(self.id(), Slot(after.0 + at)));
         Some(ReadBack { after: start, entries: entries.collect() })
     }
 
     /// Passes the entries read after slot `asked` to consensus. Without any, the member needs a snapshot.
-    pub(super) fn hand_on(self, to: MemberId, asked: Slot, read: Option<ReadBack>) {
+    pub(super) fn deliver(self, to: MemberId, asked: Slot, read: Option<ReadBack>) {
         let mut group = self.group.borrow_mut();
         let group = &mut *group;
         group.reading.members.retain(|member| *member != to);
-        if group.paused || self.partition.life.is_over() {
+        if group.paused || self.partition.lifecycle.is_over() {
             return;
         }
         let mut out = std::mem::take(&mut group.out);
@@ -186,7 +186,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             .partition
             .catch_up()
             .transfer_base(to, after)
-            .unwrap_or_else(|| self.partition.retention().beginning(group));
+            .unwrap_or_else(|| self.partition.retention().log_start(group));
         group.replica.step(now, Input::Trimmed { to, after, base, configuration }, &facts, out);
     }
 }
@@ -204,7 +204,7 @@ struct QueuedLoad<D: Disk, R: Runtime> {
 impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
     /// Do not hold the result while waiting. A task that waits when its core ends would keep the shard's files locked.
     fn partition(&self) -> Option<Rc<Partition<D, R>>> {
-        self.partition.upgrade().filter(|partition| !partition.life.is_over())
+        self.partition.upgrade().filter(|partition| !partition.lifecycle.is_over())
     }
 
     async fn run(self) -> Option<()> {
@@ -219,7 +219,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         let progress = self.partition()?.group.borrow().replica.replication(self.to);
         if progress.is_some_and(|progress| progress.sent != self.after) {
             // Consensus sees that the member's position has moved, and requests the entries from there.
-            self.partition()?.replication().hand_on(self.to, self.after, None);
+            self.partition()?.replication().deliver(self.to, self.after, None);
             return None;
         }
         let (last, bytes) = self.send().await?;
@@ -239,7 +239,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         let this = self.partition()?;
         let is_current =
             this.group.borrow().replica.replication(self.to).is_some_and(|peer| peer.sent == self.after);
-        this.replication().hand_on(self.to, self.after, read);
+        this.replication().deliver(self.to, self.after, read);
         (is_current && bytes >= WINDOWED_BYTES_MIN).then_some((last, bytes))
     }
 

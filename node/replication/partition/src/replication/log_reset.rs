@@ -21,7 +21,7 @@ use evenkeel_storage::{Durable, Refused};
 
 impl Group {
     /// Whether this is a log replica that lacks the chosen entry `base` and must reset to it.
-    fn must_begin(&self, base: Anchor) -> bool {
+    fn must_reset(&self, base: Anchor) -> bool {
         let is_behind = self.is_log_replica() && base.slot > self.replica.chosen().slot;
         is_behind && self.replica.checksum(base.slot) != Some(base.checksum)
     }
@@ -46,15 +46,15 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Whether this message resets a log replica to a base whose state has not arrived yet.
     pub(super) fn lacks_state(self, message: &Message, end: u128) -> bool {
-        matches!(*message, Message::Begin { base, .. } if end != 0 && self.group.borrow().must_begin(base))
+        matches!(*message, Message::Begin { base, .. } if end != 0 && self.group.borrow().must_reset(base))
     }
 
     /// Resets a log replica to `base` with the state at that point.
-    pub(super) fn begin_with(self, base: Anchor, end: SnapshotEnd) {
+    pub(super) fn reset_to(self, base: Anchor, end: SnapshotEnd) {
         let Some((membership, ..)) = Metadata::decode(&end.state) else { return };
         {
             let mut group = self.group.borrow_mut();
-            if !group.must_begin(base) {
+            if !group.must_reset(base) {
                 return;
             }
             group.places.learn_all(self.hub(), &membership);
@@ -64,7 +64,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Persists a log reset and adopts the new state.
-    pub(super) fn write_begin(
+    pub(super) fn write_reset(
         self,
         group: &mut Group,
         base: Anchor,
@@ -80,7 +80,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let durable = match is_log_replica {
             true => self.engine().begin(self.id(), position(base), end.timestamp, &end.state)?,
             // A checkpoint has already persisted it.
-            false => self.engine().nothing_to_write(),
+            false => self.engine().already_durable(),
         };
         if let Some((membership, meta)) = Metadata::decode(&end.state) {
             group.places.learn_all(self.hub(), &membership);

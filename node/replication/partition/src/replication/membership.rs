@@ -26,14 +26,14 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// write. The caller must then reserve a new id.
     pub async fn reserve_number(self) -> Result<MemberId, WriteError> {
         self.partition.check_open()?;
-        let term = self.partition.life.term();
+        let term = self.partition.lifecycle.term();
         let reserved = self.change_members(&[], |replica, now, facts, out| {
             let number = replica.reserve(now, facts, out)?;
             Ok((number, replica.end().slot))
         });
-        let refused = |refused| self.partition.not_proposed(ProposalRejected::Group(refused));
+        let refused = |refused| self.partition.propose_error(ProposalRejected::Group(refused));
         let (number, slot) = reserved.map_err(refused)?;
-        self.partition.life.chosen(Proposal { slot, term }).await?;
+        self.partition.lifecycle.chosen(Proposal { slot, term }).await?;
         if self.mutant_enabled(mutants::NUMBER_REUSED) {
             let members = *self.group.borrow().replica.configuration();
             return Ok(MemberId(1 + members.ids().iter().map(|id| id.0).max().unwrap_or_default()));
@@ -67,8 +67,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     }
 
     /// The slot that is durable on all storage replicas, if this member leads a group with a log replica.
-    pub fn held_by_trees(self) -> Option<Slot> {
-        self.group.borrow().replica.held_by_trees()
+    pub fn durable_on_full(self) -> Option<Slot> {
+        self.group.borrow().replica.durable_on_full()
     }
 
     /// Begins to grow a group with one member to three. The conditions are those of [`Self::swap`].

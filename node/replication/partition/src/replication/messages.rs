@@ -72,7 +72,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     pub(crate) fn send_body(self, group: &Group, to: MemberId, body: Body) {
         let Some(place) = group.places.place(to) else { return };
-        self.hub().peers.say(group.places.core(to), place, self.message(group, to, body));
+        self.hub().peers.send(group.places.core(to), place, self.message(group, to, body));
     }
 
     pub(crate) fn message(self, group: &Group, to: MemberId, body: Body) -> GroupMessage {
@@ -90,20 +90,20 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         // A new log replica has no use for what is chosen, even if that is in memory.
         let is_new = after == Slot(0) && group.replica.leads_log_replica(to);
         let Some(begins) = self.engine().position(id, after).filter(|_| !is_new) else {
-            match is_new || group.replica.may_leap(to) || !self.may_read_back(group, to, after) {
+            match is_new || group.replica.may_skip(to) || !self.may_read_back(group, to, after) {
                 true => self.trimmed(group, to, after, out),
                 false => self.read_back(group, to, after),
             }
             return;
         };
-        match self.votes_behind(after, upto) {
+        match self.votes_after(after, upto) {
             (_, bytes) if self.needs_window(group, after, bytes) => self.read_back(group, to, after),
             (votes, _) => self.loaded(group, to, begins, &votes, out),
         }
     }
 
     /// The votes for the in-memory entries after a slot, as many as fit into a message, and their size.
-    pub(super) fn votes_behind(self, after: Slot, upto: Slot) -> (Vec<Vote>, usize) {
+    pub(super) fn votes_after(self, after: Slot, upto: Slot) -> (Vec<Vote>, usize) {
         let (mut votes, mut bytes) = (Vec::new(), 0);
         for slot in after.0 + 1..=upto.0 {
             let Some((entry, checksum)) = self.engine().entry(self.id(), Slot(slot)) else {
@@ -121,7 +121,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     /// Resends the tail of a log that has ended, because this leader is about to stop responding. If one of the two
     /// members with the split entry dies, the children need the third.
-    pub(crate) fn send_rest(self, group: &Group) {
+    pub(crate) fn send_tail(self, group: &Group) {
         let (row, own, chosen) =
             (self.partition.row(), group.replica.member().id, group.replica.chosen().slot);
         for (to, held) in group.replica.durable_logs() {
@@ -129,7 +129,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             let Some(after) = after.map(anchor) else { continue };
             let (ballot, generation) = (group.replica.promised(), row.generation);
             let message = Message::Accept { ballot, generation, after, chosen };
-            self.send_entries(group, to, &message, after, &self.votes_behind(held, chosen).0);
+            self.send_entries(group, to, &message, after, &self.votes_after(held, chosen).0);
         }
     }
 
@@ -142,7 +142,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     }
 
     /// Sends an empty accept to a member whose catch-up waits for the window. Without one, it would start an election.
-    fn greet_queued(self, to: MemberId) {
+    fn ping_queued(self, to: MemberId) {
         let group = self.group.borrow();
         if group.reading.is_queued(to) && group.replica.replication(to).is_some() {
             let (ballot, after) = (group.replica.promised(), group.replica.chosen());
@@ -156,7 +156,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
     pub(crate) fn receive(self, place: ShardAddr, from: MemberId, to: MemberId, body: Body) {
         {
             let mut group = self.group.borrow_mut();
-            if to != group.replica.member().id || self.partition.life.is_halted() || group.is_paused() {
+            if to != group.replica.member().id || self.partition.lifecycle.is_halted() || group.is_paused() {
                 return;
             }
             group.places.learn(self.hub(), from, place);
@@ -170,12 +170,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     return;
                 }
                 match message {
-                    Message::Probe { .. } => self.greet_queued(from),
+                    Message::Probe { .. } => self.ping_queued(from),
                     Message::ProbeReply { leader, .. } if leader.round > 0 => {
                         let (reports, now) = (&mut self.group.borrow_mut().leader_reports, self.hub().now());
                         reports.record(now);
                         if reports.is_led_elsewhere(now) {
-                            self.partition.life.wake_readers();
+                            self.partition.lifecycle.wake_readers();
                         }
                     }
                     Message::Behind { .. } => {
@@ -195,16 +195,16 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Body::Piece(SnapshotPiece { base, last: Some(end), .. })
                 if self.partition.kind() == MemberKind::Log =>
             {
-                self.begin_with(base, end);
+                self.reset_to(base, end);
             }
-            Body::Piece(piece) => self.partition.receiver().take_piece(from, piece),
+            Body::Piece(piece) => self.partition.receiver().accept_piece(from, piece),
             Body::Damaged => self.partition.repair().handle_damage_report(from),
             Body::MarkWanted { keep } => self.partition.scrub().send_digest(from, keep),
             Body::Marked(marked) => self.partition.scrub().handle_digest(from, marked),
             Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
-            Body::Page(bytes) => self.partition.scrub().take_page(bytes),
+            Body::Page(bytes) => self.partition.scrub().handle_page(bytes),
             Body::Differs => self.partition.scrub().handle_divergence(from),
-            Body::Held { upto } => self.partition.retention().record_held(upto),
+            Body::Held { upto } => self.partition.retention().set_trim_slot(upto),
             Body::Crowded { behind, bytes, bytes_max } => {
                 self.partition.retention().handle_backlog_report(from, behind, bytes, bytes_max)
             }
@@ -219,7 +219,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Message::Accept { ballot, after, .. } | Message::Entries { ballot, after } => (ballot, after),
             _ => return None,
         };
-        self.partition.retention().report_held();
+        self.partition.retention().report_backlog();
         let row = self.partition.row();
         let (mut votes, mut before) = (std::mem::take(&mut self.group.borrow_mut().votes), after);
         votes.clear();
@@ -291,7 +291,7 @@ mod tests {
     use evenkeel_model::Ballot;
 
     #[test]
-    fn only_an_acknowledgement_that_says_no_less_takes_the_place_of_another() {
+    fn an_ack_subsumes_only_acks_that_it_covers() {
         let ballot = |round| Ballot { round, replica: 1 };
         let accepted =
             |round, upto, epoch| Message::Accepted { ballot: ballot(round), upto: Slot(upto), epoch };

@@ -133,7 +133,7 @@ async fn retry<D: Disk, R: Runtime>(
         attempts += 1;
         let this = partition.upgrade()?;
         loop {
-            if this.life.is_over() || this.is_split() || this.group.borrow().is_paused() {
+            if this.lifecycle.is_over() || this.is_split() || this.group.borrow().is_paused() {
                 return None;
             }
             let append = parked.borrow_mut().pop_front()?;

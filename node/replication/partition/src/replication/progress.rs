@@ -35,7 +35,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             if now != *before {
                 return Poll::Ready(now);
             }
-            self.life.await_leader(context.waker());
+            self.lifecycle.await_leader(context.waker());
             Poll::Pending
         })
         .await

@@ -11,7 +11,7 @@
 //! replica.
 //!
 //! A log replica that lacks entries no longer in the leader's memory resets to the last chosen one, since both storage
-//! replicas hold them (`Replica::may_leap`). A new log replica always starts there (`replication/log_reset.rs`).
+//! replicas hold them (`Replica::may_skip`). A new log replica always starts there (`replication/log_reset.rs`).
 
 use super::{Group, anchor};
 use crate::error::WriteError;
@@ -28,18 +28,18 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// Interval between a log replica's backlog reports.
-const REPORTED_AGAIN_AFTER_NS: u64 = 20_000_000;
+const REPORT_INTERVAL_NS: u64 = 20_000_000;
 /// It reports earlier if the backlog has grown by 1/N of its limit. Large writes can fill it within one interval.
-const REPORTED_GROWTH_PART: u64 = 32;
+const REPORT_GROWTH_DIVISOR: u64 = 32;
 /// Maximum write delay while a log replica has a large backlog.
-const HELD_UP_MAX: Duration = Duration::from_millis(50);
+const WRITE_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// A member's log retention state.
 pub(crate) struct RetainedLog {
     /// Everything up to here is durable on two storage replicas.
     upto: Slot,
     /// The engine currently retains the log after this slot.
-    kept_behind: Option<Slot>,
+    retain_after: Option<Slot>,
     /// On a log replica: the membership as of the last trimmed entry.
     members: Membership,
     /// When this log replica may next report its backlog.
@@ -66,7 +66,7 @@ impl RetainedLog {
     /// The state at startup, with the membership as of the last applied entry.
     pub fn new(members: Membership) -> RetainedLog {
         let (upto, report_from) = (Slot(0), Time::default());
-        RetainedLog { upto, kept_behind: None, members, report_from, reported_bytes: 0, report: None }
+        RetainedLog { upto, retain_after: None, members, report_from, reported_bytes: 0, report: None }
     }
 
     /// Handles a log reset with this membership.
@@ -99,8 +99,8 @@ component! {
 
 impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// If this member leads a group with a log replica, recomputes the slot durable on two storage replicas.
-    pub(super) fn count_held(self, group: &mut Group) {
-        let held = group.replica.held_by_trees().filter(|&upto| upto > group.retained.upto);
+    pub(super) fn update_trim_slot(self, group: &mut Group) {
+        let held = group.replica.durable_on_full().filter(|&upto| upto > group.retained.upto);
         if let Some(upto) = held {
             group.retained.upto = upto;
             self.keep_back(group);
@@ -109,35 +109,35 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     }
 
     /// Repeats the announcement, which a restarted member may have lost.
-    pub(super) fn repeat_held(self) {
+    pub(super) fn repeat_trim_slot(self) {
         let mut group = self.group.borrow_mut();
-        if group.replica.held_by_trees().is_some() {
+        if group.replica.durable_on_full().is_some() {
             self.partition.replication().announce(&mut group);
         }
     }
 
     /// The trim slot announcement for the member on a core, if the group has a log replica.
-    pub(crate) fn held_announcement(self, core: usize) -> Option<GroupMessage> {
+    pub(crate) fn trim_announcement(self, core: usize) -> Option<GroupMessage> {
         let group = self.group.borrow();
-        group.replica.held_by_trees().filter(|_| group.announcements > 0)?;
+        group.replica.durable_on_full().filter(|_| group.announcements > 0)?;
         let to = group.member_on(core)?;
         Some(self.partition.replication().message(&group, to, Body::Held { upto: group.retained.upto }))
     }
 
     /// Records that a slot is durable on two storage replicas. That stays true regardless of the sender.
-    pub(super) fn record_held(self, upto: Slot) {
+    pub(super) fn set_trim_slot(self, upto: Slot) {
         let mut group = self.group.borrow_mut();
         if upto > group.retained.upto {
             group.retained.upto = upto;
             match group.is_log_replica() {
-                true => self.let_go(&mut group),
+                true => self.trim_log(&mut group),
                 false => self.keep_back(&mut group),
             }
         }
     }
 
     /// Trims the entries that no other member needs. Log replicas only.
-    pub(super) fn let_go(self, group: &mut Group) {
+    pub(super) fn trim_log(self, group: &mut Group) {
         assert!(group.is_log_replica(), "a storage replica applies entries before it releases them");
         let (chosen, Group { retained, meta, .. }) = (self.partition.applied(), group);
         let upto =
@@ -157,13 +157,13 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     pub(super) fn keep_back(self, group: &mut Group) {
         let has_log = group.replica.configuration().members().any(|member| member.kind == MemberKind::Log);
         let behind = has_log.then_some(group.retained.upto);
-        if std::mem::replace(&mut group.retained.kept_behind, behind) != behind {
-            self.engine().hold_behind(self.id(), behind);
+        if std::mem::replace(&mut group.retained.retain_after, behind) != behind {
+            self.engine().retain_after(self.id(), behind);
         }
     }
 
     /// The chosen entry after which this log can serve others, and the membership as of it.
-    pub(super) fn beginning(self, group: &Group) -> (Anchor, Configuration) {
+    pub(super) fn log_start(self, group: &Group) -> (Anchor, Configuration) {
         match group.is_log_replica() {
             true => (anchor(self.engine().applied(self.id())), group.retained.members.configuration),
             false => (group.replica.chosen(), *group.replica.configuration()),
@@ -171,17 +171,17 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     }
 
     /// Reports to the leader if this is a log replica with a large backlog.
-    pub(super) fn report_held(self) {
+    pub(super) fn report_backlog(self) {
         let (mut group, now) = (self.group.borrow_mut(), self.hub().now());
         if !group.is_log_replica() {
             return;
         }
         let ReplicaRole::Follower(Some(leader)) = group.replica.standing() else { return };
         let (bytes, bytes_max) = self.engine().waiting(self.id());
-        let has_grown = bytes >= group.retained.reported_bytes + bytes_max / REPORTED_GROWTH_PART;
+        let has_grown = bytes >= group.retained.reported_bytes + bytes_max / REPORT_GROWTH_DIVISOR;
         if bytes > bytes_max / 2 && (has_grown || now >= group.retained.report_from) {
             group.retained.reported_bytes = bytes;
-            group.retained.report_from = now.after(REPORTED_AGAIN_AFTER_NS);
+            group.retained.report_from = now.after(REPORT_INTERVAL_NS);
             let behind = self.engine().applied(self.id()).slot;
             self.partition.replication().send_body(
                 &group,
@@ -204,7 +204,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     }
 
     /// A log replica's backlog report, while it is current.
-    fn crowd(self) -> Option<Report> {
+    fn backlog(self) -> Option<Report> {
         let group = self.group.borrow();
         let is_so = |report: &Report| {
             let is_present = group.replica.leads_log_replica(report.from) && self.hub().now() < report.until;
@@ -216,7 +216,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// Applies backpressure to a new write, for replicas that are catching up and for log replicas.
     ///
     /// # Errors
-    /// [`WriteError::CatchingUp`] or [`WriteError::LacksCopy`]; nothing was done.
+    /// [`WriteError::CatchingUp`] or [`WriteError::LacksReplica`]; nothing was done.
     pub(crate) async fn apply_backpressure(self) -> Result<(), WriteError> {
         self.partition.catch_up().throttle_write().await?;
         self.wait_for_log_replica().await
@@ -224,26 +224,26 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
 
     /// Whether [`apply_backpressure`](Self::apply_backpressure) might delay or reject a write.
     pub(crate) fn may_throttle(self) -> bool {
-        self.partition.catch_up().has_backlog() || self.is_crowded()
+        self.partition.catch_up().has_backlog() || self.is_backlogged()
     }
 
     /// Delays a write while a log replica has a large backlog, longer as it grows. The catalogue is exempt, because all
     /// repairs depend on it.
     ///
     /// # Errors
-    /// [`WriteError::LacksCopy`] if the log replica is full.
+    /// [`WriteError::LacksReplica`] if the log replica is full.
     pub(crate) async fn wait_for_log_replica(self) -> Result<(), WriteError> {
-        let crowd = self.crowd().filter(|_| self.id() != PartitionId::CATALOGUE);
-        let Some(Report { bytes, bytes_max, .. }) = crowd else { return Ok(()) };
+        let backlog = self.backlog().filter(|_| self.id() != PartitionId::CATALOGUE);
+        let Some(Report { bytes, bytes_max, .. }) = backlog else { return Ok(()) };
         if bytes >= bytes_max {
-            return Err(WriteError::LacksCopy { used: bytes, max: bytes_max });
+            return Err(WriteError::LacksReplica { used: bytes, max: bytes_max });
         }
         let (free, half) = ((bytes_max - bytes) as f64, bytes_max as f64 / 2.0);
-        self.hub().runtime.sleep(HELD_UP_MAX.mul_f64((1.0 - free / half).clamp(0.0, 1.0))).await;
+        self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64((1.0 - free / half).clamp(0.0, 1.0))).await;
         Ok(())
     }
 
-    pub(crate) fn is_crowded(self) -> bool {
-        self.crowd().is_some()
+    pub(crate) fn is_backlogged(self) -> bool {
+        self.backlog().is_some()
     }
 }

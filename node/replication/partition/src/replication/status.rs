@@ -12,36 +12,36 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         self.hub().registry.borrow_mut().enter(id, !group.is_log_replica());
         group.places.enter(self.hub(), id);
         // Its deadline may have fired, and been missed, before it was registered.
-        self.hub().timers.set_alarm(id, group.alarm, group.alarm);
-        assert!(self.partition.stand.get().is_none(), "a replica is registered once");
-        self.partition.stand.set(Some(GroupStatus::default()));
+        self.hub().timers.set_deadline(id, group.deadline, group.deadline);
+        assert!(self.partition.status.get().is_none(), "a replica is registered once");
+        self.partition.status.set(Some(GroupStatus::default()));
         self.publish_status(&mut group);
     }
 
     /// Deregisters it, even if references to it remain.
     pub(crate) fn leave(self) {
-        let Some(stand) = self.partition.stand.take() else { return };
+        let Some(status) = self.partition.status.take() else { return };
         let (id, mut group) = (self.id(), self.group.borrow_mut());
-        self.partition.scrub().forget_mark(&mut group);
+        self.partition.scrub().cancel_point(&mut group);
         group.places.leave(self.hub(), id);
-        self.hub().registry.borrow_mut().leave(id, !group.is_log_replica(), stand);
+        self.hub().registry.borrow_mut().leave(id, !group.is_log_replica(), status);
     }
 
     /// Updates the group's status. Nearly free if nothing has changed.
     pub(crate) fn publish_status(self, group: &mut Group) {
-        let Some(before) = self.partition.stand.get() else { return };
-        self.partition.scrub().plan_mark(group);
-        let stand = self.stand_of(group);
-        if stand != before {
-            self.partition.stand.set(Some(stand));
-            self.hub().registry.borrow_mut().change(self.id(), before, stand);
+        let Some(before) = self.partition.status.get() else { return };
+        self.partition.scrub().schedule_point(group);
+        let status = self.status_of(group);
+        if status != before {
+            self.partition.status.set(Some(status));
+            self.hub().registry.borrow_mut().change(self.id(), before, status);
         }
     }
 
-    fn stand_of(self, group: &Group) -> GroupStatus {
+    fn status_of(self, group: &Group) -> GroupStatus {
         let (members, own) = (group.replica.configuration(), group.replica.member());
         let leads = self.partition.term().is_some();
-        let is_outside = self.partition.is_removed() || !members.contains(own.id);
+        let is_orphan = self.partition.is_removed() || !members.contains(own.id);
         let has_leader = match group.replica.standing() {
             ReplicaRole::Leader => true,
             ReplicaRole::Follower(leader) => leader.is_some(),
@@ -49,12 +49,12 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         };
         // Consensus sets a deadline if it suspects the leader, or leads and is missing followers. Log replicas and
         // orphans never run for election, so they set none.
-        let is_calm = has_leader && group.alarm.is_none() && own.kind == MemberKind::Storage && !is_outside;
+        let is_calm = has_leader && group.deadline.is_none() && own.kind == MemberKind::Storage && !is_orphan;
         GroupStatus {
             led: leads.then_some(members.version),
             is_unsettled: leads && !members.is_settled(),
-            is_outside,
-            is_restless: !is_calm,
+            is_orphan,
+            maybe_orphan: !is_calm,
             // Local damage does not expire; it lasts until the data is replaced.
             is_damaged: group.places.is_damaged(own.id, Time::default()),
         }

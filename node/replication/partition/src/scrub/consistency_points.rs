@@ -20,7 +20,7 @@ use evenkeel_storage::Entry;
 
 /// A consistency point that was rejected, or is overdue when a write arrives, follows within 1/N of an interval. It
 /// thus covers more than one write.
-const SOON_PART: u64 = 64;
+const RETRY_DIVISOR: u64 = 64;
 
 /// The schedule of a partition's consistency points.
 pub(crate) struct ConsistencySchedule {
@@ -53,65 +53,65 @@ fn spread(id: PartitionId, span_ns: u64) -> u64 {
     id.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) % span_ns.max(1)
 }
 
-fn mark_at(slot: Slot, timestamp: Timestamp) -> Entry {
+fn schedule_at(slot: Slot, timestamp: Timestamp) -> Entry {
     Entry { slot, timestamp, ..EntryMetadata::Mark.entry() }
 }
 
 impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
     /// Schedules the next consistency point, if this member leads and has had writes since the last.
-    pub(crate) fn plan_mark(self, group: &mut Group) {
+    pub(crate) fn schedule_point(self, group: &mut Group) {
         let is_wanted = group.marks.is_changed && group.leads();
         let ConsistencySchedule { due, planned, .. } = &mut group.marks;
         if *planned == is_wanted.then_some(*due) {
             return;
         }
         if is_wanted {
-            let soon_ns = spread(self.id(), self.hub().config.mark_interval_ns / SOON_PART);
+            let soon_ns = spread(self.id(), self.hub().config.check_interval_ns / RETRY_DIVISOR);
             *due = (*due).max(self.hub().now().after(soon_ns));
         }
         let before = std::mem::replace(planned, is_wanted.then_some(*due));
-        self.hub().timers.set_mark(self.id(), before, *planned);
+        self.hub().timers.set_check(self.id(), before, *planned);
     }
 
     /// Cancels the scheduled consistency point.
-    pub(crate) fn forget_mark(self, group: &mut Group) {
-        self.hub().timers.set_mark(self.id(), group.marks.planned.take(), None);
+    pub(crate) fn cancel_point(self, group: &mut Group) {
+        self.hub().timers.set_check(self.id(), group.marks.planned.take(), None);
     }
 
     /// Writes the consistency point that is due.
-    pub(crate) fn make_mark(self) {
+    pub(crate) fn write_point(self) {
         let (mut group, now) = (self.partition.group.borrow_mut(), self.hub().now());
         group.marks.planned = None;
-        if !group.leads() || group.is_paused() || self.partition.life.is_over() {
+        if !group.leads() || group.is_paused() || self.partition.lifecycle.is_over() {
             return;
         }
-        let interval_ns = self.hub().config.mark_interval_ns;
+        let interval_ns = self.hub().config.check_interval_ns;
         group.marks.due = now.after(interval_ns);
-        if self.partition.propose_next(&mut group, mark_at).is_err() {
-            group.marks.due = now.after(interval_ns / SOON_PART);
-            self.plan_mark(&mut group);
+        if self.partition.propose_next(&mut group, schedule_at).is_err() {
+            group.marks.due = now.after(interval_ns / RETRY_DIVISOR);
+            self.schedule_point(&mut group);
         }
     }
 
     /// Proposes a consistency point now, if this member leads and the log accepts it. Returns its slot.
-    pub(super) fn mark_now(self) -> Option<Slot> {
+    pub(super) fn propose_point(self) -> Option<Slot> {
         let mut group = self.partition.group.borrow_mut();
-        if !group.leads() || group.is_paused() || self.partition.life.is_over() {
+        if !group.leads() || group.is_paused() || self.partition.lifecycle.is_over() {
             return None;
         }
-        self.partition.propose_next(&mut group, mark_at).ok()
+        self.partition.propose_next(&mut group, schedule_at).ok()
     }
 
     /// Handles an applied consistency point. Entries up to `chosen` are chosen.
-    pub(crate) fn reach_mark(self, group: &mut Group, mark: Slot, chosen: Slot) {
-        group.marks.reached(self.hub().now().after(self.hub().config.mark_interval_ns));
+    pub(crate) fn on_point(self, group: &mut Group, mark: Slot, chosen: Slot) {
+        group.marks.reached(self.hub().now().after(self.hub().config.check_interval_ns));
         // The membership is known only as of the last chosen entry. A later swap or split is not part of the state at
         // this point.
         let mut behind = (mark.0 + 1..=chosen.0).map(Slot);
         let is_swap =
             |(entry, _): (Entry, u128)| entry.lasting && matches!(kind_of(&entry), Some(EntryKind::Swap(_)));
         if behind.any(|slot| self.engine().entry(self.id(), slot).is_some_and(is_swap)) {
-            self.engine().trees().pass_mark();
+            self.engine().trees().skip_mark();
             return;
         }
         let state = group.state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_CHECKPOINT));

@@ -27,12 +27,12 @@ component! {
 
 impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// Marks the local data as damaged and starts repairing it.
-    fn begin_to_repair(self) {
+    fn start_repair(self) {
         let is_known = {
             let mut group = self.group.borrow_mut();
             let own = group.replica.member().id;
             let is_known = group.places.is_damaged(own, self.hub().now());
-            group.places.note_damage(own, Time(u64::MAX));
+            group.places.mark_damaged(own, Time(u64::MAX));
             self.partition.replication().publish_status(&mut group);
             is_known
         };
@@ -45,24 +45,24 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// One round of the periodic repair loop.
     fn run_repair_round(self, may_copy: bool) {
         self.announce_damage();
-        self.give_way();
+        self.step_down();
         if may_copy {
-            self.partition.receiver().copy_again();
+            self.partition.receiver().start_rebuild();
         }
     }
 
     /// If the local data merely differs from the others', has the verifier save it, in case it was right. The returned
     /// flag is set on completion.
-    fn put_away(self) -> Rc<Cell<bool>> {
+    fn preserve(self) -> Rc<Cell<bool>> {
         let verifier = self.hub().config.verifier.clone();
         let differs = self.engine().damage().damage(self.id()) == Some(Damage::Differs);
         let Some(verifier) = verifier.filter(|_| differs) else { return Rc::new(Cell::new(true)) };
         let (row, runtime, is_over) =
             (self.partition.row.clone(), self.hub().runtime.clone(), Rc::new(Cell::new(false)));
-        let told = is_over.clone();
+        let sender = is_over.clone();
         self.hub().runtime.spawn(async move {
-            runtime.within(VERIFIER_TIMEOUT, verifier.put_away(&row)).await;
-            told.set(true);
+            runtime.within(VERIFIER_TIMEOUT, verifier.preserve(&row)).await;
+            sender.set(true);
         });
         is_over
     }
@@ -77,14 +77,14 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     /// Handles a member's damage report, which is valid until the next one is due.
     pub(crate) fn handle_damage_report(self, from: MemberId) {
         let until = self.hub().now().after(self.hub().config.support.lease_ns);
-        self.group.borrow_mut().places.note_damage(from, until);
-        if !self.whole_members(&self.group.borrow()).is_empty() {
-            self.partition.receiver().give_up_copy_of(from);
+        self.group.borrow_mut().places.mark_damaged(from, until);
+        if !self.intact_members(&self.group.borrow()).is_empty() {
+            self.partition.receiver().abort_from(from);
         }
     }
 
     /// Transfers leadership to an intact member, if this one leads and there is one.
-    pub(crate) fn give_way(self) {
+    pub(crate) fn step_down(self) {
         let successor = {
             let group = self.group.borrow();
             let facts = self.partition.environment(&group.places);
@@ -106,11 +106,11 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
             && has_log
             && self.partition.is_damaged()
             && !self.partition.mutant_enabled(crate::mutants::LAGGING_SUCCESSOR_IGNORED))
-        .then(|| self.whole_members(group).first().copied())?
+        .then(|| self.intact_members(group).first().copied())?
     }
 
     /// The reachable peers not known to be damaged.
-    pub(super) fn whole_members(self, group: &Group) -> Vec<MemberId> {
+    pub(super) fn intact_members(self, group: &Group) -> Vec<MemberId> {
         let (facts, now) = (self.partition.environment(&group.places), self.hub().now());
         let own = group.replica.member().id;
         let is_whole = |&Member { id, kind }: &Member| {
@@ -126,7 +126,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         let may_give =
             |&leader: &MemberId| !group.places.is_damaged(leader, now) && group.may_have_tree(leader);
         leader.filter(may_give).or_else(|| {
-            let members = self.whole_members(group);
+            let members = self.intact_members(group);
             // A removed member never responds, so choose randomly and let the next attempt try another.
             let any = self.hub().runtime.random().checked_rem(members.len() as u64)?;
             members.get(usize::try_from(any).ok()?).copied()
@@ -134,7 +134,7 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
     }
 
     /// The error for a failed local read. On damage, transfers leadership and has the client redirect or retry.
-    pub(crate) fn cannot_read(self, error: storage::ReadError) -> ReadError {
+    pub(crate) fn read_error(self, error: storage::ReadError) -> ReadError {
         if self.partition.is_split() {
             // Its children have the requested data.
             return self.partition.redirect().into();
@@ -143,8 +143,8 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         {
             return error.into();
         }
-        self.begin_to_repair();
-        self.give_way();
+        self.start_repair();
+        self.step_down();
         if !self.may_be_read_elsewhere() {
             return error.into();
         }
@@ -159,28 +159,28 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         let (own, now) = (group.replica.member().id, self.hub().now());
         let is_whole = |&id: &MemberId| id != own && !group.places.is_damaged(id, now);
         match group.leads() {
-            true => !self.whole_members(&group).is_empty(),
+            true => !self.intact_members(&group).is_empty(),
             false => group.replica.configuration().ids().iter().any(is_whole),
         }
     }
 }
 
 /// Starts repairs of partitions found to be damaged, until the shard is gone.
-pub(crate) async fn keep_whole<D: Disk, R: Runtime>(
+pub(crate) async fn run_repairs<D: Disk, R: Runtime>(
     engine: Engine<D, R>,
     partition: impl Fn(PartitionId) -> Option<Rc<Partition<D, R>>>,
 ) {
     while let Some(damaged) = engine.damage().damaged().await {
-        damaged.into_iter().filter_map(&partition).for_each(|partition| partition.repair().begin_to_repair());
+        damaged.into_iter().filter_map(&partition).for_each(|partition| partition.repair().start_repair());
     }
 }
 
 /// Repairs a partition until it is intact or gone.
 async fn repair<D: Disk, R: Runtime>(partition: Weak<Partition<D, R>>, runtime: R, pause: Duration) {
-    let Some(is_put_away) = partition.upgrade().map(|this| this.repair().put_away()) else { return };
+    let Some(is_put_away) = partition.upgrade().map(|this| this.repair().preserve()) else { return };
     loop {
         let Some(this) = partition.upgrade() else { return };
-        if !this.is_damaged() || this.life.is_over() {
+        if !this.is_damaged() || this.lifecycle.is_over() {
             return;
         }
         this.repair().run_repair_round(is_put_away.get());

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Timeout for a verifier's verdict, or for it to save a replica's data.
 pub(crate) const VERIFIER_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum agreements kept until they are taken.
-const AGREED_MAX: usize = 1000;
+const AGREEMENTS_MAX: usize = 1000;
 
 /// The future of a verifier's response.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -27,7 +27,7 @@ pub trait Verifier {
     fn hash_at<'a>(&'a self, row: &'a PartitionRow, mark: Slot) -> Answer<'a, Option<u128>>;
 
     /// Saves the local replica's data before it is replaced. Best effort, with a timeout.
-    fn put_away<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()>;
+    fn preserve<'a>(&'a self, row: &'a PartitionRow) -> Answer<'a, ()>;
 }
 
 /// A consistency point at which a partition's replicas were equal.
@@ -52,7 +52,7 @@ impl Agreements {
     pub fn add(&self, agreed: Agreement) {
         let mut all = self.0.borrow_mut();
         all.retain(|one| one.partition != agreed.partition);
-        all.truncate(AGREED_MAX - 1);
+        all.truncate(AGREEMENTS_MAX - 1);
         all.push_front(agreed);
     }
 }
@@ -60,7 +60,7 @@ impl Agreements {
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Takes the agreements of locally led partitions since the last call, newest first. None are recorded without a
     /// [`Verifier`]. With one, a single replica agrees with itself.
-    pub fn take_agreed(&self) -> Vec<Agreement> {
+    pub fn take_agreements(&self) -> Vec<Agreement> {
         self.core.hub.scrub.agreed.0.take().into()
     }
 }
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_mark_of_each_partition_is_kept_and_not_too_many() {
+    fn agreements_are_bounded_and_keep_the_newest_per_partition() {
         let agreements = Agreements::default();
         let agreed = |id: u64, slot: u64| Agreement {
             partition: PartitionId(id),
@@ -81,7 +81,7 @@ mod tests {
         (0..2000).for_each(|id| agreements.add(agreed(id, 1)));
         agreements.add(agreed(1500, 2));
         let kept = agreements.0.take();
-        assert_eq!((kept.len(), kept[0], kept[1]), (AGREED_MAX, agreed(1500, 2), agreed(1999, 1)));
+        assert_eq!((kept.len(), kept[0], kept[1]), (AGREEMENTS_MAX, agreed(1500, 2), agreed(1999, 1)));
         assert_eq!(kept.iter().filter(|one| one.partition == PartitionId(1500)).count(), 1);
     }
 }

@@ -6,7 +6,7 @@
 //! ```
 
 use super::outcome_queue::CompactOutcome;
-use super::token::{Marker, OUTCOMES_KEPT_NS, RequestToken};
+use super::token::{Marker, OUTCOME_TTL_NS, RequestToken};
 use super::token_filter::{self, TokenFilter};
 use crate::format::bytes::{Reader, Writer};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const WRITES_PER_SECOND_MAX: usize = 20_000;
 /// Maximum memory per partition: about 9 MiB.
 const BYTES_MAX: usize =
-    token_filter::bytes_for(WRITES_PER_SECOND_MAX * (OUTCOMES_KEPT_NS / 1_000_000_000) as usize);
+    token_filter::bytes_for(WRITES_PER_SECOND_MAX * (OUTCOME_TTL_NS / 1_000_000_000) as usize);
 const SESSION_BYTES: usize = 48;
 /// How often old sessions are dropped, in log time.
 const SWEEP_INTERVAL_NS: u64 = 10_000_000_000;
@@ -46,14 +46,14 @@ impl EvictedTokens {
 
     /// Adds an outcome, and the lowest unacknowledged sequence of its session if that has one.
     pub fn insert(&mut self, outcome: &CompactOutcome, lowest: Option<u64>) {
-        let CompactOutcome { session, sequence, made_ns, .. } = *outcome;
+        let CompactOutcome { session, sequence, written_ns, .. } = *outcome;
         if let Some(lowest) = lowest {
             let known = self.sessions.entry(session).or_default();
-            *known = (known.0.max(lowest), made_ns);
+            *known = (known.0.max(lowest), written_ns);
         }
         match Marker::is_sequence(sequence) {
-            true => self.markers.insert(session, made_ns),
-            false => self.writes.insert(RequestToken { session, sequence, lowest: 0 }.id(), made_ns),
+            true => self.markers.insert(session, written_ns),
+            false => self.writes.insert(RequestToken { session, sequence, lowest: 0 }.id(), written_ns),
         }
     }
 

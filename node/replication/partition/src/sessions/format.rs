@@ -62,7 +62,7 @@ impl Sessions {
         to.u32(VERSION);
         to.u64(self.time.last.0);
         to.u64(self.time.elapsed_ns);
-        to.u64(self.forgotten_ns.map_or(0, |made_ns| made_ns + 1));
+        to.u64(self.evicted_ns.map_or(0, |written_ns| written_ns + 1));
         count(to, self.writers.len());
         for (session, writer) in &self.writers {
             to.u128(*session);
@@ -73,7 +73,7 @@ impl Sessions {
             to.u128(kept.session);
             to.u64(kept.sequence);
             to.u64(kept.slot.0);
-            to.u64(kept.made_ns);
+            to.u64(kept.written_ns);
             to.u32(kept.old.0);
             to.u32(kept.new.0);
         }
@@ -94,9 +94,9 @@ impl Sessions {
             return None;
         }
         let time = LogTime { last: Timestamp(from.u64()?), elapsed_ns: from.u64()? };
-        let forgotten_ns = from.u64()?.checked_sub(1);
-        let evicted = Some(Box::new(EvictedTokens::lost_until(forgotten_ns)));
-        let mut sessions = Sessions { time, forgotten_ns, evicted, ..Sessions::default() };
+        let evicted_ns = from.u64()?.checked_sub(1);
+        let evicted = Some(Box::new(EvictedTokens::lost_until(evicted_ns)));
+        let mut sessions = Sessions { time, evicted_ns, evicted, ..Sessions::default() };
         sessions.expire_evicted();
         for _ in 0..from.u32()? {
             let session = from.u128()?;
@@ -104,14 +104,14 @@ impl Sessions {
         }
         for _ in 0..from.u32()? {
             let (session, sequence) = (from.u128()?, from.u64()?);
-            let (slot, made_ns) = (Slot(from.u64()?), from.u64()?);
+            let (slot, written_ns) = (Slot(from.u64()?), from.u64()?);
             let (old, new) = (ItemSummary(from.u32()?), ItemSummary(from.u32()?));
-            sessions.keep(CompactOutcome { session, sequence, slot, made_ns, old, new });
+            sessions.keep(CompactOutcome { session, sequence, slot, written_ns, old, new });
         }
         for _ in 0..from.u32()? {
             let slot = Slot(from.u64()?);
             let (old, new) = (from.optional()?.map(Rc::from), from.optional()?.map(Rc::from));
-            sessions.keep_images(slot, Images { old, new });
+            sessions.insert_images(slot, Images { old, new });
         }
         Some(sessions)
     }
@@ -135,8 +135,8 @@ impl Sessions {
         let mut sessions = Sessions { time, ..Sessions::default() };
         for _ in 0..from.u32()? {
             let note = TokenMetadata::read(from)?;
-            let (slot, made_ns) = (Slot(from.u64()?), from.u64()?);
-            sessions.keep_noted(&note, slot, made_ns, from.optional()?.map(Rc::from).as_ref());
+            let (slot, written_ns) = (Slot(from.u64()?), from.u64()?);
+            sessions.insert_token(&note, slot, written_ns, from.optional()?.map(Rc::from).as_ref());
         }
         Some(sessions)
     }
@@ -163,11 +163,11 @@ mod tests {
     }
 
     #[test]
-    fn outcomes_survive_being_written_down() {
+    fn outcomes_round_trip() {
         let mut sessions = Sessions::default();
         (1..=5).for_each(|sequence| record(&mut sessions, sequence, 3, sequence * SECOND));
         sessions.shrink(sessions.bytes() - 1);
-        sessions.forgotten_ns = Some(SECOND);
+        sessions.evicted_ns = Some(SECOND);
         sessions.evicted = Some(Box::new(EvictedTokens::lost_until(Some(SECOND))));
         let mut to = Writer::default();
         sessions.write(&mut to);

@@ -21,7 +21,7 @@ pub(super) struct CompactOutcome {
     pub sequence: u64,
     pub slot: Slot,
     /// By the log's time.
-    pub made_ns: u64,
+    pub written_ns: u64,
     pub old: ItemSummary,
     pub new: ItemSummary,
 }
@@ -131,7 +131,7 @@ mod tests {
             session: 7,
             sequence,
             slot: Slot(sequence),
-            made_ns: sequence,
+            written_ns: sequence,
             old: ItemSummary::NONE,
             new: ItemSummary(9),
         }

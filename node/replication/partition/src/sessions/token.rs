@@ -1,7 +1,7 @@
 //! How a write is recognised when it is sent again.
 
 /// Outcome retention, in log time.
-pub const OUTCOMES_KEPT_NS: u64 = 90_000_000_000;
+pub const OUTCOME_TTL_NS: u64 = 90_000_000_000;
 
 /// The idempotency token of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -101,14 +101,14 @@ impl TokenFilter {
         to.bytes.reserve(self.bytes());
         for run in self.runs.iter().chain(&open) {
             to.u64(run.newest_ns);
-            to.counted(&run.bytes);
+            to.prefixed(&run.bytes);
         }
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<TokenFilter> {
         let mut filter = TokenFilter::default();
         for _ in 0..from.u32()? {
-            let run = Run { newest_ns: from.u64()?, bytes: Rc::from(from.counted()?) };
+            let run = Run { newest_ns: from.u64()?, bytes: Rc::from(from.prefixed()?) };
             filter.push(Some(run).filter(Run::is_valid)?);
         }
         Some(filter)

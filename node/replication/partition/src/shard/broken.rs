@@ -93,10 +93,10 @@ impl BrokenState {
     }
 
     /// Whether the given member may replace this replica.
-    pub fn is_replaceable_by(&self, member: Member, founders: &[ReplicaDescriptor]) -> bool {
+    pub fn is_replaceable_by(&self, member: Member, initial_members: &[ReplicaDescriptor]) -> bool {
         match &self.bootstrap_record {
             Some(bootstrap_record) => member.id > bootstrap_record.member.id,
-            None => founders.iter().all(|founder| member.id > founder.member),
+            None => initial_members.iter().all(|founder| member.id > founder.member),
         }
     }
 }
@@ -112,7 +112,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// A partition's replica, if it is broken.
-    pub fn broken_copy(&self, id: PartitionId) -> Option<BrokenReplica> {
+    pub fn broken_replica(&self, id: PartitionId) -> Option<BrokenReplica> {
         self.core.broken.borrow().get(&id).map(|broken| broken.copy())
     }
 
@@ -133,20 +133,20 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Restores the partition row and member identity of a sole replica that has lost them too.
-    pub fn remind(&self, id: PartitionId, stored_row: &[u8], descriptor: ReplicaDescriptor) {
+    pub fn restore_row(&self, id: PartitionId, stored_row: &[u8], descriptor: ReplicaDescriptor) {
         let mut broken = self.core.broken.borrow_mut();
         let Some(broken) = broken.get_mut(&id).filter(|broken| broken.bootstrap_record.is_none()) else {
             return;
         };
-        let founders = Membership::first(&[descriptor]);
-        broken.state = Metadata::default().encode(&founders);
+        let initial_members = Membership::first(&[descriptor]);
+        broken.state = Metadata::default().encode(&initial_members);
         broken.bootstrap_record =
-            Some(BootstrapRecord { member: descriptor.into(), founders, row: stored_row.to_vec() });
+            Some(BootstrapRecord { member: descriptor.into(), initial_members, row: stored_row.to_vec() });
         broken.is_only = true;
     }
 
     /// Resumes a partition's only replica without its lost records; durable on return. A lost description must first be
-    /// restored with `remind`.
+    /// restored with `restore_row`.
     ///
     /// # Errors
     /// See [`RecoverError`]; the replica is unchanged.
@@ -182,6 +182,6 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let malformed = |fault| RecoverError::Row(CreateError::from((id, fault)));
         self.describe(&found).map_err(malformed)?;
         self.engine.repair(id, &meta, &broken.state).await?;
-        self.take_up(&found, false).map_err(malformed)
+        self.reopen(&found, false).map_err(malformed)
     }
 }

@@ -15,13 +15,18 @@ use std::cmp::Ordering;
 const FRAME_BITS: u32 = u64::BITS - u8::BITS;
 const INCARNATION_BITS: u32 = u32::BITS - u8::BITS;
 
-/// Prepares an engine for its `life`-th start in an epoch. Returns the incarnation that peers see.
-pub(super) fn enter<D: Disk, R: Runtime>(engine: &Engine<D, R>, runtime: &R, epoch: u8, life: u32) -> u32 {
+/// Prepares an engine for its `incarnation`-th start in an epoch. Returns the incarnation that peers see.
+pub(super) fn enter<D: Disk, R: Runtime>(
+    engine: &Engine<D, R>,
+    runtime: &R,
+    epoch: u8,
+    incarnation: u32,
+) -> u32 {
     // The memo is first written after this, so a checkpoint that has it also has the flag.
     if epoch > 0 && engine.memo().is_empty() && !runtime.mutant_enabled(mutants::LOST_SHARD_TAKEN_FOR_NEW) {
-        engine.mark_forgetful();
+        engine.mark_incomplete();
     }
-    life + (u32::from(epoch) << INCARNATION_BITS)
+    incarnation + (u32::from(epoch) << INCARNATION_BITS)
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
@@ -43,7 +48,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         match (known.frame >> FRAME_BITS).cmp(&self.wal_epoch()) {
             Ordering::Less => true,
             Ordering::Equal => {
-                self.engine.has_come_to(LogEnd { frame: known.frame % (1 << FRAME_BITS), ..known })
+                self.engine.has_reached(LogEnd { frame: known.frame % (1 << FRAME_BITS), ..known })
             }
             Ordering::Greater => false,
         }

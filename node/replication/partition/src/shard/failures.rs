@@ -47,7 +47,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// degraded.
     pub fn supported_for(&self, silence: Duration) -> Option<Duration> {
         let hub = &self.core.hub;
-        let well_ns = hub.peers.detector.borrow().well_for(silence.as_nanos() as u64, hub.now());
+        let well_ns = hub.peers.detector.borrow().healthy_for(silence.as_nanos() as u64, hub.now());
         well_ns.map(Duration::from_nanos)
     }
 
@@ -89,8 +89,8 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Whether a node has peer cores and all of them send heartbeats.
-    pub fn hears(&self, node: NodeId) -> bool {
-        self.core.hub.peers.hears(node)
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        self.core.hub.peers.is_alive(node)
     }
 
     /// Whether a peer has been healthy long enough to have its replicas readmitted.
@@ -104,11 +104,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             let group = partition.group.borrow();
             group.replica.configuration().contains(group.replica.member().id)
         };
-        let mut orphans = self.core.listed(|registry| &registry.outside);
+        let mut orphans = self.core.listed(|registry| &registry.orphans);
         orphans.retain(|partition| {
-            let may_count =
-                !partition.is_removed() && (is_listed(partition) || partition.may_count(partition.member()));
-            !partition.is_closed() && !may_count
+            let may_vote =
+                !partition.is_removed() && (is_listed(partition) || partition.may_vote(partition.member()));
+            !partition.is_closed() && !may_vote
         });
         orphans
     }
@@ -116,7 +116,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Local replicas that may have missed their removal, by partition id: those without an available leader, and log
     /// replicas. A log replica never runs for election, so it reports its last leader forever.
     pub fn orphan_candidates(&self) -> Vec<Rc<Partition<D, R>>> {
-        let mut orphan_candidates = self.core.listed(|registry| &registry.restless);
+        let mut orphan_candidates = self.core.listed(|registry| &registry.maybe_orphans);
         orphan_candidates.retain(|partition| {
             let may_miss_it = partition.kind() == MemberKind::Log || !partition.is_led();
             !partition.is_closed() && may_miss_it
@@ -193,9 +193,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // One lagging member does not imply a slow core.
         lags.retain(|_, (lagging, all)| *lagging * 2 > *all);
         let lagging: BTreeSet<Option<usize>> = lags.into_keys().collect();
-        self.hub.peers.detector.borrow_mut().look(now, &lagging, chosen);
+        self.hub.peers.detector.borrow_mut().end_round(now, &lagging, chosen);
         if self.hub.peers.is_impaired(None) {
-            self.listed(|registry| &registry.led).iter().for_each(|partition| partition.repair().give_way());
+            self.listed(|registry| &registry.led).iter().for_each(|partition| partition.repair().step_down());
         }
     }
 }

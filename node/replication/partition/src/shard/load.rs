@@ -46,7 +46,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// The number of storage replicas.
-    pub fn copy_count(&self) -> usize {
+    pub fn replica_count(&self) -> usize {
         self.core.hub.registry.borrow().copies
     }
 
@@ -76,10 +76,10 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     pub fn is_any_led(&self) -> bool {
         let is_one_calm = {
             let registry = self.core.hub.registry.borrow();
-            registry.restless.len() < registry.here.len()
+            registry.maybe_orphans.len() < registry.here.len()
         };
         is_one_calm
-            || self.core.listed(|registry| &registry.restless).iter().any(|partition| partition.is_led())
+            || self.core.listed(|registry| &registry.maybe_orphans).iter().any(|partition| partition.is_led())
     }
 
     /// The partitions that are led from here, by id.
@@ -88,29 +88,29 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// Up to `most` locally led partitions with ids above `after`.
-    pub fn led_in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
-        self.in_turn_of(&self.core.hub.registry.borrow().led, after, most)
+    pub fn led_after(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
+        self.page_of(&self.core.hub.registry.borrow().led, after, most)
     }
 
     /// Up to `most` local partitions with ids above `after`.
     pub fn in_turn(&self, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
-        self.in_turn_of(&self.core.hub.registry.borrow().here, after, most)
+        self.page_of(&self.core.hub.registry.borrow().here, after, most)
     }
 
-    fn in_turn_of(&self, ids: &Ids, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
+    fn page_of(&self, ids: &Ids, after: Option<PartitionId>, most: usize) -> Vec<Rc<Partition<D, R>>> {
         let next = ids.range((after.map_or(Unbounded, Excluded), Unbounded)).take(most);
         let partitions = self.core.partitions.borrow();
         next.filter_map(|id| partitions.get(id).cloned()).collect()
     }
 
     /// A partition, if it is led from here.
-    pub fn led_one(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
+    pub fn get_led(&self, id: PartitionId) -> Option<Rc<Partition<D, R>>> {
         self.core.partitions.borrow().get(&id).filter(|partition| partition.term().is_some()).cloned()
     }
 
     /// Subscribes to changes in the locally led partitions.
-    pub fn led_changes(&self) -> LeadershipWatch {
-        self.core.hub.registry.borrow_mut().listen()
+    pub fn watch_led(&self) -> LeadershipWatch {
+        self.core.hub.registry.borrow_mut().subscribe()
     }
 
     /// Item requests received since startup.
@@ -156,7 +156,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     /// Whether a snapshot transfer recently ran out of space, with no success since.
     pub fn is_out_of_space(&self) -> bool {
         let hub = &self.core.hub;
-        hub.pace.is_full(hub.runtime.now_ns())
+        hub.pacer.is_full(hub.runtime.now_ns())
     }
 
     /// The shard's disk usage.

@@ -33,7 +33,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let (core, engine) = (&self.core, &self.core.engine);
         let logged = |error| CreateError::from(PartitionError::Log(error));
         engine.until_written().await.map_err(logged)?;
-        let old = self.serving(id, generation).filter(|old| old.is_undamaged_copy() && !old.is_split());
+        let old = self.serving(id, generation).filter(|old| old.is_intact() && !old.is_split());
         // After a restart, it may not know that any of its entries were chosen.
         let old = old.filter(|_| engine.end(id).slot > Slot(0)).ok_or(RecoverError::Incomplete(id))?;
         let (member, sole) = core.sole_membership(&old).ok_or(RecoverError::Incomplete(id))?;
@@ -90,7 +90,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         RecoveredPartition {
             id,
             generation,
-            meta: BootstrapRecord { member, founders: sole.clone(), row }.encode(),
+            meta: BootstrapRecord { member, initial_members: sole.clone(), row }.encode(),
             promised,
             last_slot: applied.slot,
             last_timestamp: self.engine.last_timestamp(id),

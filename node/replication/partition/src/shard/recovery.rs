@@ -36,7 +36,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let row = parse_row(&bootstrap_record.row)?;
         let (mut membership, mut meta) = match &found.begun {
             Some(state) => Metadata::decode(state).ok_or_else(|| fault("the state of its snapshot"))?,
-            None => (bootstrap_record.founders.clone(), Metadata::default()),
+            None => (bootstrap_record.initial_members.clone(), Metadata::default()),
         };
         let forgets = self.hub.runtime.mutant_enabled(mutants::TOKENS_LOST_AT_START);
         let mut split = None;
@@ -48,10 +48,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                     split = Some(last);
                 }
                 // Earlier entries belong to the parent partition.
-                Some(EntryMetadata::Split(_)) => membership = bootstrap_record.founders.clone(),
+                Some(EntryMetadata::Split(_)) => membership = bootstrap_record.initial_members.clone(),
                 Some(EntryMetadata::Settings(next)) => meta.settings.renew(next),
                 Some(
-                    next @ (EntryMetadata::Table(_) | EntryMetadata::Standing(_) | EntryMetadata::Global(_)),
+                    next @ (EntryMetadata::Table(_) | EntryMetadata::TxnState(_) | EntryMetadata::Global(_)),
                 ) => {
                     meta.kept.pass(&next);
                 }
@@ -59,7 +59,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                     meta.sessions.record(&note, entry.slot, entry.timestamp, first_image(entry));
                 }
                 // No memtable was frozen there.
-                Some(EntryMetadata::Mark) => self.engine.trees().pass_mark(),
+                Some(EntryMetadata::Mark) => self.engine.trees().skip_mark(),
                 Some(EntryMetadata::Token(_)) | None => {}
             }
         }
@@ -69,7 +69,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Opens a replica from its recovered log.
-    pub fn take_up(
+    pub fn reopen(
         &self,
         found: &RecoveredPartition,
         restarted: bool,
@@ -87,7 +87,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let fault = |what: &str| InvalidRow(format!("{what} cannot be read"));
         let RecoveredMember { bootstrap_record, row, membership, meta, split } = described;
         let mut places = MemberAddresses::default();
-        places.learn_all(&self.hub, &bootstrap_record.founders);
+        places.learn_all(&self.hub, &bootstrap_record.initial_members);
         places.learn_all(&self.hub, &membership);
         let own = bootstrap_record.member.id;
         let mut is_sole = membership.configuration.ids() == [own];
@@ -115,7 +115,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let marks = ConsistencySchedule::begin(
             found.id,
             self.hub.now(),
-            self.hub.config.mark_interval_ns,
+            self.hub.config.check_interval_ns,
             is_changed,
         );
         let retained = RetainedLog::new(membership);

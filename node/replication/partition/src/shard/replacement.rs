@@ -37,7 +37,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if generation > asked {
             return Err(CreateError::Generation { partition, here: generation, asked });
         }
-        if generation < asked || present.is_passed_over(member) {
+        if generation < asked || present.is_superseded(member) {
             return Ok(false);
         }
         if here < member.id {
@@ -48,11 +48,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// A superseded replica whose data the new member can reuse.
-    pub fn left_behind(&self, row: &PartitionRow, by: Member) -> Option<Rc<Partition<D, R>>> {
+    pub fn superseded(&self, row: &PartitionRow, by: Member) -> Option<Rc<Partition<D, R>>> {
         let left = self.partitions.borrow().get(&row.id).cloned()?;
         let is_same_life = left.row().generation == row.generation;
-        let may_proceed = by.kind == MemberKind::Storage && left.is_sound_copy();
-        (is_same_life && left.is_passed_over(by) && may_proceed).then_some(left)
+        let may_proceed = by.kind == MemberKind::Storage && left.is_reusable();
+        (is_same_life && left.is_superseded(by) && may_proceed).then_some(left)
     }
 
     /// The generation of a local replica that an empty new member must replace, if any.
@@ -61,17 +61,17 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         id: PartitionId,
         generation: Generation,
         member: Member,
-        founders: &[ReplicaDescriptor],
+        initial_members: &[ReplicaDescriptor],
     ) -> Result<Option<Generation>, CreateError> {
         let forgotten = CreateError::Forgotten { partition: id, member: member.id };
         let present = self.partitions.borrow().get(&id).cloned();
-        if let Some(passed_over) = present.filter(|present| present.is_passed_over(member)) {
+        if let Some(passed_over) = present.filter(|present| present.is_superseded(member)) {
             return Ok(Some(passed_over.row().generation).filter(|here| *here == generation));
         }
         let broken = self.broken.borrow();
         let Some(broken) = broken.get(&id) else {
-            let may_have_been_here =
-                founders.len() > 1 && founders.iter().any(|founder| founder.member == member.id);
+            let may_have_been_here = initial_members.len() > 1
+                && initial_members.iter().any(|founder| founder.member == member.id);
             let forgets = self.may_have_lost(id) || self.dropped.borrow().contains(&(id, generation));
             return if forgets && may_have_been_here { Err(forgotten) } else { Ok(None) };
         };
@@ -82,7 +82,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if here > generation {
             return Err(CreateError::Generation { partition: id, here, asked: generation });
         }
-        if here == generation && !broken.is_replaceable_by(member, founders) {
+        if here == generation && !broken.is_replaceable_by(member, initial_members) {
             return Err(forgotten);
         }
         Ok(Some(here))
@@ -90,7 +90,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Records a drop, so that a late create command cannot resurrect the replica without its promises. It need not be
     /// durable, because such a command ends with its connection.
-    pub fn note_drop(&self, id: PartitionId, generation: Generation) {
+    pub fn record_drop(&self, id: PartitionId, generation: Generation) {
         let mut dropped = self.dropped.borrow_mut();
         dropped.insert((id, generation));
         if dropped.len() > DROPPED_MAX {
@@ -136,7 +136,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Stops the local replica, whose records are gone or now belong to another member.
     pub(super) fn retire(&self, id: PartitionId) {
         if let Some(passed_over) = self.leave(id) {
-            passed_over.life.close();
+            passed_over.lifecycle.close();
             passed_over.retire();
         }
     }
@@ -144,7 +144,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Opens a new replica and waits until its creation is durable.
     async fn begin(&self, durable: Durable, found: &RecoveredPartition) -> Result<(), CreateError> {
         // Its first writes may share the frame of its creation.
-        let partition = self.take_up(found, false);
+        let partition = self.reopen(found, false);
         durable.await.map_err(PartitionError::from)?;
         let partition = partition.map_err(|fault| CreateError::from((found.id, fault)))?;
         self.enter(partition);
@@ -154,12 +154,12 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
     /// Whether `by` supersedes this member, which was replaced or created for an aborted swap.
-    fn is_passed_over(&self, by: Member) -> bool {
-        self.member() < by.id && (self.is_removed() || !self.may_count(self.member()))
+    fn is_superseded(&self, by: Member) -> bool {
+        self.member() < by.id && (self.is_removed() || !self.may_vote(self.member()))
     }
 
     /// Whether the local log shows a member as a voter, or has a swap that may be chosen and would make it one.
-    pub fn may_count(&self, member: MemberId) -> bool {
+    pub fn may_vote(&self, member: MemberId) -> bool {
         let id = self.row.id;
         let counts = |members: &Membership| members.configuration.contains(member);
         let accepted = (self.engine.applied(id).slot.0 + 1..=self.engine.end(id).slot.0).map(Slot);
@@ -171,17 +171,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     }
 
     /// Whether another member can reuse this replica's data.
-    pub(super) fn is_sound_copy(&self) -> bool {
-        self.is_undamaged_copy() && self.applied() > Slot(0)
+    pub(super) fn is_reusable(&self) -> bool {
+        self.is_intact() && self.applied() > Slot(0)
     }
 
     /// The same, except that it may not have applied anything yet.
-    pub(crate) fn is_undamaged_copy(&self) -> bool {
+    pub(crate) fn is_intact(&self) -> bool {
         let is_settled = {
             let group = self.group.borrow();
             !group.is_log_replica() && !group.is_paused()
         };
-        let is_whole = !self.is_damaged() && !self.life.rests() && !self.life.is_over();
+        let is_whole = !self.is_damaged() && !self.lifecycle.is_suspended() && !self.lifecycle.is_over();
         is_settled && is_whole
     }
 }

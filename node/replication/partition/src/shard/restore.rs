@@ -32,7 +32,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// Delay before retrying a failed checkpoint.
-const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(300);
+const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The restores in progress on this shard.
 pub(crate) type Restores = RefCell<BTreeMap<PartitionId, Restore>>;
@@ -41,7 +41,7 @@ pub(crate) type Restores = RefCell<BTreeMap<PartitionId, Restore>>;
 pub(crate) struct Restore {
     member: MemberId,
     /// The partition is to be dropped.
-    is_given_up: bool,
+    is_aborted: bool,
     loader: Option<Waker>,
     /// Tasks that wait for the end of it.
     waiting: Vec<Waker>,
@@ -55,7 +55,7 @@ struct RestoreGuard<D: Disk, R: Runtime> {
 
 impl<D: Disk, R: Runtime> Drop for RestoreGuard<D, R> {
     fn drop(&mut self) {
-        let over = self.core.foundings.borrow_mut().remove(&self.id);
+        let over = self.core.restores.borrow_mut().remove(&self.id);
         assert!(over.is_some(), "a restore stays registered until it ends");
         over.into_iter().flat_map(|founding| founding.waiting).for_each(Waker::wake);
     }
@@ -89,30 +89,33 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
             parse_row(stored_row).map_err(|fault| CreateError::from((PartitionId::default(), fault)))?;
         let (id, generation) = (row.id, row.generation);
         let member = self.core.founder(&row).map_err(|fault| CreateError::from((id, fault)))?;
-        if self.core.is_here(&row, member)? || self.core.is_outlived(&row) {
+        if self.core.is_here(&row, member)? || self.core.has_descendant(&row) {
             return Ok(());
         }
-        if self.core.may_have_had(id, generation) {
+        if self.core.may_have_existed(id, generation) {
             return Err(CreateError::Forgotten { partition: id, member: member.id });
         }
-        let in_flight = self.core.begin_founding(id, member.id)?;
+        let in_flight = self.core.begin_restore(id, member.id)?;
         let loading = self.core.engine.trees().load_content(id, next);
-        let Some(content) = self.core.unless_given_up(id, loading).await else {
+        let Some(content) = self.core.unless_aborted(id, loading).await else {
             return Err(PartitionError::Unknown { id, generation }.into());
         };
         let content = content?;
-        let bootstrap_record =
-            BootstrapRecord { member, founders: Membership::first(&row.founders), row: stored_row.to_vec() };
+        let bootstrap_record = BootstrapRecord {
+            member,
+            initial_members: Membership::first(&row.founders),
+            row: stored_row.to_vec(),
+        };
         // From here on it completes even if the caller is gone: a checkpoint cannot be cancelled.
         let closed = PartitionError::from(WalFailed::Closed);
         let ended: Rc<Cell<Result<(), CreateError>>> = Rc::new(Cell::new(Err(closed.into())));
-        let told = ended.clone();
+        let sender = ended.clone();
         self.core.hub.runtime.spawn(async move {
-            let beginning = InitialState { id, bootstrap_record, base, time };
-            told.set(in_flight.core.found(beginning, generation, content).await);
+            let initial = InitialState { id, bootstrap_record, base, time };
+            sender.set(in_flight.core.found(initial, generation, content).await);
             drop(in_flight);
         });
-        self.core.until_founded(id).await;
+        self.core.until_restored(id).await;
         ended.replace(Ok(()))
     }
 }
@@ -134,39 +137,44 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Whether a replica of this partition may have existed here and been replaced. Its group must not be restored
     /// twice.
-    fn may_have_had(&self, id: PartitionId, generation: Generation) -> bool {
+    fn may_have_existed(&self, id: PartitionId, generation: Generation) -> bool {
         self.may_have_lost(id)
             || self.broken.borrow().contains_key(&id)
             || self.dropped.borrow().contains(&(id, generation))
     }
 
     /// Whether a new member must be restored from the archive.
-    pub fn needs_content(&self, row: &PartitionRow, founders: &[ReplicaDescriptor], member: Member) -> bool {
-        let is_loader = loaders(founders).iter().any(|founder| founder.member == member.id);
+    pub fn needs_content(
+        &self,
+        row: &PartitionRow,
+        initial_members: &[ReplicaDescriptor],
+        member: Member,
+    ) -> bool {
+        let is_loader = loaders(initial_members).iter().any(|founder| founder.member == member.id);
         let begins_with_it = row.generation == Generation::WITH_CONTENT && row.parent.is_none();
         begins_with_it && is_loader && !self.hub.runtime.mutant_enabled(mutants::MADE_EMPTY)
     }
 
-    fn begin_founding(
+    fn begin_restore(
         self: &Rc<Self>,
         id: PartitionId,
         member: MemberId,
     ) -> Result<RestoreGuard<D, R>, CreateError> {
-        let mut foundings = self.foundings.borrow_mut();
-        if foundings.contains_key(&id) {
+        let mut restores = self.restores.borrow_mut();
+        if restores.contains_key(&id) {
             return Err(PartitionError::from(Refused::Busy).into());
         }
-        let (is_given_up, loader, waiting) = Default::default();
-        foundings.insert(id, Restore { member, is_given_up, loader, waiting });
+        let (is_aborted, loader, waiting) = Default::default();
+        restores.insert(id, Restore { member, is_aborted, loader, waiting });
         Ok(RestoreGuard { core: self.clone(), id })
     }
 
     /// Runs a step of a restore, unless the restore is cancelled first.
-    async fn unless_given_up<T>(&self, id: PartitionId, part: impl Future<Output = T>) -> Option<T> {
+    async fn unless_aborted<T>(&self, id: PartitionId, part: impl Future<Output = T>) -> Option<T> {
         let mut part = pin!(part);
         poll_fn(|context| {
-            match self.foundings.borrow_mut().get_mut(&id) {
-                Some(founding) if !founding.is_given_up => founding.loader = Some(context.waker().clone()),
+            match self.restores.borrow_mut().get_mut(&id) {
+                Some(founding) if !founding.is_aborted => founding.loader = Some(context.waker().clone()),
                 _ => return Poll::Ready(None),
             }
             part.as_mut().poll(context).map(Some)
@@ -177,30 +185,30 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Commits the loaded data as a partition and opens its replica.
     async fn found(
         &self,
-        beginning: InitialState,
+        initial: InitialState,
         generation: Generation,
         content: Content<D, R>,
     ) -> Result<(), CreateError> {
-        let InitialState { id, bootstrap_record, base, time } = beginning;
+        let InitialState { id, bootstrap_record, base, time } = initial;
 
         let (meta, state) =
-            (bootstrap_record.encode(), Metadata::default().encode(&bootstrap_record.founders));
+            (bootstrap_record.encode(), Metadata::default().encode(&bootstrap_record.initial_members));
         let promised = Ballot::default();
         let new =
             NewPartition { id, generation, meta: &meta, state: &state, base, timestamp: time, promised };
-        let mut made = self.engine.trees().create_loaded(new, content).await;
-        while let Err(LoadError::NotDurable { .. }) = made
+        let mut created = self.engine.trees().create_loaded(new, content).await;
+        while let Err(LoadError::NotDurable { .. }) = created
             && self.engine.log_failure().is_none()
         {
-            self.hub.runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
-            made = self
+            self.hub.runtime.sleep(CHECKPOINT_RETRY_DELAY).await;
+            created = self
                 .engine
                 .committer()
                 .commit_checkpoint()
                 .await
                 .map_err(|reason| LoadError::NotDurable { id, reason });
         }
-        made?;
+        created?;
         let found = RecoveredPartition {
             id,
             generation,
@@ -211,30 +219,30 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             begun: Some(state.to_vec()),
             ..RecoveredPartition::default()
         };
-        let partition = self.take_up(&found, false).map_err(|fault| CreateError::from((id, fault)))?;
+        let partition = self.reopen(&found, false).map_err(|fault| CreateError::from((id, fault)))?;
         self.enter(partition);
         Ok(())
     }
 
     /// Cancels a group's restore if it is for the member being dropped. Resolves once it is cleaned up or its replica
     /// is open.
-    pub async fn give_up_founding(&self, id: PartitionId, is_meant: impl Fn(Option<MemberId>) -> bool) {
+    pub async fn abort_restore(&self, id: PartitionId, is_meant: impl Fn(Option<MemberId>) -> bool) {
         {
-            let mut foundings = self.foundings.borrow_mut();
-            let Some(founding) = foundings.get_mut(&id).filter(|one| is_meant(Some(one.member))) else {
+            let mut restores = self.restores.borrow_mut();
+            let Some(founding) = restores.get_mut(&id).filter(|one| is_meant(Some(one.member))) else {
                 return;
             };
-            founding.is_given_up = true;
+            founding.is_aborted = true;
             founding.loader.take().into_iter().for_each(Waker::wake);
         }
-        self.until_founded(id).await;
+        self.until_restored(id).await;
         // A create command may arrive late.
-        self.note_drop(id, Generation::WITH_CONTENT);
+        self.record_drop(id, Generation::WITH_CONTENT);
     }
 
     /// Resolves when this group has no restore in progress.
-    async fn until_founded(&self, id: PartitionId) {
-        poll_fn(|context| match self.foundings.borrow_mut().get_mut(&id) {
+    async fn until_restored(&self, id: PartitionId) {
+        poll_fn(|context| match self.restores.borrow_mut().get_mut(&id) {
             Some(founding) => {
                 founding.waiting.push(context.waker().clone());
                 Poll::Pending

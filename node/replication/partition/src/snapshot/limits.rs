@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 /// Maximum concurrent incoming transfers per core.
-pub(crate) const COPIES_MAX: usize = 16;
+pub(crate) const TRANSFERS_MAX: usize = 16;
 /// Bytes in flight to one core, for each transfer that it allows: 6 MiB by default.
 const WINDOW_BYTES: usize = 384 * 1024;
 /// Unused rate is saved up for this long, so that late timers do not lower it.
@@ -41,7 +41,7 @@ pub struct TransferCounts {
 /// The state that a core's snapshot transfers share.
 #[derive(Default)]
 pub(crate) struct Transfers {
-    pub active: Semaphore<COPIES_MAX>,
+    pub active: Semaphore<TRANSFERS_MAX>,
     /// A replica's old and new tree coexist until the install. Only one lagging and one damaged replica do that at a
     /// time, which bounds the growth of the page file.
     pub lagging: Semaphore<1>,
@@ -78,7 +78,7 @@ pub(crate) struct TransferPacer {
 
 impl TransferPacer {
     /// Waits until the rate allows `bytes` more. A rate of 0 is unlimited.
-    pub async fn turn<R: Runtime>(&self, runtime: &R, bytes: u64, bytes_per_second: u64) {
+    pub async fn admit<R: Runtime>(&self, runtime: &R, bytes: u64, bytes_per_second: u64) {
         let now_ns = runtime.now_ns();
         let cost_ns = (bytes * 1_000_000_000).checked_div(bytes_per_second).unwrap_or(0);
         let at_ns = self.next_ns.get().max(now_ns.saturating_sub(BURST_NS)) + cost_ns;
@@ -90,7 +90,7 @@ impl TransferPacer {
     }
 
     /// Records that a transfer was installed or ran out of space.
-    pub fn note_end(&self, found_room: bool, now_ns: u64) {
+    pub fn record_end(&self, found_room: bool, now_ns: u64) {
         self.full_until_ns.set(if found_room { 0 } else { now_ns + FULL_NS });
     }
 
@@ -106,11 +106,11 @@ mod tests {
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
-    fn a_core_is_full_for_a_while_after_a_copy_has_found_no_room_or_until_one_does() {
-        let pace = TransferPacer::default();
+    fn out_of_space_clears_after_a_timeout_or_a_successful_transfer() {
+        let pacer = TransferPacer::default();
         let is_full = |found_room, after_ns| {
-            pace.note_end(found_room, 5);
-            pace.is_full(5 + after_ns)
+            pacer.record_end(found_room, 5);
+            pacer.is_full(5 + after_ns)
         };
         let found = [is_full(false, FULL_NS - 1), is_full(false, FULL_NS), is_full(true, 0)];
         assert_eq!(found, [true, false, false]);
@@ -118,12 +118,12 @@ mod tests {
 
     #[test]
     fn the_rate_holds_although_the_core_is_often_late() {
-        let (runtime, disk, pace) = (TestRuntime::new(1), MemoryDisk::automatic(), TransferPacer::default());
+        let (runtime, disk, pacer) = (TestRuntime::new(1), MemoryDisk::automatic(), TransferPacer::default());
         runtime.block_on(&disk, async {
             for _ in 0..100 {
                 runtime.sleep(Duration::from_millis(5)).await;
                 for _ in 0..10 {
-                    pace.turn(&runtime, 100_000, 100_000_000).await;
+                    pacer.admit(&runtime, 100_000, 100_000_000).await;
                 }
             }
         });

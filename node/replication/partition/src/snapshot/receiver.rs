@@ -26,7 +26,7 @@ use crate::partition::{Partition, component};
 use crate::replication::journal::Writes;
 use crate::replication::{Group, position};
 use crate::snapshot::delta::PieceMerge;
-use crate::snapshot::limits::COPIES_MAX;
+use crate::snapshot::limits::TRANSFERS_MAX;
 use crate::snapshot::sender::{WINDOW_ANNOUNCEMENT, WINDOW_PIECES_MAX};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{PartitionId, Slot};
@@ -50,7 +50,7 @@ const PIECE_ATTEMPTS: u32 = 10;
 /// The same while the sender is known to keep the transfer open, so that a short outage does not restart it.
 const PIECE_ATTEMPTS_CONFIRMED: u32 = 100;
 /// Delay before retrying a failed checkpoint.
-const CHECKPOINT_AGAIN_AFTER: Duration = Duration::from_millis(300);
+const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// A replica with no more data than this is replaced without waiting for others.
 const SMALL_REPLICA_BYTES: u64 = 64 * 1024;
 /// While skipping deleted items, the receiver contacts the sender after this many reads.
@@ -73,7 +73,7 @@ pub(crate) struct Fetch {
     is_confirmed: bool,
     waker: Option<Waker>,
     /// The transfer was aborted.
-    is_given_up: bool,
+    is_aborted: bool,
 }
 
 component! {
@@ -89,7 +89,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         }
         let named = Some(from).filter(|&from| group.may_have_tree(from));
         if let Some(from) = self.partition.repair().source(group, named).or(named) {
-            self.queue_copy(from, base.slot);
+            self.queue_transfer(from, base.slot);
         }
     }
 
@@ -99,7 +99,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Starts a lagging replica's transfer, or queues it behind those of other large replicas.
-    fn queue_copy(self, from: MemberId, goal: Slot) {
+    fn queue_transfer(self, from: MemberId, goal: Slot) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut() {
             if fetch.queued_for.is_some() {
                 (fetch.from, fetch.queued_for) = (from, Some(goal));
@@ -107,22 +107,22 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             return;
         }
         if !self.is_large() {
-            self.begin_copy(from);
+            self.begin_transfer(from);
             return;
         }
         self.fetching.replace(Some(Fetch { from, queued_for: Some(goal), ..Fetch::default() }));
         let (this, hub) = (self.partition.weak(), self.hub().clone());
         self.partition.spawn(async move {
-            let turn = hub.transfers.lagging.acquire().await;
+            let admit = hub.transfers.lagging.acquire().await;
             let share = hub.transfers.active.acquire().await;
-            copy(this, hub.runtime.clone(), (share, Some(turn))).await;
+            copy(this, hub.runtime.clone(), (share, Some(admit))).await;
         });
     }
 
     /// Requests the first piece, unless the replica has caught up while it was queued.
     fn start(self, may_reuse: bool) -> Option<Source<D, R>> {
         let (from, goal) = self.fetching.borrow().as_ref().map(|fetch| (fetch.from, fetch.queued_for))?;
-        if self.partition.life.is_over() || goal.is_some_and(|goal| goal <= self.partition.applied()) {
+        if self.partition.lifecycle.is_over() || goal.is_some_and(|goal| goal <= self.partition.applied()) {
             return None;
         }
         let sender = self.partition.group.borrow().places.place(from);
@@ -137,7 +137,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             since: pinned.as_ref().map(Pinned::slot),
             ..Fetch::default()
         }));
-        self.ask_for_piece();
+        self.request_piece();
         Some(Source {
             partition: self.partition.weak(),
             runtime: self.hub().runtime.clone(),
@@ -155,46 +155,46 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Starts replacing damaged data with a snapshot, if any member can supply one.
-    pub(crate) fn copy_again(self) {
+    pub(crate) fn start_rebuild(self) {
         let from = {
             let group = self.partition.group.borrow();
             let ReplicaRole::Follower(leader) = group.replica.standing() else { return };
             self.partition.repair().source(&group, leader)
         };
-        if from.is_some_and(|from| self.begin_copy(from)) {
-            self.partition.life.rest();
+        if from.is_some_and(|from| self.begin_transfer(from)) {
+            self.partition.lifecycle.rest();
         }
     }
 
     /// Starts a transfer from a member. Does nothing if one is running or the core is at its limit; the caller must
     /// then retry.
-    fn begin_copy(self, from: MemberId) -> bool {
+    fn begin_transfer(self, from: MemberId) -> bool {
         let mut fetching = self.fetching.borrow_mut();
         let is_busy = self.hub().transfers.active.users() >= self.hub().config.transfers_max;
         if fetching.is_some() || is_busy && self.id() != PartitionId::CATALOGUE {
             return false;
         }
         let Some(share) = self.hub().transfers.active.try_acquire() else { return false };
-        let turn = self.is_large().then(|| self.hub().transfers.damaged.try_acquire());
-        if matches!(turn, Some(None)) {
+        let admit = self.is_large().then(|| self.hub().transfers.damaged.try_acquire());
+        if matches!(admit, Some(None)) {
             return false;
         }
         *fetching = Some(Fetch { from, ..Fetch::default() });
         let (this, runtime) = (self.partition.weak(), self.hub().runtime.clone());
-        self.partition.spawn(copy(this, runtime, (share, turn.flatten())));
+        self.partition.spawn(copy(this, runtime, (share, admit.flatten())));
         true
     }
 
     /// Aborts any transfer from this member.
-    pub(crate) fn give_up_copy_of(self, from: MemberId) {
+    pub(crate) fn abort_from(self, from: MemberId) {
         if let Some(fetch) = self.fetching.borrow_mut().as_mut().filter(|fetch| fetch.from == from) {
-            fetch.is_given_up = true;
+            fetch.is_aborted = true;
             fetch.waker.take().into_iter().for_each(Waker::wake);
         }
     }
 
     /// Requests the next piece, unless the transfer has ended.
-    fn ask_for_piece(self) {
+    fn request_piece(self) {
         let fetching = self.fetching.borrow();
         let Some(Fetch { from, since, base, number, after, arrived, .. }) = fetching.as_ref() else { return };
         let body = match (base, *since) {
@@ -224,7 +224,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Accepts a piece if it is within the window.
-    pub(crate) fn take_piece(self, from: MemberId, piece: SnapshotPiece) {
+    pub(crate) fn accept_piece(self, from: MemberId, piece: SnapshotPiece) {
         let mut fetching = self.fetching.borrow_mut();
         let Some(fetch) = fetching.as_mut() else { return };
         let window = fetch.number..fetch.number + WINDOW_PIECES_MAX as u64;
@@ -248,7 +248,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
         let mut fetching = self.fetching.borrow_mut();
         let fetch = fetching.as_mut()?;
         let piece = fetch.arrived.remove(&fetch.number)?;
-        if !self.is_of_use(piece.base) {
+        if !self.is_needed(piece.base) {
             return None;
         }
         fetch.base = Some(piece.base);
@@ -260,29 +260,29 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     }
 
     /// Whether a snapshot as of `base` is still useful.
-    fn is_of_use(self, base: Anchor) -> bool {
+    fn is_needed(self, base: Anchor) -> bool {
         let group = self.partition.group.borrow();
-        let is_ahead = match self.partition.life.rests() {
+        let is_ahead = match self.partition.lifecycle.is_suspended() {
             true => base.slot >= self.partition.applied(),
             false => base.slot > group.replica.chosen().slot && base.slot > self.partition.applied(),
         };
-        is_ahead && !group.leads() && !self.partition.life.is_over()
+        is_ahead && !group.leads() && !self.partition.lifecycle.is_over()
     }
 
     /// Installs the snapshot and pauses consensus.
-    fn put_in_place(
+    fn install_snapshot(
         self,
         copied: &TransferEnd,
         prepared: PreparedSnapshot<D, R>,
     ) -> Option<InstalledSnapshot<D, R>> {
-        if !self.is_of_use(copied.base) {
+        if !self.is_needed(copied.base) {
             return None;
         }
         let installed = prepared.install(position(copied.base), copied.end.timestamp).ok()?;
         self.partition.group.borrow_mut().pause();
-        self.partition.noted.lose();
+        self.partition.watches.invalidate();
         // Reads see it from now on.
-        self.partition.life.set_applied(copied.base.slot);
+        self.partition.lifecycle.set_applied(copied.base.slot);
         Some(installed)
     }
 
@@ -293,13 +293,13 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
 
     /// Records whether a finished transfer had enough space.
     fn record_space(self, found_room: bool) {
-        self.partition.life.set_out_of_space(!found_room);
-        self.hub().pace.note_end(found_room, self.hub().runtime.now_ns());
+        self.partition.lifecycle.set_out_of_space(!found_room);
+        self.hub().pacer.record_end(found_room, self.hub().runtime.now_ns());
     }
 
     /// Resumes consensus after a durable install. Reports the snapshot, unless consensus is already past it, and the
     /// writes that became durable meanwhile.
-    fn go_on(self, copied: TransferEnd) {
+    fn resume(self, copied: TransferEnd) {
         let TransferEnd { base, end, membership, meta } = copied;
         self.record_space(true);
         self.record_transfer(Ok(()));
@@ -314,7 +314,7 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
             group.places.learn_all(self.hub(), &membership);
             let own = group.replica.member().id;
             if group.places.is_damaged(own, self.hub().now()) {
-                group.places.note_damage(own, Time::default());
+                group.places.mark_damaged(own, Time::default());
                 self.hub().scrub.record_repair();
             }
             let is_news = base.slot > group.replica.chosen().slot;
@@ -425,8 +425,11 @@ impl<D: Disk, R: Runtime> Source<D, R> {
     async fn next_local(&mut self) -> Result<KeyAndImage, SourceFault> {
         let local = self.local.as_mut().ok_or(SourceFault::Mismatch)?;
         if local.items.is_empty() {
-            let this =
-                self.partition.upgrade().filter(|this| !this.life.is_over()).ok_or(SourceFault::Aborted)?;
+            let this = self
+                .partition
+                .upgrade()
+                .filter(|this| !this.lifecycle.is_over())
+                .ok_or(SourceFault::Aborted)?;
             local.reads += 1;
             if local.reads.is_multiple_of(KEEP_ALIVE_READS) {
                 this.receiver().announce_window();
@@ -456,19 +459,19 @@ impl<D: Disk, R: Runtime> Source<D, R> {
             if arrived(&self.partition, &self.runtime).await {
                 let piece = self.partition.upgrade()?.receiver().use_piece()?;
                 let hub = self.partition.upgrade()?.hub.clone();
-                hub.pace.turn(&self.runtime, piece.bytes(), (hub.config.snapshot_bytes_per_second)()).await;
+                hub.pacer.admit(&self.runtime, piece.bytes(), (hub.config.snapshot_bytes_per_second)()).await;
                 if piece.last.is_none() {
-                    self.partition.upgrade()?.receiver().ask_for_piece();
+                    self.partition.upgrade()?.receiver().request_piece();
                 }
                 return Some(piece);
             }
             let this = self.partition.upgrade()?;
             let is_confirmed =
-                this.receiver().fetching.borrow().as_ref()?.is_confirmed && !this.life.is_over();
+                this.receiver().fetching.borrow().as_ref()?.is_confirmed && !this.lifecycle.is_over();
             if attempt >= PIECE_ATTEMPTS && !is_confirmed {
                 break;
             }
-            this.receiver().ask_for_piece();
+            this.receiver().request_piece();
         }
         self.partition.upgrade()?.receiver().record_transfer(Err(&"the sending replica does not answer"));
         None
@@ -479,23 +482,23 @@ impl<D: Disk, R: Runtime> Source<D, R> {
 async fn copy<D: Disk, R: Runtime>(
     partition: Weak<Partition<D, R>>,
     runtime: R,
-    permits: (Permit<COPIES_MAX>, Option<Permit<1>>),
+    permits: (Permit<TRANSFERS_MAX>, Option<Permit<1>>),
 ) {
-    copy_content(&partition, runtime).await;
+    fetch_content(&partition, runtime).await;
     drop(permits);
     if let Some(this) = partition.upgrade() {
         *this.receiver().fetching.borrow_mut() = None;
-        this.replication().end_rest(&mut this.group.borrow_mut());
+        this.replication().resume_apply(&mut this.group.borrow_mut());
     }
 }
 
-async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: R) -> Option<()> {
+async fn fetch_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime: R) -> Option<()> {
     let (engine, id) = partition.upgrade().map(|this| (this.engine.clone(), this.row.id))?;
     let mut may_reuse = true;
     let (content, copied) = loop {
         let mut source = partition.upgrade()?.receiver().start(may_reuse)?;
         let loaded = engine.trees().load_content(id, async || source.next().await).await;
-        let content = loaded.inspect_err(|fault| note_fault(partition, fault)).ok()?;
+        let content = loaded.inspect_err(|fault| record_fault(partition, fault)).ok()?;
         match source.fault {
             None => break (content, source.copied?),
             Some(SourceFault::Aborted) => return None,
@@ -507,8 +510,8 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
         may_reuse = false;
     };
     let prepared = engine.trees().prepare(id, content, &copied.end.state).await.map_err(LoadError::from);
-    let prepared = prepared.inspect_err(|fault| note_fault(partition, fault)).ok()?;
-    let installed = partition.upgrade()?.receiver().put_in_place(&copied, prepared)?;
+    let prepared = prepared.inspect_err(|fault| record_fault(partition, fault)).ok()?;
+    let installed = partition.upgrade()?.receiver().install_snapshot(&copied, prepared)?;
     while let Err(error) = installed.until_durable().await {
         let this = partition.upgrade()?;
         this.receiver().record_transfer(Err(&error));
@@ -517,16 +520,16 @@ async fn copy_content<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, ru
             return None;
         }
         drop(this);
-        runtime.sleep(CHECKPOINT_AGAIN_AFTER).await;
+        runtime.sleep(CHECKPOINT_RETRY_DELAY).await;
     }
     // Before the partition may be checkpointed again.
-    partition.upgrade()?.receiver().go_on(copied);
+    partition.upgrade()?.receiver().resume(copied);
     drop(installed);
     Some(())
 }
 
 /// Records a failed transfer, and whether the disk was full.
-fn note_fault<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, fault: &LoadError) {
+fn record_fault<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, fault: &LoadError) {
     let Some(this) = partition.upgrade() else { return };
     this.receiver().record_transfer(Err(fault));
     if let LoadError::Checkpoint(CheckpointError::Space(SpaceError::Full { .. })) = fault {
@@ -547,7 +550,7 @@ async fn arrived<D: Disk, R: Runtime>(partition: &Weak<Partition<D, R>>, runtime
         let Some(this) = partition.upgrade() else { return Poll::Ready(false) };
         let mut fetching = this.receiver().fetching.borrow_mut();
         match fetching.as_mut() {
-            Some(fetch) if !fetch.arrived.contains_key(&fetch.number) && !fetch.is_given_up => {
+            Some(fetch) if !fetch.arrived.contains_key(&fetch.number) && !fetch.is_aborted => {
                 fetch.waker = Some(context.waker().clone());
                 Poll::Pending
             }

@@ -32,12 +32,12 @@ use std::rc::{Rc, Weak};
 /// A member that lacks the split entry after this long will never get it: the others have stopped.
 const MISSED_AFTER_NS: u64 = 5_000_000_000;
 /// Delay before retrying to start children when the WAL is full.
-const AGAIN_AFTER_NS: u64 = 5_000_000;
+const RETRY_DELAY_NS: u64 = 5_000_000;
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
     /// A partition's local children, in key order. Excludes those that have split again, and their descendants.
     pub fn children(&self, parent: PartitionId) -> Vec<Rc<Partition<D, R>>> {
-        let ids = self.core.hub.families.borrow().children(parent);
+        let ids = self.core.hub.lineage.borrow().children(parent);
         let partitions = self.core.partitions.borrow();
         let here = ids.iter().filter_map(|id| partitions.get(id));
         let mut children: Vec<_> = here.filter(|partition| !partition.is_closed()).cloned().collect();
@@ -63,26 +63,26 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     pub(crate) async fn evict_conflicting(
         &self,
         row: &PartitionRow,
-        founders: &[ReplicaDescriptor],
+        initial_members: &[ReplicaDescriptor],
         member: Member,
     ) -> Result<(), CreateError> {
         let Some(parent) = row.parent.filter(|_| self.core.partition(row.id, row.generation).is_none())
         else {
             return Ok(());
         };
-        let is_initial_member = founders.iter().any(|founder| founder.member == member.id);
+        let is_initial_member = initial_members.iter().any(|founder| founder.member == member.id);
         if is_initial_member && self.core.broken.borrow().contains_key(&parent) {
             return Err(CreateError::Forgotten { partition: row.id, member: member.id });
         }
         let present = self.core.partitions.borrow().get(&parent).cloned();
         let Some(present) = present else { return Ok(()) };
         let names_it = |halves: [(PartitionId, Generation); 2]| halves.contains(&(row.id, row.generation));
-        let since = present.life.miss_split(self.core.hub.now());
+        let since = present.lifecycle.miss_split(self.core.hub.now());
         // A damaged replica is not worth the wait, and blocks WAL trimming.
         let is_intact = !present.is_damaged() || present.mutant_enabled(mutants::DAMAGED_PARENT_AWAITED);
         let may_come = is_intact && self.core.hub.now() < since.after(MISSED_AFTER_NS);
         // A sole replica is never discarded.
-        if may_come || founders.len() == 1 || present.children_in_log().is_some_and(names_it) {
+        if may_come || initial_members.len() == 1 || present.children_in_log().is_some_and(names_it) {
             let (here, asked) = (present.member(), member.id);
             return Err(CreateError::Present { partition: parent, here, asked });
         }
@@ -91,7 +91,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
     /// Splits on this shard since startup.
     pub fn split_count(&self) -> u64 {
-        self.core.hub.families.borrow().split_count()
+        self.core.hub.lineage.borrow().split_count()
     }
 }
 
@@ -109,7 +109,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Handles a reference to an unknown partition. If a local log ends with the split that creates it, that split is
     /// chosen, because a child is never referenced earlier.
     fn handle_child_reference(&self, id: PartitionId, generation: Generation) {
-        let parent = self.hub.families.borrow().parent(id);
+        let parent = self.hub.lineage.borrow().parent(id);
         let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
         let Some(parent) = parent.filter(|parent| !parent.is_closed()) else { return };
         if parent.children_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
@@ -127,11 +127,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Whether a descendant of this partition is here. A create command is then late and must not resurrect it empty.
-    pub fn is_outlived(&self, row: &PartitionRow) -> bool {
+    pub fn has_descendant(&self, row: &PartitionRow) -> bool {
         let comes_of_it = |here: &PartitionRow| here.table == row.table && row.owns(&here.lower);
         // Ids grow from parent to child.
-        let (later, partitions) =
-            (self.hub.families.borrow().children_from(row.id), self.partitions.borrow());
+        let (later, partitions) = (self.hub.lineage.borrow().children_from(row.id), self.partitions.borrow());
         later.iter().filter_map(|id| partitions.get(id)).any(|here| comes_of_it(here.row()))
     }
 
@@ -150,16 +149,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// Replaces a partition whose log has ended with its children. Retries soon if that is rejected.
     pub fn part(&self, parent: &Partition<D, R>) {
-        match self.begin_children(parent) {
-            Ok(()) => parent.life.part(),
+        match self.open_children(parent) {
+            Ok(()) => parent.lifecycle.part(),
             Err(_) => {
-                let again = self.hub.now().after(AGAIN_AFTER_NS);
-                self.hub.timers.set_alarm(parent.row().id, None, Some(again));
+                let again = self.hub.now().after(RETRY_DELAY_NS);
+                self.hub.timers.set_deadline(parent.row().id, None, Some(again));
             }
         }
     }
 
-    fn begin_children(&self, parent: &Partition<D, R>) -> Result<(), PartitionError> {
+    fn open_children(&self, parent: &Partition<D, R>) -> Result<(), PartitionError> {
         let id = parent.row().id;
         let split = parent.group.borrow().split.clone();
         let Some(split) = split.filter(|_| self.engine.generation(id).is_some()) else {
@@ -172,7 +171,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let [Some(left), Some(right)] = split.halves.each_ref().map(|half| self.bootstrap_record(half))
         else {
             // It was never admitted, so it is not a member of the children either.
-            parent.life.remove();
+            parent.lifecycle.remove();
             return Ok(());
         };
         let metas = [left.encode(), right.encode()];
@@ -184,10 +183,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         // The children's writes follow the split record in the WAL, so there is no need to wait for it.
         drop(self.engine.split(id, &split.halves[1].row.lower, [child(0), child(1)])?);
         self.leave(id);
-        self.hub.families.borrow_mut().record_split(parent.row().parent, id);
+        self.hub.lineage.borrow_mut().record_split(parent.row().parent, id);
         let halves = split.halves.iter().zip([left, right]);
         let halves = halves
-            .map(|(half, bootstrap_record)| self.begin_half(parent, half, bootstrap_record, last_timestamp));
+            .map(|(half, bootstrap_record)| self.open_child(parent, half, bootstrap_record, last_timestamp));
         let halves: Vec<_> = halves.collect();
         halves.iter().for_each(|half| self.admit(half.clone()));
         if parent.group.borrow().leads() {
@@ -197,7 +196,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// Opens a child with its parent's state.
-    fn begin_half(
+    fn open_child(
         &self,
         parent: &Partition<D, R>,
         half: &ChildPartition,
@@ -210,7 +209,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             parent.mutant_enabled(mutants::OUTCOMES_LOST_IN_SPLIT),
             parent.mutant_enabled(mutants::CLOCK_LOST_IN_SPLIT),
         );
-        let mut kept = group.meta.kept.for_half();
+        let mut kept = group.meta.kept.for_child();
         if let Some(global) = &mut kept.global
             && parent.mutant_enabled(mutants::FLOOR_LOST_IN_SPLIT)
         {
@@ -218,7 +217,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         }
         let described = RecoveredMember {
             row: half.row.clone(),
-            membership: bootstrap_record.founders.clone(),
+            membership: bootstrap_record.initial_members.clone(),
             bootstrap_record,
             meta: Metadata {
                 sessions: if forgets { Sessions::default() } else { group.meta.sessions.clone() },
@@ -240,9 +239,10 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
 
     /// The bootstrap record of a child's local replica; `None` if it has none here.
     fn bootstrap_record(&self, half: &ChildPartition) -> Option<BootstrapRecord> {
-        let founders = Membership::first(&half.row.founders);
-        let own = founders.descriptors().find(|descriptor| descriptor.place == self.hub.config.place)?;
-        Some(BootstrapRecord { member: own.into(), founders, row: half.stored.clone() })
+        let initial_members = Membership::first(&half.row.founders);
+        let own =
+            initial_members.descriptors().find(|descriptor| descriptor.place == self.hub.config.place)?;
+        Some(BootstrapRecord { member: own.into(), initial_members, row: half.stored.clone() })
     }
 }
 
@@ -251,7 +251,7 @@ pub(crate) async fn cut<D: Disk, R: Runtime>(core: &Weak<Inner<D, R>>, engine: &
     let (mut tried, mut failed) = (Vec::new(), false);
     loop {
         // The children may have split again while other trees were being split.
-        let next = engine.trees().uncut().into_iter().find(|uncut| !tried.contains(&uncut.parent));
+        let next = engine.trees().unsplit().into_iter().find(|unsplit| !tried.contains(&unsplit.parent));
         let (Some(PendingTreeSplit { parent, parts }), Some(core)) = (next, core.upgrade()) else {
             return failed;
         };

@@ -32,12 +32,12 @@ impl Lineage {
 
     /// Records the children in a logged split, chosen or not.
     pub fn expect(&mut self, parent: PartitionId, halves: [PartitionId; 2]) {
-        self.expected.extend(halves.map(|half| (half, parent)));
+        self.expected.extend(halves.map(|child| (child, parent)));
     }
 
     /// The partition whose log lists a child.
-    pub fn parent(&self, half: PartitionId) -> Option<PartitionId> {
-        self.expected.get(&half).copied()
+    pub fn parent(&self, child: PartitionId) -> Option<PartitionId> {
+        self.expected.get(&child).copied()
     }
 
     /// A partition is gone from here.
@@ -64,22 +64,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_is_found_by_the_one_before_it_until_it_is_gone() {
+    fn a_child_is_found_by_its_parent_until_removed() {
         let [whole, left, right, other] = [7, 11, 12, 13].map(PartitionId);
-        let mut families = Lineage::default();
-        families.expect(whole, [left, right]);
-        assert_eq!([left, right, whole].map(|id| families.parent(id)), [Some(whole), Some(whole), None]);
-        families.forget(None, whole);
-        assert_eq!(families.parent(left), None);
+        let mut lineage = Lineage::default();
+        lineage.expect(whole, [left, right]);
+        assert_eq!([left, right, whole].map(|id| lineage.parent(id)), [Some(whole), Some(whole), None]);
+        lineage.forget(None, whole);
+        assert_eq!(lineage.parent(left), None);
         for (parent, id) in [(whole, right), (whole, left), (left, other)] {
-            families.add(parent, id);
+            lineage.add(parent, id);
         }
-        assert_eq!(families.children(whole), [left, right]);
+        assert_eq!(lineage.children(whole), [left, right]);
         assert_eq!(
-            (families.children_from(whole), families.children_from(right)),
+            (lineage.children_from(whole), lineage.children_from(right)),
             (vec![left, right, other], vec![])
         );
-        families.forget(Some(whole), left);
-        assert_eq!((families.children(whole), families.children(left)), (vec![right], vec![other]));
+        lineage.forget(Some(whole), left);
+        assert_eq!((lineage.children(whole), lineage.children(left)), (vec![right], vec![other]));
     }
 }

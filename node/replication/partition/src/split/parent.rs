@@ -34,13 +34,16 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             // Do not block transactions for a split that cannot proceed anyway.
             self.may_split(split)?;
             self.partition.transactions().until_free_of_transactions().await?;
-            let parting = self.partition.changelog().ready_to_part().await?;
+            let parting = self.partition.changelog().prepare_split().await?;
             let proposal = self.propose_split(split, &parting)?;
             drop(parting);
-            self.partition.life.chosen(proposal).await?;
+            self.partition.lifecycle.chosen(proposal).await?;
         }
-        self.partition.life.until(|| self.partition.life.is_parted() || self.partition.is_closed()).await;
-        if self.partition.life.is_parted() { Ok(()) } else { Err(WriteError::NotOwned(self.id())) }
+        self.partition
+            .lifecycle
+            .until(|| self.partition.lifecycle.has_children() || self.partition.is_closed())
+            .await;
+        if self.partition.lifecycle.has_children() { Ok(()) } else { Err(WriteError::NotOwned(self.id())) }
     }
 
     /// Whether all members are known to support split entries.
@@ -59,7 +62,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             .reader()
             .middle(self.id())
             .await
-            .map_err(|error| self.partition.repair().cannot_read(error))
+            .map_err(|error| self.partition.repair().read_error(error))
     }
 
     /// Checks that the split entry has been or could be proposed, ignoring open transactions.
@@ -81,9 +84,9 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         }
         let last = group
             .replica
-            .may_end(self.partition.now(&group.replica), &self.partition.environment(&group.places));
+            .may_seal(self.partition.now(&group.replica), &self.partition.environment(&group.places));
         drop(group);
-        last.map(drop).map_err(|refused| self.partition.not_proposed(ProposalRejected::Group(refused)))
+        last.map(drop).map_err(|refused| self.partition.propose_error(ProposalRejected::Group(refused)))
     }
 
     /// Proposes the split entry, or finds one from an earlier command or leader.
@@ -101,7 +104,7 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             return Err(WriteError::Conflict);
         }
         let proposed = self.propose_last(&mut self.group.borrow_mut(), split, parting);
-        let slot = proposed.map_err(|refused| self.partition.not_proposed(refused))?;
+        let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
         Ok(Proposal { slot, term })
     }
 
@@ -112,11 +115,11 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         parting: &SplitFeedHead<'_>,
     ) -> Result<Slot, ProposalRejected> {
         let now = self.partition.now(&group.replica);
-        let last = group.replica.may_end(now, &self.partition.environment(&group.places));
+        let last = group.replica.may_seal(now, &self.partition.environment(&group.places));
         let members = group.places.membership(&last.map_err(ProposalRejected::Group)?);
         let (own, before) = (group.replica.member().id, group.replica.end().checksum);
         self.partition.propose_next(group, |slot, timestamp| {
-            let rows = self.partition.changelog().last_rows(parting, split, slot, timestamp);
+            let rows = self.partition.changelog().split_rows(parting, split, slot, timestamp);
             let entry = Entry { slot, timestamp, operations: rows.into(), ..Entry::default() };
             self.last_entry(entry, before, own, &members, split)
         })
@@ -150,15 +153,15 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
             return;
         }
         if group.leads() {
-            self.partition.replication().send_rest(group);
+            self.partition.replication().send_tail(group);
         }
         let members = group.places.membership(group.replica.configuration());
         assert!(group.split.is_some(), "a parent stops only after its split entry is applied");
         group.pause();
-        self.partition.life.split();
+        self.partition.lifecycle.split();
         self.partition.leadership_changed(false);
-        self.partition.life.halt_with(Redirect { leader: None, members }.into());
-        self.partition.replication().set_alarm(group);
+        self.partition.lifecycle.halt_with(Redirect { leader: None, members }.into());
+        self.partition.replication().set_deadline(group);
     }
 
     /// Handles a reference to a child in the local split entry, which proves that entry chosen.

@@ -22,7 +22,7 @@ const DECIDED_AHEAD_NS_MAX: u64 = 100 * 365 * 24 * 3600 * 1_000_000_000;
 struct Batch {
     keys: Vec<Image>,
     writes: Vec<Write>,
-    beside: ExtraRows,
+    extra: ExtraRows,
     bytes: usize,
 }
 
@@ -39,13 +39,13 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         decided: Timestamp,
     ) -> Result<(), WriteError> {
         self.partition.lead().await?;
-        let term = self.partition.life.term();
+        let term = self.partition.lifecycle.term();
         if commits {
             // The prepare was throttled already, and the keys stay locked until this is done.
             self.partition.retention().wait_for_log_replica().await?;
         }
         self.load_locks().await.map_err(WriteError::from_read)?;
-        self.locks.note_end(transaction, self.partition.last_timestamp());
+        self.locks.record_end(transaction, self.partition.last_timestamp());
         let mut is_known = false;
         loop {
             let items = self.locks.items_of(transaction);
@@ -67,7 +67,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             return Ok(());
         }
         // After this response the caller may delete the ledger row with the decision.
-        self.all_settled(term).await
+        self.all_chosen(term).await
     }
 
     /// Writes items in as few entries as hold them. Each is locked until its own one is proposed.
@@ -82,22 +82,22 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     ) -> Result<(), WriteError> {
         let is_plausible = decided.0 <= self.hub().wall_ns().saturating_add(DECIDED_AHEAD_NS_MAX);
         let decided = if is_plausible { decided } else { self.partition.last_timestamp() };
-        self.locks.note_commit(decided);
+        self.locks.record_commit(decided);
         self.partition.observe(decided);
         let mut batch = Batch::default();
         for (ordinal, key) in items {
-            let row: Image = Rc::from(row_key(&self.partition.margin, transaction, ordinal));
+            let row: Image = Rc::from(row_key(&self.partition.system, transaction, ordinal));
             let prepared = self.partition.newest(&row).await.map_err(WriteError::from_read)?.image;
             // If the row is missing, it was lost with the leader term.
             let Some(prepared) = prepared else { return Err(self.partition.redirect().into()) };
             let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
             let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
             if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
-                self.end_waiting(transaction, std::mem::take(&mut batch), decided, term)?;
+                self.resolve_batch(transaction, std::mem::take(&mut batch), decided, term)?;
             }
             let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
             if is_first {
-                batch.beside.put = self.name_rows(&key, request);
+                batch.extra.put = self.token_rows(&key, request);
             }
             let item = match fate {
                 CommitAction::Stays => None,
@@ -108,13 +108,13 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 self.partition.global().versioning(&key, before.as_ref(), fate == CommitAction::Goes).await?;
             let write = |item| Write { key: key.clone(), before, item, cause: Cause::Request, versioning };
             batch.writes.extend(item.map(write));
-            batch.beside.delete.push(row.to_vec());
+            batch.extra.delete.push(row.to_vec());
             batch.keys.push(key);
             batch.bytes += bytes;
         }
         match batch.keys.is_empty() {
             true => Ok(()),
-            false => self.end_waiting(transaction, batch, decided, term),
+            false => self.resolve_batch(transaction, batch, decided, term),
         }
     }
 
@@ -122,15 +122,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if items.is_empty() {
             return Ok(());
         }
-        let rows = items.iter().map(|(ordinal, _)| row_key(&self.partition.margin, transaction, *ordinal));
-        let beside = ExtraRows { delete: rows.collect(), ..ExtraRows::default() };
+        let rows = items.iter().map(|(ordinal, _)| row_key(&self.partition.system, transaction, *ordinal));
+        let extra = ExtraRows { delete: rows.collect(), ..ExtraRows::default() };
         let keys = items.into_iter().map(|(_, key)| key).collect();
-        let batch = Batch { keys, beside, ..Batch::default() };
-        self.end_waiting(transaction, batch, Timestamp(0), term)
+        let batch = Batch { keys, extra, ..Batch::default() };
+        self.resolve_batch(transaction, batch, Timestamp(0), term)
     }
 
     /// Proposes the entry that resolves some prepared items, and unlocks them.
-    fn end_waiting(
+    fn resolve_batch(
         self,
         transaction: u128,
         batch: Batch,
@@ -138,17 +138,17 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         term: u64,
     ) -> Result<(), WriteError> {
         self.partition.check_term(term)?;
-        let Batch { keys, writes, mut beside, .. } = batch;
+        let Batch { keys, writes, mut extra, .. } = batch;
         assert!(writes.len() <= keys.len(), "a commit writes only items that it has locked");
         let before = self.locks.standing();
         let standing = TransactionState {
             prepared: before.prepared - keys.len() as u32,
-            has_tokens: before.has_tokens || !beside.put.is_empty(),
+            has_tokens: before.has_tokens || !extra.put.is_empty(),
             decided,
         };
-        beside.standing = Some(standing);
-        let proposal = self.partition.propose_many(&writes, beside, term)?;
-        self.locks.note_tokens(standing.has_tokens);
+        extra.standing = Some(standing);
+        let proposal = self.partition.propose_many(&writes, extra, term)?;
+        self.locks.set_has_tokens(standing.has_tokens);
         let is_early = self.mutant_enabled(mutants::LOCK_RELEASED_EARLY);
         let until = if is_early { self.partition.applied() } else { proposal.slot };
         self.locks.release(transaction, &keys, until, self.partition.applied());

@@ -22,11 +22,11 @@ use std::time::Duration;
 /// Maximum locked items per partition. Each key is held in memory twice.
 const LOCKED_ITEMS_MAX: usize = 10_000;
 /// This many finished transactions are remembered. For older ones only the latest end time is kept.
-const OVER_KEPT: usize = 1024;
+const FINISHED_MAX: usize = 1024;
 /// How long a write waits for a lock: transactions take a few round trips.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a splitting partition rejects new transactions while open ones drain.
-const CLOSED_FOR: Duration = Duration::from_secs(5);
+const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 const _: () = assert!(LOCKED_ITEMS_MAX < u16::MAX as usize, "rows of a transaction are numbered in 16 bits");
 
@@ -57,7 +57,7 @@ struct LockTable {
     /// Keys unlocked for writers, with the slots of the entries that unlock them.
     ending: Vec<(Slot, Image)>,
     /// Recently finished transactions, each with an upper bound on its timestamp.
-    over: VecDeque<(u128, Timestamp)>,
+    finished: VecDeque<(u128, Timestamp)>,
     /// An upper bound on the timestamps of all other finished transactions.
     others_until: Timestamp,
     /// No transaction has a later commit time here.
@@ -106,7 +106,7 @@ impl Locks {
     }
 
     /// Records the commit time of a prepared transaction.
-    pub fn note_commit(&self, decided: Timestamp) {
+    pub fn record_commit(&self, decided: Timestamp) {
         let mut held = self.held.borrow_mut();
         held.last_commit = held.last_commit.max(decided);
     }
@@ -117,7 +117,7 @@ impl Locks {
     }
 
     /// An item was deleted.
-    pub fn note_delete(&self, slot: Slot) {
+    pub fn record_delete(&self, slot: Slot) {
         self.last_delete.set(slot);
     }
 
@@ -149,27 +149,27 @@ impl Locks {
     }
 
     /// Records a proposed change to whether there may be transaction tokens.
-    pub fn note_tokens(&self, has_tokens: bool) {
+    pub fn set_has_tokens(&self, has_tokens: bool) {
         self.has_tokens.set(has_tokens);
     }
 
     /// Records a finished transaction. `latest` is the highest timestamp in the log.
-    pub fn note_end(&self, transaction: u128, latest: Timestamp) {
+    pub fn record_end(&self, transaction: u128, latest: Timestamp) {
         let mut held = self.held.borrow_mut();
-        if held.over.iter().all(|(over, _)| *over != transaction) {
-            held.over.push_back((transaction, latest));
+        if held.finished.iter().all(|(finished, _)| *finished != transaction) {
+            held.finished.push_back((transaction, latest));
         }
-        if held.over.len() > OVER_KEPT
-            && let Some((_, latest)) = held.over.pop_front()
+        if held.finished.len() > FINISHED_MAX
+            && let Some((_, latest)) = held.finished.pop_front()
         {
             held.others_until = held.others_until.max(latest);
         }
     }
 
     /// Whether a transaction with this timestamp may have finished here. All its log entries have later timestamps.
-    pub fn may_be_over(&self, transaction: u128, time: Timestamp) -> bool {
+    pub fn may_have_ended(&self, transaction: u128, time: Timestamp) -> bool {
         let held = self.held.borrow();
-        time <= held.others_until || held.over.iter().any(|(over, _)| *over == transaction)
+        time <= held.others_until || held.finished.iter().any(|(finished, _)| *finished == transaction)
     }
 
     /// Whether a transaction has locked a key.
@@ -244,7 +244,7 @@ impl Locks {
     }
 
     /// Whether an item is blocked for transactional reads.
-    pub fn hides(&self, key: &[u8], applied: Slot) -> bool {
+    pub fn blocks_read(&self, key: &[u8], applied: Slot) -> bool {
         let is_ending = |(slot, ending): &(Slot, Image)| *slot > applied && **ending == *key;
         self.holds(key) || self.held.borrow().ending.iter().any(is_ending)
     }
@@ -260,14 +260,14 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !self.locks.are_unread.get() {
             return Ok(());
         }
-        let reading: Rc<[u8]> = Rc::from(self.partition.margin.key(SystemRow::Prepared, &[]));
+        let reading: Rc<[u8]> = Rc::from(self.partition.system.key(SystemRow::Prepared, &[]));
         let _one_at_a_time = self.partition.latches.hold(&reading).await;
         if !self.locks.are_unread.get() {
             return Ok(());
         }
         let term = self.partition.leader_term()?;
         let adopted = Proposal { slot: self.locks.adopted.get(), term };
-        self.partition.life.chosen(adopted).await.map_err(|_| self.partition.redirect())?;
+        self.partition.lifecycle.chosen(adopted).await.map_err(|_| self.partition.redirect())?;
         let waiting = self.read_prepared().await?;
         self.partition.check_term(term)?;
         let (now_ns, mut held) = (self.hub().runtime.now_ns(), self.locks.held.borrow_mut());
@@ -282,14 +282,14 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// All items that are prepared.
     async fn read_prepared(self) -> Result<Vec<LockedItem>, ReadError> {
         let mut waiting = Vec::new();
-        let (mut lower, upper) = self.partition.margin.rows(SystemRow::Prepared);
+        let (mut lower, upper) = self.partition.system.rows(SystemRow::Prepared);
         loop {
             let (items_max, bytes_max) = (LOCKED_ITEMS_MAX, usize::MAX);
             let rows = RangeQuery { lower, upper: Some(upper.clone()), reverse: false, items_max, bytes_max };
             let page = self.partition.read_rows(rows).await?;
             for (key, image) in &page.items {
                 let item = PreparedItem::parse(image)?;
-                let Some((transaction, ordinal)) = parse_key(&self.partition.margin, key) else { continue };
+                let Some((transaction, ordinal)) = parse_key(&self.partition.system, key) else { continue };
                 let (token, key) = (item.request.0, Rc::from(item.key));
                 waiting.push(LockedItem { transaction, token, ordinal, key });
             }
@@ -317,7 +317,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     pub async fn until_abandoned(self, after: Duration) -> Result<(), ReadError> {
         loop {
             let leads = || self.partition.term().is_some() && !self.partition.is_closed();
-            self.partition.life.until(|| !leads() || self.locks.are_any()).await;
+            self.partition.lifecycle.until(|| !leads() || self.locks.are_any()).await;
             if !leads() {
                 return Ok(());
             }
@@ -336,12 +336,14 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// # Errors
     /// A transaction is still prepared; the call may be retried.
     pub(crate) async fn until_free_of_transactions(self) -> Result<(), WriteError> {
-        let until_ns = self.hub().runtime.now_ns() + CLOSED_FOR.as_nanos() as u64;
+        let until_ns = self.hub().runtime.now_ns() + DRAIN_TIME.as_nanos() as u64;
         self.locks.closed_until_ns.set(until_ns);
         self.load_locks().await.map_err(WriteError::from_read)?;
-        let free =
-            self.partition.life.until(|| self.is_free_of_transactions() || self.partition.term().is_none());
-        self.hub().runtime.within(CLOSED_FOR, free).await.ok_or(WriteError::Conflict)
+        let free = self
+            .partition
+            .lifecycle
+            .until(|| self.is_free_of_transactions() || self.partition.term().is_none());
+        self.hub().runtime.within(DRAIN_TIME, free).await.ok_or(WriteError::Conflict)
     }
 
     /// Whether nothing is prepared.
@@ -352,7 +354,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     /// Waits briefly for a locked key. Fails with [`WriteError::Conflict`] if it stays locked.
     pub(crate) async fn until_unlocked(self, key: &[u8]) -> Result<(), WriteError> {
         self.load_locks().await.map_err(WriteError::from_read)?;
-        let free = self.partition.life.until(|| !self.locks.holds(key));
+        let free = self.partition.lifecycle.until(|| !self.locks.holds(key));
         // A coordinator in another region holds a lock for four round trips.
         let timeout = LOCK_TIMEOUT + Duration::from_nanos(4 * self.hub().peers.round_trip_ns());
         self.hub().runtime.within(timeout, free).await.ok_or(WriteError::Conflict)

@@ -2,8 +2,8 @@
 //! immediately. Otherwise they are stored, and the items locked, until the decision.
 
 use super::{
-    Action, ActionResult, Change, FaultKind, Preparation, PrepareOutcome, READS_AT_ONCE_MAX,
-    TOGETHER_BYTES_MAX, Transactions,
+    Action, ActionResult, Change, FaultKind, Preparation, PrepareOutcome, READ_CONCURRENCY,
+    RESPONSE_BYTES_MAX, Transactions,
 };
 use crate::error::WriteError;
 use crate::format::features::TransactionState;
@@ -28,7 +28,7 @@ use std::rc::Rc;
 /// How far a coordinator's clock may lead the partition's, in nanoseconds. The partition's clock advances to it.
 const AHEAD_NS_MAX: u64 = 500_000_000;
 /// Space reserved in an item's commit entry for its prepared row and the request token.
-const BESIDE_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
+const EXTRA_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
 
 /// The outcome of the latched phase of a prepare.
 enum LatchedOutcome {
@@ -62,10 +62,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.partition.count_request();
         let Some(keys) = self.keys_of(asked)? else { return Ok(PrepareOutcome::Apart) };
         self.partition.lead().await?;
-        let term = self.partition.life.term();
+        let term = self.partition.lifecycle.term();
         self.partition.retention().apply_backpressure().await?;
         self.load_locks().await.map_err(WriteError::from_read)?;
-        if !self.may_leave_traces() {
+        if !self.is_supported() {
             return Err(Refused::Busy.into());
         }
         match self.prepare_latched(asked, &keys, term).await? {
@@ -74,7 +74,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 Ok(answer)
             }
             LatchedOutcome::Found(answer) => {
-                self.all_settled(term).await?;
+                self.all_chosen(term).await?;
                 Ok(answer)
             }
         }
@@ -104,7 +104,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     /// Whether all members support transaction metadata. Once the log has any, members without support are not
     /// admitted.
-    fn may_leave_traces(self) -> bool {
+    fn is_supported(self) -> bool {
         self.partition.work.is_any()
             || !self.partition.group.borrow().meta.kept.is_none()
             || self.partition.changelog().reads_features()
@@ -124,31 +124,31 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if let Some(known) = self.known_request(asked, &keys[0]).await? {
             return Ok(LatchedOutcome::Found(known));
         }
-        let newest = at_most(READS_AT_ONCE_MAX, keys.iter().map(|key| self.partition.newest(key))).await;
+        let newest = at_most(READ_CONCURRENCY, keys.iter().map(|key| self.partition.newest(key))).await;
         let table_version = || self.partition.work.newest().map(|task| task.table.version);
         let checked_by = table_version();
-        let mut judged = Vec::with_capacity(keys.len());
+        let mut evaluated = Vec::with_capacity(keys.len());
         for ((key, action), newest) in keys.iter().zip(&asked.actions).zip(newest) {
-            judged.push(self.judge(key, action, newest.map_err(WriteError::from_read)?).await?);
+            evaluated.push(self.evaluate(key, action, newest.map_err(WriteError::from_read)?).await?);
         }
         if table_version() != checked_by {
             return Err(Refused::Busy.into());
         }
         self.partition.global().check_serving()?;
-        judged.iter().try_for_each(|one| self.partition.global().check_versioning(one.versioning))?;
-        if judged.iter().any(|one| one.fault != FaultKind::None) {
-            return Ok(LatchedOutcome::Found(PrepareOutcome::Refused(findings(
+        evaluated.iter().try_for_each(|one| self.partition.global().check_versioning(one.versioning))?;
+        if evaluated.iter().any(|one| one.fault != FaultKind::None) {
+            return Ok(LatchedOutcome::Found(PrepareOutcome::Refused(results(
                 &asked.actions,
-                &judged,
+                &evaluated,
                 false,
             ))));
         }
         self.engine().admits_new_write(self.id())?;
         let has_indexes = self.partition.work.newest().is_some_and(|task| task.has_indexes());
-        let findings = findings(&asked.actions, &judged, has_indexes);
+        let results = results(&asked.actions, &evaluated, has_indexes);
         match asked.is_alone {
-            true => self.write_at_once(asked, keys, judged, findings, term),
-            false => self.keep(asked, keys, &judged, findings, term),
+            true => self.commit_one_phase(asked, keys, evaluated, results, term),
+            false => self.store_prepared(asked, keys, &evaluated, results, term),
         }
     }
 
@@ -165,7 +165,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if !asked.has_first {
             return Ok(None);
         }
-        let name = Rc::from(self.name_key(first, token));
+        let name = Rc::from(self.token_row_key(first, token));
         let known = self.partition.newest(&name).await.map_err(WriteError::from_read)?.image;
         Ok(known.map(|known| match known[HEADER_BYTES..] == hash.to_le_bytes() {
             true => PrepareOutcome::Before,
@@ -174,7 +174,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     }
 
     /// Evaluates an action on the newest image of its latched item.
-    async fn judge(
+    async fn evaluate(
         self,
         key: &Image,
         action: &Action<'_>,
@@ -183,19 +183,19 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let before = newest.image.as_ref();
         let deletes = matches!(action.change, Some(Change::Delete));
         let versioning = self.partition.global().versioning(key, before, deletes).await?;
-        let made = match action.change.map(|change| new_item(change, before)) {
+        let encoded = match action.change.map(|change| new_item(change, before)) {
             None => Ok(None),
             Some(Err(WriteError::Update(error))) => Err(error),
-            Some(made) => Ok(made?),
+            Some(encoded) => Ok(encoded?),
         };
-        if let Ok(Some(item)) = &made {
+        if let Ok(Some(item)) = &encoded {
             // The prepared row holds the key too.
             self.partition.check_item(item, key.len() + ROW_OVERHEAD_BYTES)?;
         }
         let (mut index_fault, mut is_full) = (None, false);
         if action.change.is_some() && self.partition.work.is_any() {
             is_full = self.partition.changelog().is_full_for(key).await?;
-            if let Ok(item) = &made {
+            if let Ok(item) = &encoded {
                 index_fault = self.index_fault(key, before, item.as_deref())?;
             }
         }
@@ -204,7 +204,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
         let is_locked = self.locks.holds(key);
         let is_mistyped = !is_locked && matches!(index_fault, Some(IndexFault::Type { .. }));
-        let fault = match (index_fault, &made) {
+        let fault = match (index_fault, &encoded) {
             _ if is_locked => FaultKind::Conflict,
             (Some(fault), _) if is_mistyped => FaultKind::Invalid(fault.to_string()),
             _ if !holds(action.condition, &newest)? => FaultKind::ConditionFailed,
@@ -216,7 +216,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             _ if is_full => FaultKind::CollectionFull,
             _ => FaultKind::None,
         };
-        let item = made.unwrap_or_default();
+        let item = encoded.unwrap_or_default();
         let size = |image: Option<&[u8]>| image.map_or(0, stored_item_bytes);
         let bytes = size(before.map(|image| &image[..])).max(size(item.as_deref()));
         Ok(EvaluatedAction { fault, is_mistyped, before: newest.image, item, bytes, versioning })
@@ -233,7 +233,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         item: Option<&[u8]>,
     ) -> Result<Option<IndexFault>, WriteError> {
         let Some(task) = self.partition.work.newest() else { return Ok(None) };
-        let more = match self.partition.changelog().consequences(&task, key, before, item, Cause::Request) {
+        let more = match self.partition.changelog().derive_rows(&task, key, before, item, Cause::Request) {
             Err(WriteError::IndexKey(fault)) => return Ok(Some(*fault)),
             more => more?,
         };
@@ -241,33 +241,33 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             Some(item) => Operation::Put { key: key.clone(), image: Rc::from(item) },
             None => Operation::Delete { key: key.clone() },
         }]);
-        more.add_to(&self.partition.margin, Slot(0), Timestamp(0), &mut operations);
+        more.add_to(&self.partition.system, Slot(0), Timestamp(0), &mut operations);
         let mut entry =
-            Entry { operations, note: MetadataBytes::from_elem(0, BESIDE_BYTES_MAX), ..Entry::default() };
+            Entry { operations, note: MetadataBytes::from_elem(0, EXTRA_BYTES_MAX), ..Entry::default() };
         self.partition.pack_if_large(&self.partition.group.borrow(), &mut entry);
         self.engine().admits(self.id(), [&entry])?;
         Ok(None)
     }
 
     /// The timestamp to retry above, if the prepare may be a late duplicate or its clock is far ahead.
-    fn other_time(self, asked: &Preparation<'_>) -> Option<Timestamp> {
+    fn retry_time(self, asked: &Preparation<'_>) -> Option<Timestamp> {
         let own = Timestamp(self.hub().wall_ns()).max(self.partition.last_timestamp());
         let is_ahead = asked.time.0 > own.0.saturating_add(AHEAD_NS_MAX);
-        let is_late = self.locks.may_be_over(asked.transaction, asked.time);
+        let is_late = self.locks.may_have_ended(asked.transaction, asked.time);
         (is_ahead || is_late && !self.mutant_enabled(mutants::OLD_PREPARE_TAKEN)).then_some(own)
     }
 
     /// Commits a single-partition transaction.
-    fn write_at_once(
+    fn commit_one_phase(
         self,
         asked: &Preparation<'_>,
         keys: &[Image],
-        judged: Vec<EvaluatedAction>,
-        findings: Vec<ActionResult>,
+        evaluated: Vec<EvaluatedAction>,
+        results: Vec<ActionResult>,
         term: u64,
     ) -> Result<LatchedOutcome, WriteError> {
         let standing = self.locks.standing();
-        let changed = keys.iter().zip(&asked.actions).zip(judged);
+        let changed = keys.iter().zip(&asked.actions).zip(evaluated);
         let changed = changed.filter(|((_, action), _)| action.change.is_some());
         let writes: Vec<Write> = changed
             .map(|((key, _), EvaluatedAction { before, item, versioning, .. })| Write {
@@ -279,29 +279,29 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             })
             .collect();
         // Every such entry sets the token flag, because the TTL sweep may clear it at any time.
-        let beside = ExtraRows {
-            put: self.name_rows(&keys[0], asked.request),
+        let extra = ExtraRows {
+            put: self.token_rows(&keys[0], asked.request),
             standing: Some(TransactionState { has_tokens: true, ..standing }),
             ..ExtraRows::default()
         };
-        let Some(proposal) = fitting(self.partition.propose_many(&writes, beside, term), keys.len())? else {
+        let Some(proposal) = fitting(self.partition.propose_many(&writes, extra, term), keys.len())? else {
             return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
         };
-        self.locks.note_tokens(true);
-        Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Done(findings)))
+        self.locks.set_has_tokens(true);
+        Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Done(results)))
     }
 
     /// Stores the actions' results as prepared rows and locks the items.
-    fn keep(
+    fn store_prepared(
         self,
         asked: &Preparation<'_>,
         keys: &[Image],
-        judged: &[EvaluatedAction],
-        findings: Vec<ActionResult>,
+        evaluated: &[EvaluatedAction],
+        results: Vec<ActionResult>,
         term: u64,
     ) -> Result<LatchedOutcome, WriteError> {
-        assert!(judged.iter().all(|one| one.fault == FaultKind::None), "only valid actions are prepared");
-        if let Some(other) = self.other_time(asked) {
+        assert!(evaluated.iter().all(|one| one.fault == FaultKind::None), "only valid actions are prepared");
+        if let Some(other) = self.retry_time(asked) {
             return Ok(LatchedOutcome::Found(PrepareOutcome::OtherTime(other)));
         }
         let now_ns = self.hub().runtime.now_ns();
@@ -315,15 +315,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let is_first = asked.has_first && at == 0;
             let item = PreparedItem { fate, is_first, request: asked.request, key };
             // There are at most as many as a transaction has items.
-            (row_key(&self.partition.margin, asked.transaction, first + at as u16), item.encode())
+            (row_key(&self.partition.system, asked.transaction, first + at as u16), item.encode())
         };
         let standing = self.locks.standing();
         let standing = TransactionState { prepared: standing.prepared + keys.len() as u32, ..standing };
-        let put = keys.iter().zip(judged).enumerate().map(row).collect();
-        let beside = ExtraRows { put, standing: Some(standing), ..ExtraRows::default() };
+        let put = keys.iter().zip(evaluated).enumerate().map(row).collect();
+        let extra = ExtraRows { put, standing: Some(standing), ..ExtraRows::default() };
         // Its entry, and each that follows, is later than the transaction's own time.
         self.partition.observe(asked.time);
-        let Some(proposal) = fitting(self.partition.propose_many(&[], beside, term), keys.len())? else {
+        let Some(proposal) = fitting(self.partition.propose_many(&[], extra, term), keys.len())? else {
             return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
         };
         let is_known = asked.has_first || !self.mutant_enabled(mutants::NAME_IN_FIRST_GROUP_ONLY);
@@ -332,10 +332,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let size = |(key, one): (&Image, &EvaluatedAction)| {
             WriteSize::of(key, one.before.as_deref(), one.item.as_deref())
         };
-        if !keys.iter().zip(judged).map(size).all(WriteSize::fits_any_table) {
+        if !keys.iter().zip(evaluated).map(size).all(WriteSize::fits_any_table) {
             self.locks.pin_features(asked.transaction);
         }
-        Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Ready(findings)))
+        Ok(LatchedOutcome::Proposed(proposal, PrepareOutcome::Ready(results)))
     }
 }
 
@@ -360,9 +360,10 @@ fn fitting(proposed: Result<Proposal, WriteError>, actions: usize) -> Result<Opt
 
 /// The result of each action. As in DynamoDB, the first wrongly typed key attribute is the only error reported, or else
 /// the first empty one. With `shows_replaced`, old items are included, because index write costs depend on them.
-fn findings(actions: &[Action<'_>], judged: &[EvaluatedAction], shows_replaced: bool) -> Vec<ActionResult> {
+fn results(actions: &[Action<'_>], evaluated: &[EvaluatedAction], shows_replaced: bool) -> Vec<ActionResult> {
     let is_empty = |one: &EvaluatedAction| matches!(one.fault, FaultKind::EmptyIndexKey(_));
-    let only = judged.iter().position(|one| one.is_mistyped).or_else(|| judged.iter().position(is_empty));
+    let only =
+        evaluated.iter().position(|one| one.is_mistyped).or_else(|| evaluated.iter().position(is_empty));
     let mut shown_bytes = 0;
     let finding = |(at, (action, one)): (usize, (&Action<'_>, &EvaluatedAction))| {
         let kind = if only.is_none_or(|only| only == at) { one.fault.clone() } else { FaultKind::None };
@@ -370,8 +371,8 @@ fn findings(actions: &[Action<'_>], judged: &[EvaluatedAction], shows_replaced: 
         let shows_old = action.return_old_on_failure && (is_replaced || kind == FaultKind::ConditionFailed);
         let old = one.before.as_ref().filter(|_| shows_old);
         shown_bytes += old.map_or(0, |old| old.len());
-        let old = old.filter(|_| shown_bytes <= TOGETHER_BYTES_MAX).cloned();
+        let old = old.filter(|_| shown_bytes <= RESPONSE_BYTES_MAX).cloned();
         ActionResult { kind, old, bytes: one.bytes }
     };
-    actions.iter().zip(judged).enumerate().map(finding).collect()
+    actions.iter().zip(evaluated).enumerate().map(finding).collect()
 }

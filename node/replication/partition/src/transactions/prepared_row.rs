@@ -17,9 +17,9 @@ use evenkeel_model::system_rows::{SystemRange, SystemRow};
 /// Bytes between the header and the key.
 const FIELDS_BYTES: usize = 27;
 
-const STAYS: u8 = 0;
-const REPLACED: u8 = 1;
-const GOES: u8 = 2;
+const KEEP: u8 = 0;
+const REPLACE: u8 = 1;
+const DELETE: u8 = 2;
 const IS_FIRST: u8 = 4;
 
 /// A prepared item.
@@ -50,9 +50,9 @@ impl<'a> PreparedItem<'a> {
     /// The image of its row, to be stamped like an item.
     pub fn encode(&self) -> Vec<u8> {
         let (fate, item) = match self.fate {
-            CommitAction::Replaced(item) => (REPLACED, item),
-            CommitAction::Stays => (STAYS, &[][..]),
-            CommitAction::Goes => (GOES, &[][..]),
+            CommitAction::Replaced(item) => (REPLACE, item),
+            CommitAction::Stays => (KEEP, &[][..]),
+            CommitAction::Goes => (DELETE, &[][..]),
         };
         let mut body = Vec::with_capacity(FIELDS_BYTES + self.key.len() + item.len());
         body.push(fate | if self.is_first { IS_FIRST } else { 0 });
@@ -76,9 +76,9 @@ impl<'a> PreparedItem<'a> {
         let (fields, rest) = image.get(HEADER_BYTES..)?.split_first_chunk::<FIELDS_BYTES>()?;
         let (key, item) = rest.split_at_checked(u16::from_le_bytes([fields[1], fields[2]]).into())?;
         let fate = match fields[0] & !IS_FIRST {
-            STAYS => CommitAction::Stays,
-            REPLACED => CommitAction::Replaced(item),
-            GOES => CommitAction::Goes,
+            KEEP => CommitAction::Stays,
+            REPLACE => CommitAction::Replaced(item),
+            DELETE => CommitAction::Goes,
             _ => return None,
         };
         let token = u128::from_le_bytes(fields[3..19].try_into().expect("sixteen bytes"));
@@ -88,14 +88,14 @@ impl<'a> PreparedItem<'a> {
 }
 
 /// The key of the row with this number among those of a transaction.
-pub(crate) fn row_key(margin: &SystemRange, transaction: u128, ordinal: u16) -> Vec<u8> {
+pub(crate) fn row_key(system: &SystemRange, transaction: u128, ordinal: u16) -> Vec<u8> {
     let rest = [&transaction.to_be_bytes()[..], &ordinal.to_be_bytes()].concat();
-    margin.key(SystemRow::Prepared, &rest)
+    system.key(SystemRow::Prepared, &rest)
 }
 
 /// The transaction and the number that such a key names.
-pub(crate) fn parse_key(margin: &SystemRange, key: &[u8]) -> Option<(u128, u16)> {
-    let (_, rest) = margin.parse(key).filter(|(kind, _)| *kind == SystemRow::Prepared)?;
+pub(crate) fn parse_key(system: &SystemRange, key: &[u8]) -> Option<(u128, u16)> {
+    let (_, rest) = system.parse(key).filter(|(kind, _)| *kind == SystemRow::Prepared)?;
     let (transaction, ordinal) = rest.split_first_chunk()?;
     Some((u128::from_be_bytes(*transaction), u16::from_be_bytes(ordinal.try_into().ok()?)))
 }
@@ -131,10 +131,10 @@ mod tests {
 
     #[test]
     fn the_key_of_a_row_names_its_transaction() {
-        let margin = SystemRange::of(&[7; 8]);
-        let key = row_key(&margin, 5 << 100, 0x0102);
-        assert_eq!(parse_key(&margin, &key), Some((5 << 100, 0x0102)));
-        assert_eq!(parse_key(&margin, &margin.key(SystemRow::Due, &[0; 18])), None);
-        assert_eq!(parse_key(&margin, &key[..key.len() - 1]), None);
+        let system = SystemRange::of(&[7; 8]);
+        let key = row_key(&system, 5 << 100, 0x0102);
+        assert_eq!(parse_key(&system, &key), Some((5 << 100, 0x0102)));
+        assert_eq!(parse_key(&system, &system.key(SystemRow::Due, &[0; 18])), None);
+        assert_eq!(parse_key(&system, &key[..key.len() - 1]), None);
     }
 }

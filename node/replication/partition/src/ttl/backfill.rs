@@ -68,7 +68,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         if self.ttl_attribute().is_none() || self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED) {
             return Ok(None);
         }
-        let key = Rc::from(self.partition.margin.key(SystemRow::Head, KEY_SUFFIX));
+        let key = Rc::from(self.partition.system.key(SystemRow::Head, KEY_SUFFIX));
         let image = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
         let stored = image.as_deref().and_then(ProgressRow::parse);
         // After TTL is enabled, and in the right child of a split, a full backfill is about to schedule all items
@@ -100,7 +100,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             is_item(key) && ItemView::parse(image).is_ok_and(|item| has_fraction(&item, &attribute))
         };
         let walk = Backfill { index: TableId(0), from: from.to_vec() };
-        self.partition.changelog().walk_filtered(term, &walk, rows_max, &is_fractional).await
+        self.partition.changelog().backfill_where(term, &walk, rows_max, &is_fractional).await
     }
 
     /// Records the key at which the scan continues, or with `None` that it is complete. Chosen when it returns.
@@ -109,9 +109,9 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     /// See [`WriteError`]; the call may be retried.
     pub async fn save_ttl_backfill(self, term: u64, next: Option<&[u8]>) -> Result<(), WriteError> {
         let row = ProgressRow { partition: self.id(), round: self.partition.ballot().round, next };
-        let put = vec![(self.partition.margin.key(SystemRow::Head, KEY_SUFFIX), row.encode())];
+        let put = vec![(self.partition.system.key(SystemRow::Head, KEY_SUFFIX), row.encode())];
         let proposal = self.partition.propose_many(&[], ExtraRows { put, ..ExtraRows::default() }, term)?;
-        self.partition.life.chosen(proposal).await
+        self.partition.lifecycle.chosen(proposal).await
     }
 
     /// The TTL attribute of a user's table. The ledger has only whole seconds.

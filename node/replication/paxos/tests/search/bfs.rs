@@ -76,12 +76,12 @@ pub fn led(trap: Option<Mutation>, joiners: &[MemberKind]) -> World {
 
 /// A fresh world with three initial members.
 pub fn fresh(trap: Option<Mutation>, joiners: &[MemberKind]) -> World {
-    founded(trap, 3, joiners)
+    bootstrapped(trap, 3, joiners)
 }
 
 /// A fresh world, with the joiners' ids already reserved.
-pub fn founded(trap: Option<Mutation>, founders: u32, joiners: &[MemberKind]) -> World {
-    let mut world = World::new(settings(trap), founders, joiners, founders + joiners.len() as u32);
+pub fn bootstrapped(trap: Option<Mutation>, initial: u32, joiners: &[MemberKind]) -> World {
+    let mut world = World::new(settings(trap), initial, joiners, initial + joiners.len() as u32);
     world.counts_events = false;
     world
 }
@@ -163,8 +163,8 @@ fn hash(value: &impl Hash) -> u64 {
 }
 
 fn fingerprint(world: &World, bounds: &Bounds) -> u64 {
-    let said = (world.proposals, &world.chosen, world.acknowledged, &world.numbers);
-    hash(&(&world.nodes, &world.packets, said, bounds))
+    let history = (world.proposals, &world.chosen, world.acknowledged, &world.numbers);
+    hash(&(&world.nodes, &world.packets, history, bounds))
 }
 
 fn moves(world: &World, bounds: &Bounds) -> Vec<Move> {

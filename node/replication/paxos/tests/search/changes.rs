@@ -25,21 +25,21 @@ impl World {
         let add = self.nodes[add].replica.member();
         let remove = MemberId(remove as u32 + 1);
         // An invalid change is rejected without effect.
-        self.act(at, |replica, now, facts, out| replica.swap(now, remove, add, facts, out)).map(drop)
+        self.act(at, |replica, now, env, out| replica.swap(now, remove, add, env, out)).map(drop)
     }
 
     pub fn grow(&mut self, at: usize, add: [usize; 2]) -> Result<(), Violation> {
         let add = add.map(|add| self.nodes[add].replica.member());
-        self.act(at, |replica, now, facts, out| replica.grow(now, add, facts, out)).map(drop)
+        self.act(at, |replica, now, env, out| replica.grow(now, add, env, out)).map(drop)
     }
 
     /// Makes a leader seal its log, if all members are ready.
     pub fn end(&mut self, at: usize) -> Result<(), Violation> {
-        let ended = self.act(at, |replica, now, facts, out| {
-            let last = replica.may_end(now, facts)?;
-            let checksum = facts.seal(replica.end(), &EntryKind::Swap(last));
-            replica.end_with(now, last, checksum, facts, out)?;
-            replica.send_proposed(now, facts, out);
+        let ended = self.act(at, |replica, now, env, out| {
+            let last = replica.may_seal(now, env)?;
+            let checksum = env.seal(replica.end(), &EntryKind::Swap(last));
+            replica.seal_with(now, last, checksum, env, out)?;
+            replica.send_proposed(now, env, out);
             Ok::<(), ProposeError>(())
         })?;
         if ended.is_ok() {
@@ -49,24 +49,24 @@ impl World {
     }
 
     pub fn reserve(&mut self, at: usize) -> Result<(), Violation> {
-        let reserved = self.act(at, |replica, now, facts, out| {
-            let number = replica.reserve(now, facts, out).ok()?;
+        let reserved = self.act(at, |replica, now, env, out| {
+            let number = replica.reserve(now, env, out).ok()?;
             Some(Reserved { ballot: replica.promised(), slot: replica.end().slot, number })
         })?;
         self.numbers.reserved.extend(reserved);
         let is_hasty = self.settings.trap == Some(Mutation::NumberBeforeChosen);
-        if is_hasty { self.give(|_| true) } else { Ok(()) }
+        if is_hasty { self.assign(|_| true) } else { Ok(()) }
     }
 
     /// Hands out the ids whose reservations this leader has chosen.
-    pub fn give_numbers(&mut self, at: usize) -> Result<(), Violation> {
+    pub fn assign_ids(&mut self, at: usize) -> Result<(), Violation> {
         let leader = &self.nodes[at].replica;
         let (ballot, chosen) = (leader.promised(), leader.chosen().slot);
-        self.give(|reserved| reserved.ballot == ballot && reserved.slot <= chosen)
+        self.assign(|reserved| reserved.ballot == ballot && reserved.slot <= chosen)
     }
 
     /// OneNumber: no id is assigned twice.
-    fn give(&mut self, which: impl Fn(&Reserved) -> bool) -> Result<(), Violation> {
+    fn assign(&mut self, which: impl Fn(&Reserved) -> bool) -> Result<(), Violation> {
         let Numbers { reserved, given } = &mut self.numbers;
         for Reserved { number, .. } in reserved.extract_if(.., |reserved| which(reserved)) {
             if given.contains(&number) {

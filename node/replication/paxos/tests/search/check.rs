@@ -36,7 +36,7 @@ impl World {
         self.nodes[at].committed = chosen.slot;
         if self.nodes[at].replica.standing() == ReplicaRole::Leader {
             self.acknowledged = self.acknowledged.max(chosen.slot);
-            self.give_numbers(at)?;
+            self.assign_ids(at)?;
             self.check_durable(at, chosen)?;
         }
         Ok(())
@@ -111,7 +111,7 @@ impl World {
     }
 
     /// Learned: if a leader has just proposed new members, they hold everything that is chosen.
-    pub fn check_newcomers(&self, at: usize, out: &Output) -> Result<(), Violation> {
+    pub fn check_learners(&self, at: usize, out: &Output) -> Result<(), Violation> {
         let leader = &self.nodes[at].replica;
         let written = out.actions.iter().filter_map(|action| match action {
             Action::Persist { entries, .. } => Some(out.span(entries)),

@@ -71,7 +71,7 @@ fn no_random_walk_of_a_growing_group_breaks_an_invariant() {
 fn no_random_walk_with_log_replicas_that_begin_behind_what_is_chosen_breaks_an_invariant() {
     let seeds = seeds(1000);
     let is_one = seeds.end - seeds.start == 1;
-    let seen = walk_all(&Plan { leaps: true, ..Plan::default() }, seeds);
+    let seen = walk_all(&Plan { skips: true, ..Plan::default() }, seeds);
     for event in ["log trimmed", "swap chosen"] {
         assert!(is_one || seen.contains_key(event), "no seed has seen this: {event}");
     }

@@ -90,7 +90,7 @@ fn every_mutant_is_found_by_walking() {
 fn every_mutant_is_found_breadth_first() {
     let mut missed = Vec::new();
     for trap in BY_SEARCH.into_iter().filter(|&trap| !wanted(trap)) {
-        let (world, bounds) = scenarios::for_trap(trap).expect("each has its scenario");
+        let (world, bounds) = scenarios::for_mutant(trap).expect("each has its scenario");
         let report = bfs::search(world, bounds, STATES_MAX);
         match report.violation {
             Some((violation, moves)) => {
@@ -111,7 +111,7 @@ fn every_mutant_is_found_breadth_first() {
 fn a_log_replica_that_begins_behind_what_another_member_lacks_is_found() {
     let (world, bounds) = scenarios::late_log_replica(Mutation::LogReplicaWithoutTail, false);
     let (mut right, same) = (world.clone(), bounds.clone());
-    right.switch_off();
+    right.disable_mutant();
     let (violation, _) = bfs::search(world, bounds, STATES_MAX).violation.expect("it comes in too early");
     assert!(violation.0.starts_with("Tail"), "{}", violation.0);
     assert_eq!(bfs::search(right, same, 20_000).violation, None);
@@ -123,8 +123,8 @@ fn no_prepared_start_breaks_an_invariant_by_itself() {
     // Two initial states already contain their bug: a ballot used without a promise, and a stopped clock.
     let contain_it = [Mutation::PrepareBeforeDurable, Mutation::ClockStopsInPause];
     for trap in BY_SEARCH.into_iter().filter(|trap| !contain_it.contains(trap)) {
-        let (mut world, bounds) = scenarios::for_trap(trap).expect("each has its scenario");
-        world.switch_off();
+        let (mut world, bounds) = scenarios::for_mutant(trap).expect("each has its scenario");
+        world.disable_mutant();
         let report = bfs::search(world, bounds, 20_000);
         println!("start of {trap:?}: {} states, complete {}", report.states, report.complete);
         assert_eq!(report.violation, None, "{trap:?}");

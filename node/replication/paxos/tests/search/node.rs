@@ -103,12 +103,12 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(member: Member, founders: Configuration, clock: u64) -> Node {
-        let disk = DurableState::new(founders);
-        let replica = if founders.contains(member.id) {
-            Replica::first(member.id, Generation(1), founders)
+    pub fn new(member: Member, initial: Configuration, clock: u64) -> Node {
+        let disk = DurableState::new(initial);
+        let replica = if initial.contains(member.id) {
+            Replica::first(member.id, Generation(1), initial)
         } else {
-            Replica::joining(member, Generation(1), founders)
+            Replica::joining(member, Generation(1), initial)
         };
         Node {
             replica,
@@ -171,7 +171,7 @@ impl Node {
         let votes_from = if unclean {
             self.now().after(SupportTable::restart_wait_ns(&settings))
         } else {
-            self.supports.given_until()
+            self.supports.granted_until()
         };
         self.supports = SupportTable::new(settings, self.incarnation, NODES_MAX, votes_from);
         let member = self.replica.member();

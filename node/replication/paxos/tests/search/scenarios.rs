@@ -1,6 +1,6 @@
 //! Small worlds for the breadth-first search; each examines one question.
 
-use crate::bfs::{Bounds, founded, fresh, led, script};
+use crate::bfs::{Bounds, bootstrapped, fresh, led, script};
 use crate::world::{Move, World};
 use evenkeel_paxos::{MemberKind, Mutation};
 
@@ -9,7 +9,7 @@ pub fn all(trap: Option<Mutation>) -> Vec<(&'static str, World, Bounds)> {
     vec![
         ("rival candidates", rivals(trap).0, rivals(trap).1),
         ("a leader that crashes", crash(trap).0, crash(trap).1),
-        ("a candidate that crashes", forgetful(trap).0, forgetful(trap).1),
+        ("a candidate that crashes", ballot_reuse(trap).0, ballot_reuse(trap).1),
         ("a swap", swap(trap).0, swap(trap).1),
         ("a swap and a rival", swap_rival(trap).0, swap_rival(trap).1),
         ("numbers for new members", numbers(trap).0, numbers(trap).1),
@@ -44,7 +44,7 @@ pub fn crash(trap: Option<Mutation>) -> (World, Bounds) {
 }
 
 /// A first candidate that crashes and may use the same ballot again.
-pub fn forgetful(trap: Option<Mutation>) -> (World, Bounds) {
+pub fn ballot_reuse(trap: Option<Mutation>) -> (World, Bounds) {
     let world = fresh(trap, &[]);
     let bounds = Bounds {
         campaigns: [2, 0, 0, 0, 0, 0],
@@ -61,7 +61,7 @@ pub fn forgetful(trap: Option<Mutation>) -> (World, Bounds) {
 pub fn swap(trap: Option<Mutation>) -> (World, Bounds) {
     let bounds =
         Bounds { campaigns: [0, 1, 0, 0, 0, 0], proposals: 1, swaps: vec![(2, 3)], ..Bounds::default() };
-    (World { leaps: true, ..led(trap, &[MemberKind::Log]) }, bounds)
+    (World { skips: true, ..led(trap, &[MemberKind::Log]) }, bounds)
 }
 
 /// The swap is proposed and the new member has the entry; the member to be removed stands for election.
@@ -104,7 +104,7 @@ pub fn growth(trap: Option<Mutation>) -> (World, Bounds) {
 
 /// A single-member group with a leader, and two potential joiners.
 fn single(trap: Option<Mutation>) -> World {
-    let mut world = founded(trap, 1, &[MemberKind::Storage; 2]);
+    let mut world = bootstrapped(trap, 1, &[MemberKind::Storage; 2]);
     script(&mut world, &[Move::Campaign { node: 0 }]);
     world
 }
@@ -173,7 +173,7 @@ fn deliver_reachable(world: &mut World) {
 }
 
 /// The scenario in which breadth-first search catches a mutant that random walks rarely hit.
-pub fn for_trap(trap: Mutation) -> Option<(World, Bounds)> {
+pub fn for_mutant(trap: Mutation) -> Option<(World, Bounds)> {
     Some(match trap {
         Mutation::PromiseBeforeDurable | Mutation::PromiseComesBackOlder => old_accept_in_flight(trap),
         Mutation::PrepareBeforeDurable => forgotten_prepare(trap),
@@ -303,7 +303,7 @@ fn growth_in_flight(trap: Mutation) -> (World, Bounds) {
 /// Node 1 is unreachable and lacks a write. Node 0 replaces node 2 with a log replica whose log starts after that
 /// write, either because node 0 has trimmed its log or because every new log replica starts there.
 pub fn late_log_replica(trap: Mutation, is_trimmed: bool) -> (World, Bounds) {
-    let mut world = World { leaps: !is_trimmed, ..led(Some(trap), &[MemberKind::Log]) };
+    let mut world = World { skips: !is_trimmed, ..led(Some(trap), &[MemberKind::Log]) };
     make(&mut world, &[Move::Cut { node: 1 }, Move::Propose { node: 0 }]);
     deliver_reachable(&mut world);
     if is_trimmed {

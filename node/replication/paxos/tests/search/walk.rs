@@ -135,14 +135,14 @@ pub struct Plan {
     pub grows: bool,
     /// Whether leaders seal the log.
     pub ends: bool,
-    /// See [`World::leaps`].
-    pub leaps: bool,
+    /// See [`World::skips`].
+    pub skips: bool,
 }
 
 impl Default for Plan {
     fn default() -> Plan {
-        let (grows, ends, leaps) = Default::default();
-        Plan { steps: 600, wipes: 1, drifts: 2, trap: None, theme: None, grows, ends, leaps }
+        let (grows, ends, skips) = Default::default();
+        Plan { steps: 600, wipes: 1, drifts: 2, trap: None, theme: None, grows, ends, skips }
     }
 }
 
@@ -151,7 +151,7 @@ pub fn settings(trap: Option<Mutation>) -> Settings {
         election_wait_ns: 2,
         election_round_ns: 4,
         resend_ns: 4,
-        gather_ns: 0,
+        batch_wait_ns: 0,
         resend_backoff_max: 1,
         quorum_wait_ns: 4,
         blocked_probes_max: 2,
@@ -196,14 +196,14 @@ impl Walk {
                 weights[at] = weights[at].max(favoured[at] / 4);
             }
         }
-        let founders = if plan.grows { 1 } else { 3 };
+        let initial = if plan.grows { 1 } else { 3 };
         let reserved = if plan.grows { 0 } else { theme.joiners.len() as u32 };
-        let mut world = World::new(settings(plan.trap), founders, theme.joiners, founders + reserved);
+        let mut world = World::new(settings(plan.trap), initial, theme.joiners, initial + reserved);
         // Each initial member is corrupt in half of the walks: a group must recover even without an intact replica.
         // Logs are not sealed then.
         let may_be_damaged = plan.trap.is_none() && !plan.ends;
         world.damaged = if may_be_damaged { (seed / THEMES.len() as u64 % 8) as u32 * 2 } else { 0 };
-        world.leaps = plan.leaps;
+        world.skips = plan.skips;
         let total = weights.iter().sum();
         let trace = Vec::new();
         Walk { world, random, weights, total, plan: plan.clone(), wipes: 0, trace, tracing }
@@ -241,9 +241,10 @@ impl Walk {
         "deliver"
     }
 
-    /// Chooses a node for which `will_do` is true.
-    fn any(&mut self, will_do: impl Fn(&World, usize) -> bool) -> Option<usize> {
-        let nodes: Vec<usize> = (0..self.world.nodes.len()).filter(|&at| will_do(&self.world, at)).collect();
+    /// Chooses a node for which `is_eligible` is true.
+    fn any(&mut self, is_eligible: impl Fn(&World, usize) -> bool) -> Option<usize> {
+        let nodes: Vec<usize> =
+            (0..self.world.nodes.len()).filter(|&at| is_eligible(&self.world, at)).collect();
         (!nodes.is_empty()).then(|| nodes[self.random.index(nodes.len())])
     }
 
@@ -342,10 +343,10 @@ impl Walk {
                 return Ok(());
             }
         }
-        Err(Violation(format!("the group does not come back: target {target:?}\n{:#?}", self.standings())))
+        Err(Violation(format!("the group does not come back: target {target:?}\n{:#?}", self.roles())))
     }
 
-    fn standings(&self) -> Vec<String> {
+    fn roles(&self) -> Vec<String> {
         let describe = |node: &Node| {
             let replica = &node.replica;
             format!(

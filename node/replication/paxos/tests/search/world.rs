@@ -101,7 +101,7 @@ pub struct World {
     pub acknowledged: Slot,
     /// Whether a lagging log replica skips the chosen prefix whenever allowed, rather than only when the leader has
     /// trimmed its log.
-    pub leaps: bool,
+    pub skips: bool,
     /// Whether events are counted; a search over states does not need that.
     pub counts_events: bool,
     /// Event counts by name.
@@ -114,12 +114,12 @@ pub fn member(id: u32, kind: MemberKind) -> Member {
 
 impl World {
     /// A world with initial members, numbered from 1, and potential joiners. Ids up to `id_max` start out reserved.
-    pub fn new(settings: Settings, founders: u32, joiners: &[MemberKind], id_max: u32) -> World {
-        let joiners = joiners.iter().zip(founders + 1..).map(|(&kind, id)| member(id, kind));
-        let founders: Vec<Member> = (1..=founders).map(|id| member(id, MemberKind::Storage)).collect();
-        let first = Configuration::restore(0, MemberId(id_max), &founders);
+    pub fn new(settings: Settings, initial: u32, joiners: &[MemberKind], id_max: u32) -> World {
+        let joiners = joiners.iter().zip(initial + 1..).map(|(&kind, id)| member(id, kind));
+        let initial: Vec<Member> = (1..=initial).map(|id| member(id, MemberKind::Storage)).collect();
+        let first = Configuration::restore(0, MemberId(id_max), &initial);
         let first = first.expect("the initial members' ids are among those reserved");
-        let mut nodes: Vec<Node> = founders
+        let mut nodes: Vec<Node> = initial
             .iter()
             .copied()
             .chain(joiners)
@@ -127,7 +127,7 @@ impl World {
             .collect();
         assert!(nodes.len() <= NODES_MAX);
         let trap = settings.trap;
-        nodes.iter_mut().for_each(|node| node.supports = with_trap(node, trap));
+        nodes.iter_mut().for_each(|node| node.supports = with_mutant(node, trap));
         World {
             settings: Rc::new(settings),
             nodes,
@@ -138,7 +138,7 @@ impl World {
             chosen: BTreeMap::new(),
             parents: BTreeMap::new(),
             acknowledged: Slot(0),
-            leaps: false,
+            skips: false,
             counts_events: true,
             seen: BTreeMap::new(),
         }
@@ -151,9 +151,9 @@ impl World {
     }
 
     /// Disables the mutant; support granted under it remains.
-    pub fn switch_off(&mut self) {
+    pub fn disable_mutant(&mut self) {
         Rc::make_mut(&mut self.settings).trap = None;
-        self.nodes.iter_mut().for_each(|node| node.supports.switch_off());
+        self.nodes.iter_mut().for_each(|node| node.supports.disable_mutant());
     }
 
     /// Whether a move is possible now and would change anything.
@@ -320,10 +320,10 @@ impl World {
         self.note("disk lost");
         if self.settings.trap == Some(Mutation::IdentityReused) {
             let node = &mut self.nodes[at];
-            let founders = node.replica.configuration();
+            let initial = node.replica.configuration();
             let (member, clock, incarnation) = (node.replica.member(), node.clock, node.incarnation);
-            if founders.version == 0 && founders.contains(member.id) {
-                *node = Node::new(member, *founders, clock);
+            if initial.version == 0 && initial.contains(member.id) {
+                *node = Node::new(member, *initial, clock);
                 node.incarnation = incarnation;
                 node.crash(0, 0, self.settings.trap, true);
             }
@@ -366,10 +366,10 @@ impl World {
         let parent = self.nodes[at].replica.end().checksum;
         let value = checksum(parent, &self.proposals);
         self.parents.insert(value, parent);
-        let taken = self.act(at, |replica, now, facts, out| {
-            let taken = replica.propose(now, &[value], facts, out);
+        let taken = self.act(at, |replica, now, env, out| {
+            let taken = replica.propose(now, &[value], env, out);
             if taken.is_ok() {
-                replica.send_proposed(now, facts, out);
+                replica.send_proposed(now, env, out);
             }
             taken
         })?;
@@ -399,7 +399,7 @@ impl World {
 
     /// Passes one input to a replica and carries out the resulting actions.
     pub fn input(&mut self, at: usize, input: Input<'_>) -> Result<(), Violation> {
-        self.act(at, |replica, now, facts, out| replica.step(now, input, facts, out))
+        self.act(at, |replica, now, env, out| replica.step(now, input, env, out))
     }
 
     /// Makes one call of a replica and carries out the resulting actions.
@@ -415,13 +415,13 @@ impl World {
         let mut out = Output::default();
         let answer = call(&mut node.replica, now, &environment, &mut out);
         if term.is_some() && term == node.term() {
-            self.check_newcomers(at, &out)?;
+            self.check_learners(at, &out)?;
         }
-        self.carry_out(at, out)?;
+        self.execute(at, out)?;
         Ok(answer)
     }
 
-    fn carry_out(&mut self, at: usize, out: Output) -> Result<(), Violation> {
+    fn execute(&mut self, at: usize, out: Output) -> Result<(), Violation> {
         for action in &out.actions {
             if let Action::Persist { token, record, entries } = action {
                 let entries = out.span(entries).to_vec();
@@ -432,12 +432,12 @@ impl World {
         }
         self.check_log(at)?;
         for action in &out.actions {
-            self.do_one(at, action, &out)?;
+            self.execute_one(at, action, &out)?;
         }
         Ok(())
     }
 
-    fn do_one(&mut self, at: usize, action: &Action, out: &Output) -> Result<(), Violation> {
+    fn execute_one(&mut self, at: usize, action: &Action, out: &Output) -> Result<(), Violation> {
         match action {
             Action::Persist { .. } | Action::Leadership { leads: false, .. } => {}
             Action::Send { to, message, entries, after } => {
@@ -464,9 +464,9 @@ impl World {
     fn load(&mut self, at: usize, to: MemberId, after: Slot, upto: Slot) -> Result<(), Violation> {
         let Node { replica, view, .. } = &self.nodes[at];
         let is_new = after == Slot(0) && replica.leads_log_replica(to);
-        let leaps = self.leaps && (is_new || replica.may_leap(to));
+        let skips = self.skips && (is_new || replica.may_skip(to));
         let (base, configuration) =
-            if leaps { (replica.chosen(), *replica.configuration()) } else { view.base() };
+            if skips { (replica.chosen(), *replica.configuration()) } else { view.base() };
         if after < base.slot {
             self.note("log trimmed");
             return self.input(at, Input::Trimmed { to, after, base, configuration });
@@ -474,7 +474,7 @@ impl World {
         let view = &self.nodes[at].view;
         let Some(anchor) = view.anchor(after) else { return Ok(()) };
         let most = usize::try_from(upto.0.saturating_sub(after.0)).unwrap_or(usize::MAX);
-        let entries: Vec<Vote> = view.behind(after).iter().take(most).copied().collect();
+        let entries: Vec<Vote> = view.suffix(after).iter().take(most).copied().collect();
         self.note("catch-up");
         self.input(at, Input::Loaded { to, after: anchor, entries: &entries })
     }
@@ -505,7 +505,7 @@ fn released(from: MemberId, held: Vec<DeferredMessage>) -> impl Iterator<Item = 
     })
 }
 
-fn with_trap(node: &Node, trap: Option<Mutation>) -> SupportTable {
+fn with_mutant(node: &Node, trap: Option<Mutation>) -> SupportTable {
     let settings = SupportSettings { trap, ..SUPPORT };
     SupportTable::new(settings, node.incarnation, NODES_MAX, Time::default())
 }

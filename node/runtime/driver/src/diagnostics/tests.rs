@@ -14,7 +14,7 @@ enum State {
 use State::{Fatal, Good, Poor};
 
 /// Asserts a finding's severity and that its text contains all given strings.
-fn check(finding: &Finding, state: State, said: &[&str]) {
+fn check(finding: &Finding, state: State, texts: &[&str]) {
     let found = match &finding.fault {
         None => Good,
         Some(fault) if fault.is_fatal => Fatal,
@@ -22,7 +22,7 @@ fn check(finding: &Finding, state: State, said: &[&str]) {
     };
     let text = finding.to_string();
     assert_eq!((found, finding.is_fatal()), (state, state == Fatal), "{text}");
-    for part in said {
+    for part in texts {
         assert!(text.contains(part), "{part}: {text}");
     }
 }
@@ -47,7 +47,7 @@ fn old_kernels_are_named() {
 }
 
 #[test]
-fn whatever_blocks_io_uring_is_told_apart() {
+fn causes_of_blocked_io_uring_are_distinguished() {
     let (open, filtered) = (Restrictions::default(), Restrictions { disabled: Some(0), is_filtered: true });
     let switched = |value| Restrictions { disabled: Some(value), is_filtered: true };
     check(&io_uring(None, switched(2), LIMITS), Good, &["works"]);
@@ -62,14 +62,14 @@ fn whatever_blocks_io_uring_is_told_apart() {
         (libc::ENOMEM, filtered, "run fewer cores"),
         (libc::EMFILE, filtered, "open files: at most 1024"),
     ];
-    for (code, guards, said) in cases {
+    for (code, guards, texts) in cases {
         let error = io::Error::from_raw_os_error(code);
-        check(&io_uring(Some(&error), guards, LIMITS), Fatal, &[&error.to_string(), said]);
+        check(&io_uring(Some(&error), guards, LIMITS), Fatal, &[&error.to_string(), texts]);
     }
 }
 
 #[test]
-fn locked_memory_must_do_for_a_core_and_should_do_for_all() {
+fn memlock_is_required_for_one_core_and_advised_for_all() {
     check(&locked_memory(8 << 20, false, 3), Good, &["at most 8 MiB"]);
     check(&locked_memory(u64::MAX, false, 64), Good, &["no limit"]);
     check(&locked_memory(8 << 20, false, 16), Poor, &["Raise the limit to 15 MiB"]);
@@ -78,14 +78,14 @@ fn locked_memory_must_do_for_a_core_and_should_do_for_all() {
 }
 
 #[test]
-fn open_files_must_do_for_the_least_and_should_do_for_all() {
+fn the_open_file_limit_has_a_required_and_an_advised_minimum() {
     check(&open_files(1024, 161, 161), Good, &["at most 1024"]);
     check(&open_files(1024, 256, 8448), Poor, &["Raise the limit to 8448", "connection limit"]);
     check(&open_files(100, 161, 161), Fatal, &["at most 100", "LimitNOFILE="]);
 }
 
 #[test]
-fn socket_buffers_that_ordinary_users_get_are_small() {
+fn unprivileged_socket_buffers_are_too_small() {
     check(&socket_buffers(4 << 20, 4 << 20), Good, &["4 MiB to receive, 4 MiB to send"]);
     let advice = "Set net.core.rmem_max and net.core.wmem_max to 4194304";
     check(&socket_buffers(212_992, 212_992), Poor, &["208 KiB to receive", advice]);
@@ -93,7 +93,7 @@ fn socket_buffers_that_ordinary_users_get_are_small() {
 }
 
 #[test]
-fn each_shard_wants_a_processor() {
+fn each_shard_needs_a_cpu() {
     check(&processors(8, 8, 8), Good, &["8, for 8 shards"]);
     check(&processors(2, 2, 0), Good, &["processors: 2"]);
     assert_eq!(processors(2, 2, 1).measured, "2, for 1 shard");
@@ -103,7 +103,7 @@ fn each_shard_wants_a_processor() {
 }
 
 #[test]
-fn settings_that_give_away_more_memory_than_there_is_are_named() {
+fn settings_that_overcommit_memory_are_reported() {
     check(
         &memory(16 << 30, 16 << 30, "--memory-mib"),
         Good,
@@ -113,7 +113,7 @@ fn settings_that_give_away_more_memory_than_there_is_are_named() {
 }
 
 #[test]
-fn a_clock_must_be_quick_to_read_and_kept_right() {
+fn the_clock_must_be_fast_and_synchronised() {
     check(&clock_source("tsc", "tsc kvm-clock", 25), Good, &["tsc, read in 25 ns"]);
     check(
         &clock_source("hpet", "tsc hpet acpi_pm", 1200),
@@ -128,7 +128,7 @@ fn a_clock_must_be_quick_to_read_and_kept_right() {
 }
 
 #[test]
-fn slow_wake_ups_and_flushes_are_told_with_their_time() {
+fn slow_wake_ups_and_syncs_are_reported_with_their_latency() {
     let us = Duration::from_micros;
     check(&wake_ups(us(60), "6.18.44"), Good, &["0.06 ms"]);
     check(&wake_ups(us(10_000), "6.1.9"), Poor, &["10.00 ms", "Linux 6.1.9 wakes io_uring programs late"]);

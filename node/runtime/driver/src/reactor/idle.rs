@@ -22,7 +22,7 @@ impl Reactor {
     pub async fn run_scheduler(self: Rc<Self>) {
         loop {
             for _ in 0..PASSES_PER_QUEUE_YIELD {
-                if tasks::are_gone() {
+                if tasks::is_empty() {
                     return;
                 }
                 self.schedule();
@@ -34,7 +34,7 @@ impl Reactor {
 
     /// Polls I/O and timers if due, resumes background work if it may run, and blocks until a task is ready.
     pub fn schedule(&self) {
-        let (is_idle, turn_ns) = (tasks::are_waiting(), self.polled.get().elapsed_ns());
+        let (is_idle, turn_ns) = (tasks::are_idle(), self.polled.get().elapsed_ns());
         if is_idle || turn_ns >= POLL_INTERVAL_NS {
             if let Some(observer) = self.turn_observer.get() {
                 observer(Duration::from_nanos(turn_ns));
@@ -47,7 +47,7 @@ impl Reactor {
         loop {
             tasks::resume_deferred();
             tasks::end_gap();
-            if !tasks::are_waiting() {
+            if !tasks::are_idle() {
                 return;
             }
             self.sleep();

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// Number of queued reads that triggers submission.
-const READS_TOGETHER: usize = 4;
+const READ_BATCH: usize = 4;
 
 /// How a write becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Drop for OpenFile {
 #[derive(Debug, Default)]
 pub struct Owned {
     buffer: Option<IoBuffer>,
-    several: Option<Box<VectoredBuffers>>,
+    vectored: Option<Box<VectoredBuffers>>,
     /// Keeps the file open, because a queued or linked operation looks it up only when it starts.
     file: Option<Rc<OpenFile>>,
 }
@@ -110,13 +110,13 @@ impl Reactor {
         let read = FileOperation::Read { offset, address: buffer.address(), length };
         let submit = || self.submit(file, read, Owned { buffer: Some(buffer), ..Owned::default() });
         // While other reads are in flight, this one may wait for a batch.
-        let is_batched = self.reads.in_flight() > 1 && self.queued() + 1 < READS_TOGETHER;
+        let is_batched = self.reads.in_flight() > 1 && self.queued() + 1 < READ_BATCH;
         let operation = if is_batched { self.deferred(submit) } else { submit() };
         BufferOperation { operation, bytes, linked: false }
     }
 
     /// Fills all of `buffers` with one vectored read.
-    pub async fn read_several(
+    pub async fn read_vectored(
         self: &Rc<Self>,
         file: &Rc<OpenFile>,
         offset: u64,
@@ -125,13 +125,13 @@ impl Reactor {
         let bytes = buffers.iter().map(|buffer| buffer.len()).sum();
         let region =
             |buffer: &IoBuffer| libc::iovec { iov_base: buffer.address().cast(), iov_len: buffer.len() };
-        let several = Box::new(VectoredBuffers { regions: buffers.iter().map(region).collect(), buffers });
-        let (regions, count) = (several.regions.as_ptr(), several.regions.len() as u32);
+        let vectored = Box::new(VectoredBuffers { regions: buffers.iter().map(region).collect(), buffers });
+        let (regions, count) = (vectored.regions.as_ptr(), vectored.regions.len() as u32);
         let read = FileOperation::ReadVectored { offset, regions, count };
         let (results, owned) =
-            self.submit(file, read, Owned { several: Some(several), ..Owned::default() }).await;
+            self.submit(file, read, Owned { vectored: Some(vectored), ..Owned::default() }).await;
         check(results[0], bytes)?;
-        Ok(owned.several.expect("an operation on buffers gives them back").buffers)
+        Ok(owned.vectored.expect("an operation on buffers gives them back").buffers)
     }
 
     /// Makes everything written to `file` durable.

@@ -40,14 +40,14 @@ impl<K: Ord + Copy> Heap<K> {
             self.set(index, self.entries[(index - 1) / 2]);
             index = (index - 1) / 2;
         }
-        while let Some(child) = self.least_child(index).filter(|&child| self.entries[child] < entry) {
+        while let Some(child) = self.min_child(index).filter(|&child| self.entries[child] < entry) {
             self.set(index, self.entries[child]);
             index = child;
         }
         self.set(index, entry);
     }
 
-    fn least_child(&self, index: usize) -> Option<usize> {
+    fn min_child(&self, index: usize) -> Option<usize> {
         (2 * index + 1..self.entries.len()).take(2).min_by_key(|&child| self.entries[child])
     }
 

@@ -26,7 +26,7 @@ pub fn allocations() -> u64 {
 
 /// Runs `work` and also returns its peak memory use on this thread, in bytes. 0 unless the global allocator is
 /// [`CountingAllocator`].
-pub fn most_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
+pub fn peak_bytes<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let (before, _) = HELD.get();
     HELD.set((before, before));
     let done = work();

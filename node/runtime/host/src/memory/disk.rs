@@ -85,7 +85,7 @@ impl MemoryDisk {
     }
 
     /// Makes every append and sync from now on fail.
-    pub fn break_down(&self) {
+    pub fn fail_writes(&self) {
         let mut state = self.state.borrow_mut();
         state.broken = true;
         for operation in state.operations.values_mut() {
@@ -123,13 +123,13 @@ impl MemoryDisk {
     /// Silently loses or misdirects the next append or plain write; `random` picks the target. For bit rot, see
     /// [`rot`](Self::rot).
     pub fn damage_next(&self, append: bool, kind: DamageKind, random: u64) {
-        let fate = match kind {
+        let effect = match kind {
             DamageKind::Lost => WriteOutcome::Lost,
             DamageKind::Misdirected => WriteOutcome::Misdirected(random),
             DamageKind::Rot => return,
         };
         let faults = &mut self.state.borrow_mut().faults;
-        *(if append { &mut faults.next_append } else { &mut faults.next_write }) = Some(fate);
+        *(if append { &mut faults.next_append } else { &mut faults.next_write }) = Some(effect);
     }
 
     /// Makes the next append fail; any of its sectors may have been written.
@@ -138,7 +138,7 @@ impl MemoryDisk {
     }
 
     /// Makes every operation, of whatever kind, wait for [`complete_operation`](Self::complete_operation).
-    pub fn hold_everything(&self) {
+    pub fn hold_all(&self) {
         self.state.borrow_mut().holds_all = true;
     }
 
@@ -278,9 +278,9 @@ impl MemoryDisk {
         let state = &mut *self.state.borrow_mut();
         let mut faults = state.faults.clone();
         faults.counts.power_offs += 1;
-        let mood = faults.mood();
+        let loss_mode = faults.loss_mode();
         let mut files = state.files_after_power_off(|write, cached| {
-            let landings = faults.landings(mood, write.bytes.len() / SECTOR_BYTES, SECTOR_BYTES);
+            let landings = faults.landings(loss_mode, write.bytes.len() / SECTOR_BYTES, SECTOR_BYTES);
             let lost = landings.iter().filter(|landing| **landing == SectorOutcome::Nothing).count() as u64;
             faults.counts.cache_sectors_lost += if cached { lost } else { 0 };
             landings
@@ -402,15 +402,15 @@ impl Disk for MemoryDisk {
     }
 
     async fn extend(&self, file: FileId, from: u64, to: u64) -> Result<(), DiskError> {
-        check_whole_blocks(from, 0);
-        check_whole_blocks(to, 0);
+        check_aligned(from, 0);
+        check_aligned(to, 0);
         self.submit(Work::Extend { file, from, to }, None).await.map(drop)
     }
 
     async fn punch_holes(&self, file: FileId, ranges: &[Range<u64>]) -> Result<(), DiskError> {
         for &Range { start: from, end: to } in ranges {
-            check_whole_blocks(from, 0);
-            check_whole_blocks(to, 0);
+            check_aligned(from, 0);
+            check_aligned(to, 0);
             self.submit(Work::Punch { file, from, to }, None).await?;
         }
         Ok(())
@@ -428,7 +428,7 @@ impl Disk for MemoryDisk {
         offset: u64,
         buffer: MemoryBuffer,
     ) -> impl Future<Output = Result<MemoryBuffer, DiskError>> {
-        check_whole_blocks(offset, buffer.len());
+        check_aligned(offset, buffer.len());
         let bytes = buffer.len();
         self.state.borrow_mut().bytes_read += bytes as u64;
         self.submit(Work::Read { file, offset, bytes }, Some(buffer))
@@ -455,12 +455,12 @@ impl Disk for MemoryDisk {
     ) -> impl Future<Output = Result<MemoryBuffer, DiskError>> {
         let work = {
             let state = &mut *self.state.borrow_mut();
-            state.check_inside(file, offset, bytes);
+            state.check_bounds(file, offset, bytes);
             state.clock += 1;
             let submitted = state.clock;
             let bytes = Rc::from(&buffer[..bytes]);
             state.history.push(Append { file, offset, bytes, submitted, completed: None });
-            Work::Append { index: state.history.len() - 1, fate: state.faults.fate(true) }
+            Work::Append { index: state.history.len() - 1, effect: state.faults.effect(true) }
         };
         self.submit(work, Some(buffer))
     }
@@ -471,13 +471,13 @@ impl Disk for MemoryDisk {
         offset: u64,
         buffer: MemoryBuffer,
     ) -> impl Future<Output = Result<MemoryBuffer, DiskError>> {
-        let fate = {
+        let effect = {
             let state = &mut *self.state.borrow_mut();
-            state.check_inside(file, offset, buffer.len());
-            state.faults.fate(false)
+            state.check_bounds(file, offset, buffer.len());
+            state.faults.effect(false)
         };
         let bytes = Rc::from(&buffer[..]);
-        self.submit(Work::Write { file, offset, bytes, fate }, Some(buffer))
+        self.submit(Work::Write { file, offset, bytes, effect }, Some(buffer))
     }
 
     async fn sync(&self, file: FileId) -> Result<(), DiskError> {
@@ -488,8 +488,8 @@ impl Disk for MemoryDisk {
 }
 
 impl State {
-    fn check_inside(&self, file: FileId, offset: u64, bytes: usize) {
-        check_whole_blocks(offset, bytes);
+    fn check_bounds(&self, file: FileId, offset: u64, bytes: usize) {
+        check_aligned(offset, bytes);
         let length = self.files.get(&file).map(|file| file.durable.len() as u64);
         let inside = length.is_some_and(|length| offset + bytes as u64 <= length);
         assert!(inside, "writes stay inside their file");
@@ -498,7 +498,7 @@ impl State {
     }
 }
 
-fn check_whole_blocks(offset: u64, bytes: usize) {
+fn check_aligned(offset: u64, bytes: usize) {
     let whole = bytes.is_multiple_of(BLOCK_BYTES) && offset.is_multiple_of(BLOCK_BYTES as u64);
     assert!(whole, "{bytes} bytes at {offset} are not whole blocks");
 }

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// Number of polls after which a pending future counts as stuck.
-const TURNS_MAX: usize = 10_000_000;
+const POLLS_MAX: usize = 10_000_000;
 /// Work takes no virtual time, so a time slice ends at every Nth check.
 const CHECKS_PER_SLICE: u64 = 4;
 /// Time of the wall clock when a runtime is created, in nanoseconds since the Unix epoch.
@@ -157,8 +157,8 @@ impl TestRuntime {
 
     /// Lets `duration` pass, running tasks and completing appends of `disk` on the way.
     pub fn pass(&self, disk: &MemoryDisk, duration: Duration) {
-        let nap = self.sleep(duration);
-        self.block_on(disk, nap);
+        let timer = self.sleep(duration);
+        self.block_on(disk, timer);
     }
 
     /// Runs `future` to its end, together with all tasks. When there is nothing else to do, it completes
@@ -168,7 +168,7 @@ impl TestRuntime {
         let waker =
             Waker::from(Arc::new(TaskWaker { id: u64::MAX, ready: Arc::clone(&self.executor.ready) }));
         let mut context = Context::from_waker(&waker);
-        for _ in 0..TURNS_MAX {
+        for _ in 0..POLLS_MAX {
             if let Poll::Ready(result) = future.as_mut().poll(&mut context) {
                 return result;
             }
@@ -177,14 +177,14 @@ impl TestRuntime {
                 return result;
             }
             let idle = self.executor.ready.lock().expect("no holder of this lock can panic").is_empty();
-            assert!(!idle || self.move_on(disk), "nothing can move and the future waits");
+            assert!(!idle || self.step(disk), "nothing can move and the future waits");
         }
-        panic!("the future was not ready after {TURNS_MAX} turns");
+        panic!("the future was not ready after {POLLS_MAX} turns");
     }
 
     /// Does one step when no task is ready: one completion of the disk, otherwise the next timer, otherwise
     /// a slow operation.
-    pub fn move_on(&self, disk: &MemoryDisk) -> bool {
+    pub fn step(&self, disk: &MemoryDisk) -> bool {
         if disk.complete_oldest() {
             return true;
         }
@@ -292,12 +292,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_end_with_the_life_that_they_belong_to() {
+    fn tasks_end_with_their_incarnation() {
         let (runtime, disk, count) = (TestRuntime::new(1), MemoryDisk::automatic(), Rc::new(Cell::new(0)));
-        let lives = [runtime.begin_incarnation(), runtime.begin_incarnation()];
-        for life in &lives {
-            let (core, count) = (life.clone(), count.clone());
-            life.spawn(async move {
+        let handles = [runtime.begin_incarnation(), runtime.begin_incarnation()];
+        for handle in &handles {
+            let (core, count) = (handle.clone(), count.clone());
+            handle.spawn(async move {
                 while count.get() < 100 {
                     core.sleep(Duration::from_secs(1)).await;
                     count.set(count.get() + 1);
@@ -306,7 +306,7 @@ mod tests {
         }
         runtime.pass(&disk, Duration::from_millis(2500));
         assert_eq!(count.get(), 4);
-        lives[0].end_incarnation();
+        handles[0].end_incarnation();
         runtime.pass(&disk, Duration::from_secs(2));
         assert_eq!(
             (count.get(), Rc::strong_count(&count)),

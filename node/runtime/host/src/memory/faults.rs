@@ -129,14 +129,14 @@ pub(super) enum SectorOutcome {
     Nothing,
     Whole,
     /// This many bytes from its beginning.
-    Beginning(usize),
+    Prefix(usize),
 }
 
 /// How one power-off treats the writes that are not durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PowerLossMode {
-    NothingLands,
-    EverythingLands,
+    LoseAll,
+    KeepAll,
     Mixed,
 }
 
@@ -165,16 +165,16 @@ impl FaultState {
     }
 
     /// Chooses the outcome of an append or plain write.
-    pub(super) fn fate(&mut self, append: bool) -> WriteOutcome {
+    pub(super) fn effect(&mut self, append: bool) -> WriteOutcome {
         let chosen = if append { self.next_append.take() } else { self.next_write.take() };
-        if let Some(fate) = chosen {
-            match fate {
+        if let Some(effect) = chosen {
+            match effect {
                 WriteOutcome::Lost => self.counts.lost_writes += 1,
                 WriteOutcome::Misdirected(_) => self.counts.misdirected_writes += 1,
                 WriteOutcome::Failed => self.counts.write_errors += 1,
                 WriteOutcome::Normal => {}
             }
-            return fate;
+            return effect;
         }
         let config = self.config;
         if self.happens(config.write_error_ppm) {
@@ -193,7 +193,7 @@ impl FaultState {
     }
 
     /// Number of timers that must fire before an operation submitted now can complete.
-    pub(super) fn slowness(&mut self) -> u64 {
+    pub(super) fn delay_timers(&mut self) -> u64 {
         if !self.happens(self.config.slow_ppm) {
             return 0;
         }
@@ -201,10 +201,10 @@ impl FaultState {
         1 + self.random.below(4)
     }
 
-    pub(super) fn mood(&mut self) -> PowerLossMode {
+    pub(super) fn loss_mode(&mut self) -> PowerLossMode {
         match self.random.below(6) {
-            0 => PowerLossMode::NothingLands,
-            1 => PowerLossMode::EverythingLands,
+            0 => PowerLossMode::LoseAll,
+            1 => PowerLossMode::KeepAll,
             _ => PowerLossMode::Mixed,
         }
     }
@@ -212,14 +212,14 @@ impl FaultState {
     /// How much of each sector is stored for a write that is not durable.
     pub(super) fn landings(
         &mut self,
-        mood: PowerLossMode,
+        loss_mode: PowerLossMode,
         sectors: usize,
         sector_bytes: usize,
     ) -> Vec<SectorOutcome> {
-        let torn = matches!(mood, PowerLossMode::Mixed) && self.happens(self.config.torn_write_ppm);
-        let whole = match mood {
-            PowerLossMode::NothingLands => false,
-            PowerLossMode::EverythingLands => true,
+        let torn = matches!(loss_mode, PowerLossMode::Mixed) && self.happens(self.config.torn_write_ppm);
+        let whole = match loss_mode {
+            PowerLossMode::LoseAll => false,
+            PowerLossMode::KeepAll => true,
             PowerLossMode::Mixed => self.random.once_in(2),
         };
         let landings: Vec<SectorOutcome> = (0..sectors)
@@ -227,9 +227,11 @@ impl FaultState {
                 let lands = if torn { self.random.once_in(2) } else { whole };
                 if !lands {
                     SectorOutcome::Nothing
-                } else if matches!(mood, PowerLossMode::Mixed) && self.happens(self.config.torn_sector_ppm) {
+                } else if matches!(loss_mode, PowerLossMode::Mixed)
+                    && self.happens(self.config.torn_sector_ppm)
+                {
                     self.counts.torn_sectors += 1;
-                    SectorOutcome::Beginning(1 + self.random.below(sector_bytes as u64 - 1) as usize)
+                    SectorOutcome::Prefix(1 + self.random.below(sector_bytes as u64 - 1) as usize)
                 } else {
                     SectorOutcome::Whole
                 }

@@ -121,7 +121,7 @@ pub(super) fn land(bytes: &mut [u8], offset: u64, written: &[u8], landings: &[Se
         let count = match landing {
             SectorOutcome::Nothing => 0,
             SectorOutcome::Whole => SECTOR_BYTES,
-            SectorOutcome::Beginning(count) => *count,
+            SectorOutcome::Prefix(count) => *count,
         };
         let sector = index * SECTOR_BYTES..index * SECTOR_BYTES + count;
         bytes[start + sector.start..start + sector.end].copy_from_slice(&written[sector]);

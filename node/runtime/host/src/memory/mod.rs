@@ -16,7 +16,7 @@ mod operations;
 mod tests;
 
 pub use crate::random::Random;
-pub use allocations::{CountingAllocator, allocations, most_bytes};
+pub use allocations::{CountingAllocator, allocations, peak_bytes};
 pub use disk::{MemoryBuffer, MemoryDisk};
 pub use executor::TestRuntime;
 pub use faults::{CERTAIN_PPM, Damage, DamageKind, FaultCounts, Faults};

@@ -161,8 +161,8 @@ impl<R: Runtime> MemoryObjects<R> {
     }
 }
 
-fn no_answer<T>(name: &str) -> Result<T, ObjectError> {
-    Err(ObjectError::Away(format!("no answer about {name}")))
+fn no_response<T>(name: &str) -> Result<T, ObjectError> {
+    Err(ObjectError::Transient(format!("no answer about {name}")))
 }
 
 impl<R: Runtime> Objects for MemoryObjects<R> {
@@ -175,11 +175,13 @@ impl<R: Runtime> Objects for MemoryObjects<R> {
             CallOutcome::Unanswered => self.store_late(name, content),
             CallOutcome::Lost => {}
         }
-        no_answer(name)
+        no_response(name)
     }
 
     async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        let CallOutcome::Answered = self.call(|calls| calls.gets += 1).await else { return no_answer(name) };
+        let CallOutcome::Answered = self.call(|calls| calls.gets += 1).await else {
+            return no_response(name);
+        };
         let objects = self.shared.objects.borrow();
         let found = objects.get(name).map(|object| object.content.clone());
         found.ok_or_else(|| ObjectError::Absent(name.to_owned()))
@@ -187,7 +189,7 @@ impl<R: Runtime> Objects for MemoryObjects<R> {
 
     async fn list(&self, folder: &str, after: &str) -> Result<ObjectListing, ObjectError> {
         let CallOutcome::Answered = self.call(|calls| calls.lists += 1).await else {
-            return no_answer(folder);
+            return no_response(folder);
         };
         let objects = self.shared.objects.borrow();
         let behind = objects.range::<str, _>((Excluded(after.max(folder)), Unbounded));
@@ -204,11 +206,11 @@ impl<R: Runtime> Objects for MemoryObjects<R> {
     }
 
     async fn delete(&self, name: &str) -> Result<(), ObjectError> {
-        let fate = self.call(|calls| calls.deletes += 1).await;
-        if !matches!(fate, CallOutcome::Lost) {
+        let outcome = self.call(|calls| calls.deletes += 1).await;
+        if !matches!(outcome, CallOutcome::Lost) {
             self.lose(name);
         }
-        if matches!(fate, CallOutcome::Answered) { Ok(()) } else { no_answer(name) }
+        if matches!(outcome, CallOutcome::Answered) { Ok(()) } else { no_response(name) }
     }
 }
 
@@ -217,14 +219,14 @@ mod tests {
     use super::*;
     use crate::memory::{MemoryDisk, TestRuntime};
 
-    fn made(seed: u64) -> (TestRuntime, MemoryDisk, MemoryObjects<TestRuntime>) {
+    fn setup(seed: u64) -> (TestRuntime, MemoryDisk, MemoryObjects<TestRuntime>) {
         let runtime = TestRuntime::new(seed);
         (runtime.clone(), MemoryDisk::automatic(), MemoryObjects::new(runtime, seed))
     }
 
     #[test]
     fn a_folder_is_listed_in_the_order_of_names_and_from_any_name_on() {
-        let (runtime, disk, store) = made(1);
+        let (runtime, disk, store) = setup(1);
         runtime.block_on(&disk, async {
             for number in (0..NAMES_MAX + 3).rev() {
                 store.put(&format!("a/{number:04}"), Bytes::from_static(b"abc")).await.unwrap();
@@ -247,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn a_put_without_an_answer_is_made_later_or_never() {
+    fn an_unacknowledged_put_applies_later_or_never() {
         let (mut never, mut late) = (0, 0);
         for seed in 0..50 {
-            let (runtime, disk, store) = made(seed);
+            let (runtime, disk, store) = setup(seed);
             store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM, ..StoreFaults::default() });
             let put = runtime.block_on(&disk, store.put("a", Bytes::from_static(b"abc")));
-            assert!(matches!(put, Err(ObjectError::Away(_))), "seed={seed}: {put:?}");
+            assert!(matches!(put, Err(ObjectError::Transient(_))), "seed={seed}: {put:?}");
             assert!(store.names().is_empty(), "seed={seed}");
             runtime.pass(&disk, Duration::from_nanos(LATE_NS_MAX));
             if store.names().is_empty() { never += 1 } else { late += 1 }
@@ -262,8 +264,8 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_is_away_does_nothing_and_one_that_is_slow_takes_its_time() {
-        let (runtime, disk, store) = made(1);
+    fn an_unavailable_store_fails_and_a_slow_one_delays() {
+        let (runtime, disk, store) = setup(1);
         store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
         let other = store.with(runtime.begin_incarnation());
         assert!(runtime.block_on(&disk, other.put("a", Bytes::new())).is_err());

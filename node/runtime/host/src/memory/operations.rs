@@ -10,13 +10,13 @@ pub(super) enum Work {
     /// A write that is durable when it completes, by its index in the history.
     Append {
         index: usize,
-        fate: WriteOutcome,
+        effect: WriteOutcome,
     },
     Write {
         file: FileId,
         offset: u64,
         bytes: Rc<[u8]>,
-        fate: WriteOutcome,
+        effect: WriteOutcome,
     },
     Read {
         file: FileId,
@@ -106,7 +106,7 @@ impl State {
         let id = self.next_id;
         self.next_id += 1;
         let at_once = !self.holds_all && !matches!(work, Work::Append { .. });
-        let slow = self.faults.slowness();
+        let slow = self.faults.delay_timers();
         self.operations.insert(id, Submitted { work, slow, outcome: None, waker: None, abandoned: false });
         if at_once {
             self.finish(id);
@@ -125,7 +125,7 @@ impl State {
         let operation = self.operations.get_mut(&id).expect("operations in flight are kept");
         assert!(operation.outcome.is_none(), "an operation completes once");
         let work = mem::replace(&mut operation.work, Work::Create { file: FileId::Pages, bytes: 0 });
-        let outcome = self.carry_out(work);
+        let outcome = self.execute(work);
         let operation = self.operations.get_mut(&id).expect("it was there");
         operation.outcome = Some(outcome);
         if let Some(waker) = operation.waker.take() {
@@ -136,20 +136,20 @@ impl State {
         }
     }
 
-    fn carry_out(&mut self, work: Work) -> Outcome {
+    fn execute(&mut self, work: Work) -> Outcome {
         match work {
-            Work::Append { index, fate } => {
+            Work::Append { index, effect } => {
                 self.clock += 1;
                 let append = &mut self.history[index];
                 assert!(append.completed.replace(self.clock).is_none(), "an append completes once");
                 let append = append.clone();
-                self.land(append.file, append.offset, &append.bytes, fate, true)
+                self.land(append.file, append.offset, &append.bytes, effect, true)
             }
-            Work::Write { file, offset, bytes, fate } => self.land(file, offset, &bytes, fate, false),
+            Work::Write { file, offset, bytes, effect } => self.land(file, offset, &bytes, effect, false),
             Work::Read { file, offset, bytes } => self.read(file, offset, bytes),
             Work::Sync { file, flushed } => self.sync(file, &flushed),
             Work::Create { file, bytes } => {
-                self.find_space("create", file, bytes, bytes)?;
+                self.check_space("create", file, bytes, bytes)?;
                 let zeros = vec![0; position(bytes)];
                 if self.files.contains_key(&file) {
                     return Err(failure("create", file, 0, io::ErrorKind::AlreadyExists));
@@ -165,7 +165,7 @@ impl State {
                 let length = self.file("extend", file, from)?.durable.len() as u64;
                 assert!(from <= length && from <= to, "a file grows without holes");
                 let filled = self.file("extend", file, from)?.holes.range(from..to).count() * BLOCK_BYTES;
-                self.find_space("extend", file, from, to.saturating_sub(length) + filled as u64)?;
+                self.check_space("extend", file, from, to.saturating_sub(length) + filled as u64)?;
                 self.file("extend", file, from)?.extend(from, to);
                 Ok(Vec::new())
             }
@@ -178,13 +178,13 @@ impl State {
         file: FileId,
         offset: u64,
         bytes: &[u8],
-        fate: WriteOutcome,
+        effect: WriteOutcome,
         through: bool,
     ) -> Outcome {
         let operation = if through { "append" } else { "write" };
         let room = self.file(operation, file, offset)?.durable.len() as u64 - bytes.len() as u64;
         let mut to = offset;
-        match fate {
+        match effect {
             WriteOutcome::Normal => {}
             WriteOutcome::Lost => {
                 self.damaged(DamageKind::Lost, file, offset, bytes.len());
@@ -273,7 +273,7 @@ impl State {
         Err(failure("sync", file, 0, io::ErrorKind::StorageFull))
     }
 
-    fn find_space(
+    fn check_space(
         &mut self,
         operation: &'static str,
         file: FileId,

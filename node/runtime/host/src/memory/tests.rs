@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 const FILE: FileId = FileId::Pages;
 const BLOCKS: u64 = 16;
 
-fn made(faults: Faults) -> (TestRuntime, MemoryDisk) {
+fn setup(faults: Faults) -> (TestRuntime, MemoryDisk) {
     let (runtime, disk) =
         (TestRuntime::new(1), MemoryDisk::faulty(Faults { seed: faults.seed, ..Faults::default() }));
     runtime.block_on(&disk, disk.create(FILE, BLOCKS * BLOCK_BYTES as u64)).unwrap();
@@ -40,7 +40,7 @@ fn byte_of(disk: &MemoryDisk, block: u64) -> Option<u8> {
 fn a_write_survives_a_power_off_once_a_sync_that_began_after_it_has_resolved() {
     let (mut lost, mut kept) = (0, 0);
     for seed in 0..50 {
-        let (runtime, disk) = made(Faults { seed, ..Faults::default() });
+        let (runtime, disk) = setup(Faults { seed, ..Faults::default() });
         runtime.block_on(&disk, async {
             write(&disk, 0, 1).await.unwrap();
             disk.sync(FILE).await.unwrap();
@@ -62,7 +62,7 @@ fn a_write_survives_a_power_off_once_a_sync_that_began_after_it_has_resolved() {
 
 #[test]
 fn a_sync_does_not_cover_what_was_written_while_it_ran() {
-    let (runtime, disk) = made(Faults::default());
+    let (runtime, disk) = setup(Faults::default());
     runtime.block_on(&disk, write(&disk, 0, 1)).unwrap();
     let mut buffer = disk.buffer(BLOCK_BYTES);
     buffer.fill(2);
@@ -81,13 +81,13 @@ fn a_sync_does_not_cover_what_was_written_while_it_ran() {
 }
 
 #[test]
-fn writes_that_are_torn_land_in_part_and_sectors_that_are_torn_in_their_beginning() {
+fn torn_writes_keep_some_sectors_and_torn_sectors_a_prefix() {
     let mut counts = FaultCounts::default();
     let mut partial_blocks = 0;
     for seed in 0..50 {
         let faults =
             Faults { torn_write_ppm: CERTAIN_PPM, torn_sector_ppm: CERTAIN_PPM / 10, ..Faults::default() };
-        let (_, disk) = made(Faults { seed, ..faults });
+        let (_, disk) = setup(Faults { seed, ..faults });
         let mut buffer = disk.buffer(BLOCK_BYTES);
         buffer.fill(9);
         drop(disk.append(FILE, 0, buffer, BLOCK_BYTES));
@@ -108,7 +108,7 @@ fn writes_that_are_torn_land_in_part_and_sectors_that_are_torn_in_their_beginnin
 
 #[test]
 fn a_lost_write_is_reported_as_done_and_leaves_the_old_content() {
-    let (runtime, disk) = made(Faults { lost_write_ppm: CERTAIN_PPM, ..Faults::default() });
+    let (runtime, disk) = setup(Faults { lost_write_ppm: CERTAIN_PPM, ..Faults::default() });
     runtime.block_on(&disk, write(&disk, 3, 5)).unwrap();
     assert_eq!(byte_of(&disk, 3), Some(0));
     let damage = disk.damage();
@@ -117,8 +117,8 @@ fn a_lost_write_is_reported_as_done_and_leaves_the_old_content() {
 }
 
 #[test]
-fn a_misdirected_write_is_found_where_it_was_not_sent() {
-    let (runtime, disk) = made(Faults { misdirected_write_ppm: CERTAIN_PPM, ..Faults::default() });
+fn a_misdirected_write_lands_at_another_offset() {
+    let (runtime, disk) = setup(Faults { misdirected_write_ppm: CERTAIN_PPM, ..Faults::default() });
     runtime.block_on(&disk, write(&disk, 3, 5)).unwrap();
     let found: Vec<u64> = (0..BLOCKS).filter(|block| byte_of(&disk, *block) == Some(5)).collect();
     assert!(found.len() == 1 && found != [3], "{found:?}");
@@ -128,8 +128,8 @@ fn a_misdirected_write_is_found_where_it_was_not_sent() {
 }
 
 #[test]
-fn rot_changes_one_bit_for_good() {
-    let (runtime, disk) = made(Faults { rot_ppm: CERTAIN_PPM, ..Faults::default() });
+fn bit_rot_flips_one_bit_permanently() {
+    let (runtime, disk) = setup(Faults { rot_ppm: CERTAIN_PPM, ..Faults::default() });
     let corrupt = runtime.block_on(&disk, read(&disk, 2)).unwrap();
     assert_eq!(corrupt.iter().map(|byte| byte.count_ones()).sum::<u32>(), 1);
     disk.set_faults(Faults::default());
@@ -138,8 +138,8 @@ fn rot_changes_one_bit_for_good() {
 }
 
 #[test]
-fn reads_writes_syncs_and_growth_fail_as_often_as_asked_and_say_so() {
-    let (runtime, disk) = made(Faults { read_error_ppm: CERTAIN_PPM, ..Faults::default() });
+fn operations_fail_at_their_configured_rates() {
+    let (runtime, disk) = setup(Faults { read_error_ppm: CERTAIN_PPM, ..Faults::default() });
     assert_eq!(runtime.block_on(&disk, read(&disk, 0)), Err(ErrorKind::Other));
     disk.set_faults(Faults { write_error_ppm: CERTAIN_PPM, ..Faults::default() });
     assert_eq!(runtime.block_on(&disk, write(&disk, 0, 1)), Err(ErrorKind::Other));
@@ -166,10 +166,10 @@ fn reads_writes_syncs_and_growth_fail_as_often_as_asked_and_say_so() {
 }
 
 #[test]
-fn after_a_failed_sync_what_it_should_have_covered_may_be_gone() {
+fn a_failed_sync_may_lose_its_writes() {
     let mut seen = [0; 3];
     for seed in 0..30 {
-        let (runtime, disk) = made(Faults { seed, ..Faults::default() });
+        let (runtime, disk) = setup(Faults { seed, ..Faults::default() });
         runtime.block_on(&disk, write(&disk, 0, 1)).unwrap();
         disk.set_faults(Faults { sync_error_ppm: CERTAIN_PPM, ..Faults::default() });
         runtime.block_on(&disk, disk.sync(FILE)).unwrap_err();
@@ -187,7 +187,7 @@ fn after_a_failed_sync_what_it_should_have_covered_may_be_gone() {
 #[test]
 fn operations_complete_out_of_order_and_slow_ones_after_timers() {
     let faults = Faults { reordered_ppm: CERTAIN_PPM / 2, slow_ppm: CERTAIN_PPM / 4, ..Faults::default() };
-    let (runtime, disk) = made(faults);
+    let (runtime, disk) = setup(faults);
     let order = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
     for block in 0..BLOCKS {
         let (disk, order) = (disk.clone(), std::rc::Rc::clone(&order));
@@ -199,7 +199,7 @@ fn operations_complete_out_of_order_and_slow_ones_after_timers() {
     runtime.run_ready();
     assert_eq!(disk.operations_in_flight(), BLOCKS as usize);
     while disk.operations_in_flight() > 0 {
-        assert!(runtime.move_on(&disk));
+        assert!(runtime.step(&disk));
         runtime.run_ready();
     }
     assert_eq!(order.borrow().len(), BLOCKS as usize);
@@ -209,10 +209,10 @@ fn operations_complete_out_of_order_and_slow_ones_after_timers() {
 }
 
 #[test]
-fn growth_that_the_power_interrupts_leaves_any_length_in_between_and_can_be_repeated() {
+fn growth_cut_by_power_loss_leaves_any_length_and_can_be_retried() {
     let mut lengths = std::collections::BTreeSet::new();
     for seed in 0..40 {
-        let (_, disk) = made(Faults { seed, ..Faults::default() });
+        let (_, disk) = setup(Faults { seed, ..Faults::default() });
         let mut growing = std::pin::pin!(disk.extend(FILE, at(BLOCKS), at(BLOCKS + 4)));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         assert!(growing.as_mut().poll(&mut context).is_pending());
@@ -236,7 +236,7 @@ fn the_same_seed_gives_the_same_run() {
             rot_ppm: CERTAIN_PPM / 10,
             ..Faults::crashes_only(seed)
         };
-        let (runtime, disk) = made(faults);
+        let (runtime, disk) = setup(faults);
         let mut random = Random(seed);
         for _ in 0..60 {
             let block = random.below(BLOCKS);

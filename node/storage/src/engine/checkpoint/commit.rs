@@ -69,13 +69,13 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
 
     /// Whether flushes since the last commit have released enough pages that the next should reuse them rather than
     /// grow the file. A commit is cheap compared with such flushes.
-    pub(crate) fn gives_up_much(&self) -> bool {
+    pub(crate) fn releases_much(&self) -> bool {
         let finished = self.finished.borrow();
-        let given_up: u64 = finished.iter().map(FinishedBatch::released_blocks).sum();
+        let released: u64 = finished.iter().map(FinishedBatch::released_blocks).sum();
         let used = self.state.pages.used();
-        given_up >= self.state.pages.step_blocks()
-            && given_up >= used.used_blocks / GIVEN_UP_PART
-            && given_up > used.free_blocks
+        released >= self.state.pages.step_blocks()
+            && released >= used.used_blocks / RELEASED_PART
+            && released > used.free_blocks
     }
 
     /// Makes all completed flushes durable and releases the WAL records they cover. Dropping the future does not cancel
@@ -119,7 +119,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     async fn commit_now(&self) -> Result<(), CheckpointError> {
         let slicer = self.state.pages.slicer();
         loop {
-            self.release_gone().await?;
+            self.release_dropped().await?;
             self.update_rows(&slicer).await;
             if self.state.partitions.borrow().next_unreleased().is_none() {
                 break;
@@ -138,7 +138,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         self.manifest.set(copy);
         match checkpointed {
             Ok(sequence) => {
-                self.let_go(sequence, &trims, &gone, &slicer).await;
+                self.release(sequence, &trims, &gone, &slicer).await;
                 self.state.partitions.borrow_mut().set_listed(&lives);
                 if let Some(bookmarks) = bookmarks {
                     self.schedule
@@ -235,7 +235,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     }
 
     /// Releases the pages of dropped partitions.
-    async fn release_gone(&self) -> Result<(), CheckpointError> {
+    async fn release_dropped(&self) -> Result<(), CheckpointError> {
         loop {
             let next = self.state.partitions.borrow_mut().next_unreleased();
             let Some(checkpoint) = next else { return Ok(()) };
@@ -255,19 +255,19 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
     }
 
     /// Releases the WAL records made obsolete by checkpoint `sequence`.
-    async fn let_go(&self, sequence: u64, trims: &[Trim], gone: &[DroppedPartition], slicer: &Slicer<R>) {
-        for &Trim { id, life, segment, logged_bytes, .. } in trims {
+    async fn release(&self, sequence: u64, trims: &[Trim], gone: &[DroppedPartition], slicer: &Slicer<R>) {
+        for &Trim { id, incarnation, segment, logged_bytes, .. } in trims {
             slicer.yield_if_due().await;
             let mut log = self.state.log.borrow_mut();
             // A frame that announces released segments must also name the checkpoint that replaces them.
             log.checkpointed(sequence);
             self.state.partitions.borrow_mut().counted(id, |partition| {
-                if partition.standing.life() != life {
+                if partition.standing.incarnation() != incarnation {
                     return;
                 }
                 let segment = kept_from(&log, partition, segment);
                 let tail = &mut partition.tail;
-                let before = tail.let_go(segment, logged_bytes);
+                let before = tail.release(segment, logged_bytes);
                 tail.oldest_records_in().into_iter().for_each(|segment| log.ring.pin(segment));
                 before.for_each(|segment| log.ring.unpin(segment));
             });
@@ -276,7 +276,7 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         let mut log = self.state.log.borrow_mut();
         gone.iter().flat_map(|gone| &gone.segments).for_each(|&segment| log.ring.unpin(segment));
         log.checkpointed(sequence);
-        log.ring.index().first().into_iter().for_each(|frame| partitions.forget_trails(frame));
+        log.ring.index().first().into_iter().for_each(|frame| partitions.trim_indexes(frame));
         self.state.count(|counts| counts.checkpoints += 1);
     }
 }
@@ -309,4 +309,4 @@ pub(super) fn kept_from<D: Disk>(log: &Log<D>, partition: &Partition, segment: u
 
 /// Flushes trigger a checkpoint commit once they have released 1/N of the pages in use and the file would otherwise
 /// grow.
-pub(crate) const GIVEN_UP_PART: u64 = 8;
+pub(crate) const RELEASED_PART: u64 = 8;

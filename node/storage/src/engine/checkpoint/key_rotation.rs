@@ -132,7 +132,7 @@ impl<D: Disk, R: Runtime> KeyRotation<D, R> {
     /// Some partitions that pin old segments, and about one step's worth of those with old pages.
     fn partitions_to_rewrite(&self, rotation: &Rotation) -> Vec<PartitionId> {
         let (partitions, now_ns) = (self.state.partitions.borrow(), self.state.runtime.now_ns());
-        let in_wal = partitions.mergeable(None).filter(|(_, partition)| {
+        let in_wal = partitions.flushable(None).filter(|(_, partition)| {
             self.schedule.freed_segment(partition).is_some_and(|segment| segment <= rotation.segment)
                 && may_flush(partition, now_ns)
         });

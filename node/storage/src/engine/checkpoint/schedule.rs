@@ -128,12 +128,12 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     /// Makes a checkpoint commit due.
     pub(crate) fn request_checkpoint(&self) {
         self.want_checkpoint();
-        self.wake_upkeep();
+        self.wake_flusher();
     }
 
     /// Records that a read has skipped tombstones, and requests a flush of the partition once that pays off.
     pub(crate) fn count_skips(&self, id: PartitionId, partition: &Partition, count: u64) {
-        if count == 0 || partition.content.is_merging() {
+        if count == 0 || partition.content.is_flushing() {
             return;
         }
         let memtable = partition.content.memtable();
@@ -150,19 +150,19 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
     }
 
     /// Whether the memtables and the WAL are each more than half full.
-    fn pressed(&self) -> (bool, bool) {
+    fn under_pressure(&self) -> (bool, bool) {
         let partitions = self.state.partitions.borrow();
         let log = self.state.log.borrow();
-        let (bytes, budget) = partitions.mergeable_bytes();
+        let (bytes, budget) = partitions.flushable_bytes();
         (bytes > pace::due(budget), log.ring.live_count() > pace::due(log.ring.files_max() as u64) as usize)
     }
 
     async fn due_flushes(&self) -> Vec<PartitionId> {
         let now_ns = self.state.runtime.now_ns();
-        let (memtables, segments) = self.pressed();
+        let (memtables, segments) = self.under_pressure();
         let (mut excess, current, needed, oldest) = {
             let ((bytes, budget), log) =
-                (self.state.partitions.borrow().mergeable_bytes(), self.state.log.borrow());
+                (self.state.partitions.borrow().flushable_bytes(), self.state.log.borrow());
             (bytes.saturating_sub(budget / 4), log.ring.current(), log.ring.first_needed(), log.ring.oldest())
         };
         let size =
@@ -214,7 +214,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
             || blocks_wal(&log, partition)
             || (is_little && can_move_stalled(&log, partition));
         let current = log.ring.current();
-        let needed = if moves { current } else { partition.tail.needed_behind_applied(current) };
+        let needed = if moves { current } else { partition.tail.segment_after_applied(current) };
         partition.tail.oldest_segment().filter(|oldest| *oldest < needed)
     }
 
@@ -227,7 +227,7 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         let (slicer, mut ranked, mut last) = (self.state.pages.slicer(), BTreeSet::new(), None);
         loop {
             let mut count = 0;
-            for (id, partition) in self.state.partitions.borrow().mergeable(last).take(PARTITIONS_PER_STEP) {
+            for (id, partition) in self.state.partitions.borrow().flushable(last).take(PARTITIONS_PER_STEP) {
                 ranked
                     .extend(rank(partition).filter(|_| may_flush(partition, now_ns)).map(|rank| (rank, id)));
                 (count, last) = (count + 1, Some(id));
@@ -245,24 +245,24 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         !partitions.gone.is_empty()
             || !self.trims.borrow().is_empty()
             || self.is_checkpoint_wanted.get()
-            || partitions.may_cut(|| self.state.runtime.now_ns())
+            || partitions.can_split(|| self.state.runtime.now_ns())
             || self.is_bookmark_stale()
     }
 
     /// Wakes the task waiting for [checkpoints to be due](Self::checkpoints_due), if any may be.
-    pub(crate) fn wake_upkeep(&self) {
+    pub(crate) fn wake_flusher(&self) {
         let mut owner = self.owner.borrow_mut();
         if owner.is_none() {
             return;
         }
         let ended = {
             let partitions = self.state.partitions.borrow();
-            !partitions.gone.is_empty() || partitions.may_cut(|| self.state.runtime.now_ns())
+            !partitions.gone.is_empty() || partitions.can_split(|| self.state.runtime.now_ns())
         };
         let marked = !self.marked.borrow().is_empty();
         let wanted = self.is_checkpoint_wanted.get();
         let is_pressed =
-            || self.pressed() != (false, false) || self.is_replay_long(self.replay_segment.get());
+            || self.under_pressure() != (false, false) || self.is_replay_long(self.replay_segment.get());
         if (ended || marked || wanted || is_pressed())
             && let Some(waker) = owner.take()
         {
@@ -272,14 +272,14 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
 }
 
 pub(super) fn may_flush(partition: &Partition, now_ns: u64) -> bool {
-    !partition.content.is_held_back(now_ns) && partition.standing.part_of().is_none()
+    !partition.content.is_backed_off(now_ns) && partition.standing.part_of().is_none()
 }
 
 /// Part of a partition's log that is no longer needed.
 #[derive(Clone, Copy)]
 pub(crate) struct Trim {
     pub(crate) id: PartitionId,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// The oldest segment that is still needed.
     pub(crate) segment: u32,
     /// The trim is allowed once this frame is durable.

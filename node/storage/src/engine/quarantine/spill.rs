@@ -144,7 +144,7 @@ fn restore(partition: &mut Partition, row: &ManifestRow, mut records: &[u8]) -> 
         if entry.slot == Slot(0) {
             entry.operations.into_iter().for_each(|operation| partition.content.apply(operation));
         } else if entry.slot <= row.applied {
-            partition.found.keep_for_owner(&entry, u64::MAX);
+            partition.found.keep_metadata(&entry, u64::MAX);
         } else {
             partition.append(
                 &mut entry,

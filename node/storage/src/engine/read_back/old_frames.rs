@@ -5,7 +5,7 @@
 use crate::engine::frames::WalReader;
 use crate::{
     engine::{Position, frames::Frames},
-    limits::{FOLLOW_READ_BYTES, SCRUB_READ_BYTES},
+    limits::{SCRUB_READ_BYTES, TAIL_READ_BYTES},
     partition::{IndexPoint, OldRecord, Predecessor},
     partitions::read_entry,
     wal::{
@@ -22,7 +22,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     pub(super) fn next_old_frames(&self) -> Option<(FrameLocation, u64)> {
         let log = self.state.log.borrow();
         let end = log.records.is_open().then(|| log.records.first_frame())?;
-        Some((self.noted_place(end.checked_sub(1)?)?, end))
+        Some((self.indexed_at(end.checked_sub(1)?)?, end))
     }
 
     /// Indexes the next old frames. If they are unreadable, none are left afterwards.
@@ -36,7 +36,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             self.state
                 .partitions
                 .borrow_mut()
-                .counted(record.partition, |partition| partition.tail.extend_trail(record));
+                .counted(record.partition, |partition| partition.tail.extend_index(record));
             slicer.yield_if_due().await;
         }
         if self.next_old_frames() == Some((start, end)) {
@@ -51,7 +51,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     ) -> Option<(RecordIndex, Vec<OldRecord>)> {
         let bytes = self.log_bytes_from(at.frame).saturating_sub(self.log_bytes_from(end));
         let mut frames =
-            Frames::before(self, at.frame, (bytes as usize).clamp(SCRUB_READ_BYTES, FOLLOW_READ_BYTES))?;
+            Frames::before(self, at.frame, (bytes as usize).clamp(SCRUB_READ_BYTES, TAIL_READ_BYTES))?;
         let (mut index, mut found, mut last_checksums) =
             (RecordIndex::new(self.state.pages.layout()), Vec::new(), BTreeMap::new());
         let slicer = self.state.pages.slicer();
@@ -62,7 +62,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
             let (frame_bytes, records) = frames.pass().await?;
             self.state.log.borrow_mut().count_read_back(0, frame_bytes);
             index.add_frame(at, records.0);
-            for record in records.flatten().filter(|record| self.precedes_trail(&record.header)) {
+            for record in records.flatten().filter(|record| self.precedes_index(&record.header)) {
                 let (RecordHeader { partition, generation, slot, .. }, checksum) =
                     (record.header, record.checksum);
                 let predecessor = match last_checksums.insert(partition, checksum) {
@@ -87,10 +87,10 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
     }
 
     /// Whether a record is an entry up to its partition's first waypoint.
-    fn precedes_trail(&self, record: &RecordHeader) -> bool {
+    fn precedes_index(&self, record: &RecordHeader) -> bool {
         self.state.partitions.borrow().get(record.partition).is_some_and(|partition| {
             (record.kind, record.generation) == (RecordKind::Entry, partition.standing.generation())
-                && record.slot <= partition.tail.trail().begin()
+                && record.slot <= partition.tail.waypoints().begin()
         })
     }
 }

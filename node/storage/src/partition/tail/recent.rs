@@ -28,7 +28,7 @@ impl Tail {
 
     /// Drops applied entries that need not be kept.
     pub(in super::super) fn shed(&mut self) {
-        while self.kept_bytes > self.kept_bytes_max && self.trail.end().slot < self.applied.slot {
+        while self.kept_bytes > self.kept_bytes_max && self.waypoints.end().slot < self.applied.slot {
             self.drop_oldest();
         }
     }
@@ -38,13 +38,13 @@ impl Tail {
         let held = self.entries.front().expect("applied entries are counted while they are kept");
         let bytes = entry_bytes(&held.entry);
         self.kept_bytes -= bytes;
-        self.trail.pass(IndexPoint { at: held.position(), frame: held.at.frame }, held.at.segment, bytes);
+        self.waypoints.pass(IndexPoint { at: held.position(), frame: held.at.frame }, held.at.segment, bytes);
         // Unlike `pop_front`, this drops the entry without moving it.
         self.entries.drain(..1);
     }
 
     pub(crate) fn recent(&self) -> RecentEntries {
-        let count = self.applied.slot.0 - self.trail.end().slot.0;
+        let count = self.applied.slot.0 - self.waypoints.end().slot.0;
         let oldest = self.entries.front().filter(|_| count > 0);
         RecentEntries {
             bytes: self.kept_bytes + count * RECENT_ENTRY_OVERHEAD_BYTES,

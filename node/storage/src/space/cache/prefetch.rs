@@ -19,7 +19,7 @@ type Prefetch<B> = (Vec<PageRead<B>>, Vec<Missing<B>>);
 impl<D: Disk> PageCache<D> {
     /// Looks up pages and starts reading the misses. `keep` lives until those reads complete. The caller bounds the
     /// batch size. With `passes_through`, hits do not count as uses.
-    pub(in crate::space) fn begin_all<R: Runtime>(
+    pub(in crate::space) fn prefetch_all<R: Runtime>(
         &self,
         runtime: &R,
         references: &[PageReference],
@@ -68,7 +68,7 @@ impl<D: Disk> PageCache<D> {
         let state = &mut *self.state.borrow_mut();
         let mut missing = Vec::new();
         let begun = references.iter().map(|reference| {
-            state.find_begun(reference, kind, passes_through).unwrap_or_else(|| {
+            state.find_pending(reference, kind, passes_through).unwrap_or_else(|| {
                 let reading = Detached::awaited();
                 state.reading.insert(*reference, reading.clone());
                 missing.push((*reference, reading.clone()));
@@ -84,7 +84,7 @@ impl<D: Disk> PageCache<D> {
         neighbours: Vec<Missing<D::Buffer>>,
         kind: PageKind,
     ) {
-        let mut buffers = self.read_by_one(runtime, &neighbours).await.into_iter();
+        let mut buffers = self.read_coalesced(runtime, &neighbours).await.into_iter();
         for (reference, reading) in neighbours {
             let read = match buffers.next() {
                 Some(buffer) => self.check(runtime, reference, buffer),
@@ -96,7 +96,11 @@ impl<D: Disk> PageCache<D> {
     }
 
     /// Reads adjacent pages in one operation; empty if that is pointless or fails.
-    async fn read_by_one(&self, runtime: &impl Runtime, neighbours: &[Missing<D::Buffer>]) -> Vec<D::Buffer> {
+    async fn read_coalesced(
+        &self,
+        runtime: &impl Runtime,
+        neighbours: &[Missing<D::Buffer>],
+    ) -> Vec<D::Buffer> {
         let [(first, _), _, ..] = neighbours else { return Vec::new() };
         let buffer = |(reference, _): &Missing<D::Buffer>| self.disk.page_buffer(reference.extent.bytes());
         let buffers: Vec<D::Buffer> = neighbours.iter().map(buffer).collect();

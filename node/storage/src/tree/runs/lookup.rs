@@ -31,7 +31,7 @@ impl<D: Disk> Locator<D> {
 
     /// Whether [`locate`](Self::locate) needs no [`seek`](Self::seek) for this key.
     pub fn covers(&self, key: &[u8]) -> bool {
-        self.root.height == 0 || self.parent.as_ref().is_some_and(|(parent, _)| parent.ends_behind(key))
+        self.root.height == 0 || self.parent.as_ref().is_some_and(|(parent, _)| parent.ends_after(key))
     }
 
     pub async fn seek<R: Runtime>(&mut self, pages: &Pages<D, R>, key: &[u8]) -> Result<(), TreeError> {

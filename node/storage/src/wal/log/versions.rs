@@ -57,8 +57,8 @@ impl<D: Disk> Log<D> {
     pub(crate) fn start_segment(&mut self) -> Result<u64, Refused> {
         let queued = self.queue.iter().map(|frame| self.stored_bytes(frame.used));
         let frames = once(self.ring.rest_bytes()).chain(queued).chain([BLOCK_BYTES]);
-        let (reserve, kept) = self.left_by(Class::Entry);
-        if !self.ring.has_room(frames, reserve, kept) {
+        let (reserve, kept) = self.reserve_for(Class::Entry);
+        if !self.ring.has_space(frames, reserve, kept) {
             return Err(self.full());
         }
         if self.ring.free_count() <= kept {

@@ -2,7 +2,7 @@
 
 use super::Items;
 use super::change::WriteItem;
-use super::get::REQUESTS_AT_ONCE;
+use super::get::IN_FLIGHT_MAX;
 use super::key::ToKey;
 use super::value::ToItem;
 use crate::client::Client;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Initial backoff after a retryable rejection. It doubles each time, and half of it is jitter.
-const PAUSE_FIRST: Duration = Duration::from_millis(20);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Any number of puts and deletes, in any tables. They run independently and unordered, 32 at a time, so each item
 /// should appear only once.
@@ -74,13 +74,13 @@ impl Batch {
         self
     }
 
-    pub(super) async fn carry_out(self) -> Result<(), BatchFailure> {
+    pub(super) async fn execute(self) -> Result<(), BatchFailure> {
         let mut failure = BatchFailure { done: 0, left: Vec::new() };
         let mut writes = self.writes.into_iter().enumerate();
         let mut in_flight = JoinSet::new();
         let mut is_late = false;
         loop {
-            while in_flight.len() < REQUESTS_AT_ONCE
+            while in_flight.len() < IN_FLIGHT_MAX
                 && let Some((place, write)) = writes.next()
             {
                 if is_late {
@@ -89,7 +89,7 @@ impl Batch {
                     continue;
                 }
                 let client = self.client.clone();
-                in_flight.spawn(async move { (place, persist(client, write).await) });
+                in_flight.spawn(async move { (place, retry_write(client, write).await) });
             }
             match in_flight.join_next().await {
                 None => break,
@@ -108,13 +108,13 @@ impl Batch {
 }
 
 /// Retries a write until it succeeds, fails permanently or times out.
-async fn persist(client: Client, write: WriteItem) -> Result<(), Error> {
+async fn retry_write(client: Client, write: WriteItem) -> Result<(), Error> {
     let deadline = client.deadline();
-    let WriteItem { items, action, demands } = write;
+    let WriteItem { items, action, requires } = write;
     let (items, action) = (Items { client: client.until(deadline), ..items }, action?);
-    let mut backoff = Backoff { next: PAUSE_FIRST, max: PAUSE_MAX };
+    let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
     loop {
-        let Err(error) = items.write(&action, &demands).await else { return Ok(()) };
+        let Err(error) = items.write(&action, &requires).await else { return Ok(()) };
         if !error.is_retry_safe() || !backoff.wait(client.caller(), deadline).await {
             return Err(error);
         }

@@ -17,7 +17,7 @@ use evenkeel_model::{Attributes, KeySchema, encode_item};
 pub struct WriteItem {
     pub(super) items: Items,
     pub(super) action: Result<WriteAction, ItemFault>,
-    pub(super) demands: WriteRequirements,
+    pub(super) requires: WriteRequirements,
 }
 
 /// The kind of write.
@@ -41,13 +41,13 @@ macro_rules! on_terms {
             /// Writes only if the stored item meets this condition; otherwise the write fails as
             /// [`Error::ConditionFailed`]. Of several conditions all must hold.
             pub fn when(mut self, condition: Condition) -> $write {
-                self.demands.condition = Condition::join_all(self.demands.condition, condition);
+                self.requires.condition = Condition::join_all(self.requires.condition, condition);
                 self
             }
 
             /// Returns the old item in [`Written::old`], or in [`Error::ConditionFailed`] if the condition fails.
             pub fn returning_old(mut self) -> $write {
-                self.demands.return_old = true;
+                self.requires.return_old = true;
                 self
             }
         }
@@ -57,14 +57,14 @@ macro_rules! on_terms {
 on_terms! { WriteItem UpdateItem }
 
 impl WriteItem {
-    pub(super) async fn carry_out(self) -> Result<Written, Error> {
-        self.items.write(&self.action?, &self.demands).await
+    pub(super) async fn execute(self) -> Result<Written, Error> {
+        self.items.write(&self.action?, &self.requires).await
     }
 }
 
 impl UpdateItem {
-    pub(super) async fn carry_out(self) -> Result<Written, Error> {
-        self.items.write(&WriteAction::Update(self.key, self.changes), &self.demands).await
+    pub(super) async fn execute(self) -> Result<Written, Error> {
+        self.items.write(&WriteAction::Update(self.key, self.changes), &self.requires).await
     }
 }
 
@@ -89,7 +89,7 @@ impl WriteAction {
     fn explain(&self, error: Error) -> Error {
         match (self, error) {
             (WriteAction::Update(_, changes), Error::Invalid { message }) => {
-                Error::invalid(format!("{message}{}", changes.told()))
+                Error::invalid(format!("{message}{}", changes.describe()))
             }
             (_, error) => error,
         }
@@ -100,14 +100,14 @@ impl Items {
     pub(super) async fn write(
         &self,
         action: &WriteAction,
-        demands: &WriteRequirements,
+        requires: &WriteRequirements,
     ) -> Result<Written, Error> {
         let Items { client, table } = self;
-        let condition = demands.condition.as_ref().map(Condition::encode).transpose()?;
+        let condition = requires.condition.as_ref().map(Condition::encode).transpose()?;
         let terms = WriteOptions {
-            return_old: ReturnContent::from(demands.return_old),
-            return_new: ReturnContent::from(demands.return_new),
-            return_old_on_failure: demands.return_old,
+            return_old: ReturnContent::from(requires.return_old),
+            return_new: ReturnContent::from(requires.return_new),
+            return_old_on_failure: requires.return_old,
             condition: condition.as_deref(),
             ..WriteOptions::default()
         };

@@ -120,7 +120,7 @@ impl AttributePath {
             Ok(low) => {
                 self.tested(high, |path, high| Test::Between(Operand::Path(path), Operand::Value(low), high))
             }
-            Err(fault) => self.refused(fault),
+            Err(fault) => self.invalid(fault),
         }
     }
 
@@ -134,9 +134,9 @@ impl AttributePath {
             }
             Ok(values) => {
                 let given = values.len();
-                self.refused(ItemFault::new(format!("{given} values exceed the limit of {ONE_OF_MAX}")))
+                self.invalid(ItemFault::new(format!("{given} values exceed the limit of {ONE_OF_MAX}")))
             }
-            Err(fault) => self.refused(fault),
+            Err(fault) => self.invalid(fault),
         }
     }
 
@@ -156,7 +156,7 @@ impl AttributePath {
         match TYPES.contains(&name) {
             true => self.tested(name, Test::Type),
             false => {
-                self.refused(ItemFault::new(format!("{name:?} is not one of the types {}", TYPES.join(", "))))
+                self.invalid(ItemFault::new(format!("{name:?} is not one of the types {}", TYPES.join(", "))))
             }
         }
     }
@@ -175,11 +175,11 @@ impl AttributePath {
     fn tested(self, value: impl ToValue, test: impl FnOnce(Path, Operand) -> Test) -> Condition {
         match value.into_value() {
             Ok(value) => Condition::of(test(self.0, Operand::Value(value))),
-            Err(fault) => self.refused(fault),
+            Err(fault) => self.invalid(fault),
         }
     }
 
-    fn refused(self, fault: ItemFault) -> Condition {
+    fn invalid(self, fault: ItemFault) -> Condition {
         Condition(Err(self.fault(fault)))
     }
 
@@ -310,7 +310,7 @@ mod tests {
     }
 
     /// For which items a program holds.
-    fn held(program: &[u8]) -> Vec<bool> {
+    fn matching(program: &[u8]) -> Vec<bool> {
         let program = ConditionView::check(program).unwrap();
         let holds = |item: &Option<Vec<u8>>| {
             program.holds(item.as_ref().map(|item| ItemView::check(item).unwrap()).as_ref())
@@ -362,15 +362,15 @@ mod tests {
         let placeholders = Placeholders::new(Some(names), Some(values), true, "").unwrap();
         for (built, text) in cases {
             let parsed = parse_condition("ConditionExpression", text, &placeholders).unwrap();
-            let expected = held(&parsed.encode());
+            let expected = matching(&parsed.encode());
             assert!(expected.contains(&true) && expected.contains(&false), "{text} tells items apart");
-            assert_eq!(held(&built.encode().unwrap()), expected, "{text}");
-            assert_eq!(held(&Condition::from(parsed).encode().unwrap()), expected, "{text}");
+            assert_eq!(matching(&built.encode().unwrap()), expected, "{text}");
+            assert_eq!(matching(&Condition::from(parsed).encode().unwrap()), expected, "{text}");
         }
     }
 
     #[test]
-    fn what_cannot_be_a_condition_is_refused_with_the_attribute() {
+    fn invalid_conditions_name_the_attribute() {
         let many = (0..=ONE_OF_MAX as u64).collect::<Vec<_>>();
         let tons = attribute("cargo").entry("tons").element(2);
         let cases = [
@@ -381,8 +381,8 @@ mod tests {
             (Condition::from(Program::default()), "invalid compiled expression"),
         ];
         for (condition, expected) in cases {
-            let refused = attribute("port").exists().and(!condition).encode().unwrap_err().to_string();
-            assert!(refused.contains(expected), "{refused}");
+            let invalid = attribute("port").exists().and(!condition).encode().unwrap_err().to_string();
+            assert!(invalid.contains(expected), "{invalid}");
         }
     }
 
@@ -392,8 +392,8 @@ mod tests {
             (1..tests).fold(attribute("a").exists(), |all, _| all.and(attribute("a").exists()))
         };
         assert!(joined(OPERATORS_MAX / 2).encode().is_ok());
-        let refused = joined(OPERATORS_MAX / 2 + 1).encode().unwrap_err().to_string();
-        assert_eq!(refused, "invalid request: a condition can have at most 300 operators");
+        let invalid = joined(OPERATORS_MAX / 2 + 1).encode().unwrap_err().to_string();
+        assert_eq!(invalid, "invalid request: a condition can have at most 300 operators");
         assert!(joined(70_000).or(attribute("a").exists()).encode().is_err());
     }
 }

@@ -4,12 +4,12 @@ use super::Items;
 use super::key::ItemKey;
 use crate::api::named_table::with_table;
 use crate::api::table_lookup::KeyHint;
-use crate::api::transactions::in_conflict;
+use crate::api::transactions::conflict_error;
 use evenkeel_caller::{Consistency, Error, StoredItem, TransactGetOutcome};
 use tokio::task::JoinSet;
 
 /// Maximum in-flight requests per batch.
-pub(super) const REQUESTS_AT_ONCE: usize = 32;
+pub(super) const IN_FLIGHT_MAX: usize = 32;
 
 /// Reads an item.
 #[must_use = "nothing is read until this is awaited"]
@@ -25,11 +25,11 @@ pub struct GetItems {
     pub(super) items: Items,
     pub(super) keys: Vec<ItemKey>,
     pub(super) consistency: Consistency,
-    pub(super) are_together: bool,
+    pub(super) is_atomic: bool,
 }
 
 impl GetItem {
-    pub(super) async fn carry_out(self) -> Result<Option<StoredItem>, Error> {
+    pub(super) async fn execute(self) -> Result<Option<StoredItem>, Error> {
         let Items { client, table } = &self.items;
         with_table!(client, table, || self.key.hint(), |client, table| {
             let key = self.key.encode(&table.schema)?;
@@ -41,25 +41,25 @@ impl GetItem {
 impl GetItems {
     /// Reads up to 100 items as a consistent snapshot, which shows all or none of any transaction.
     pub fn together(mut self) -> GetItems {
-        self.are_together = true;
+        self.is_atomic = true;
         self
     }
 
     /// Stops at the first error and drops in-flight requests.
-    pub(super) async fn carry_out(self) -> Result<Vec<Option<StoredItem>>, Error> {
-        if self.are_together {
-            return self.read_together().await;
+    pub(super) async fn execute(self) -> Result<Vec<Option<StoredItem>>, Error> {
+        if self.is_atomic {
+            return self.read_atomic().await;
         }
         let GetItems { items, keys, consistency, .. } = self;
         let mut found = vec![None; keys.len()];
         let mut keys = keys.into_iter().enumerate();
         let mut in_flight = JoinSet::new();
         loop {
-            while in_flight.len() < REQUESTS_AT_ONCE
+            while in_flight.len() < IN_FLIGHT_MAX
                 && let Some((place, key)) = keys.next()
             {
                 let get = GetItem { items: items.clone(), key, consistency };
-                in_flight.spawn(async move { (place, get.carry_out().await) });
+                in_flight.spawn(async move { (place, get.execute().await) });
             }
             let Some(ended) = in_flight.join_next().await else { return Ok(found) };
             let (place, item) = ended.map_err(Error::internal)?;
@@ -67,14 +67,14 @@ impl GetItems {
         }
     }
 
-    async fn read_together(&self) -> Result<Vec<Option<StoredItem>>, Error> {
+    async fn read_atomic(&self) -> Result<Vec<Option<StoredItem>>, Error> {
         let Items { client, table } = &self.items;
         with_table!(client, table, || KeyHint::Nothing, |client, table| {
             let key = |key: &ItemKey| key.encode(&table.schema).map(|key| (table.clone(), key));
             let keys = self.keys.iter().map(key).collect::<Result<Vec<_>, Error>>()?;
             match client.get_together(&keys).await? {
                 TransactGetOutcome::Items(found) => Ok(found),
-                TransactGetOutcome::Conflict(_) => Err(in_conflict()),
+                TransactGetOutcome::Conflict(_) => Err(conflict_error()),
             }
         })
     }

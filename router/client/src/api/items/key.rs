@@ -1,7 +1,7 @@
 //! Keys from Rust's own values, and ranges of sort keys.
 
 use super::value::Binary;
-use crate::api::attributes::{SortCondition, check_key_value, exact_key, misfit};
+use crate::api::attributes::{SortCondition, check_key_value, exact_key, key_mismatch};
 use crate::api::table_lookup::KeyHint;
 use evenkeel_caller::Error;
 use evenkeel_model::key::encode_key;
@@ -117,7 +117,7 @@ impl ItemKey {
         match (&schema.sort, sort) {
             (None, None) => {}
             (Some(attribute), Some(sort)) => check_key_value(attribute, sort, SORT_KEY_BYTES_MAX)?,
-            (Some(attribute), None) => return Err(misfit(KeyFault::Missing(attribute))),
+            (Some(attribute), None) => return Err(key_mismatch(KeyFault::Missing(attribute))),
             (None, Some(_)) => {
                 return Err(Error::invalid("the table has no sort key, but the key has a second value"));
             }

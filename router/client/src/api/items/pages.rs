@@ -93,7 +93,7 @@ enum ReadKind {
 /// What is left to be read.
 struct Pages {
     many: ReadOptions,
-    wanted: ReadKind,
+    kind: ReadKind,
 }
 
 /// Items, and where the next page begins if there may be more.
@@ -132,12 +132,12 @@ macro_rules! reads_of_many {
                 self.pages().read().await
             }
 
-            pub(super) async fn carry_out(self) -> Result<Vec<StoredItem>, Error> {
+            pub(super) async fn execute(self) -> Result<Vec<StoredItem>, Error> {
                 let (mut pages, mut all) = (self.pages(), Vec::new());
                 loop {
                     let (items, after) = pages.read().await?;
                     all.extend(items);
-                    if !pages.go_on(after) {
+                    if !pages.advance(after) {
                         return Ok(all);
                     }
                 }
@@ -182,7 +182,7 @@ impl QueryItems {
     }
 
     fn pages(self) -> Pages {
-        Pages { many: self.many, wanted: ReadKind::Query(self.query) }
+        Pages { many: self.many, kind: ReadKind::Query(self.query) }
     }
 }
 
@@ -198,7 +198,7 @@ impl ScanItems {
     }
 
     fn pages(self) -> Pages {
-        Pages { many: self.many, wanted: ReadKind::Scan(self.segment) }
+        Pages { many: self.many, kind: ReadKind::Scan(self.segment) }
     }
 }
 
@@ -266,7 +266,7 @@ impl Pages {
     }
 
     /// Advances to the next page. Returns false at the end or the limit.
-    fn go_on(&mut self, after: Option<PageKey>) -> bool {
+    fn advance(&mut self, after: Option<PageKey>) -> bool {
         self.many.after = after;
         self.many.after.is_some() && self.many.limit > 0
     }
@@ -278,7 +278,7 @@ impl Pages {
         }
         let filter = filter.as_ref().map(Condition::encode).transpose()?;
         let hint = || match index {
-            None => self.wanted.hint(after.as_ref()),
+            None => self.kind.hint(after.as_ref()),
             Some(_) => KeyHint::Nothing,
         };
         let page = with_table!(client, table, hint, |client, table| {
@@ -310,7 +310,7 @@ impl Pages {
         if let Some(id) = local {
             return client.range_of_index(table, id, false, &range).await;
         }
-        let hint = || self.wanted.hint(self.many.after.as_ref());
+        let hint = || self.kind.hint(self.many.after.as_ref());
         let (client, rows) = client.open_table(&index_table(&table.name, index), hint).await?;
         client.range_encoded(&rows, &range).await
     }
@@ -322,7 +322,7 @@ impl Pages {
         index: Option<u8>,
         filter: &Option<Vec<u8>>,
     ) -> Result<RangeRequest, Error> {
-        let (lower, upper, reverse) = self.wanted.range(schema, index)?;
+        let (lower, upper, reverse) = self.kind.range(schema, index)?;
         // Nodes count the items that the filter leaves out, too.
         let limited = u32::try_from(self.many.limit).ok().filter(|_| filter.is_none());
         let mut range = RangeRequest {
@@ -362,7 +362,7 @@ impl Stream for ItemStream {
             match page {
                 Ok((items, after)) => {
                     self.found = items.into_iter();
-                    self.reading = if pages.go_on(after) { pages.begin() } else { None };
+                    self.reading = if pages.advance(after) { pages.begin() } else { None };
                 }
                 Err(error) => return Poll::Ready(Some(Err(error))),
             }

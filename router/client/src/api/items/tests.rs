@@ -90,7 +90,7 @@ fn stored(item: impl ToItem) -> StoredItem {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back(voyage in any_voyage()) {
+    fn items_round_trip(voyage in any_voyage()) {
         let stored = stored(&voyage);
         prop_assert!(ItemView::check(&stored).is_ok());
         let read: Result<Voyage, ItemFault> = stored.to();
@@ -103,7 +103,7 @@ proptest! {
 }
 
 #[test]
-fn each_type_has_its_place_in_an_item() {
+fn each_type_maps_to_an_attribute_type() {
     let item = json!({ "none": null, "flag": true, "list": [1, "a"], "map": { "b": 1.5, "a": -2 } });
     let typed = item.into_item().unwrap();
     let names = |name: &str| typed.get(name).unwrap().type_name();
@@ -158,7 +158,7 @@ fn types_need_not_match_the_item_exactly() {
 }
 
 #[test]
-fn what_does_not_fit_a_type_is_named() {
+fn type_mismatches_name_the_attribute() {
     #[derive(Debug, Deserialize)]
     #[expect(dead_code, reason = "only read into")]
     struct Ship {
@@ -193,7 +193,7 @@ fn what_does_not_fit_a_type_is_named() {
 }
 
 #[test]
-fn what_cannot_be_stored_is_named() {
+fn unstorable_values_name_the_attribute() {
     fn fault(item: impl ToItem) -> String {
         item.into_item().unwrap_err().to_string()
     }
@@ -232,7 +232,7 @@ fn what_cannot_be_stored_is_named() {
 }
 
 #[test]
-fn keys_are_held_against_the_table() {
+fn keys_are_checked_against_the_schema() {
     let attribute = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };
     let sorted =
         KeySchema { partition: attribute("port", KeyType::S), sort: Some(attribute("number", KeyType::N)) };

@@ -5,9 +5,9 @@ use super::condition::Condition;
 use super::key::{ItemKey, ToKey};
 use super::update::UpdateItem;
 use super::value::ToItem;
-use crate::api::named_table::is_by_table;
+use crate::api::named_table::may_be_stale;
 use crate::api::table_lookup::KeyHint;
-use crate::api::transactions::in_conflict;
+use crate::api::transactions::conflict_error;
 use crate::client::Client;
 use evenkeel_caller::{
     Error, ItemFault, Transact, TransactKind, TransactName, TransactOutcome, TransactReason,
@@ -108,8 +108,8 @@ impl Transaction {
         change: impl FnOnce(UpdateItem) -> UpdateItem,
     ) -> Transaction {
         let table = table.into();
-        let UpdateItem { key, changes, demands, .. } = change(self.client.items(table.clone()).update(key));
-        self.with(table, Ok(ActionKind::Write(WriteAction::Update(key, changes))), demands.condition)
+        let UpdateItem { key, changes, requires, .. } = change(self.client.items(table.clone()).update(key));
+        self.with(table, Ok(ActionKind::Write(WriteAction::Update(key, changes))), requires.condition)
     }
 
     /// Checks a condition on an item without writing it.
@@ -149,20 +149,20 @@ impl Transaction {
         self.await
     }
 
-    pub(super) async fn carry_out(self) -> Result<(), TransactionFailure> {
+    pub(super) async fn execute(self) -> Result<(), TransactionFailure> {
         let mut client = self.client.for_one_request();
         let transacted = loop {
             let mut tables = Vec::new();
-            let transacted = self.carry_out_by(&client, &mut tables).await;
+            let transacted = self.execute_with(&client, &mut tables).await;
             // As for single items: one of the tables may have been recreated.
-            if !is_by_table(&transacted) || client.are_current(&tables).await {
+            if !may_be_stale(&transacted) || client.are_current(&tables).await {
                 break transacted?;
             }
             client = client.surely();
         };
         match transacted {
             TransactOutcome::Done { .. } | TransactOutcome::Before => Ok(()),
-            TransactOutcome::InProgress => Err(in_conflict().into()),
+            TransactOutcome::InProgress => Err(conflict_error().into()),
             TransactOutcome::OtherRequest => {
                 Err(Error::invalid("this idempotency token was already used with different actions").into())
             }
@@ -185,7 +185,7 @@ impl Transaction {
     }
 
     /// Runs the transaction against the cached tables, and reports those tables even on failure.
-    async fn carry_out_by(
+    async fn execute_with(
         &self,
         client: &Client,
         tables: &mut Vec<Arc<TableRow>>,
@@ -236,7 +236,7 @@ fn error_of(reason: TransactReason) -> Option<Error> {
     Some(match code {
         ReasonCode::None => return None,
         ReasonCode::ConditionFailed => Error::ConditionFailed { old, charged_bytes: Some(bytes) },
-        ReasonCode::Conflict => in_conflict(),
+        ReasonCode::Conflict => conflict_error(),
         ReasonCode::Invalid => Error::Invalid { message },
         ReasonCode::CollectionFull => {
             Error::CollectionFull { message: "the item collection size limit is exceeded".to_owned() }

@@ -28,7 +28,7 @@ pub struct UpdateItem {
     pub(super) items: Items,
     pub(super) key: ItemKey,
     pub(super) changes: Changes,
-    pub(super) demands: WriteRequirements,
+    pub(super) requires: WriteRequirements,
 }
 
 impl UpdateItem {
@@ -77,7 +77,7 @@ impl UpdateItem {
 
     /// Returns the new item in [`Written::new`](crate::Written::new).
     pub fn returning_new(mut self) -> UpdateItem {
-        self.demands.return_new = true;
+        self.requires.return_new = true;
         self
     }
 }
@@ -135,31 +135,31 @@ impl Changes {
                 let action = action(&mut self.program, path.into_path(), value);
                 self.program.actions.push(action);
             }
-            Ok(_) => self.refuse(too_many()),
-            Err(fault) => self.refuse(path.fault(fault)),
+            Ok(_) => self.fail(too_many()),
+            Err(fault) => self.fail(path.fault(fault)),
         }
     }
 
     fn push(&mut self, action: Action) {
         match self.program.actions.len() {
             ..CHANGES_MAX => self.program.actions.push(action),
-            _ => self.refuse(too_many()),
+            _ => self.fail(too_many()),
         }
     }
 
     /// Records the first error.
-    fn refuse(&mut self, fault: ItemFault) {
+    fn fail(&mut self, fault: ItemFault) {
         self.fault.get_or_insert(fault);
     }
 
     /// Appends a program. Its operands get new numbers.
     fn join(&mut self, program: Update) {
         if let Err(error) = UpdateView::check(&program.encode()) {
-            return self.refuse(ItemFault::new(error));
+            return self.fail(ItemFault::new(error));
         }
         let before = self.program.operands.len();
         if before + program.operands.len() > OPERANDS_MAX {
-            return self.refuse(too_many());
+            return self.fail(too_many());
         }
         let before = u16::try_from(before).expect("at most OPERANDS_MAX");
         self.program.operands.extend(program.operands.into_iter().map(|operand| match operand {
@@ -178,13 +178,13 @@ impl Changes {
     }
 
     /// Lists the changes, for an error message.
-    pub(super) fn told(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let mut targets = self.program.targets().map(shown);
-        let told: Vec<String> = targets.by_ref().take(CHANGES_LISTED_MAX).collect();
-        match (told.is_empty(), targets.count()) {
+        let describe: Vec<String> = targets.by_ref().take(CHANGES_LISTED_MAX).collect();
+        match (describe.is_empty(), targets.count()) {
             (true, _) => String::new(),
-            (false, 0) => format!("; the update changes {}", told.join(", ")),
-            (false, others) => format!("; the update changes {} and {others} others", told.join(", ")),
+            (false, 0) => format!("; the update changes {}", describe.join(", ")),
+            (false, others) => format!("; the update changes {} and {others} others", describe.join(", ")),
         }
     }
 
@@ -238,7 +238,7 @@ mod tests {
         value.into_value().unwrap()
     }
 
-    fn made(change: impl FnOnce(&mut Changes)) -> Changes {
+    fn build(change: impl FnOnce(&mut Changes)) -> Changes {
         let mut changes = Changes::default();
         change(&mut changes);
         changes
@@ -268,23 +268,23 @@ mod tests {
     fn updates_change_items_as_their_texts_do() {
         let crew = || attribute("crew");
         let cases = [
-            (made(|all| all.set("ship".into(), "Aurora")), "SET ship = :aurora"),
-            (made(|all| all.set(crew().element(0), "Aurora")), "SET crew[0] = :aurora"),
+            (build(|all| all.set("ship".into(), "Aurora")), "SET ship = :aurora"),
+            (build(|all| all.set(crew().element(0), "Aurora")), "SET crew[0] = :aurora"),
             (
-                made(|all| all.set_if_missing("ship".into(), "Aurora")),
+                build(|all| all.set_if_missing("ship".into(), "Aurora")),
                 "SET ship = if_not_exists(ship, :aurora)",
             ),
-            (made(|all| all.add("visits".into(), 1)), "ADD visits :one"),
-            (made(|all| all.add("flags".into(), Set(["green"]))), "ADD flags :green"),
-            (made(|all| all.push(Action::Remove(Path::attribute("ship")))), "REMOVE ship"),
-            (made(|all| all.take_from("flags".into(), Set(["red"]))), "DELETE flags :red"),
-            (made(|all| all.take_from("flags".into(), Set(["red", "blue"]))), "DELETE flags :both"),
+            (build(|all| all.add("visits".into(), 1)), "ADD visits :one"),
+            (build(|all| all.add("flags".into(), Set(["green"]))), "ADD flags :green"),
+            (build(|all| all.push(Action::Remove(Path::attribute("ship")))), "REMOVE ship"),
+            (build(|all| all.take_from("flags".into(), Set(["red"]))), "DELETE flags :red"),
+            (build(|all| all.take_from("flags".into(), Set(["red", "blue"]))), "DELETE flags :both"),
             (
-                made(|all| all.append(crew(), &["Ben", "Cy"])),
+                build(|all| all.append(crew(), &["Ben", "Cy"])),
                 "SET crew = list_append(if_not_exists(crew, :nobody), :two)",
             ),
             (
-                made(|all| {
+                build(|all| {
                     all.set_if_missing("captain".into(), "Aurora");
                     all.add("visits".into(), 1);
                     all.append(crew(), &["Ben", "Cy"]);
@@ -307,7 +307,7 @@ mod tests {
             let parsed = parse_update(text, &placeholders).unwrap();
             let expected = outcomes(&parsed.encode());
             assert_eq!(outcomes(&built.encode(&schema()).unwrap()), expected, "{text}");
-            let joined = made(|all| {
+            let joined = build(|all| {
                 all.set_if_missing("other".into(), 7);
                 all.join(parsed);
             });
@@ -327,23 +327,23 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_changed_is_refused_with_the_attribute() {
+    fn invalid_updates_name_the_attribute() {
         let cargo = || attribute("cargo");
         let cases = [
-            (made(|all| all.set("port".into(), "Oslo")), "attribute port is part of the key"),
-            (made(|all| all.set("".into(), 1)), "an attribute name must have 1 to 65535 bytes"),
-            (made(|all| all.set(cargo().entry("tons"), f64::NAN)), "attribute cargo.tons: The parameter"),
+            (build(|all| all.set("port".into(), "Oslo")), "attribute port is part of the key"),
+            (build(|all| all.set("".into(), 1)), "an attribute name must have 1 to 65535 bytes"),
+            (build(|all| all.set(cargo().entry("tons"), f64::NAN)), "attribute cargo.tons: The parameter"),
             (
-                made(|all| all.add("ship".into(), "x")),
+                build(|all| all.add("ship".into(), "x")),
                 "attribute ship: only numbers and sets can be added, not type S",
             ),
             (
-                made(|all| all.take_from("ship".into(), 1)),
+                build(|all| all.take_from("ship".into(), 1)),
                 "attribute ship: only a set can be deleted from a set",
             ),
-            (made(|all| all.append("ship".into(), "x")), "attribute ship: only a list can be appended"),
+            (build(|all| all.append("ship".into(), "x")), "attribute ship: only a list can be appended"),
             (
-                made(|all| {
+                build(|all| {
                     all.set(cargo().entry("tons"), 1);
                     all.set("ship".into(), 1);
                     all.set(cargo(), 1);
@@ -351,11 +351,11 @@ mod tests {
                 "update paths cargo and cargo.tons overlap",
             ),
             (
-                made(|all| (0..=CHANGES_MAX).for_each(|n| all.set(cargo().element(n as u32), 1))),
+                build(|all| (0..=CHANGES_MAX).for_each(|n| all.set(cargo().element(n as u32), 1))),
                 "at most 2048 actions",
             ),
             (
-                made(|all| {
+                build(|all| {
                     all.join(Update { operands: vec![], actions: vec![Action::Set(Path::attribute("a"), 0)] })
                 }),
                 "invalid compiled expression",

@@ -94,7 +94,7 @@ values! {
     Number => number;
     Binary => binary;
     KeyValue => key_value;
-    AttributeValue => in_order;
+    AttributeValue => sorted;
 }
 
 fn text(text: String) -> ValueResult {
@@ -118,23 +118,23 @@ fn key_value(value: KeyValue) -> ValueResult {
 }
 
 /// Sorts a value's sets and maps into stored order.
-fn in_order(value: AttributeValue) -> ValueResult {
+fn sorted(value: AttributeValue) -> ValueResult {
     Ok(match value {
         AttributeValue::Ss(members) => AttributeValue::Ss(set(members)?),
         AttributeValue::Ns(members) => AttributeValue::Ns(set(members)?),
         AttributeValue::Bs(members) => AttributeValue::Bs(set(members)?),
-        AttributeValue::M(entries) => AttributeValue::M(sorted_by_name(entries_in_order(entries)?)),
+        AttributeValue::M(entries) => AttributeValue::M(sorted_by_name(sorted_entries(entries)?)),
         AttributeValue::L(elements) => {
             let elements = elements.into_iter().enumerate();
-            let ordered = elements.map(|(place, element)| in_order(element).map_err(|fault| fault.at(place)));
+            let ordered = elements.map(|(place, element)| sorted(element).map_err(|fault| fault.at(place)));
             AttributeValue::L(ordered.collect::<Result<_, _>>()?)
         }
         other => other,
     })
 }
 
-fn entries_in_order(entries: Vec<Attribute>) -> Result<Vec<Attribute>, ItemFault> {
-    let ordered = |Attribute { name, value }| match in_order(value) {
+fn sorted_entries(entries: Vec<Attribute>) -> Result<Vec<Attribute>, ItemFault> {
+    let ordered = |Attribute { name, value }| match sorted(value) {
         Ok(value) => Ok(Attribute { name, value }),
         Err(fault) => Err(fault.under(&name)),
     };
@@ -182,7 +182,7 @@ pub(super) fn set_of(list: AttributeValue) -> ValueResult {
 
 impl ToItem for Attributes {
     fn into_item(self) -> Result<Attributes, ItemFault> {
-        entries_in_order(self.into_vec()).map(Attributes::new)
+        sorted_entries(self.into_vec()).map(Attributes::new)
     }
 }
 

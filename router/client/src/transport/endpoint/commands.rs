@@ -35,7 +35,7 @@ pub(super) struct CommandQueue(Mutex<QueueState>);
 
 #[derive(Default)]
 struct QueueState {
-    orders: Vec<Command>,
+    commands: Vec<Command>,
     /// The task, unless it has been woken since its last turn.
     task: Option<Waker>,
     is_ended: bool,
@@ -43,13 +43,13 @@ struct QueueState {
 
 impl CommandQueue {
     /// Queues a command. Returns false after [`Command::End`].
-    pub(super) fn give(&self, order: Command) -> bool {
+    pub(super) fn push(&self, order: Command) -> bool {
         let mut given = lock(&self.0);
         if given.is_ended {
             return false;
         }
         given.is_ended = matches!(order, Command::End);
-        given.orders.push(order);
+        given.commands.push(order);
         let task = given.task.take();
         drop(given);
         if let Some(task) = task {
@@ -59,14 +59,14 @@ impl CommandQueue {
     }
 
     /// Swaps the pending commands into an empty list. The next command wakes the task.
-    pub(super) fn take(&self, orders: &mut Vec<Command>, task: &Waker) {
+    pub(super) fn take(&self, commands: &mut Vec<Command>, task: &Waker) {
         let mut given = lock(&self.0);
-        mem::swap(&mut given.orders, orders);
+        mem::swap(&mut given.commands, commands);
         given.task.get_or_insert_with(|| task.clone());
     }
 
     /// Closes the queue when the task exits, and returns the unprocessed commands.
     pub(super) fn end(&self) -> Vec<Command> {
-        mem::replace(&mut *lock(&self.0), QueueState { is_ended: true, ..QueueState::default() }).orders
+        mem::replace(&mut *lock(&self.0), QueueState { is_ended: true, ..QueueState::default() }).commands
     }
 }

@@ -7,7 +7,7 @@
 use super::commands::{Command, CommandQueue, Dial};
 use super::handle::SharedConnection;
 use super::outlet::{Outlet, SendBatch, on_the_wire};
-use super::peer::{Answers, Close, Peer};
+use super::peer::{Close, Peer, Responses};
 use crate::limits::{
     DATAGRAM_RECEIVED_BYTES_MAX, RECEIVE_BLOCK_BYTES_MIN, RECEIVED_BYTES_MAX, RECEIVES_PER_TURN,
 };
@@ -28,19 +28,19 @@ use tokio::time::{Sleep, sleep_until};
 
 /// The event loop's state.
 pub(super) struct Driver {
-    orders: Arc<CommandQueue>,
+    commands: Arc<CommandQueue>,
     /// Scratch buffer for one turn's commands.
     taken: Vec<Command>,
     endpoint: Endpoint,
     /// The connections, by their handles.
     peers: Vec<Option<Box<Peer>>>,
     /// Connections with pending work, without duplicates.
-    listed: VecDeque<ConnectionHandle>,
-    answers: Answers,
+    scheduled: VecDeque<ConnectionHandle>,
+    answers: Responses,
     socket: Arc<dyn AsyncUdpSocket>,
     /// Buffers for one batch of datagrams and their metadata.
     received: Vec<u8>,
-    about: [RecvMeta; RECEIVES_PER_TURN],
+    metas: [RecvMeta; RECEIVES_PER_TURN],
     /// The memory that datagrams are decrypted in. It is reused once their frames are dropped.
     block: BytesMut,
     outlet: Outlet,
@@ -48,44 +48,44 @@ pub(super) struct Driver {
     /// At or before the earliest of them. Postponing a deadline does not reset the timer.
     deadline: Option<Instant>,
     timer: Pin<Box<Sleep>>,
-    is_ending: bool,
+    is_closing: bool,
 }
 
 impl Driver {
     pub(super) fn new(
         socket: Arc<dyn AsyncUdpSocket>,
         batches: Option<Arc<dyn SendBatch>>,
-        orders: Arc<CommandQueue>,
+        commands: Arc<CommandQueue>,
     ) -> Driver {
         let mut config = EndpointConfig::default();
         config.max_udp_payload_size(DATAGRAM_RECEIVED_BYTES_MAX).expect("at least 1200 bytes");
         Driver {
-            orders,
+            commands,
             taken: Vec::new(),
             endpoint: Endpoint::new(Arc::new(config), None, !socket.may_fragment(), None),
             peers: Vec::new(),
-            listed: VecDeque::new(),
-            answers: Answers::default(),
+            scheduled: VecDeque::new(),
+            answers: Responses::default(),
             received: vec![0; RECEIVES_PER_TURN * RECEIVED_BYTES_MAX],
-            about: Default::default(),
+            metas: Default::default(),
             block: BytesMut::new(),
             outlet: Outlet::new(socket.clone(), batches),
             socket,
             deadlines: Deadlines::default(),
             deadline: None,
             timer: Box::pin(sleep_until(tokio::time::Instant::now())),
-            is_ending: false,
+            is_closing: false,
         }
     }
 
     /// Runs one turn. Ready once no connection is left after [`Command::End`], or if the socket fails.
     pub(super) fn take(&mut self, context: &mut Context<'_>) -> Poll<()> {
         match self.turn(context) {
-            Ok(_) if self.is_ending && self.endpoint.open_connections() == 0 => return Poll::Ready(()),
+            Ok(_) if self.is_closing && self.endpoint.open_connections() == 0 => return Poll::Ready(()),
             Ok(true) => context.waker().wake_by_ref(),
             Ok(false) => {}
             Err(error) => {
-                self.end_all(&format!("the client's socket has failed: {error}"));
+                self.fail_all(&format!("the client's socket has failed: {error}"));
                 return Poll::Ready(());
             }
         }
@@ -95,44 +95,44 @@ impl Driver {
     /// Returns whether more work is ready. If not, new work wakes the task.
     fn turn(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let now = tokio::time::Instant::now().into_std();
-        self.obey(context, now);
+        self.run_command(context, now);
         let may_receive = self.receive(context, now)?;
         self.expire(now);
         self.outlet.flush(context)?;
-        for _ in 0..self.listed.len() {
-            let handle = self.listed.pop_front().expect("counted");
+        for _ in 0..self.scheduled.len() {
+            let handle = self.scheduled.pop_front().expect("counted");
             self.serve(context, handle, now)?;
         }
         self.outlet.flush(context)?;
-        let may_send = !self.listed.is_empty() && !self.outlet.is_blocked();
+        let may_send = !self.scheduled.is_empty() && !self.outlet.is_blocked();
         Ok(may_receive || may_send || self.is_due(context))
     }
 
-    fn obey(&mut self, context: &Context<'_>, now: Instant) {
+    fn run_command(&mut self, context: &Context<'_>, now: Instant) {
         let mut taken = mem::take(&mut self.taken);
-        self.orders.take(&mut taken, context.waker());
+        self.commands.take(&mut taken, context.waker());
         for order in taken.drain(..) {
             match order {
                 Command::Connect(line, dial) => self.connect(line, *dial, now),
                 Command::Flush(line) => {
-                    if let Some(peer) = self.list_line(&line) {
+                    if let Some(peer) = self.schedule_shared(&line) {
                         peer.take_frames();
                     }
                 }
                 Command::Run(line, inline_request, id) => {
-                    if let Some(peer) = self.list_line(&line) {
+                    if let Some(peer) = self.schedule_shared(&line) {
                         peer.queue_inline(|buffer| inline_request.encode(buffer, id, now.into()));
                     }
                 }
                 Command::Close(line) => {
-                    if let Some(peer) = self.list_line(&line) {
+                    if let Some(peer) = self.schedule_shared(&line) {
                         peer.close(now, Close::Unwanted, CLOSED);
                     }
                 }
                 Command::End => {
-                    self.is_ending = true;
+                    self.is_closing = true;
                     for handle in (0..self.peers.len()).map(ConnectionHandle) {
-                        if let Some(peer) = self.list(handle) {
+                        if let Some(peer) = self.schedule(handle) {
                             peer.close(now, Close::Shutdown, CLOSED);
                         }
                     }
@@ -150,24 +150,24 @@ impl Driver {
                 line.handle.set(handle).expect("a line is connected once");
                 self.peers.resize_with(self.peers.len().max(handle.0 + 1), || None);
                 self.peers[handle.0] = Some(Box::new(Peer::new(quic, line)));
-                self.list(handle);
+                self.schedule(handle);
             }
             Err(error) => drop(line.end(&error)),
         }
     }
 
     /// Schedules this connection for the current turn and returns it.
-    fn list(&mut self, handle: ConnectionHandle) -> Option<&mut Peer> {
+    fn schedule(&mut self, handle: ConnectionHandle) -> Option<&mut Peer> {
         let peer = self.peers[handle.0].as_deref_mut()?;
-        if !mem::replace(&mut peer.is_listed, true) {
-            self.listed.push_back(handle);
+        if !mem::replace(&mut peer.is_scheduled, true) {
+            self.scheduled.push_back(handle);
         }
         Some(peer)
     }
 
     /// Schedules a connection by its shared handle, unless it is gone.
-    fn list_line(&mut self, line: &Arc<SharedConnection>) -> Option<&mut Peer> {
-        self.list(*line.handle.get()?).filter(|peer| Arc::ptr_eq(&peer.line, line))
+    fn schedule_shared(&mut self, line: &Arc<SharedConnection>) -> Option<&mut Peer> {
+        self.schedule(*line.handle.get()?).filter(|peer| Arc::ptr_eq(&peer.line, line))
     }
 
     /// Receives until the socket is empty or the turn's budget is spent. Returns whether there may be more.
@@ -178,7 +178,7 @@ impl Driver {
             array::from_fn(|_| IoSliceMut::new(buffers.next().expect("one for each")));
         let mut left = RECEIVES_PER_TURN;
         while left > 0 {
-            let count = match self.socket.poll_recv(context, &mut buffers[..left], &mut self.about[..left]) {
+            let count = match self.socket.poll_recv(context, &mut buffers[..left], &mut self.metas[..left]) {
                 Poll::Pending => break,
                 Poll::Ready(Ok(count)) => count,
                 // Some systems report an undeliverable earlier datagram this way.
@@ -186,8 +186,8 @@ impl Driver {
                 Poll::Ready(Err(error)) => return Err(error),
             };
             for (at, buffer) in buffers[..count].iter().enumerate() {
-                let about = self.about[at];
-                self.take_datagrams(&buffer[..about.len], &about, now);
+                let metas = self.metas[at];
+                self.handle_datagrams(&buffer[..metas.len], &metas, now);
             }
             left -= count;
         }
@@ -196,21 +196,21 @@ impl Driver {
     }
 
     /// Handles datagrams from one sender that the kernel has coalesced.
-    fn take_datagrams(&mut self, bytes: &[u8], about: &RecvMeta, now: Instant) {
-        let ecn = about.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
+    fn handle_datagrams(&mut self, bytes: &[u8], metas: &RecvMeta, now: Instant) {
+        let ecn = metas.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
         if !self.block.try_reclaim(bytes.len()) {
             self.block = BytesMut::with_capacity(bytes.len().max(RECEIVE_BLOCK_BYTES_MIN));
         }
         // The only copy: datagrams and frames are views of it.
         self.block.extend_from_slice(bytes);
         while !self.block.is_empty() {
-            let datagram = self.block.split_to(about.stride.min(self.block.len()));
+            let datagram = self.block.split_to(metas.stride.min(self.block.len()));
             let mut response = Vec::new();
-            match self.endpoint.handle(now, about.addr, about.dst_ip, ecn, datagram, &mut response) {
+            match self.endpoint.handle(now, metas.addr, metas.dst_ip, ecn, datagram, &mut response) {
                 Some(DatagramEvent::ConnectionEvent(handle, event)) => {
-                    if let Some(peer) = self.list(handle) {
+                    if let Some(peer) = self.schedule(handle) {
                         peer.quic.handle_event(event);
-                        peer.line.heard.fetch_add(1, Ordering::Relaxed);
+                        peer.line.received.fetch_add(1, Ordering::Relaxed);
                     }
                 }
                 // A stateless response. It is dropped if the socket is full, as any datagram may be.
@@ -229,7 +229,7 @@ impl Driver {
             return;
         }
         while let Some(handle) = self.deadlines.pop_due(now) {
-            if let Some(peer) = self.list(handle) {
+            if let Some(peer) = self.schedule(handle) {
                 peer.quic.handle_timeout(now);
             }
         }
@@ -238,7 +238,7 @@ impl Driver {
 
     fn serve(&mut self, context: &mut Context<'_>, handle: ConnectionHandle, now: Instant) -> io::Result<()> {
         let peer = self.peers[handle.0].as_deref_mut().expect("only this removes one");
-        peer.is_listed = false;
+        peer.is_scheduled = false;
         peer.exchange(now, &mut self.answers);
         while let Some(event) = peer.quic.poll_endpoint_events() {
             if let Some(answer) = self.endpoint.handle_event(handle, event) {
@@ -256,7 +256,7 @@ impl Driver {
         self.deadlines.set(handle, deadline);
         self.wake_at(deadline);
         if has_more {
-            self.list(handle);
+            self.schedule(handle);
         }
         Ok(())
     }
@@ -275,8 +275,8 @@ impl Driver {
     }
 
     /// Fails all connections without notifying peers.
-    fn end_all(&mut self, reason: &str) {
-        let ordered = self.orders.end().into_iter().filter_map(|order| match order {
+    fn fail_all(&mut self, reason: &str) {
+        let ordered = self.commands.end().into_iter().filter_map(|order| match order {
             Command::Connect(line, _) => Some(line),
             Command::Flush(_) | Command::Run(..) | Command::Close(_) | Command::End => None,
         });
@@ -288,7 +288,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.end_all("the client's runtime has shut down");
+        self.fail_all("the client's runtime has shut down");
     }
 }
 

@@ -32,16 +32,16 @@ impl Lane {
 pub(crate) struct SharedConnection {
     pub(crate) pending: Pending,
     outbox: Mutex<Outbox>,
-    orders: Arc<CommandQueue>,
+    commands: Arc<CommandQueue>,
     pub(super) counters: Arc<Counters>,
     /// The connection's index in the task. It may be reused after the connection ends.
     pub(super) handle: OnceLock<ConnectionHandle>,
     /// The key of the peer's certificate.
     pub(crate) key: OnceLock<Fingerprint>,
     /// Whether the handshake is complete.
-    pub(super) is_made: AtomicBool,
+    pub(super) is_established: AtomicBool,
     /// Datagrams received.
-    pub(super) heard: AtomicU64,
+    pub(super) received: AtomicU64,
     /// For each lane, whether its stream has a backlog of frames.
     is_blocked: [AtomicBool; Lane::ALL.len()],
     unblocked: Notify,
@@ -56,24 +56,24 @@ struct Outbox {
 }
 
 impl SharedConnection {
-    pub(super) fn new(orders: Arc<CommandQueue>, counters: Arc<Counters>) -> SharedConnection {
+    pub(super) fn new(commands: Arc<CommandQueue>, counters: Arc<Counters>) -> SharedConnection {
         SharedConnection {
             pending: Pending::default(),
             outbox: Mutex::default(),
-            orders,
+            commands,
             counters,
             handle: OnceLock::new(),
             key: OnceLock::new(),
-            is_made: AtomicBool::new(false),
-            heard: AtomicU64::new(0),
+            is_established: AtomicBool::new(false),
+            received: AtomicU64::new(0),
             is_blocked: Default::default(),
             unblocked: Notify::new(),
         }
     }
 
     /// Datagrams received.
-    pub(crate) fn heard(&self) -> u64 {
-        self.heard.load(Ordering::Relaxed)
+    pub(crate) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
     }
 
     /// Whether the lane's stream has a backlog of frames.
@@ -113,7 +113,7 @@ impl SharedConnection {
         let written = write(&mut outbox.lanes[lane as usize]);
         if !mem::replace(&mut outbox.is_scheduled, true) {
             drop(outbox);
-            self.orders.give(Command::Flush(self.clone()));
+            self.commands.push(Command::Flush(self.clone()));
         }
         written
     }
@@ -128,21 +128,21 @@ impl SharedConnection {
     /// Sends an inline request. There is no backpressure, so callers must bound their number.
     pub(crate) fn run(self: &Arc<SharedConnection>, inline_request: Arc<dyn InlineRequest>) {
         if let Some(id) = self.pending.run(&inline_request) {
-            self.orders.give(Command::Run(self.clone(), inline_request, id));
+            self.commands.push(Command::Run(self.clone(), inline_request, id));
         }
     }
 
     /// Abandons the connection.
-    pub(crate) fn lose(self: &Arc<SharedConnection>, reason: &(impl Display + ?Sized)) {
+    pub(crate) fn fail(self: &Arc<SharedConnection>, reason: &(impl Display + ?Sized)) {
         if self.end(reason) {
-            self.orders.give(Command::Close(self.clone()));
+            self.commands.push(Command::Close(self.clone()));
         }
     }
 
     /// Fails all pending and future requests. Returns whether this was the first call, whose reason is kept.
     pub(super) fn end(&self, reason: &(impl Display + ?Sized)) -> bool {
-        let is_first = self.pending.lose(&reason.to_string());
-        if is_first && self.is_made.load(Ordering::Relaxed) {
+        let is_first = self.pending.fail(&reason.to_string());
+        if is_first && self.is_established.load(Ordering::Relaxed) {
             self.counters.connections_lost.add(1);
         }
         self.unblocked.notify_waiters();

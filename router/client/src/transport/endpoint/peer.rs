@@ -27,7 +27,7 @@ pub(super) struct Peer {
     pub(super) quic: Connection,
     pub(super) line: Arc<SharedConnection>,
     /// Whether it is scheduled.
-    pub(super) is_listed: bool,
+    pub(super) is_scheduled: bool,
     streams: [Stream; Lane::ALL.len()],
     /// Where inline requests are encoded.
     inline: SendBuffer,
@@ -45,9 +45,9 @@ struct Stream {
 
 /// Scratch buffers for responses, shared by all connections.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct Responses {
     frames: Vec<Frame>,
-    told: WakeList,
+    wakes: WakeList,
 }
 
 /// Why a lane failed.
@@ -63,7 +63,7 @@ enum LaneError {
 
 impl Peer {
     pub(super) fn new(quic: Connection, line: Arc<SharedConnection>) -> Peer {
-        Peer { quic, line, is_listed: false, streams: Default::default(), inline: SendBuffer::default() }
+        Peer { quic, line, is_scheduled: false, streams: Default::default(), inline: SendBuffer::default() }
     }
 
     /// Takes the frames that requests have queued.
@@ -79,14 +79,14 @@ impl Peer {
 
     /// Closes the connection and sends the peer the reason.
     pub(super) fn close(&mut self, now: Instant, code: Close, reason: &(impl Display + ?Sized)) {
-        let told = if matches!(code, Close::Malformed) { reason.to_string() } else { String::new() };
-        self.quic.close(now, VarInt::from_u32(code as u32), told.into());
+        let text = if matches!(code, Close::Malformed) { reason.to_string() } else { String::new() };
+        self.quic.close(now, VarInt::from_u32(code as u32), text.into());
         self.line.end(reason);
     }
 
     /// Delivers received responses and writes queued frames.
-    pub(super) fn exchange(&mut self, now: Instant, answers: &mut Answers) {
-        match self.take_events(answers).and_then(|()| self.write()) {
+    pub(super) fn exchange(&mut self, now: Instant, answers: &mut Responses) {
+        match self.handle_events(answers).and_then(|()| self.write()) {
             Ok(()) => {}
             Err(malformed @ LaneError::Malformed(_)) => {
                 self.line.counters.malformed_frames.add(1);
@@ -96,12 +96,12 @@ impl Peer {
         }
     }
 
-    fn take_events(&mut self, answers: &mut Answers) -> Result<(), LaneError> {
+    fn handle_events(&mut self, answers: &mut Responses) -> Result<(), LaneError> {
         while let Some(event) = self.quic.poll() {
             match event {
                 _ if self.line.pending.is_lost() => {}
                 Event::Connected => self.open_lanes()?,
-                Event::Stream(StreamEvent::Readable { id }) => self.take_answers(id, answers)?,
+                Event::Stream(StreamEvent::Readable { id }) => self.read_responses(id, answers)?,
                 Event::ConnectionLost { reason } => drop(self.line.end(&tls::reason(&reason))),
                 // Unwritten frames are retried every turn, so writable events are not needed.
                 _ => {}
@@ -117,14 +117,14 @@ impl Peer {
         if let Some(key) = Fingerprint::of_peer(self.quic.crypto_session().peer_identity().as_deref()) {
             self.line.key.get_or_init(|| key);
         }
-        self.line.is_made.store(true, Ordering::Relaxed);
+        self.line.is_established.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    fn take_answers(&mut self, id: StreamId, answers: &mut Answers) -> Result<(), LaneError> {
+    fn read_responses(&mut self, id: StreamId, answers: &mut Responses) -> Result<(), LaneError> {
         // Frames before an error are intact and still delivered.
         let read = self.read(id, &mut answers.frames);
-        let late = self.line.pending.answer(answers.frames.drain(..), &mut answers.told);
+        let late = self.line.pending.answer(answers.frames.drain(..), &mut answers.wakes);
         if late > 0 {
             self.line.counters.late_answers.add(late);
         }

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_stays_unread_behind_a_full_batch_or_one_that_is_not() {
+    async fn full_and_partial_batches_leave_nothing_unread() {
         let (from, to) = (socket(), socket());
         let destination = to.local_addr().unwrap();
         for count in [1, 4, 9, 3, 8, 1] {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_runtime_is_asked_for_room_each_time_that_there_was_none() {
+    async fn writability_is_polled_after_each_blocked_send() {
         let mut room = socket().create_io_poller();
         let context = &mut Context::from_waker(Waker::noop());
         for _ in 0..2 {

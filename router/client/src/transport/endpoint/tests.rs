@@ -24,11 +24,11 @@ struct Server {
 
 impl Server {
     fn start() -> Server {
-        let made = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
-        let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-        let config = ServerConfig::with_single_cert(vec![made.cert.der().clone()], key).unwrap();
+        let issued = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
+        let key = PrivateKeyDer::try_from(issued.signing_key.serialize_der()).unwrap();
+        let config = ServerConfig::with_single_cert(vec![issued.cert.der().clone()], key).unwrap();
         let mut roots = RootCertStore::empty();
-        roots.add(made.cert.der().clone()).unwrap();
+        roots.add(issued.cert.der().clone()).unwrap();
         Server {
             endpoint: quinn::Endpoint::server(config, (Ipv4Addr::LOCALHOST, 0).into()).unwrap(),
             trusted: ClientConfig::with_root_certificates(Arc::new(roots)).unwrap(),
@@ -71,7 +71,7 @@ fn request(id: u64, body: &[u8]) -> Bytes {
 }
 
 /// Sends a request and returns the response body.
-async fn ask(line: &Arc<SharedConnection>, lane: Lane, body: &[u8]) -> Result<Vec<u8>, ConnectionLost> {
+async fn call(line: &Arc<SharedConnection>, lane: Lane, body: &[u8]) -> Result<Vec<u8>, ConnectionLost> {
     let waiter = line.pending.wait()?;
     line.ready(lane).await;
     line.send(lane, request(waiter.id(), body));
@@ -134,7 +134,7 @@ async fn all_is_answered_although_datagrams_are_lost_and_the_socket_is_full() {
     let mut requests = JoinSet::new();
     for at in 0..100 {
         let (line, lane, body) = (lines[at % 2].clone(), Lane::ALL[at / 2 % 2], vec![at as u8; 100 * at]);
-        requests.spawn(async move { assert_eq!(ask(&line, lane, &body).await, Ok(body)) });
+        requests.spawn(async move { assert_eq!(call(&line, lane, &body).await, Ok(body)) });
     }
     requests.join_all().await;
     assert!(poor.tries.load(Ordering::Relaxed) > 300, "so there were several losses");
@@ -151,10 +151,10 @@ async fn a_lane_that_is_not_read_holds_up_its_own_senders_until_it_is_read_or_lo
         }
         tokio::spawn(echo(other.accept_bi().await.unwrap()));
         let bulk = other.accept_bi().await.unwrap();
-        assert_eq!(ask(&line, Lane::Small, b"small").await.unwrap(), b"small");
+        assert_eq!(call(&line, Lane::Small, b"small").await.unwrap(), b"small");
         assert!(!is_ready(&line, Lane::Bulk));
-        let (answer, ()) = tokio::join!(ask(&line, Lane::Bulk, b"bulk"), async {
-            if is_read { drop(tokio::spawn(echo(bulk))) } else { line.lose("given up") }
+        let (answer, ()) = tokio::join!(call(&line, Lane::Bulk, b"bulk"), async {
+            if is_read { drop(tokio::spawn(echo(bulk))) } else { line.fail("given up") }
         });
         assert_eq!(
             answer,
@@ -164,7 +164,7 @@ async fn a_lane_that_is_not_read_holds_up_its_own_senders_until_it_is_read_or_lo
 }
 
 #[tokio::test]
-async fn answers_count_that_come_before_the_end_of_their_lane() {
+async fn responses_before_the_end_of_a_lane_are_delivered() {
     let (server, endpoint) = (Server::start(), endpoint());
     let (line, other) = server.connect(&endpoint).await;
     let (first, second) = (line.pending.wait().unwrap(), line.pending.wait().unwrap());
@@ -179,10 +179,10 @@ async fn answers_count_that_come_before_the_end_of_their_lane() {
 }
 
 #[tokio::test]
-async fn a_line_that_has_ended_does_not_disturb_the_one_in_its_place() {
+async fn a_closed_connection_does_not_affect_its_handles_next_user() {
     let (server, endpoint) = (Server::start(), endpoint());
     let old = server.echoing(&endpoint).await;
-    old.lose("given up");
+    old.fail("given up");
     // The task releases it after the drain period.
     while Arc::strong_count(&old) > 1 {
         yield_now().await;
@@ -190,28 +190,28 @@ async fn a_line_that_has_ended_does_not_disturb_the_one_in_its_place() {
     let new = server.echoing(&endpoint).await;
     assert_eq!(old.handle.get(), new.handle.get());
     old.send(Lane::Small, Bytes::from_static(&[0xAB; HEADER_BYTES]));
-    endpoint.orders.give(Command::Close(old));
-    assert_eq!(ask(&new, Lane::Small, b"new").await.unwrap(), b"new");
+    endpoint.commands.push(Command::Close(old));
+    assert_eq!(call(&new, Lane::Small, b"new").await.unwrap(), b"new");
 }
 
 #[tokio::test]
-async fn a_handshake_that_fails_tells_why_and_is_no_lost_connection() {
+async fn a_failed_handshake_has_a_reason_and_is_not_a_lost_connection() {
     let (server, stranger, endpoint) = (Server::start(), Server::start(), endpoint());
     let line = endpoint.connect(stranger.trusted.clone(), server.endpoint.local_addr().unwrap(), NAME);
     let accepting = async { server.endpoint.accept().await.unwrap().await.unwrap_err() };
-    let (answer, _) = tokio::join!(ask(&line, Lane::Small, b""), accepting);
+    let (answer, _) = tokio::join!(call(&line, Lane::Small, b""), accepting);
     assert!(answer.as_ref().unwrap_err().0.contains("certificate"), "{answer:?}");
     assert_eq!(line.counters.connections_lost.get(), 0);
 }
 
 #[tokio::test]
-async fn a_closed_endpoint_tells_the_other_side_and_makes_no_more_connections() {
+async fn a_closed_endpoint_notifies_peers_and_stops_connecting() {
     let (server, endpoint) = (Server::start(), endpoint());
     let (line, other) = server.connect(&endpoint).await;
     endpoint.close();
     let closed = Err(ConnectionLost(CLOSED.into()));
-    assert_eq!(ask(&line, Lane::Small, b"").await, closed);
-    assert_eq!(ask(&server.dial(&endpoint), Lane::Small, b"").await, closed);
+    assert_eq!(call(&line, Lane::Small, b"").await, closed);
+    assert_eq!(call(&server.dial(&endpoint), Lane::Small, b"").await, closed);
     assert!(matches!(other.closed().await, quinn::ConnectionError::ApplicationClosed(_)));
     endpoint.closed().await;
 }

@@ -80,7 +80,7 @@ pub fn check_distinct(definitions: &[Definition]) -> Result<(), ApiError> {
 pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, list: Option<&[Element]>) {
     let Some(list) = constraints.required(path, list) else { return };
     if list.is_empty() {
-        constraints.broken("'[]'", path, "Member must have length greater than or equal to 1");
+        constraints.violation("'[]'", path, "Member must have length greater than or equal to 1");
     }
     if list.len() > most {
         let text = |text: &Option<String>| text.as_deref().unwrap_or("null").to_owned();
@@ -94,7 +94,7 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
         let printed = list.iter().map(each).collect::<Vec<_>>().join(", ");
         let limit = format!("Member must have length less than or equal to {most}");
         // DynamoDB does not name the index.
-        constraints.broken(&format!("'[{printed}]'"), "keySchema", &limit);
+        constraints.violation(&format!("'[{printed}]'"), "keySchema", &limit);
     }
     for (index, element) in list.iter().enumerate() {
         let member = |field: &str| format!("{path}.{}.member.{field}", index + 1);
@@ -102,7 +102,7 @@ pub fn check_elements(constraints: &mut Constraints, path: &str, most: usize, li
         if name.is_some_and(|name| name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX) {
             let text =
                 format!("Member must have length less than or equal to {KEY_ATTRIBUTE_NAME_BYTES_MAX}");
-            constraints.broken("'...'", &member("attributeName"), &text);
+            constraints.violation("'...'", &member("attributeName"), &text);
         }
         let kind = constraints.required(&member("keyType"), element.key_type.as_deref());
         constraints.one_of(&member("keyType"), kind, &["HASH", "RANGE"]);

@@ -30,14 +30,14 @@ impl IndexRates {
         };
         let is_limited = hidden.is_some_and(|row| row.settings.on_demand_max != Rates::default());
         let on_demand_max = match self.on_demand.is_limit() || (is_limited && throughput.is_none()) {
-            true => self.on_demand.of_change(throughput.is_some()).map_err(of_index)?,
+            true => self.on_demand.for_update(throughput.is_some()).map_err(of_index)?,
             false => Rates::default(),
         };
         let current = hidden.map_or(throughput.unwrap_or(WARM_ON_DEMAND), TableRow::warm);
         let is_raised = current.read_units > WARM_ON_DEMAND.read_units
             || current.write_units > WARM_ON_DEMAND.write_units;
         let warm = match hidden.filter(|_| is_raised) {
-            Some(row) => self.warm.of_change(row),
+            Some(row) => self.warm.for_update(row),
             None => self.warm.above(current),
         };
         let change = SettingsChange { class: None, on_demand_max, warm: warm.map_err(of_index)? };

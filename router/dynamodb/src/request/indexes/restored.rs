@@ -28,19 +28,19 @@ pub fn check_kept(
 ///
 /// # Errors
 /// If the source lacks an index.
-pub fn kept_local(asked: Option<&[RequestedIndex]>, source: &TableRow) -> Result<Vec<LocalIndex>, ApiError> {
-    let Some(asked) = asked else { return Ok(source.duties.local.clone()) };
-    let mut kept: Vec<LocalIndex> = Vec::with_capacity(asked.len());
-    for asked in asked {
-        let projection = asked.projection()?;
+pub fn kept_local(spec: Option<&[RequestedIndex]>, source: &TableRow) -> Result<Vec<LocalIndex>, ApiError> {
+    let Some(spec) = spec else { return Ok(source.duties.local.clone()) };
+    let mut kept: Vec<LocalIndex> = Vec::with_capacity(spec.len());
+    for spec in spec {
+        let projection = spec.projection()?;
         let same = source.duties.local.iter().find(|index| {
             let is_new = kept.iter().all(|kept| kept.id != index.id);
             is_new
                 && index.projection == projection
-                && asked.has_key([&source.schema.partition], [&index.sort])
+                && spec.has_key([&source.schema.partition], [&index.sort])
         });
-        let index = same.ok_or_else(|| unknown(asked))?;
-        kept.push(LocalIndex { name: asked.name().to_owned(), ..index.clone() });
+        let index = same.ok_or_else(|| unknown(spec))?;
+        kept.push(LocalIndex { name: spec.name().to_owned(), ..index.clone() });
     }
     Ok(kept)
 }
@@ -51,7 +51,7 @@ pub fn kept_local(asked: Option<&[RequestedIndex]>, source: &TableRow) -> Result
 /// # Errors
 /// If the source lacks an index, or its capacity does not match the billing mode.
 pub fn kept_global(
-    asked: Option<&[RequestedIndex]>,
+    spec: Option<&[RequestedIndex]>,
     source: &TableRow,
     hidden: &[TableRow],
     throughput: Option<Throughput>,
@@ -70,32 +70,32 @@ pub fn kept_global(
         kept.global.push(GlobalIndex { name: name.to_owned(), ..index.clone() });
         Ok::<(), ApiError>(())
     };
-    let Some(asked) = asked else {
+    let Some(spec) = spec else {
         there().try_for_each(|index| keep(index, &index.name, None, IndexRates::default()))?;
         return Ok(kept);
     };
-    for asked in asked {
-        let projection = asked.projection()?;
+    for spec in spec {
+        let projection = spec.projection()?;
         let same = there().find(|index| {
-            index.projection == projection && asked.has_key(&index.key.partition, &index.key.sort)
+            index.projection == projection && spec.has_key(&index.key.partition, &index.key.sort)
         });
-        let index = same.ok_or_else(|| unknown(asked))?;
-        let (name, own) = (asked.name(), asked.throughput()?);
+        let index = same.ok_or_else(|| unknown(spec))?;
+        let (name, own) = (spec.name(), spec.throughput()?);
         if own.is_some() && throughput.is_none() {
             return Err(ApiError::validation(format!(
                 "Invalid Request: Cannot override ProvisionedThroughput unless BillingMode is PROVISIONED for index {name}"
             )));
         }
-        keep(index, name, own, asked.rates())?;
+        keep(index, name, own, spec.rates())?;
     }
     Ok(kept)
 }
 
-fn unknown(asked: &RequestedIndex) -> ApiError {
+fn unknown(spec: &RequestedIndex) -> ApiError {
     ApiError::validation(format!(
         "Invalid Request: Index {} does not match a secondary index that existed in the source table and cannot be created \
          during the restore operation",
-        asked.name()
+        spec.name()
     ))
 }
 
@@ -106,10 +106,10 @@ impl RequestedIndex {
         partition: impl IntoIterator<Item = &'a KeyAttribute>,
         sort: impl IntoIterator<Item = &'a KeyAttribute>,
     ) -> bool {
-        let asked = |is_hash| {
+        let spec = |is_hash| {
             self.elements().iter().filter(move |element| element.is_hash() == is_hash).map(Element::name)
         };
         let name = |key: &'a KeyAttribute| key.name.as_str();
-        asked(true).eq(partition.into_iter().map(name)) && asked(false).eq(sort.into_iter().map(name))
+        spec(true).eq(partition.into_iter().map(name)) && spec(false).eq(sort.into_iter().map(name))
     }
 }

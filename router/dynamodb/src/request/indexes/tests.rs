@@ -47,16 +47,16 @@ fn create(key: &str, defined: &str, local: &[String], global: &[String]) -> Resu
 }
 
 #[test]
-fn a_table_is_made_with_the_indexes_that_it_is_asked_for() {
+fn table_is_created_with_the_requested_indexes() {
     let include = r#"{"ProjectionType":"INCLUDE","NonKeyAttributes":["z","y"]}"#;
     let local = [index("one", "pk HASH, a RANGE", include), index("two", "pk HASH, sk RANGE", ALL)];
     let global = [index("three", "a HASH, b HASH, pk RANGE", ALL)];
-    let duties = create("pk HASH, sk RANGE", "pk sk a b", &local, &global).unwrap().duties;
+    let features = create("pk HASH, sk RANGE", "pk sk a b", &local, &global).unwrap().features;
     let local: Vec<_> =
-        duties.local.iter().map(|index| (index.id, &*index.name, &*index.sort.name)).collect();
+        features.local.iter().map(|index| (index.id, &*index.name, &*index.sort.name)).collect();
     assert_eq!(local, [(1, "one", "a"), (2, "two", "sk")]);
-    assert_eq!(duties.local[0].projection, Projection::Include(vec!["y".into(), "z".into()]));
-    assert_eq!((duties.global[0].key.partition.len(), duties.global[0].key.sort.len()), (2, 1));
+    assert_eq!(features.local[0].projection, Projection::Include(vec!["y".into(), "z".into()]));
+    assert_eq!((features.global[0].key.partition.len(), features.global[0].key.sort.len()), (2, 1));
 }
 
 /// The error for a key schema with more than `most` elements.
@@ -78,7 +78,7 @@ fn invalid(text: &str) -> String {
 const FIRST: &str = "Invalid KeySchema: The first KeySchemaElement is not a HASH key type";
 
 #[test]
-fn keys_of_global_indexes_that_are_none_are_refused_with_dynamodbs_texts() {
+fn invalid_global_index_keys_get_dynamodb_errors() {
     let nine = "a HASH, b HASH, c HASH, d HASH, e RANGE, f RANGE, g RANGE, h RANGE, i RANGE";
     let global = [
         ("a RANGE, b HASH", FIRST.to_owned()),
@@ -120,7 +120,7 @@ fn keys_of_global_indexes_that_are_none_are_refused_with_dynamodbs_texts() {
 }
 
 #[test]
-fn keys_of_local_indexes_that_are_none_are_refused_with_dynamodbs_texts() {
+fn invalid_local_index_keys_get_dynamodb_errors() {
     let local = [
         ("a RANGE, pk HASH", FIRST.to_owned()),
         (
@@ -145,7 +145,7 @@ fn keys_of_local_indexes_that_are_none_are_refused_with_dynamodbs_texts() {
 }
 
 #[test]
-fn other_faults_of_indexes_are_named_too() {
+fn other_index_errors_are_reported() {
     let projection =
         |projection: &str| create("pk HASH", "pk a", &[], &[index("idx", "a HASH", projection)]).unwrap_err();
     for (json, text) in [
@@ -197,9 +197,9 @@ fn other_faults_of_indexes_are_named_too() {
 /// What a request changes about the indexes of a table whose indexes have 5 units each if it is provisioned.
 fn update(row: &TableRow, members: &str) -> Result<IndexChanges, (ErrorKind, String)> {
     let body = format!(r#"{{"TableName":"abc",{members}}}"#);
-    let told = |error: crate::ApiError| (error.kind, error.message);
-    let request = UpdateTable::parse(body.as_bytes()).map_err(told)?;
-    request.indexes_of(row, &[Some(row.clone()), Some(row.clone())]).map_err(told)
+    let summary = |error: crate::ApiError| (error.kind, error.message);
+    let request = UpdateTable::parse(body.as_bytes()).map_err(summary)?;
+    request.indexes_of(row, &[Some(row.clone()), Some(row.clone())]).map_err(summary)
 }
 
 fn updates(list: &str) -> String {
@@ -207,11 +207,11 @@ fn updates(list: &str) -> String {
 }
 
 #[test]
-fn one_index_at_a_time_is_made_or_deleted() {
+fn one_index_is_created_or_deleted_at_a_time() {
     let mut table = indexed_table();
-    let made = format!(r#"{{"Create":{}}}"#, index("byNote", "note HASH", ALL));
+    let creation = format!(r#"{{"Create":{}}}"#, index("byNote", "note HASH", ALL));
     let defined = format!(r#""AttributeDefinitions":{}"#, definitions("note unused"));
-    let create = format!("{defined},{}", updates(&made));
+    let create = format!("{defined},{}", updates(&creation));
     let delete = |name: &str| format!(r#"{{"Delete":{{"IndexName":"{name}"}}}}"#);
     let changes = update(&table, &create).unwrap();
     assert_eq!(changes.create.unwrap().key.partition[0].name, "note");
@@ -242,11 +242,11 @@ fn one_index_at_a_time_is_made_or_deleted() {
             invalid("Attempting to create an index which already exists"),
         ),
         (
-            format!(r#""AttributeDefinitions":[],{}"#, updates(&made)),
+            format!(r#""AttributeDefinitions":[],{}"#, updates(&creation)),
             invalid("Invalid KeySchema: Some index key attribute have no definition"),
         ),
         (
-            updates(&made),
+            updates(&creation),
             invalid(&format!("{INVALID}AttributeDefinitions is not specified for index: byNote")),
         ),
         (
@@ -279,7 +279,7 @@ fn one_index_at_a_time_is_made_or_deleted() {
 }
 
 #[test]
-fn indexes_are_paid_for_like_their_table() {
+fn indexes_follow_the_table_billing_mode() {
     let units = |units: u64| format!(r#"{{"ReadCapacityUnits":{units},"WriteCapacityUnits":{units}}}"#);
     let of = |name: &str, n: u64| {
         format!(r#"{{"Update":{{"IndexName":"{name}","ProvisionedThroughput":{}}}}}"#, units(n))
@@ -313,8 +313,8 @@ fn indexes_are_paid_for_like_their_table() {
 }
 
 #[test]
-fn an_index_may_be_asked_for_the_throughput_that_it_has_anyway() {
-    let asked = |throughput: &str| {
+fn unchanged_index_throughput_may_be_requested() {
+    let spec = |throughput: &str| {
         let new = index("byCity", "a HASH", ALL).replacen('{', &format!("{{{throughput},"), 1);
         let change = format!(r#"{{"Update":{{"IndexName":"byCity",{throughput}}}}}"#);
         let updated = update(&indexed_table(), &updates(&change)).map(drop).map_err(|(_, text)| text);
@@ -323,16 +323,16 @@ fn an_index_may_be_asked_for_the_throughput_that_it_has_anyway() {
     };
     let warm = |units: i64| {
         let rates = format!(r#""ReadUnitsPerSecond":{units},"WriteUnitsPerSecond":4000"#);
-        asked(&format!(r#""WarmThroughput":{{{rates},"Status":"ACTIVE"}}"#))
+        spec(&format!(r#""WarmThroughput":{{{rates},"Status":"ACTIVE"}}"#))
     };
     assert_eq!(warm(12_000), Ok(()));
-    assert_eq!(asked(r#""OnDemandThroughput":{"MaxReadRequestUnits":-1,"MaxWriteRequestUnits":-1}"#), Ok(()));
+    assert_eq!(spec(r#""OnDemandThroughput":{"MaxReadRequestUnits":-1,"MaxWriteRequestUnits":-1}"#), Ok(()));
     assert_eq!(warm(12_001), Ok(()));
     assert!(warm(-1).unwrap_err().ends_with("for index byCity is outside of valid range"));
 }
 
 #[test]
-fn a_stream_is_switched_only_to_what_it_is_not() {
+fn stream_update_must_change_its_state() {
     let mut table = indexed_table();
     let check = |table: &TableRow, specification: &str| -> Result<(), String> {
         let body = format!(r#"{{"TableName":"abc","StreamSpecification":{specification}}}"#);

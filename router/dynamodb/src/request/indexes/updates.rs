@@ -81,18 +81,18 @@ pub fn read_updates(
     list: Vec<IndexUpdateJson>,
     definitions: Option<&[Definition]>,
 ) -> Result<Vec<IndexUpdate>, ApiError> {
-    let create = |asked: &RequestedIndex| -> Result<IndexUpdate, ApiError> {
+    let create = |spec: &RequestedIndex| -> Result<IndexUpdate, ApiError> {
         let undefined = || {
-            let name = asked.name();
+            let name = spec.name();
             ApiError::invalid_values(format_args!("AttributeDefinitions is not specified for index: {name}"))
         };
         check_distinct(definitions.unwrap_or_default())?;
-        let index = asked.global(definitions.ok_or_else(undefined)?)?;
-        Ok(IndexUpdate::Create(Box::new(index), asked.throughput()?, asked.rates()))
+        let index = spec.global(definitions.ok_or_else(undefined)?)?;
+        Ok(IndexUpdate::Create(Box::new(index), spec.throughput()?, spec.rates()))
     };
     let update = |json: IndexUpdateJson| -> Result<IndexUpdate, ApiError> {
         match (json.create, json.update, json.delete) {
-            (Some(asked), None, None) => create(&asked),
+            (Some(spec), None, None) => create(&spec),
             (None, Some(update), None) => {
                 Ok(IndexUpdate::Update(update.name().to_owned(), update.throughput()?, update.rates()))
             }
@@ -179,8 +179,8 @@ impl Changed<'_> {
 
     /// The position of a global index.
     fn find(&self, name: &str, what: &str) -> Result<usize, ApiError> {
-        let place = self.row.duties.global.iter().position(|index| index.name == name);
-        place.ok_or_else(|| match Index::named(self.row, name) {
+        let position = self.row.duties.global.iter().position(|index| index.name == name);
+        position.ok_or_else(|| match Index::named(self.row, name) {
             Some(_) => ApiError::validation(format!(
                 "Cannot {what} an index that is not a GlobalSecondaryIndex: {name}"
             )),
@@ -202,12 +202,12 @@ impl Changed<'_> {
 
     /// Checks that the table can have one more index, and that it can be this one.
     fn check_new(&self, index: &GlobalIndex) -> Result<(), ApiError> {
-        let duties = &self.row.duties;
+        let features = &self.row.duties;
         if Index::named(self.row, &index.name).is_some() {
             return Err(ApiError::validation("Attempting to create an index which already exists"));
         }
         self.check_idle(None)?;
-        if duties.global.len() >= GLOBAL_INDEXES_MAX {
+        if features.global.len() >= GLOBAL_INDEXES_MAX {
             let text = format!(
                 "Subscriber limit exceeded: Number of global secondary indexes exceeds per-table limit of {GLOBAL_INDEXES_MAX}"
             );
@@ -221,12 +221,12 @@ impl Changed<'_> {
                 "Attributes cannot be redefined. Please check that your attribute has the same type as previously defined.",
             ));
         }
-        check_projected(&duties.local, &[&duties.global[..], slice::from_ref(index)].concat())
+        check_projected(&features.local, &[&features.global[..], slice::from_ref(index)].concat())
     }
 
     /// An index's throughput, if it matches the table's new billing mode.
-    fn throughput(&self, name: &str, asked: Option<Throughput>) -> Result<Option<Throughput>, ApiError> {
-        match (self.will_be_provisioned, asked) {
+    fn throughput(&self, name: &str, spec: Option<Throughput>) -> Result<Option<Throughput>, ApiError> {
+        match (self.will_be_provisioned, spec) {
             (true, None) => Err(ApiError::invalid_values(format_args!(
                 "ProvisionedThroughput must be specified for index: {name}"
             ))),

@@ -24,15 +24,15 @@ fn check(parser: &mut SimpleParser, body: &[u8]) -> bool {
     };
     if let Some(simple) = parser.get_item(body) {
         let GetItem { table, key, consistent, capacity, projection } = GetItem::parse(body).expect(&shown);
-        let expected = (table.as_asked(), consistent, capacity, projection);
+        let expected = (table.as_given(), consistent, capacity, projection);
         assert_eq!((simple.table, simple.consistent, simple.capacity, None), expected, "{shown}");
         check_item(&simple, &key);
         return true;
     }
     let Some(simple) = parser.put_item(body) else { return false };
     let put = PutItem::parse(body).expect(&shown);
-    let expected = (put.write.table.as_asked(), put.write.capacity, put.shows_written());
-    assert_eq!((simple.table, simple.capacity, simple.shows_written()), expected, "{shown}");
+    let expected = (put.write.table.as_given(), put.write.capacity, put.returns_item());
+    assert_eq!((simple.table, simple.capacity, simple.returns_item()), expected, "{shown}");
     assert!(
         simple.write.as_ref().map_or(put.write.condition.is_none(), |write| *write == put.write),
         "{shown}"

@@ -88,7 +88,7 @@ mod tests {
     use crate::request::GetRecords;
 
     #[test]
-    fn an_iterator_comes_back_as_it_was() {
+    fn shard_iterator_round_trips() {
         let iterator = ShardIterator {
             table: "orders".to_owned(),
             id: TableId(1),

@@ -1,6 +1,6 @@
 //! ExportTableToPointInTime.
 
-use super::{RequestFields, asked, check_place};
+use super::{RequestFields, check_bucket, params};
 use crate::constraint::Constraints;
 use crate::decode::{decode, time};
 use crate::error::ApiError;
@@ -50,7 +50,7 @@ pub struct ExportTable {
     /// How items are written.
     pub format: ExportFormat,
     /// The request.
-    pub asked: RequestFields,
+    pub params: RequestFields,
 }
 
 impl ExportFormat {
@@ -126,7 +126,7 @@ impl ExportTable {
         };
         constraints.one_of("s3SseAlgorithm", json.s3_sse_algorithm.as_deref(), &["AES256", "KMS"]);
         let (bucket, owner) = (json.s3_bucket.as_deref(), json.s3_bucket_owner.as_deref());
-        check_place(&mut constraints, "", [bucket, owner], ("s3Prefix", json.s3_prefix.as_deref()));
+        check_bucket(&mut constraints, "", [bucket, owner], ("s3Prefix", json.s3_prefix.as_deref()));
         let kinds = ["FULL_EXPORT", "INCREMENTAL_EXPORT"];
         constraints.one_of("exportType", json.export_type.as_deref(), &kinds);
         let period = json.incremental_export_specification.as_ref();
@@ -135,7 +135,7 @@ impl ExportTable {
         constraints.one_of("incrementalExportSpecification.exportViewType", view, &views);
         constraints.one_of("exportFormat", json.export_format.as_deref(), &["ION", "DYNAMODB_JSON"]);
         constraints.check()?;
-        ApiError::refuse(&[("FilterSpecification", json.filter_specification.is_some())])?;
+        ApiError::reject(&[("FilterSpecification", json.filter_specification.is_some())])?;
         let period = json.period()?;
         if let Some(prefix) = &json.s3_prefix {
             check_prefix(prefix)?;
@@ -150,7 +150,7 @@ impl ExportTable {
                 Some("ION") => ExportFormat::Ion,
                 _ => ExportFormat::Json,
             },
-            asked: asked(body, &ExportTable::KNOWN)?,
+            params: params(body, &ExportTable::KNOWN)?,
         })
     }
 }
@@ -212,22 +212,22 @@ mod tests {
 
     #[test]
     fn requests_are_distinguished_by_their_content() {
-        let asked =
+        let params =
             parse(r#","ClientToken":"t","S3Prefix":"2026/","ExportFormat":"ION","Colour":1"#).unwrap();
-        assert_eq!((&*asked.table, asked.format, asked.period), ("orders", ExportFormat::Ion, None));
-        assert_eq!(asked.prefix.as_deref(), Some("2026/"));
-        let mut names: Vec<&String> = asked.asked.keys().collect();
+        assert_eq!((&*params.table, params.format, params.period), ("orders", ExportFormat::Ion, None));
+        assert_eq!(params.prefix.as_deref(), Some("2026/"));
+        let mut names: Vec<&String> = params.params.keys().collect();
         names.sort();
         assert_eq!(names, ["ClientToken", "ExportFormat", "S3Bucket", "S3Prefix", "TableArn"]);
     }
 
     #[test]
-    fn a_period_comes_with_its_type() {
+    fn period_requires_the_incremental_export_type() {
         let incremental = r#","ExportType":"INCREMENTAL_EXPORT""#;
         let period = |members: &str| format!(r#","IncrementalExportSpecification":{{{members}}}"#);
         let from = period(r#""ExportFromTime":1.5,"ExportViewType":"NEW_IMAGE""#);
-        let asked = parse(&format!("{incremental}{from}")).unwrap();
-        assert_eq!(asked.period, Some(Period { from_ms: 1500, to_ms: None, has_old: false }));
+        let params = parse(&format!("{incremental}{from}")).unwrap();
+        assert_eq!(params.period, Some(Period { from_ms: 1500, to_ms: None, has_old: false }));
         for (members, text) in [
             (incremental.to_owned(), "Incremental Export Specification expected when export type is set as"),
             (from.clone(), "Export Type expected to be Incremental Export when incremental export"),

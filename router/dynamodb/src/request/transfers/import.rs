@@ -1,6 +1,6 @@
 //! ImportTable.
 
-use super::{RequestFields, asked, check_place};
+use super::{RequestFields, check_bucket, params};
 use crate::constraint::Constraints;
 use crate::decode::decode;
 use crate::request::{CreateTable, Outcome};
@@ -38,7 +38,7 @@ pub struct ImportTable {
     /// Their format.
     pub format: ImportFormat,
     /// The request.
-    pub asked: RequestFields,
+    pub params: RequestFields,
 }
 
 #[derive(Deserialize)]
@@ -96,7 +96,7 @@ impl ImportTable {
         if let Some(SourceJson { s3_bucket, s3_bucket_owner, s3_key_prefix }) = &source {
             let place = [s3_bucket.as_deref(), s3_bucket_owner.as_deref()];
             let prefix = ("s3KeyPrefix", s3_key_prefix.as_deref());
-            check_place(&mut constraints, "s3BucketSource.", place, prefix);
+            check_bucket(&mut constraints, "s3BucketSource.", place, prefix);
         }
         let format = constraints.required("inputFormat", json.input_format.as_deref());
         constraints.one_of("inputFormat", format, &["DYNAMODB_JSON", "ION", "CSV"]);
@@ -104,7 +104,7 @@ impl ImportTable {
         let delimiter = csv.delimiter.as_deref().unwrap_or(",");
         if delimiter.len() != 1 || !DELIMITERS.contains(delimiter) {
             let pattern = r"Member must satisfy regular expression pattern: [,;:|\t ]";
-            constraints.broken(&format!("'{delimiter}'"), "inputFormatOptions.csv.delimiter", pattern);
+            constraints.violation(&format!("'{delimiter}'"), "inputFormatOptions.csv.delimiter", pattern);
         }
         let packings = ["GZIP", "ZSTD", "NONE"];
         constraints.one_of("inputCompressionType", json.input_compression_type.as_deref(), &packings);
@@ -122,7 +122,7 @@ impl ImportTable {
             },
             bucket: source.s3_bucket.unwrap_or_default(),
             prefix: source.s3_key_prefix.unwrap_or_default(),
-            asked: asked(body, &ImportTable::KNOWN)?,
+            params: params(body, &ImportTable::KNOWN)?,
         })
     }
 }
@@ -142,11 +142,11 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_made_as_it_is_asked_for() {
-        let asked = parse(TABLE, r#","InputFormat":"DYNAMODB_JSON""#).unwrap();
-        assert_eq!((&*asked.table.table, asked.format), ("orders", ImportFormat::Json));
-        assert_eq!((asked.bucket.as_str(), asked.prefix.as_str()), ("files", "a/b"));
-        assert_eq!(asked.asked["TableCreationParameters"]["TableName"], "orders");
+    fn import_parses_table_creation_parameters() {
+        let params = parse(TABLE, r#","InputFormat":"DYNAMODB_JSON""#).unwrap();
+        assert_eq!((&*params.table.table, params.format), ("orders", ImportFormat::Json));
+        assert_eq!((params.bucket.as_str(), params.prefix.as_str()), ("files", "a/b"));
+        assert_eq!(params.params["TableCreationParameters"]["TableName"], "orders");
         let csv =
             r#","InputFormat":"CSV","InputFormatOptions":{"Csv":{"Delimiter":"\t","HeaderList":["pk","n"]}}"#;
         let header = Some(vec!["pk".to_owned(), "n".to_owned()]);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_by_its_path() {
+    fn errors_include_the_member_path() {
         let billing = TABLE.replace("PAY_PER_REQUEST", "BAD");
         for (table, members, text) in [
             (

@@ -4,7 +4,7 @@
 
 use crate::offload::sized;
 use crate::operations::items::PageResult;
-use crate::operations::{ANSWER_BYTES, Call, OpenTable, consistency};
+use crate::operations::{Call, OpenTable, RESPONSE_BYTES, consistency};
 use crate::response::{ApiResponse, malformed};
 use evenkeel_client::expression::Selection;
 use evenkeel_client::{Consistency, Error, ItemPage, KeyHint, RangeRequest};
@@ -25,23 +25,23 @@ pub async fn read_page(
     call: &Call<'_>,
     opened: &OpenTable,
     source: &Source<'_>,
-    asked: &ReadPage,
+    spec: &ReadPage,
     range: KeyRange,
     needed: Option<&Projection>,
 ) -> Result<PageResult, ApiError> {
-    let needs_items = source.needs_items(asked)?;
+    let needs_fetch = source.needs_fetch(spec)?;
     let request = RangeRequest {
         lower: range.lower,
         upper: range.upper,
-        consistency: consistency(asked.consistent),
+        consistency: consistency(spec.consistent),
         reverse: range.reverse,
-        items_max: asked.limit.unwrap_or(u32::MAX),
+        items_max: spec.limit.unwrap_or(u32::MAX),
         bytes_max: PAGE_BYTES_MAX as u32,
-        filter: asked.filter.as_ref().map(evenkeel_dynamodb::Condition::encode),
+        filter: spec.filter.as_ref().map(evenkeel_dynamodb::Condition::encode),
     };
-    let selection = match asked.count_only {
+    let selection = match spec.count_only {
         // Each fetched item is charged by its size.
-        true if needs_items => Selection::paths(Vec::new()),
+        true if needs_fetch => Selection::paths(Vec::new()),
         true => Selection::count(),
         false => super::selection(needed),
     };
@@ -49,34 +49,34 @@ pub async fn read_page(
     let page = match source.index() {
         None => {
             let reading = pin!(opened.client.range_selected(&opened.table, None, &request, selection));
-            charged(call, &opened.table, asked, reading, ItemPage::scanned_bytes).await?
+            charged(call, &opened.table, spec, reading, ItemPage::scanned_bytes).await?
         }
         // Boxed, because most requests read tables.
         Some(Index::Global(index)) => {
-            Box::pin(read_global(call, opened, index, asked, request, selection)).await?
+            Box::pin(read_global(call, opened, index, spec, request, selection)).await?
         }
         Some(Index::Local(index)) => {
             let table = &opened.table;
             let reading = Box::pin(opened.client.range_selected(
                 table,
-                Some((index.id, needs_items)),
+                Some((index.id, needs_fetch)),
                 &request,
                 selection,
             ));
             let bytes = |page: &ItemPage| {
-                if needs_items { bytes_with_items(page) } else { page.scanned_bytes() }
+                if needs_fetch { bytes_with_items(page) } else { page.scanned_bytes() }
             };
-            charged(call, table, asked, reading, bytes).await?
+            charged(call, table, spec, reading, bytes).await?
         }
     };
     // As in DynamoDB, a page that ended at its limit names a last key even if nothing follows.
-    let limited = asked.limit.is_some_and(|limit| page.scanned() >= limit.into());
+    let limited = spec.limit.is_some_and(|limit| page.scanned() >= limit.into());
     let last = page.last_key().filter(|_| page.more || limited);
-    let next = last.and_then(|last| source.place_of(last));
-    let half_units = |bytes| read_half_units(bytes, asked.consistent);
+    let next = last.and_then(|last| source.start_key_of(last));
+    let half_units = |bytes| read_half_units(bytes, spec.consistent);
     let used = match source.index() {
         None => CapacityParts::of_table(half_units(page.scanned_bytes())),
-        Some(index) if needs_items => {
+        Some(index) if needs_fetch => {
             let fetched = item_sizes(&page).map(half_units).sum();
             CapacityParts::of_index(index, half_units(bytes_of_rows(&page)), fetched)
         }
@@ -89,11 +89,11 @@ pub async fn read_page(
 async fn charged(
     call: &Call<'_>,
     table: &TableRow,
-    asked: &ReadPage,
+    spec: &ReadPage,
     reading: impl Future<Output = Result<ItemPage, Error>>,
     bytes: impl FnOnce(&ItemPage) -> u64,
 ) -> Result<ItemPage, ApiError> {
-    let page = call.throughput.read(table, call.began, asked.consistent, reading, bytes).await;
+    let page = call.throughput.read(table, call.began, spec.consistent, reading, bytes).await;
     page.map_err(|error| call.item_error(table, error))
 }
 
@@ -117,7 +117,7 @@ async fn read_global(
     call: &Call<'_>,
     OpenTable { client, table }: &OpenTable,
     index: &GlobalIndex,
-    asked: &ReadPage,
+    spec: &ReadPage,
     mut request: RangeRequest,
     selection: &[u8],
 ) -> Result<ItemPage, ApiError> {
@@ -138,22 +138,22 @@ async fn read_global(
         return Err(no_such_index(&index.name));
     }
     let reading = pin!(client.range_selected(&table, None, &request, selection));
-    charged(call, &table, asked, reading, ItemPage::scanned_bytes).await
+    charged(call, &table, spec, reading, ItemPage::scanned_bytes).await
 }
 
 /// The response to Query and Scan.
-pub async fn answer(asked: ReadPage, found: PageResult) -> Result<ApiResponse, ApiError> {
+pub async fn answer(spec: ReadPage, found: PageResult) -> Result<ApiResponse, ApiError> {
     let found_bytes = found.page.rows().map(|(_, item)| item.len()).sum();
     let answer = move || {
         let PageResult { page, next, used } = &found;
         let reply = PageReply {
-            request: &asked,
+            request: &spec,
             count: page.len(),
             scanned: page.scanned(),
             next: next.as_ref(),
             used,
         };
-        let mut out = Vec::with_capacity(ANSWER_BYTES + found_bytes);
+        let mut out = Vec::with_capacity(RESPONSE_BYTES + found_bytes);
         reply::write_page(&mut out, &reply, page.rows().map(|(_, item)| item)).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };

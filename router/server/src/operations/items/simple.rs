@@ -1,6 +1,6 @@
 //! GetItem and PutItem for a [`SimpleRequest`], using only the connection's buffers.
 
-use super::{answer_get, read, write};
+use super::{read, respond_get, write};
 use crate::operations::Call;
 use crate::response::{ApiResponse, malformed};
 use crate::scratch::SendBuffer;
@@ -26,7 +26,7 @@ pub async fn get(
     request.encode_key(&opened.table.schema, key)?;
     let found = read(call, &opened, key, request.consistent, &[]).await?;
     if found.item.as_ref().is_some_and(|item| item.len() > BUFFERED_ITEM_BYTES_MAX) {
-        return answer_get(GetItem::parse(call.body)?, found).await;
+        return respond_get(GetItem::parse(call.body)?, found).await;
     }
     answer(request, found.item.as_deref(), &found.used, send)
 }

@@ -1,6 +1,6 @@
 //! Backups, exports and imports, on an in-memory cluster of which one table is in an archive.
 
-use super::{carried_out, throughput};
+use super::{run_counted, throughput};
 use crate::archive::{Archive, now_ms};
 use crate::config::ArchiveSection;
 use crate::throughput::Throughput;
@@ -28,7 +28,7 @@ use tokio::sync::watch;
 const SHIPS: [(&str, &str); 3] = [("Aurora", "Hull"), ("Meteor", "Oslo"), ("Zephyr", "Bergen")];
 
 /// A router with its cluster and archive.
-struct World {
+struct Fixture {
     client: Client,
     archive: Archive,
     throughput: Throughput,
@@ -40,14 +40,14 @@ struct World {
     _directory: TempDir,
 }
 
-impl World {
+impl Fixture {
     /// A cluster with point-in-time recovery on the table `ships`, whose items exist only in the archive.
-    async fn start() -> World {
-        World::start_busy(0).await
+    async fn start() -> Fixture {
+        Fixture::start_busy(0).await
     }
 
     /// The same, but the table is archived only after this many rejections.
-    async fn start_busy(refusals: u32) -> World {
+    async fn start_busy(refusals: u32) -> Fixture {
         let directory = tempfile::tempdir().unwrap();
         let url = |folder: &str| format!("file://{}/{folder}", directory.path().display());
         let section = ArchiveSection {
@@ -79,8 +79,8 @@ impl World {
         };
         let (days, earliest_ms, latest_ms) = (Some(35), Some(1), Some(now_ms()));
         let recovery = Recovery { table: row.id, days, earliest_ms, latest_ms };
-        let asked = AtomicU32::new(0);
-        let is_busy = move || asked.fetch_add(1, Ordering::Relaxed) < refusals;
+        let calls = AtomicU32::new(0);
+        let is_busy = move || calls.fetch_add(1, Ordering::Relaxed) < refusals;
         cluster.intercept(move |request| {
             let answer = match request.kind() {
                 Some(Kind::ChangeRecovery) => request.reply(&recovery),
@@ -94,19 +94,19 @@ impl World {
             None
         });
         let throughput = throughput();
-        World { client, archive, throughput, cluster, at_ms, _stop: stop, _directory: directory }
+        Fixture { client, archive, throughput, cluster, at_ms, _stop: stop, _directory: directory }
     }
 
-    async fn ask(&self, operation: Operation, body: Value) -> Value {
-        let way = (&self.client, Some(&self.archive));
-        let (_, answer) = carried_out(&self.throughput, way, operation, &body.to_string()).await;
+    async fn send(&self, operation: Operation, body: Value) -> Value {
+        let context = (&self.client, Some(&self.archive));
+        let (_, answer) = run_counted(&self.throughput, context, operation, &body.to_string()).await;
         serde_json::from_str(&answer).unwrap()
     }
 
     /// Polls until an export or import ends, and returns its description.
-    async fn until_over(&self, operation: Operation, body: &Value, [name, status]: [&str; 2]) -> Value {
+    async fn until_done(&self, operation: Operation, body: &Value, [name, status]: [&str; 2]) -> Value {
         loop {
-            let description = self.ask(operation, body.clone()).await[name].take();
+            let description = self.send(operation, body.clone()).await[name].take();
             if description[status] != "IN_PROGRESS" {
                 return description;
             }
@@ -136,114 +136,114 @@ async fn store(archive: &Archive, folder: Folder) {
 
 #[tokio::test]
 async fn backups_are_found_until_they_are_deleted() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     let create = |name: &str| json!({ "TableName": "ships", "BackupName": name });
     let mut arns = Vec::new();
     for name in ["first", "second"] {
-        let made = world.ask(Operation::CreateBackup, create(name)).await;
-        let details = &made["BackupDetails"];
+        let created = world.send(Operation::CreateBackup, create(name)).await;
+        let details = &created["BackupDetails"];
         assert_eq!((&details["BackupName"], &details["BackupStatus"]), (&json!(name), &json!("AVAILABLE")));
         arns.push(details["BackupArn"].clone());
         // IDs from the same millisecond are unordered.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    let page = world.ask(Operation::ListBackups, json!({ "TableName": "ships", "Limit": 1 })).await;
+    let page = world.send(Operation::ListBackups, json!({ "TableName": "ships", "Limit": 1 })).await;
     assert_eq!(
         (&page["BackupSummaries"][0]["BackupArn"], &page["LastEvaluatedBackupArn"]),
         (&arns[0], &arns[0])
     );
-    let rest = world.ask(Operation::ListBackups, json!({ "ExclusiveStartBackupArn": arns[0] })).await;
+    let rest = world.send(Operation::ListBackups, json!({ "ExclusiveStartBackupArn": arns[0] })).await;
     assert_eq!(rest["BackupSummaries"].as_array().unwrap().len(), 1);
     assert_eq!(
         (&rest["BackupSummaries"][0]["BackupArn"], &rest["LastEvaluatedBackupArn"]),
         (&arns[1], &json!(null))
     );
     let one = json!({ "BackupArn": arns[0] });
-    let found = world.ask(Operation::DescribeBackup, one.clone()).await;
+    let found = world.send(Operation::DescribeBackup, one.clone()).await;
     assert_eq!(found["BackupDescription"]["SourceTableDetails"]["TableName"], "ships");
-    let gone = world.ask(Operation::DeleteBackup, one.clone()).await;
+    let gone = world.send(Operation::DeleteBackup, one.clone()).await;
     assert_eq!(gone["BackupDescription"]["BackupDetails"]["BackupStatus"], "DELETED");
-    let refused = world.ask(Operation::DescribeBackup, one).await;
+    let refused = world.send(Operation::DescribeBackup, one).await;
     assert!(refused["__type"].as_str().unwrap().ends_with("#BackupNotFoundException"), "{refused}");
 }
 
 #[tokio::test]
 async fn an_incomplete_archive_rejects_backups_and_restores_with_the_reason() {
-    let world = World::start().await;
+    let world = Fixture::start().await;
     let create = json!({ "TableName": "ships", "BackupName": "first" });
-    let made = world.ask(Operation::CreateBackup, create.clone()).await;
+    let created = world.send(Operation::CreateBackup, create.clone()).await;
     let objects = world.archive.store.list("", "").await.unwrap().objects;
     let part = &objects.iter().find(|object| object.name.contains("/part/")).unwrap().name;
     world.archive.store.delete(part).await.unwrap();
-    let restore = json!({ "BackupArn": made["BackupDetails"]["BackupArn"], "TargetTableName": "copy" });
+    let restore = json!({ "BackupArn": created["BackupDetails"]["BackupArn"], "TargetTableName": "copy" });
     for (operation, body) in [
         (Operation::CreateBackup, create),
         (Operation::RestoreTableFromBackup, restore),
         (Operation::DeleteTable, json!({ "TableName": "ships" })),
     ] {
-        let answer = world.ask(operation, body).await;
+        let answer = world.send(operation, body).await;
         assert!(answer.to_string().contains(&format!("{part} is missing")), "{answer}");
     }
-    let listed = world.ask(Operation::ListBackups, json!({ "BackupType": "ALL" })).await;
+    let listed = world.send(Operation::ListBackups, json!({ "BackupType": "ALL" })).await;
     assert_eq!(listed["BackupSummaries"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
 async fn a_backup_waits_until_the_archive_has_the_table() {
     // More than the client's own retries.
-    let world = World::start_busy(12).await;
+    let world = Fixture::start_busy(12).await;
     let create = json!({ "TableName": "ships", "BackupName": "first" });
-    let made = world.ask(Operation::CreateBackup, create).await;
-    assert_eq!(made["BackupDetails"]["BackupStatus"], "AVAILABLE", "{made}");
+    let created = world.send(Operation::CreateBackup, create).await;
+    assert_eq!(created["BackupDetails"]["BackupStatus"], "AVAILABLE", "{created}");
 }
 
 #[tokio::test]
-async fn a_backup_stays_while_a_table_is_made_of_it() {
-    let world = World::start().await;
+async fn backup_cannot_be_deleted_during_a_restore() {
+    let world = Fixture::start().await;
     let create = json!({ "TableName": "ships", "BackupName": "first" });
-    let made = world.ask(Operation::CreateBackup, create).await;
-    let backup = json!({ "BackupArn": made["BackupDetails"]["BackupArn"] });
+    let created = world.send(Operation::CreateBackup, create).await;
+    let backup = json!({ "BackupArn": created["BackupDetails"]["BackupArn"] });
     let mut copy = world.client.describe_table("ships").await.unwrap();
     copy.settings.restored = Some(Restored { source: copy.id, at_ms: world.at_ms });
     copy.id = TableId(99);
     for (status, is_refused) in [(TableStatus::Creating, true), (TableStatus::Active, false)] {
         (copy.name, copy.status) = ("copy".to_owned(), status);
         world.cluster.change(|data| data.write_row(table_key("copy"), &copy.to_attributes()));
-        let answer = world.ask(Operation::DeleteBackup, backup.clone()).await;
+        let answer = world.send(Operation::DeleteBackup, backup.clone()).await;
         let error = answer["__type"].as_str().unwrap_or_default();
         assert_eq!(error.ends_with("#BackupInUseException"), is_refused, "{answer}");
     }
 }
 
 #[tokio::test]
-async fn a_deleted_table_leaves_a_backup_that_nobody_deletes() {
-    let world = World::start().await;
-    world.ask(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
+async fn deleted_table_leaves_an_undeletable_backup() {
+    let world = Fixture::start().await;
+    world.send(Operation::DeleteTable, json!({ "TableName": "ships" })).await;
     assert!(world.client.describe_table("ships").await.is_err());
-    let listed = world.ask(Operation::ListBackups, json!({ "BackupType": "SYSTEM" })).await;
+    let listed = world.send(Operation::ListBackups, json!({ "BackupType": "SYSTEM" })).await;
     let backup = &listed["BackupSummaries"][0];
     assert_eq!(backup["BackupName"], "ships$DeletedTableBackup");
-    let refused = world.ask(Operation::DeleteBackup, json!({ "BackupArn": backup["BackupArn"] })).await;
+    let refused = world.send(Operation::DeleteBackup, json!({ "BackupArn": backup["BackupArn"] })).await;
     let text = refused["message"].as_str().unwrap();
     assert!(text.contains("not allowed to delete the system backup"), "{text}");
 }
 
 #[tokio::test]
-async fn what_was_exported_can_be_imported() {
-    let world = World::start().await;
+async fn exports_can_be_imported() {
+    let world = Fixture::start().await;
     let arn = "arn:aws:dynamodb:eu-west-1:000000000000:table/ships";
     let order = json!({ "TableArn": arn, "S3Bucket": "files", "S3Prefix": "daily", "ClientToken": "one" });
-    let begun = world.ask(Operation::ExportTableToPointInTime, order.clone()).await;
+    let begun = world.send(Operation::ExportTableToPointInTime, order.clone()).await;
     let export = json!({ "ExportArn": begun["ExportDescription"]["ExportArn"] });
     let described = ["ExportDescription", "ExportStatus"];
-    let done = world.until_over(Operation::DescribeExport, &export, described).await;
+    let done = world.until_done(Operation::DescribeExport, &export, described).await;
     assert_eq!((&done["ExportStatus"], &done["ItemCount"]), (&json!("COMPLETED"), &json!(3)), "{done}");
     let time = done["ExportTime"].as_f64().unwrap();
     assert_eq!((time * 1000.0).round() as u64, world.at_ms, "the cluster says as of when it is");
-    let again = world.ask(Operation::ExportTableToPointInTime, order).await;
+    let again = world.send(Operation::ExportTableToPointInTime, order).await;
     assert_eq!(again["ExportDescription"], done, "it was asked for before");
     let other = json!({ "TableArn": arn, "S3Bucket": "others", "ClientToken": "one" });
-    let refused = world.ask(Operation::ExportTableToPointInTime, other).await;
+    let refused = world.send(Operation::ExportTableToPointInTime, other).await;
     assert!(refused["__type"].as_str().unwrap().ends_with("#ExportConflictException"), "{refused}");
 
     let (folder, _) = done["ExportManifest"].as_str().unwrap().rsplit_once('/').unwrap();
@@ -258,16 +258,16 @@ async fn what_was_exported_can_be_imported() {
             "BillingMode": "PAY_PER_REQUEST",
         },
     });
-    let begun = world.ask(Operation::ImportTable, order).await;
+    let begun = world.send(Operation::ImportTable, order).await;
     let import = json!({ "ImportArn": begun["ImportTableDescription"]["ImportArn"] });
     let described = ["ImportTableDescription", "ImportStatus"];
-    let done = world.until_over(Operation::DescribeImport, &import, described).await;
+    let done = world.until_done(Operation::DescribeImport, &import, described).await;
     let counts = (&done["ImportedItemCount"], &done["ErrorCount"]);
     assert_eq!((&done["ImportStatus"], counts), (&json!("COMPLETED"), (&json!(3), &json!(0))), "{done}");
     for (name, port) in SHIPS {
         let get = json!({ "TableName": "fleet", "Key": { "name": { "S": name } } });
-        assert_eq!(world.ask(Operation::GetItem, get).await["Item"]["port"]["S"], port);
+        assert_eq!(world.send(Operation::GetItem, get).await["Item"]["port"]["S"], port);
     }
-    let listed = world.ask(Operation::ListImports, json!({})).await;
+    let listed = world.send(Operation::ListImports, json!({})).await;
     assert_eq!(listed["ImportSummaryList"][0]["ImportArn"], import["ImportArn"]);
 }

@@ -19,7 +19,7 @@ pub(super) fn needs_old(capacity: Capacity, table: &TableRow) -> bool {
 
 /// Each action's consumed index capacity, if the response reports it. `old` are the old items; `body_bytes` is the
 /// request size.
-pub(super) async fn used_of_indexes(
+pub(super) async fn index_capacity(
     capacity: Capacity,
     actions: &Arc<[Transact]>,
     old: Vec<Option<StoredItem>>,
@@ -47,7 +47,7 @@ fn used_by(capacity: Capacity, action: &Transact, old: Option<&[u8]>) -> Capacit
         TransactKind::Put(item) => Some(item.as_slice()),
         TransactKind::Delete => None,
         TransactKind::Update { program, key_item } => {
-            updated = made_by(program, key_item, old);
+            updated = apply_update(program, key_item, old);
             updated.as_deref()
         }
     };
@@ -55,7 +55,7 @@ fn used_by(capacity: Capacity, action: &Transact, old: Option<&[u8]>) -> Capacit
 }
 
 /// Recomputes an update's result, as the partition did.
-fn made_by(program: &[u8], key_item: &[u8], old: Option<&[u8]>) -> Option<Vec<u8>> {
+fn apply_update(program: &[u8], key_item: &[u8], old: Option<&[u8]>) -> Option<Vec<u8>> {
     let old = old.map(ItemView::parse).transpose().ok()?;
     let key_item = ItemView::parse(key_item).ok()?;
     let made = UpdateView::check(program).ok()?.apply(old.as_ref(), &key_item).ok()?;
@@ -72,7 +72,7 @@ mod tests {
     use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeyType};
 
     #[test]
-    fn each_action_uses_indexes_by_what_it_makes_of_the_item_before() {
+    fn index_capacity_depends_on_the_old_and_new_item() {
         let mut table = table(None);
         let sort = KeyAttribute { name: "place".into(), key_type: KeyType::S };
         let by_place = LocalIndex { id: 1, name: "byPlace".into(), sort, projection: Projection::KeysOnly };

@@ -1,6 +1,6 @@
 //! Counts the outcomes of an import's records, and decides how it ends.
 
-use crate::response::told;
+use crate::response::error_text;
 use crate::transfers::export::failure;
 use evenkeel_client::Error;
 use evenkeel_dynamodb::reply::{Failure, ImportState};
@@ -28,7 +28,7 @@ impl From<(Origin, Result<(), Error>)> for Event {
         match written {
             Ok(()) => Event::Written,
             Err(Error::Invalid { message } | Error::IndexKey { message }) => Event::Bad(origin, message),
-            Err(error) => Event::Stopped(failure("WriteFailed", told(&error))),
+            Err(error) => Event::Stopped(failure("WriteFailed", error_text(&error))),
         }
     }
 }

@@ -99,8 +99,8 @@ impl BinaryStream {
             if self.is_damaged || (self.text.fill(HEADER_BYTES_MAX)?.is_empty() && self.list_bytes == 0) {
                 return Ok(None);
             }
-            let Some((code, header_bytes, body_bytes)) = header(self.text.held()) else {
-                break Err(self.give_up());
+            let Some((code, header_bytes, body_bytes)) = header(self.text.buffered()) else {
+                break Err(self.abort());
             };
             if code == LIST && self.list_bytes == 0 {
                 self.text.take(header_bytes);
@@ -112,10 +112,10 @@ impl BinaryStream {
             if bytes > VALUE_BYTES_MAX {
                 // An annotated value may be a symbol table, without which later names would be wrong.
                 let is_skipped = code != ANNOTATED && self.text.skip(bytes)?;
-                break Err(if is_skipped { Unreadable::TooLong.to_string() } else { self.give_up() });
+                break Err(if is_skipped { Unreadable::TooLong.to_string() } else { self.abort() });
             }
             if self.text.fill(bytes)?.len() < bytes {
-                break Err(self.give_up());
+                break Err(self.abort());
             }
             let value = self.text.take(bytes);
             let parsed = match check_lengths(value, DEPTH_MAX) {
@@ -125,7 +125,7 @@ impl BinaryStream {
             match parsed {
                 Ok(None) => {}
                 Ok(Some(change)) => break Ok(change),
-                Err(error) if code == ANNOTATED => break Err(format!("{error}; {}", self.give_up())),
+                Err(error) if code == ANNOTATED => break Err(format!("{error}; {}", self.abort())),
                 Err(error) => break Err(error),
             }
         };
@@ -134,7 +134,7 @@ impl BinaryStream {
     }
 
     /// Ends the stream; returns the message for that.
-    fn give_up(&mut self) -> String {
+    fn abort(&mut self) -> String {
         self.is_damaged = true;
         "the binary Ion is truncated or unreadable at this record; the rest of the file was not read"
             .to_owned()

@@ -77,7 +77,7 @@ fn a_record_of_an_incremental_export_is_its_new_image_or_a_deletion() {
 }
 
 #[test]
-fn what_is_wrong_is_named_with_its_place() {
+fn errors_include_the_position() {
     let deep = format!("{{Item:{{pk:\"a\",d:{}{}}}}}", "[".repeat(32), "]".repeat(32));
     let bottomless = format!("{{Item:{}{}}}", "[".repeat(100_000), "]".repeat(100_000));
     for (line, fault) in [
@@ -118,7 +118,7 @@ fn every_layout_and_encoding_is_recognised_and_gives_the_same_items() {
         list.into_bytes(),
     ];
     for stream in streams {
-        assert_eq!(records(Text::in_pieces(&stream), None), all(&*lines), "{}", stream.escape_ascii());
+        assert_eq!(records(Text::in_chunks(&stream), None), all(&*lines), "{}", stream.escape_ascii());
     }
 }
 

@@ -67,15 +67,15 @@ impl TextStream {
     /// Skips blanks, comments and the punctuation of a top-level list; false at the end.
     fn skip_to_value(&mut self) -> io::Result<bool> {
         let mut is_last = false;
-        while let Some(first) = self.text.pass(|byte| byte.is_ascii_whitespace())? {
+        while let Some(first) = self.text.skip_while(|byte| byte.is_ascii_whitespace())? {
             match (first, self.in_list) {
                 (b'[', false) | (b',' | b']', true) => {
                     self.in_list = first != b']';
                     self.text.take(1);
                 }
-                (0xEF, _) if self.text.pass_mark()? => {}
-                _ => match one_blank(self.text.held(), is_last) {
-                    None if !is_last && self.text.held().len() <= VALUE_BYTES_MAX => {
+                (0xEF, _) if self.text.skip_bom()? => {}
+                _ => match one_blank(self.text.buffered(), is_last) {
+                    None if !is_last && self.text.buffered().len() <= VALUE_BYTES_MAX => {
                         is_last = !self.text.grow()?
                     }
                     None | Some(0) => return Ok(true),
@@ -90,11 +90,11 @@ impl TextStream {
     fn scan(&mut self) -> io::Result<Scan> {
         let mut is_last = false;
         loop {
-            match scan(self.text.held(), is_last) {
+            match scan(self.text.buffered(), is_last) {
                 Scan::Value(end) if end > VALUE_BYTES_MAX => {
                     return Ok(Scan::Rejected(end, Unreadable::TooLong));
                 }
-                Scan::Partial if self.text.held().len() > VALUE_BYTES_MAX => {
+                Scan::Partial if self.text.buffered().len() > VALUE_BYTES_MAX => {
                     return Ok(Scan::Broken(Unreadable::TooLong));
                 }
                 Scan::Partial if !is_last => is_last = !self.text.grow()?,
@@ -106,8 +106,8 @@ impl TextStream {
     /// Skips the lines of a record without a recognisable end; returns the message for it.
     fn skip_broken(&mut self, reason: Unreadable) -> io::Result<String> {
         loop {
-            self.text.pass(|byte| byte != b'\n')?;
-            let Some(first) = self.text.pass(|byte| byte.is_ascii_whitespace())? else {
+            self.text.skip_while(|byte| byte != b'\n')?;
+            let Some(first) = self.text.skip_while(|byte| byte.is_ascii_whitespace())? else {
                 self.in_list = false;
                 return Ok(format!("{reason}; skipped to the end of the file"));
             };

@@ -6,7 +6,7 @@ use super::*;
 fn values(text: &str) -> Vec<(u64, Result<String, Unreadable>)> {
     let whole = values_of(text.as_bytes().to_vec());
     if text.len() < 10_000 {
-        assert_eq!(values_in(Text::in_pieces(text)), whole, "{text}");
+        assert_eq!(values_in(Text::in_chunks(text)), whole, "{text}");
     }
     whole
 }
@@ -68,13 +68,13 @@ fn a_list_of_items_is_read_whatever_its_size() {
     let mut values = Values::new(Text::new(Box::new(io::Cursor::new(text))), "pk");
     for _ in 0..count {
         assert!(values.next_value().unwrap().unwrap().text == Ok(&item));
-        assert!(values.text.held().len() <= VALUE_BYTES_MAX + 512 * 1024, "memory is bounded");
+        assert!(values.text.buffered().len() <= VALUE_BYTES_MAX + 512 * 1024, "memory is bounded");
     }
     assert_eq!(values.next_value().unwrap(), None);
 }
 
 #[test]
-fn a_value_that_is_no_json_costs_itself_only() {
+fn malformed_value_does_not_affect_others() {
     let good = r#"{"pk":"a"}"#;
     let cases = [
         // Lines of their own.
@@ -103,7 +103,7 @@ fn a_value_that_is_no_json_costs_itself_only() {
 }
 
 #[test]
-fn a_file_that_ends_too_early_says_so() {
+fn truncated_file_is_reported() {
     let good = r#"{"pk":"a"}"#;
     let cut = (1, Err(Unreadable::Unclosed));
     assert_eq!(values(&format!("[{good}")), [texts([(1, good)]), vec![cut.clone()]].concat());
@@ -124,7 +124,7 @@ fn what_is_lost_with_a_broken_value_is_reported() {
 }
 
 #[test]
-fn a_value_over_the_limit_is_passed_over_and_the_next_is_read() {
+fn oversized_value_is_skipped() {
     let long = |bytes: usize| format!(r#"{{"pk":"{}"}}"#, "x".repeat(bytes - r#"{"pk":""}"#.len()));
     let text =
         [long(VALUE_BYTES_MAX), long(VALUE_BYTES_MAX + 1), long(3 * VALUE_BYTES_MAX), long(20)].join("\n");
@@ -137,13 +137,13 @@ fn a_value_over_the_limit_is_passed_over_and_the_next_is_read() {
 }
 
 #[test]
-fn what_is_not_utf_8_is_named_by_its_place() {
+fn invalid_utf8_is_reported_with_its_position() {
     let expected = [(1, Err(Unreadable::NotUtf8(3))), (2, Ok("{}".to_owned()))];
     assert_eq!(values_of(b"{\"\xff\":1}\n{}".to_vec()), expected);
 }
 
 #[test]
-fn time_grows_no_faster_than_the_text_where_no_bracket_closes() {
+fn unclosed_brackets_parse_in_linear_time() {
     let text = "{\"a\":[\n".repeat(50_000);
     assert_eq!(values(&text).len(), 50_000);
 }

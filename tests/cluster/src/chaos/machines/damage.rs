@@ -1,17 +1,17 @@
 //! Disk corruption, and restart on a corrupt WAL.
 
 use super::{Machines, READY_WITHIN, system};
-use crate::bit_rot::frames::{CorruptFrame, rot_frames};
-use crate::bit_rot::{CorruptLeaf, rot_leaves};
+use crate::bit_rot::frames::{CorruptFrame, corrupt_frames};
+use crate::bit_rot::{CorruptLeaf, corrupt_leaves};
 use crate::chaos::ChaosError;
 use std::fs;
 use std::path::PathBuf;
 
 impl Machines {
     /// Damages every leaf on the disk of a machine; returns them.
-    pub fn rot_leaves(&self, at: usize) -> Result<Vec<CorruptLeaf>, ChaosError> {
+    pub fn corrupt_leaves(&self, at: usize) -> Result<Vec<CorruptLeaf>, ChaosError> {
         let directory = self.data_of(at);
-        rot_leaves(&directory).map_err(system(&directory))
+        corrupt_leaves(&directory).map_err(system(&directory))
     }
 
     /// Repairs the leaves that are still there.
@@ -20,9 +20,9 @@ impl Machines {
     }
 
     /// Damages some of the newest frames in the log of a machine; returns them.
-    pub fn rot_frames(&self, at: usize) -> Result<Vec<CorruptFrame>, ChaosError> {
+    pub fn corrupt_frames(&self, at: usize) -> Result<Vec<CorruptFrame>, ChaosError> {
         let directory = self.data_of(at);
-        rot_frames(&directory).map_err(system(&directory))
+        corrupt_frames(&directory).map_err(system(&directory))
     }
 
     /// Kills the node of a machine whose log has lost these frames, and starts it again; returns when it is ready.
@@ -44,10 +44,10 @@ impl Machines {
         self.start_node(at)?;
         let process = self.machines[at].process.as_ref().expect("it was started");
         let is_ready = process.ready.recv_timeout(READY_WITHIN).is_ok();
-        let said = fs::read_to_string(&log).map_err(system(&log))?;
+        let logged = fs::read_to_string(&log).map_err(system(&log))?;
         let reason = if !is_ready {
-            format!("is not ready after {READY_WITHIN:?}, or has ended: {}", self.last_words(&name))
-        } else if let Some(frame) = needed.iter().find(|frame| !frame.is_told(&said[before..])) {
+            format!("is not ready after {READY_WITHIN:?}, or has ended: {}", self.log_tail(&name))
+        } else if let Some(frame) = needed.iter().find(|frame| !frame.is_reported(&logged[before..])) {
             format!("has started without reporting frame {}, which is lost", frame.sequence)
         } else {
             return Ok(());

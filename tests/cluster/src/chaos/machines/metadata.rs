@@ -48,11 +48,11 @@ impl Machines {
     }
 
     /// Restarts metadata servers that exited unexpectedly.
-    pub(super) fn look_at_metadata(&mut self) -> Result<(), ChaosError> {
+    pub(super) fn supervise_metadata(&mut self) -> Result<(), ChaosError> {
         for (index, at) in SERVERS.into_iter().enumerate() {
             if let Some(status) = ended(&mut self.metadata[index]) {
                 let name = format!("metadata-{}", at + 1);
-                self.ended.push(format!("{name}: {status}; {}", self.last_words(&name)));
+                self.ended.push(format!("{name}: {status}; {}", self.log_tail(&name)));
                 self.start_metadata()?;
             }
         }

@@ -1,7 +1,7 @@
 //! The cluster that is destroyed: its faults, and the backups and restore times that it advertises meanwhile.
 
 use super::history::{History, Load, call, now_ms};
-use crate::{CUT_WITHIN, LOOK_PAUSE, SENT_EVERY, archive, protect};
+use crate::{CUT_WITHIN, POLL_PERIOD, SENT_EVERY, archive, protect};
 use evenkeel_cluster_tests::{Cluster, Random, binary};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +82,7 @@ fn write_wrapper(data: &Path, faketime: &str) -> PathBuf {
 }
 
 async fn start_node(cluster: &mut Cluster, node: usize, wrapper: &Path) {
-    cluster.start_again(node, wrapper).await;
+    cluster.respawn(node, wrapper).await;
     let pid = cluster.node_pids()[node];
     let maps = fs::read_to_string(format!("/proc/{pid}/maps"));
     assert!(maps.is_ok_and(|maps| maps.contains("libfaketime")), "libfaketime is not loaded");
@@ -90,7 +90,7 @@ async fn start_node(cluster: &mut Cluster, node: usize, wrapper: &Path) {
     for name in ["faketime_shm", "sem.faketime_sem"] {
         let _ = fs::remove_file(format!("/dev/shm/{name}_{pid}"));
     }
-    cluster.until_whole().await;
+    cluster.until_synced().await;
 }
 
 async fn create_table(cluster: &Cluster, table: &str) {
@@ -163,13 +163,13 @@ impl Source {
         let began = Instant::now();
         while !self.observe().await {
             assert!(began.elapsed() < CUT_WITHIN, "backups still fail after {fault:?}");
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_PERIOD).await;
         }
     }
 
     /// The index of a node that leads the catalogue or a partition under load.
     async fn random_leader(&mut self) -> usize {
-        self.cluster.until_whole().await;
+        self.cluster.until_synced().await;
         let mut partitions = self.cluster.client.partitions().await.expect("all nodes run");
         partitions.retain(|one| one.partition.0 == 0 || self.load.history().tables.contains(&one.table));
         let replicas = partitions.iter().flat_map(|partition| &partition.replicas);
@@ -193,7 +193,7 @@ impl Source {
         self.wait_for_writes().await;
         self.cluster.kill(ROUTER).await;
         self.load.history().is_burst = false;
-        self.cluster.start_again(ROUTER, binary::evenkeel()).await;
+        self.cluster.respawn(ROUTER, binary::evenkeel()).await;
         let name = format!("{old}$DeletedTableBackup");
         assert!(self.request_backup(name, "DeleteTable", json!({ "TableName": old })).await);
         self.load.history().tables[1] = new;

@@ -25,8 +25,8 @@ pub fn debian() -> Vec<Stanza> {
     let run = |program: &str, argument: &str| match Command::new(program).arg(argument).output() {
         Ok(output) if output.status.success() => output.stdout,
         Ok(output) => {
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            not_run(&format!("{program} {argument} failed: {said}"))
+            let logged = String::from_utf8_lossy(&output.stderr).into_owned();
+            not_run(&format!("{program} {argument} failed: {logged}"))
         }
         Err(error) => not_run(&format!("{program} cannot run: {error}")),
     };
@@ -175,10 +175,10 @@ fn acknowledged(output: &Output, list: &Path) -> Vec<usize> {
     let listed = std::fs::read_to_string(list).expect("the import made it");
     let line = |place: &str| place.rsplit(':').next().and_then(|line| line.parse().ok());
     let lines: Vec<usize> = listed.lines().map(|place| line(place).expect("FILE:LINE")).collect();
-    let said = String::from_utf8_lossy(&output.stderr);
+    let logged = String::from_utf8_lossy(&output.stderr);
     match output.status.code() {
         Some(0) => println!("the import had ended before the kill"),
-        Some(1) => assert!(said.contains(&format!("{} items were acknowledged", lines.len())), "{said}"),
+        Some(1) => assert!(logged.contains(&format!("{} items were acknowledged", lines.len())), "{logged}"),
         _ => panic!("{output:?}"),
     }
     lines

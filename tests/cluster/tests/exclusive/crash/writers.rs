@@ -166,7 +166,7 @@ impl Writers {
     }
 
     /// Waits for the writers, whose cluster is gone.
-    pub async fn take_back(&mut self, written: JoinSet<Writer>) {
+    pub async fn join_all(&mut self, written: JoinSet<Writer>) {
         self.0 = written.join_all().await;
         self.0.sort_by_key(|writer| writer.id);
         let in_doubt = self.0.iter().flat_map(|writer| &writer.possible).filter(|states| states.len() > 1);

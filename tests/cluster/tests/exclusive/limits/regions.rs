@@ -55,7 +55,7 @@ pub async fn run(mut random: Random, is_long: bool) {
         workload.move_in_indexes(&first, table).await;
     }
     second.kill_and_restart_all(binary::evenkeel()).await;
-    second.until_whole().await;
+    second.until_synced().await;
     compare([&first, &second], &workload).await;
     phase("expire and verify");
     for table in all {

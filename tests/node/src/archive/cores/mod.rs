@@ -33,7 +33,7 @@ fn a_key_rotation_does_not_wait_for_the_upload_interval() {
 #[test]
 fn a_conversion_takes_one_snapshot_of_each_idle_partition() {
     for seed in seeds(3) {
-        let world = World::without_marks(seed);
+        let world = World::without_checks(seed);
         world.write_all("plaintext");
         world.split(20, [11, 12]);
         world.until_archived();
@@ -51,10 +51,10 @@ fn a_conversion_takes_one_snapshot_of_each_idle_partition() {
 }
 
 #[test]
-fn a_partition_that_is_split_before_anything_was_sent_is_whole_in_the_archive() {
+fn a_partition_split_before_any_upload_is_fully_archived() {
     for seed in seeds(6) {
         let world = World::new(seed);
-        world.set_away();
+        world.set_down();
         world.write_all("of the whole");
         world.split(20, [11, 12]);
         world.split(25, [13, 14]);
@@ -71,7 +71,7 @@ fn a_partition_that_is_split_before_anything_was_sent_is_whole_in_the_archive() 
 #[test]
 fn slow_uploads_leave_no_gap_after_a_split() {
     for latency_s in [2, 5, 10] {
-        let world = World::without_marks(latency_s);
+        let world = World::without_checks(latency_s);
         world.write_all("archived");
         world.until_archived();
         world
@@ -89,10 +89,10 @@ fn slow_uploads_leave_no_gap_after_a_split() {
 }
 
 #[test]
-fn what_no_core_had_sent_is_sent_after_all_of_them_have_restarted() {
+fn pending_entries_are_uploaded_after_all_cores_restart() {
     for seed in seeds(6) {
         let mut world = World::new(seed);
-        world.set_away();
+        world.set_down();
         world.write_all("before");
         if seed % 2 == 0 {
             world.split(20, [11, 12]);
@@ -107,7 +107,7 @@ fn what_no_core_had_sent_is_sent_after_all_of_them_have_restarted() {
 }
 
 #[test]
-fn another_leader_goes_on_where_the_last_one_has_stopped_sending() {
+fn a_new_leader_resumes_the_upload() {
     for seed in seeds(12) {
         let mut world = World::new(seed);
         for round in 0..4 {
@@ -125,7 +125,7 @@ fn another_leader_goes_on_where_the_last_one_has_stopped_sending() {
 }
 
 #[test]
-fn a_member_that_got_a_copy_of_the_content_goes_on_behind_it() {
+fn a_member_resumes_archiving_after_its_installed_snapshot() {
     let mut world = World::new(1);
     let (leader, _) = world.owner(11);
     let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -146,7 +146,7 @@ fn a_member_that_got_a_copy_of_the_content_goes_on_behind_it() {
 }
 
 #[test]
-fn a_member_that_has_only_the_log_sends_nothing() {
+fn a_log_replica_uploads_nothing() {
     let mut world = World::new(1);
     world.write_all("early");
     let (leader, partition) = world.owner(11);
@@ -166,9 +166,9 @@ fn a_member_that_has_only_the_log_sends_nothing() {
 }
 
 #[test]
-fn what_a_member_knew_that_was_replaced_is_not_lost() {
+fn replacing_a_member_loses_no_archive_data() {
     let mut world = World::new(3);
-    world.set_away();
+    world.set_down();
     world.write_all("early");
     world.start(3);
     let (leader, partition) = world.owner(11);
@@ -227,7 +227,7 @@ fn new_row() -> Vec<u8> {
 }
 
 #[test]
-fn a_partition_begins_with_what_others_held_at_a_second() {
+fn a_partition_is_restored_from_others_at_a_given_time() {
     let world = World::new(4);
     world.write_all("wanted");
     world.split(20, [11, 12]);
@@ -263,7 +263,7 @@ fn a_partition_begins_with_what_others_held_at_a_second() {
 }
 
 #[test]
-fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
+fn an_archive_with_a_lost_object_restarts_and_reports_the_gap() {
     let world = World::new(5);
     world.write_all("early");
     world.until_archived();
@@ -281,7 +281,7 @@ fn an_archive_that_has_lost_an_object_begins_anew_and_names_the_gap() {
     world.until_archived();
     world.pass(SECOND);
     let archiver = &world.core(1).archiver;
-    let cut = |time, is_now| world.run(archiver.refuse_gap(TABLE, time, is_now));
+    let cut = |time, is_now| world.run(archiver.reject_gap(TABLE, time, is_now));
     assert!(matches!(cut(early, false), Err(ArchiverError::Failed(_))));
     assert!(matches!(cut(early, true), Err(ArchiverError::InProgress(_))), "the next attempt will do");
     assert!(cut(world.now(), true).is_ok());
@@ -317,7 +317,7 @@ fn a_restore_from_lost_or_corrupt_objects_fails_within_seconds() {
 #[test]
 fn a_written_partition_costs_at_most_one_put_per_interval_and_as_many_lists() {
     const INTERVALS: u64 = 50;
-    let world = World::without_marks(9);
+    let world = World::without_checks(9);
     world.store.set_faults(StoreFaults::default());
     let write = |intervals: u64| {
         for _ in 0..4 * intervals {

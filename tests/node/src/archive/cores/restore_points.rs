@@ -144,7 +144,7 @@ fn a_short_clock_jump_closes_no_future_time() {
 fn the_reported_lag_grows_from_the_start_of_an_outage() {
     for is_idle in [false, true] {
         let world = world_with_watermarks();
-        world.set_away();
+        world.set_down();
         if !is_idle {
             world.write(11, "unsent");
         }

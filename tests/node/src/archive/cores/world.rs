@@ -56,7 +56,7 @@ impl Outbox for Link {
 }
 
 pub struct Core {
-    life: TestRuntime,
+    process: TestRuntime,
     pub engine: Engine<MemoryDisk, TestRuntime>,
     pub shard: Rc<TestShard>,
     pub archiver: Rc<TestArchiver>,
@@ -98,7 +98,7 @@ impl World {
     }
 
     /// The same without consistency checks, which read the archive.
-    pub fn without_marks(seed: u64) -> World {
+    pub fn without_checks(seed: u64) -> World {
         World::with(seed, 1_000_000 * SECOND, EVERY, None)
     }
 
@@ -131,59 +131,60 @@ impl World {
         self.store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM / 2, ..StoreFaults::default() });
     }
 
-    pub fn set_away(&self) {
+    pub fn set_down(&self) {
         self.store.set_faults(StoreFaults { is_away: true, ..StoreFaults::default() });
     }
 
     /// Creates a member of the group.
     pub fn create(&self, core: usize, local_replica: ReplicaDescriptor) {
-        let founders = [descriptor(0), descriptor(1), descriptor(2)];
+        let initial_members = [descriptor(0), descriptor(1), descriptor(2)];
         let row = encode_item(&row().to_attributes());
-        self.run(self.core(core).shard.create_member(ID, &row, &founders, local_replica.into())).unwrap();
+        self.run(self.core(core).shard.create_member(ID, &row, &initial_members, local_replica.into()))
+            .unwrap();
     }
 
     /// Starts a core on what its disk holds.
     pub fn start(&mut self, core: usize) {
-        let life = self.runtime.begin_incarnation();
+        let process = self.runtime.begin_incarnation();
         let wal = WalConfig { keys: self.keys.clone(), ..WalConfig::new(8 << 20, 128 << 20) };
         let small = small_engine(place(core), 16 << 20);
         let config = EngineConfig { held_log_bytes: wal.wal_bytes_max / 4, wal, notes_ns: 0, ..small };
-        let (engine, recovery) = open_engine(&life, &self.disks[core], config);
+        let (engine, recovery) = open_engine(&process, &self.disks[core], config);
         let (store_proxy, runner) = store_proxy(CLUSTER, StoreLimits::default());
-        let scratch = MemoryObjects::new(life.clone(), 1);
-        life.spawn(runner.run(self.store.with(life.clone()), scratch, life.clone()));
+        let scratch = MemoryObjects::new(process.clone(), 1);
+        process.spawn(runner.run(self.store.with(process.clone()), scratch, process.clone()));
         let verifier = ArchiveVerifier::new(store_proxy.clone());
         let outbox = Rc::new(Link { network: self.network.clone(), from: place(core) });
         let mut config = CoreConfig::new(place(core), outbox);
         // Lagging members quickly fall back to a snapshot.
         (config.tail_bytes_max, config.read_back_bytes) = (0, 0);
-        config.mark_interval_ns = self.mark_interval.as_nanos() as u64;
+        config.check_interval_ns = self.mark_interval.as_nanos() as u64;
         config.verifier = Some(verifier.clone() as Rc<dyn Verifier>);
-        let shard = Rc::new(Shard::open(engine.clone(), life.clone(), config, &recovery).unwrap());
+        let shard = Rc::new(Shard::open(engine.clone(), process.clone(), config, &recovery).unwrap());
         let settings = Settings {
             every: self.upload_interval,
             kept_bytes: 1 << 20,
             reference_bytes_per_second: Box::new(|| 1 << 30),
         };
         // One core reads everything from its disk, and one has little memory.
-        engine.wal().keep_fresh([64 << 10, 4 << 10, 0][core % 3]);
+        engine.wal().cache_tail([64 << 10, 4 << 10, 0][core % 3]);
         let archiver = Archiver::new(
             CLUSTER,
             shard.clone(),
             engine.clone(),
-            life.clone(),
+            process.clone(),
             store_proxy.clone(),
             settings,
         );
-        verifier.meet(&archiver);
-        life.spawn(archiver.clone().run());
+        verifier.attach(&archiver);
+        process.spawn(archiver.clone().run());
         self.network.shards.borrow_mut()[core] = Some(shard.clone());
-        self.cores[core] = Some(Core { life, engine, shard, archiver, store_proxy });
+        self.cores[core] = Some(Core { process, engine, shard, archiver, store_proxy });
     }
 
     /// Stops a core at once; what was being written is lost.
     pub fn crash(&mut self, core: usize) {
-        self.cores[core].take().unwrap().life.end_incarnation();
+        self.cores[core].take().unwrap().process.end_incarnation();
         self.network.shards.borrow_mut()[core] = None;
         self.disks[core] = self.disks[core].cut_power(|_, _, _| false);
     }

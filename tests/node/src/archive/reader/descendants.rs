@@ -27,7 +27,7 @@ fn the_children_of_a_partition_are_those_that_were_not_split_again() {
 }
 
 #[test]
-fn a_damaged_end_is_no_end_unless_another_object_has_it() {
+fn a_corrupt_split_entry_counts_only_if_another_object_has_it() {
     let (fixture, mut history) = (Fixture::new(1), History::new(whole(1)));
     history.write(Timestamp(1), &[], &[]);
     let halves = history.split(vec![7], [2, 3]).map(|half| half.row);

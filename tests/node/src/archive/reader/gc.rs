@@ -1,7 +1,7 @@
 //! Garbage collection deletes unneeded objects and keeps every guaranteed restore possible.
 
 use super::history::{CLUSTER, Content, Fixture, History, TABLE, put, random_table, whole};
-use super::rebuild::{all_untils, rebuilt, wanted};
+use super::rebuild::{all_limits, rebuilt, wanted};
 use bytes::Bytes;
 use evenkeel_archive::names::{Folder, GapName, PartName, backups, table_folder};
 use evenkeel_archive::{GcCounts, RebuildLimit, RebuildRequest, Window, collect_garbage};
@@ -60,7 +60,7 @@ fn put_backup(fixture: &Fixture, backup: &Backup) {
 }
 
 #[test]
-fn what_is_promised_stays_whenever_the_deletion_is_interrupted() {
+fn interrupted_gc_keeps_all_retained_data() {
     for seed in seeds(20) {
         let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, DAY_NS);
@@ -72,7 +72,7 @@ fn what_is_promised_stays_whenever_the_deletion_is_interrupted() {
             let is_promised =
                 |until: &RebuildLimit| !matches!(until, RebuildLimit::Time(time) if time.0 < from);
             let untils =
-                all_untils(history).into_iter().filter(|until| !matches!(until, RebuildLimit::Slot(_)));
+                all_limits(history).into_iter().filter(|until| !matches!(until, RebuildLimit::Slot(_)));
             promised.extend(untils.filter(is_promised).map(|until| wanted(history, until)));
         }
         for number in 0..random.below(4) as u32 {
@@ -119,7 +119,7 @@ fn collected(fixture: &Fixture, from_day: u64, now_ms: u64) -> GcCounts {
 }
 
 #[test]
-fn a_window_needs_the_newest_sure_base_a_spare_one_and_all_logs_from_there() {
+fn a_window_keeps_the_newest_verified_snapshot_a_spare_and_their_logs() {
     let (fixture, mut history) = (Fixture::new(1), History::new(whole(5)));
     daily(&mut history, 40);
     let logs: Vec<_> = (0..8).map(|log| history.log_of(5 * log, 5 * log + 5)).collect();
@@ -143,28 +143,28 @@ fn a_window_needs_the_newest_sure_base_a_spare_one_and_all_logs_from_there() {
 }
 
 #[test]
-fn a_split_partition_goes_when_both_children_can_do_without_it() {
+fn a_parent_is_deleted_when_neither_child_needs_it() {
     let (fixture, mut history) = (Fixture::new(1), History::new(whole(1)));
     daily(&mut history, 3);
-    let mut halves = history.split(b"m".to_vec(), [2, 3]);
+    let mut children = history.split(b"m".to_vec(), [2, 3]);
     fixture.put([history.log_of(0, 4)]);
     fixture.put(history.base(1, 1, true));
-    for half in &mut halves {
+    for half in &mut children {
         fixture.put_parent(half);
         half.write(Timestamp(half.time().0 + DAY_NS), &[], &[]);
         fixture.put([half.log_of(0, 1)]);
     }
     let is_there =
         || fixture.store.names().iter().any(|name| name.starts_with(&history.folder().to_string()));
-    fixture.put(halves[0].base(0, 1, true));
+    fixture.put(children[0].base(0, 1, true));
     collected(&fixture, 30, 0);
     assert!(is_there(), "the right half has nothing else");
-    fixture.put(halves[1].base(0, 1, true));
+    fixture.put(children[1].base(0, 1, true));
     collected(&fixture, 3, 0);
     assert!(is_there(), "the window begins before the split");
     collected(&fixture, 30, 0);
     assert!(!is_there());
-    for half in &halves {
+    for half in &children {
         let (_, items) =
             rebuilt(&fixture, &RebuildRequest::all(half.folder(), RebuildLimit::End), 0).unwrap();
         assert_eq!(items, half.last().content);
@@ -172,7 +172,7 @@ fn a_split_partition_goes_when_both_children_can_do_without_it() {
 }
 
 #[test]
-fn parts_of_unfinished_bases_and_what_was_replaced_go_after_a_while() {
+fn unfinished_snapshots_and_replaced_objects_expire() {
     let (fixture, history) = (Fixture::new(1), History::new(whole(5)));
     let part = PartName { slot: Slot(5), writer: 1, number: 0 }.in_folder(history.folder());
     let kept = part.replace("/part/", "/kept/");
@@ -185,7 +185,7 @@ fn parts_of_unfinished_bases_and_what_was_replaced_go_after_a_while() {
 }
 
 #[test]
-fn a_table_goes_when_the_catalogue_the_window_and_all_backups_are_done_with_it() {
+fn a_table_is_collected_when_no_row_window_or_backup_needs_it() {
     let fixture = Fixture::new(1);
     let mut catalogue =
         History::new(PartitionRow { table: TableId::CATALOGUE, ..whole(PartitionId::CATALOGUE.0) });

@@ -128,12 +128,12 @@ impl History {
     }
 
     /// The objects of a snapshot as of an entry, the manifest last.
-    pub fn base(&self, step: usize, writer: u64, is_sure: bool) -> Vec<(String, Bytes)> {
+    pub fn base(&self, step: usize, writer: u64, is_verified: bool) -> Vec<(String, Bytes)> {
         let step = &self.steps[step];
         let time = self.steps.iter().filter(|one| one.at.slot <= step.at.slot).map(|one| one.time).max();
         let mut parts = PartBuilder::new(self.folder(), self.row.generation, step.at.slot, writer);
         let full: Vec<_> = step.content.iter().filter_map(|(key, image)| parts.add(key, image)).collect();
-        let (last, (name, manifest)) = parts.finish(step.at, time.unwrap().max(self.begin.time), is_sure);
+        let (last, (name, manifest)) = parts.finish(step.at, time.unwrap().max(self.begin.time), is_verified);
         let parts = full.into_iter().chain(last).map(|(name, part)| (name.in_folder(self.folder()), part));
         parts.chain([(name.in_folder(self.folder()), manifest)]).collect()
     }

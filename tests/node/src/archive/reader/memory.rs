@@ -5,7 +5,7 @@ use bytes::Bytes;
 use evenkeel_archive::format::encode_log;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest, rebuild};
-use evenkeel_host::memory::most_bytes;
+use evenkeel_host::memory::peak_bytes;
 use evenkeel_host::{ObjectError, ObjectListing, Objects};
 use evenkeel_model::Timestamp;
 use evenkeel_storage::Position;
@@ -20,7 +20,7 @@ const MIB: usize = 1024 * 1024;
 #[derive(Clone, Default)]
 struct Scratch {
     objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
-    most_bytes: Rc<Cell<usize>>,
+    peak_bytes: Rc<Cell<usize>>,
 }
 
 impl Objects for Scratch {
@@ -28,7 +28,7 @@ impl Objects for Scratch {
         let mut objects = self.objects.borrow_mut();
         objects.insert(name.to_owned(), Bytes::copy_from_slice(&content));
         let bytes = objects.values().map(Bytes::len).sum();
-        self.most_bytes.set(self.most_bytes.get().max(bytes));
+        self.peak_bytes.set(self.peak_bytes.get().max(bytes));
         Ok(())
     }
 
@@ -47,7 +47,7 @@ impl Objects for Scratch {
 }
 
 #[test]
-fn a_rebuild_takes_as_much_memory_as_it_may_and_the_rest_goes_to_the_disk() {
+fn a_rebuild_spills_to_disk_at_its_memory_limit() {
     let (fixture, row) = (Fixture::new(1), whole(5));
     let folder = Folder { cluster: CLUSTER, table: row.table, partition: row.id };
     let mut at = Position::default();
@@ -69,9 +69,9 @@ fn a_rebuild_takes_as_much_memory_as_it_may_and_the_rest_goes_to_the_disk() {
         ControlFlow::<()>::Continue(())
     };
     let wanted = RebuildRequest::all(folder, RebuildLimit::End);
-    let (rebuilt, bytes) = most_bytes(|| fixture.run(rebuild(&fixture.store, &scratch, &wanted, MIB, take)));
+    let (rebuilt, bytes) = peak_bytes(|| fixture.run(rebuild(&fixture.store, &scratch, &wanted, MIB, take)));
     assert_eq!((rebuilt.unwrap().items, items), (8000, 8000));
-    let written = scratch.most_bytes.get();
+    let written = scratch.peak_bytes.get();
     assert!(written > 8 * MIB, "{written} bytes were beside the archive");
     assert!(bytes < written + 3 * MIB, "{bytes} bytes of memory, {written} of which stand for a disk");
 }

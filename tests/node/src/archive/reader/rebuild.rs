@@ -86,7 +86,7 @@ impl<'a> KnownObjects<'a> {
     }
 
     /// Whether an entry is reachable, from an early enough snapshot or from the full history.
-    fn leads(&self, history: &History, to: Slot, until: RebuildLimit) -> bool {
+    fn reaches(&self, history: &History, to: Slot, until: RebuildLimit) -> bool {
         let is_early = |base: &SnapshotName| match until {
             RebuildLimit::Time(time) => base.time <= time,
             _ => base.slot <= to,
@@ -103,7 +103,7 @@ impl<'a> KnownObjects<'a> {
     /// Whether the end of a split partition is reachable.
     fn ends(&self, history: &History, until: RebuildLimit) -> bool {
         let end = history.last().at.slot;
-        self.covers(history, Slot(end.0 - 1), end) && self.leads(history, end, until)
+        self.covers(history, Slot(end.0 - 1), end) && self.reaches(history, end, until)
     }
 
     /// The partition and entry that satisfy the request, if archived.
@@ -132,7 +132,7 @@ impl<'a> KnownObjects<'a> {
                 None => return None,
             },
         };
-        let is_there = to > Slot(0) && self.leads(history, to, until);
+        let is_there = to > Slot(0) && self.reaches(history, to, until);
         let all = [&history.begin].into_iter().chain(&history.steps);
         let included = all.take_while(|step| step.at.slot <= to && !is_later(step));
         included.last().filter(|_| is_there).map(|step| (history, step))
@@ -161,7 +161,7 @@ fn archive(fixture: &Fixture, history: &History, random: &mut Random, holes: u64
 }
 
 /// Stores entries that were never chosen, after entries that no longer exist.
-fn archive_rivals(fixture: &Fixture, history: &History, random: &mut Random) {
+fn archive_unchosen(fixture: &Fixture, history: &History, random: &mut Random) {
     let steps = history.steps.len();
     let fork = random.below(steps as u64) as usize;
     let mut rivals = vec![history.steps[fork].clone()];
@@ -176,7 +176,7 @@ fn archive_rivals(fixture: &Fixture, history: &History, random: &mut Random) {
 }
 
 /// All possible rebuild limits for a partition.
-pub fn all_untils(history: &History) -> Vec<RebuildLimit> {
+pub fn all_limits(history: &History) -> Vec<RebuildLimit> {
     let slots = 1..=history.last().at.slot.0 + 1;
     let times = history.steps.iter().flat_map(|step| [step.time.0.saturating_sub(1), step.time.0]);
     let early = [1, history.begin.time.0 / 2, history.begin.time.0];
@@ -205,14 +205,14 @@ fn check<'a>(
 ) {
     let known = KnownObjects::new(fixture, table, damaged);
     for history in table {
-        for until in all_untils(history) {
+        for until in all_limits(history) {
             let found = known.find(history, until);
             let case = format!("{name}, partition {}, {until:?}", history.row.id);
             let out = rebuilt(fixture, &wanted(history, until), 300);
             let (rebuilt, items) = match (out, found) {
                 (Ok(out), _) => out,
                 (Err(error), Some(_)) => panic!("{case}: {error}"),
-                (Err(RebuildError::Lacking(_)), None) => continue,
+                (Err(RebuildError::Missing(_)), None) => continue,
                 (Err(error), None) => panic!("{case}: {error}"),
             };
             assert!(found.is_some() || !is_exact, "{case}: nothing leads there, but {rebuilt:?} came out");
@@ -240,7 +240,7 @@ fn check<'a>(
 }
 
 #[test]
-fn a_way_is_found_exactly_if_there_is_one_and_yields_what_was_there() {
+fn a_rebuild_succeeds_exactly_if_possible_and_is_correct() {
     for seed in seeds(20) {
         let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, 9);
@@ -251,26 +251,26 @@ fn a_way_is_found_exactly_if_there_is_one_and_yields_what_was_there() {
 }
 
 #[test]
-fn what_is_lost_damaged_or_was_never_chosen_leads_to_nothing_else() {
+fn lost_corrupt_or_unchosen_objects_never_yield_wrong_data() {
     for seed in seeds(20) {
         let (random, fixture) = (&mut Random(seed), Fixture::new(seed));
         let table = random_table(random, 9);
         for history in &table {
             archive(&fixture, history, random, 0);
-            archive_rivals(&fixture, history, random);
+            archive_unchosen(&fixture, history, random);
         }
         let mut damaged: BTreeSet<String> =
             fixture.store.names().into_iter().filter(|_| random.once_in(9)).collect();
         damaged.retain(|name| !random.once_in(2) || !fixture.store.lose(name));
         damaged.retain(|name| fixture.store.damage(name, random.bits()));
-        let rivals = fixture.store.names().into_iter().filter(|name| is_rival(name, &table));
+        let rivals = fixture.store.names().into_iter().filter(|name| is_unchosen(name, &table));
         damaged.extend(rivals);
         check(&fixture, &table, &damaged, false, &format!("seed={seed}"));
     }
 }
 
 /// Whether an object ends with an entry that was never chosen.
-fn is_rival(name: &str, table: &[History]) -> bool {
+fn is_unchosen(name: &str, table: &[History]) -> bool {
     let Some(log) = LogName::parse(name) else { return false };
     !table.iter().flat_map(|history| &history.steps).any(|step| step.at.checksum == log.after)
 }
@@ -284,7 +284,7 @@ fn what_is_missing_is_named() {
     }
     let partition = PartitionId(5);
     let lacks = |until| match rebuilt(&fixture, &RebuildRequest::all(history.folder(), until), 0) {
-        Err(RebuildError::Lacking(lacking)) => lacking,
+        Err(RebuildError::Missing(lacking)) => lacking,
         other => panic!("{other:?}"),
     };
     assert_eq!(lacks(RebuildLimit::End), MissingData::Earlier { partition, from: None });
@@ -319,7 +319,7 @@ fn a_source_covers_its_range_and_stops_when_the_reader_has_enough() {
     let wanted = RebuildRequest::of(&source, &[8], Some(&[20]));
     let (rebuilt, items) = rebuilt(&fixture, &wanted, 300_000).unwrap();
     assert_eq!(Vec::from_iter(items.keys().map(|key| key[0])), Vec::from_iter(8..20));
-    assert!(rebuilt.is_sure && rebuilt.base.is_some_and(|(_, base)| base.slot == Slot(12)));
+    assert!(rebuilt.is_verified && rebuilt.base.is_some_and(|(_, base)| base.slot == Slot(12)));
     let mut pages = 0;
     let take = async |page: Vec<Item>| {
         pages += 1;
@@ -342,5 +342,5 @@ fn an_object_of_a_later_version_is_not_taken_for_a_damaged_one() {
     later[64..80].copy_from_slice(&checksum.to_le_bytes());
     fixture.put([(name, Bytes::from(later))]);
     let out = rebuilt(&fixture, &RebuildRequest::all(history.folder(), RebuildLimit::End), 0);
-    assert!(matches!(out, Err(RebuildError::Later(_))), "{out:?}");
+    assert!(matches!(out, Err(RebuildError::Newer(_))), "{out:?}");
 }

@@ -62,7 +62,7 @@ fn archive(fault: fn(u64) -> Option<ObjectError>) -> (Fixture, CountingStore) {
             |slot| LogName { last: slot, first: slot, time, before: 0, after: 0, is_end: false, key: None };
         fixture.put((1..=996).map(|slot| (log(Slot(slot)).in_folder(folder), Bytes::new())));
         for slot in [EXPIRED, 500].map(Slot) {
-            let base = SnapshotName { slot, time, checksum: 0, writer: 1, is_sure: true, key: None }
+            let base = SnapshotName { slot, time, checksum: 0, writer: 1, is_verified: true, key: None }
                 .in_folder(folder);
             let part = PartName { slot, writer: 1, number: 0 }.in_folder(folder);
             fixture.put([base, part].map(|name| (name, Bytes::new())));
@@ -88,7 +88,8 @@ fn surplus(fixture: &Fixture) -> u64 {
 
 #[test]
 fn an_error_costs_two_pages_and_one_batch() {
-    let (fixture, store) = archive(|batch| (batch % 4 == 0).then(|| ObjectError::Away("timeout".into())));
+    let (fixture, store) =
+        archive(|batch| (batch % 4 == 0).then(|| ObjectError::Transient("timeout".into())));
     let mut retention = Retention::new(CLUSTER);
     let errors =
         (0..PARTITIONS).take_while(|_| run(&fixture, &store, &mut retention).is_err()).count() as u64;
@@ -98,7 +99,7 @@ fn an_error_costs_two_pages_and_one_batch() {
 
 #[test]
 fn another_node_resumes_from_the_saved_cursor() {
-    let (fixture, store) = archive(|batch| (batch == 21).then(|| ObjectError::Away("timeout".into())));
+    let (fixture, store) = archive(|batch| (batch == 21).then(|| ObjectError::Transient("timeout".into())));
     run(&fixture, &store, &mut Retention::new(CLUSTER)).unwrap_err();
     store.pages.set(0);
     run(&fixture, &store, &mut Retention::new(CLUSTER)).unwrap();

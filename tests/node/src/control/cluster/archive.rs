@@ -9,16 +9,16 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 /// The status message of a replica that is loading data.
-pub const TAKING_IN: &str = "40 of 100 MB";
+pub const LOADING: &str = "40 of 100 MB";
 /// The error message if the data is missing.
-pub const LACKING: &str = "the archive of partition 7 lacks the entries from slot 3 to 5";
+pub const MISSING: &str = "the archive of partition 7 lacks the entries from slot 3 to 5";
 
 #[derive(Default)]
 pub struct Archive {
     /// Whether nodes have an archive.
-    pub is_kept: Cell<bool>,
+    pub is_enabled: Cell<bool>,
     /// The partitions whose archiving never completes.
-    pub held_up: RefCell<BTreeSet<PartitionId>>,
+    pub stalled: RefCell<BTreeSet<PartitionId>>,
     /// Restores never complete.
     pub is_slow: Cell<bool>,
     /// The archive has lost data.
@@ -37,7 +37,7 @@ fn in_flight(place: ShardAddr, message: &str) -> CallError {
 
 impl Archive {
     fn check(&self, at: ShardAddr) -> Result<(), CallError> {
-        if self.is_kept.get() { Ok(()) } else { Err(refused(at, "this node keeps no archive")) }
+        if self.is_enabled.get() { Ok(()) } else { Err(refused(at, "this node keeps no archive")) }
     }
 
     /// A core's archive state.
@@ -53,7 +53,7 @@ impl Archive {
         if !partition.is_some_and(|partition| partition.serves()) {
             return Err(refused(at, "it is not led here"));
         }
-        if self.held_up.borrow().contains(&order.partition) {
+        if self.stalled.borrow().contains(&order.partition) {
             return Err(in_flight(at, "it is being sent"));
         }
         self.taken.borrow_mut().insert((order.partition, order.time));
@@ -61,7 +61,7 @@ impl Archive {
     }
 
     /// Restores a partition with no items, as of some slot.
-    pub async fn give(
+    pub async fn restore(
         &self,
         at: ShardAddr,
         shard: &TestShard,
@@ -69,10 +69,10 @@ impl Archive {
     ) -> Result<(), CallError> {
         self.check(at)?;
         if self.is_lost.get() {
-            return Err(refused(at, LACKING));
+            return Err(refused(at, MISSING));
         }
         if self.is_slow.get() {
-            return Err(in_flight(at, TAKING_IN));
+            return Err(in_flight(at, LOADING));
         }
         if shard.serving(order.partition, Generation::WITH_CONTENT).is_some() {
             return Ok(());

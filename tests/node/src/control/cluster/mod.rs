@@ -37,7 +37,7 @@ pub const REPLACE_AFTER: Duration = Duration::from_secs(20);
 /// How long a message takes.
 const DELAY: Duration = Duration::from_micros(200);
 /// How long a slow node takes to create a replica.
-const MADE_SLOWLY_IN: Duration = Duration::from_millis(400);
+const SLOW_CREATE: Duration = Duration::from_millis(400);
 
 type TestReconfigurator = Reconfigurator<MemoryDisk, TestRuntime>;
 
@@ -134,7 +134,7 @@ fn refusal(place: ShardAddr, error: &CreateError) -> CallError {
 }
 
 impl Members for Port {
-    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn create_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             self.network.ordered.borrow_mut().push((order.partition, order.member));
@@ -145,10 +145,10 @@ impl Members for Port {
                 ));
             }
             if self.network.slow.get() == Some(at.node.0) {
-                self.network.runtime.sleep(MADE_SLOWLY_IN).await;
+                self.network.runtime.sleep(SLOW_CREATE).await;
             }
             let member = Member { id: order.member, kind: order.kind };
-            let made = commands::make_member(&machine.shard, order.partition, order.row, member).await;
+            let made = commands::create_member(&machine.shard, order.partition, order.row, member).await;
             made.map_err(|error| refusal(at, &error))?;
             machine.start_control(at);
             Ok(())
@@ -210,7 +210,7 @@ impl Members for Port {
         })
     }
 
-    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn query_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
             let machine = self.reach(at).await?;
             let state = commands::feed_state(&machine.shard, asked);
@@ -218,7 +218,7 @@ impl Members for Port {
         })
     }
 
-    fn ask_member<'a>(
+    fn query_member<'a>(
         &'a self,
         at: ShardAddr,
         question: &'a PartitionState,
@@ -246,10 +246,10 @@ impl Members for Port {
     }
 
     fn begin_with_content<'a>(&'a self, at: ShardAddr, order: &'a BeginWithContent<'a>) -> Reply<'a, ()> {
-        Box::pin(async move { self.network.archive.give(at, &self.reach(at).await?.shard, order).await })
+        Box::pin(async move { self.network.archive.restore(at, &self.reach(at).await?.shard, order).await })
     }
 
-    fn ask_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
+    fn query_archive(&self, at: ShardAddr) -> Reply<'_, ArchiveState> {
         Box::pin(async move { self.reach(at).await.and_then(|_| self.network.archive.state(at)) })
     }
 }
@@ -269,7 +269,7 @@ impl Machine {
     fn start_control(&self, own: ShardAddr) {
         let Some(partition) = self.serving(PartitionId::CATALOGUE) else { return };
         let former = self.control.borrow().clone();
-        if former.as_ref().is_some_and(|former| former.is_beside(&partition)) {
+        if former.as_ref().is_some_and(|former| former.is_attached(&partition)) {
             return;
         }
         former.into_iter().for_each(|former| former.close());
@@ -323,12 +323,12 @@ fn address(node: u32, zones: u32) -> NodeAddress {
 
 impl Cluster {
     /// A cluster of `nodes` nodes whose catalogue has `founders` initial members.
-    pub fn new(nodes: u32, founders: u32) -> Cluster {
-        Cluster::with_zones(nodes, founders, 3)
+    pub fn new(nodes: u32, initial_members: u32) -> Cluster {
+        Cluster::with_zones(nodes, initial_members, 3)
     }
 
     /// The same with any number of zones, to which [`zone`] does not apply.
-    pub fn with_zones(nodes: u32, founders: u32, zones: u32) -> Cluster {
+    pub fn with_zones(nodes: u32, initial_members: u32, zones: u32) -> Cluster {
         let runtime = TestRuntime::new(1);
         let network = Rc::new(Network {
             runtime: runtime.clone(),
@@ -349,7 +349,7 @@ impl Cluster {
             kind: MemberKind::Storage,
             place: place(node),
         };
-        let descriptors: Vec<ReplicaDescriptor> = (1..=founders).map(descriptor).collect();
+        let descriptors: Vec<ReplicaDescriptor> = (1..=initial_members).map(descriptor).collect();
         let row = PartitionRow::catalogue(descriptors.clone());
         let stored = encode_item(&row.to_attributes());
         for node in 1..=nodes {
@@ -407,11 +407,11 @@ impl Cluster {
         let machine = Rc::new(Machine { shard, reconfigurator, control, monitor, nodes, port, runtime });
         self.network.machines.borrow_mut().insert(node, machine.clone());
         machine.start_control(own);
-        self.set_to_work(&machine, own);
+        self.spawn_tasks(&machine, own);
     }
 
     /// Starts a node's background tasks.
-    fn set_to_work(&self, machine: &Rc<Machine>, own: ShardAddr) {
+    fn spawn_tasks(&self, machine: &Rc<Machine>, own: ShardAddr) {
         let reconfigurator = machine.reconfigurator.clone();
         machine.runtime.spawn(async move { replace_failed_members(&reconfigurator).await });
         let reconfigurator = machine.reconfigurator.clone();
@@ -428,7 +428,7 @@ impl Cluster {
                     control
                         .handle_health_report(&message)
                         .await
-                        .map(|answer| monitor.borrow_mut().hear(answer))
+                        .map(|answer| monitor.borrow_mut().on_ack(answer))
                         .into()
                 }
             };
@@ -517,11 +517,11 @@ impl Cluster {
     }
 
     /// The ids of a partition's children on any node.
-    pub fn halves(&self, whole: PartitionId) -> BTreeSet<PartitionId> {
+    pub fn children(&self, whole: PartitionId) -> BTreeSet<PartitionId> {
         let machines = self.network.machines.borrow();
         let partitions = machines.values().flat_map(|machine| machine.shard.partitions());
-        let halves = partitions.filter(|partition| partition.row().parent == Some(whole));
-        halves.map(|partition| partition.row().id).collect()
+        let children = partitions.filter(|partition| partition.row().parent == Some(whole));
+        children.map(|partition| partition.row().id).collect()
     }
 
     /// The node that leads a group.
@@ -543,7 +543,7 @@ impl Cluster {
     }
 
     /// Runs just until a node has a replica of a partition. Returns its member id.
-    pub fn until_made(&self, partition: PartitionId, at: ShardAddr) -> MemberId {
+    pub fn until_created(&self, partition: PartitionId, at: ShardAddr) -> MemberId {
         let made = (0..10_000).find_map(|_| {
             self.pass(DELAY / 2);
             self.machine(at.node.0).serving(partition)

@@ -45,7 +45,7 @@ pub struct Groups {
     /// The row of its table that each of them knows.
     pub told: RefCell<BTreeMap<PartitionId, TableRow>>,
     /// They accept no updates.
-    pub are_deaf: Cell<bool>,
+    pub drop_updates: Cell<bool>,
     /// Only those in `filled` have finished their backfill.
     pub are_slow: Cell<bool>,
     pub filled: RefCell<BTreeSet<PartitionId>>,
@@ -60,7 +60,7 @@ impl Node {
     }
 
     /// Runs a command on a shard, to completion even if the caller is lost.
-    async fn carry_out<T: 'static>(&self, order: impl Future<Output = T> + 'static) -> T {
+    async fn execute<T: 'static>(&self, order: impl Future<Output = T> + 'static) -> T {
         let (tell, told) = oneshot::channel();
         self.runtime.spawn(async move {
             let _ = tell.send(order.await);
@@ -91,12 +91,12 @@ fn sole(place: ShardAddr) -> Reply<'static, ()> {
 }
 
 impl Members for Node {
-    fn make_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
+    fn create_member<'a>(&'a self, at: ShardAddr, order: &'a CreatePartition<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let member = Member { id: order.member, kind: order.kind };
             let (shard, id, row) = (self.shard(at)?.clone(), order.partition, order.row.to_vec());
-            let made = async move { commands::make_member(&shard, id, &row, member).await };
-            self.carry_out(made).await.map_err(|error| refusal(at, &error))
+            let created = async move { commands::create_member(&shard, id, &row, member).await };
+            self.execute(created).await.map_err(|error| refusal(at, &error))
         })
     }
 
@@ -105,7 +105,7 @@ impl Members for Node {
             let (shard, order) = (self.shard(at)?.clone(), order.clone());
             let dropped =
                 async move { shard.drop_partition(order.partition, order.generation, order.member).await };
-            self.carry_out(dropped).await.map_err(|error| refusal(at, &error))
+            self.execute(dropped).await.map_err(|error| refusal(at, &error))
         })
     }
 
@@ -146,7 +146,7 @@ impl Members for Node {
     fn renew_features<'a>(&'a self, at: ShardAddr, order: &'a RenewDuties<'a>) -> Reply<'a, ()> {
         Box::pin(async move {
             let partition = self.partition(at, order.partition, order.generation)?;
-            if self.groups.are_deaf.get() {
+            if self.groups.drop_updates.get() {
                 return Err(CallError::Refused { place: at, message: "it is deaf".to_owned() });
             }
             let row = ItemView::check(order.row).unwrap().to_attributes();
@@ -156,7 +156,7 @@ impl Members for Node {
         })
     }
 
-    fn ask_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
+    fn query_feed<'a>(&'a self, at: ShardAddr, asked: &'a AskFeed) -> Reply<'a, FeedState> {
         Box::pin(async move {
             let partition = self.partition(at, asked.partition, asked.generation)?;
             let (groups, row) = (&self.groups, partition.row());
@@ -170,7 +170,7 @@ impl Members for Node {
         })
     }
 
-    fn ask_member<'a>(
+    fn query_member<'a>(
         &'a self,
         at: ShardAddr,
         question: &'a PartitionState,
@@ -198,7 +198,7 @@ pub struct World {
     pub catalogue: Rc<TestPartition>,
     pub control: Rc<Control>,
     /// The control plane's runtime.
-    pub life: TestRuntime,
+    pub process: TestRuntime,
     /// The shard that the control plane reaches without messages.
     own: ShardAddr,
 }
@@ -238,15 +238,15 @@ impl World {
             Node { runtime: runtime.clone(), shards, is_away: Cell::new(false), groups: Groups::default() };
         let node = Rc::new(node);
         let nodes = Rc::new(Nodes::new(vec![address.clone()], vec![place(0)]));
-        let life = runtime.begin_incarnation();
-        let control = start(&life, &node, &nodes, own, &catalogue);
+        let process = runtime.begin_incarnation();
+        let control = start(&process, &node, &nodes, own, &catalogue);
         let register = RegisterNode { node: address, store: 7, replaces: None };
         let register = frame::open(encode(&register, 0, 0)).unwrap();
         let registered = control.register_node(decode::<RegisterNode>(&register).unwrap());
         runtime.block_on(&disk, registered).unwrap();
         // By then the control plane has read the catalogue and accepts heartbeats.
         runtime.pass(&disk, Duration::from_millis(200));
-        World { runtime, disk, node, nodes, catalogue, control, life, own }
+        World { runtime, disk, node, nodes, catalogue, control, process, own }
     }
 
     /// Lets as much time pass as the control plane needs for anything here.
@@ -268,7 +268,7 @@ impl World {
             if is_there() {
                 break;
             }
-            self.runtime.move_on(&self.disk);
+            self.runtime.step(&self.disk);
         }
         self.disk.set_automatic(true);
         is_there()
@@ -277,11 +277,11 @@ impl World {
     /// Kills the control plane mid-operation and starts another. Like a new leader, that waits until all earlier
     /// proposals are applied.
     pub fn lose_control(&mut self) {
-        self.life.end_incarnation();
+        self.process.end_incarnation();
         let end = self.catalogue.report().end;
         self.run(self.catalogue.until_changed(Slot(end.0 - 1)));
-        self.life = self.runtime.begin_incarnation();
-        self.control = start(&self.life, &self.node, &self.nodes, self.own, &self.catalogue);
+        self.process = self.runtime.begin_incarnation();
+        self.control = start(&self.process, &self.node, &self.nodes, self.own, &self.catalogue);
         self.pass();
     }
 
@@ -302,16 +302,17 @@ impl World {
 
 /// Starts a control plane.
 fn start(
-    life: &TestRuntime,
+    process: &TestRuntime,
     node: &Rc<Node>,
     nodes: &Rc<Nodes>,
     own: ShardAddr,
     catalogue: &Rc<TestPartition>,
 ) -> Rc<Control> {
     let shard = node.shards[0].clone();
-    let reconfigurator = Reconfigurator::new(life.clone(), shard.clone(), node.clone(), nodes.clone(), own);
+    let reconfigurator =
+        Reconfigurator::new(process.clone(), shard.clone(), node.clone(), nodes.clone(), own);
     let parts = ControlParts {
-        runtime: life.clone(),
+        runtime: process.clone(),
         shard,
         members: node.clone(),
         reconfigurator: Rc::new(reconfigurator),
@@ -321,6 +322,6 @@ fn start(
         replace_after: Box::new(|| Duration::from_secs(300)),
     };
     let control = Rc::new(Control::new(parts, catalogue.clone()));
-    life.spawn(control.clone().run());
+    process.spawn(control.clone().run());
     control
 }

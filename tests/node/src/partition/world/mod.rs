@@ -83,7 +83,7 @@ impl Network {
     }
 
     /// How long it takes from now until a core has dealt with a message that arrives after `delay`.
-    fn dealt_with_after(&self, to: usize, delay: Duration) -> Duration {
+    fn handled_after(&self, to: usize, delay: Duration) -> Duration {
         let (now_ns, busy) = (self.runtime.now_ns(), &mut self.busy_until_ns.borrow_mut()[to]);
         let arrives_ns = now_ns + delay.as_nanos() as u64;
         if self.work.get().is_zero() {
@@ -156,7 +156,7 @@ impl Outbox for Link {
         let copies = if faults > 0 && random.once_in(faults) { 2 } else { 1 };
         for message in std::iter::repeat_n(message, copies) {
             let delay = Duration::from_micros(20 + random.below(if faults > 0 { 3000 } else { 100 }));
-            let delay = network.dealt_with_after(to, delay + extra);
+            let delay = network.handled_after(to, delay + extra);
             let network = network.clone();
             self.network.runtime.spawn(async move {
                 network.runtime.sleep(delay).await;
@@ -181,10 +181,10 @@ pub struct World {
     disks: Vec<MemoryDisk>,
     pub engines: Vec<Option<Engine<MemoryDisk, TestRuntime>>>,
     /// The runtimes of the running cores.
-    lives: Vec<Option<TestRuntime>>,
+    runtimes: Vec<Option<TestRuntime>>,
     tail_bytes_max: u64,
     /// No time passes while a disk has anything to do.
-    pub are_disks_prompt: bool,
+    pub instant_disks: bool,
     verifier: Option<Rc<dyn Verifier>>,
     tuning: Tuning,
 }
@@ -243,9 +243,9 @@ impl World {
             network,
             disks: (0..4).map(|_| MemoryDisk::held()).collect(),
             engines: vec![None; 4],
-            lives: vec![None; 4],
+            runtimes: vec![None; 4],
             tail_bytes_max,
-            are_disks_prompt: false,
+            instant_disks: false,
             verifier,
             tuning,
         };
@@ -271,9 +271,11 @@ impl World {
 
     /// Creates a replica of another group with the same initial members.
     pub fn create_of(&mut self, id: PartitionId, core: usize, member: Member) {
-        let (shard, founders) = (self.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
+        let (shard, initial_members) = (self.shard(core), [descriptor(0), descriptor(1), descriptor(2)]);
         let row = encode_item(&PartitionRow { id, ..row() }.to_attributes());
-        self.runtime.block_on(&self.disks[core], shard.create_member(id, &row, &founders, member)).unwrap();
+        self.runtime
+            .block_on(&self.disks[core], shard.create_member(id, &row, &initial_members, member))
+            .unwrap();
     }
 
     /// Reserves a member id on a leader.
@@ -297,12 +299,12 @@ impl World {
     /// Starts a core on what its disk holds.
     pub fn start(&mut self, core: usize) {
         let runtime = self.runtime.begin_incarnation();
-        self.lives[core] = Some(runtime.clone());
+        self.runtimes[core] = Some(runtime.clone());
         let outbox = Rc::new(Link { network: self.network.clone(), from: core });
         let mut core_config = CoreConfig::new(place(core), outbox);
         (core_config.tail_bytes_max, core_config.piece_bytes) = (self.tail_bytes_max, 64 << 10);
         core_config.read_back_bytes = 0;
-        core_config.mark_interval_ns = MARK_INTERVAL.as_nanos() as u64;
+        core_config.check_interval_ns = MARK_INTERVAL.as_nanos() as u64;
         core_config.verifier = self.verifier.clone();
         let mut config = engine_config(core);
         (self.tuning)(&mut config, &mut core_config);
@@ -323,7 +325,7 @@ impl World {
 
     /// Crashes a core. Only some sectors of its in-flight writes persist.
     pub fn crash(&mut self, core: usize) {
-        self.lives[core].take().into_iter().for_each(|life| life.end_incarnation());
+        self.runtimes[core].take().into_iter().for_each(|process| process.end_incarnation());
         self.network.shards.borrow_mut()[core] = None;
         self.engines[core] = None;
         let keeps = self.random.below(3);
@@ -339,7 +341,7 @@ impl World {
     /// Lets the followers accept what `propose` proposes, and crashes the leader before it learns of that. Returns the next
     /// leader at the moment of its election.
     pub fn fail_over_during(&mut self, leader: usize, propose: impl Future<Output = ()> + 'static) -> usize {
-        self.are_disks_prompt = true;
+        self.instant_disks = true;
         self.settle(&[0, 1, 2]);
         let others = [(leader + 1) % 3, (leader + 2) % 3];
         others.iter().for_each(|&core| self.cut(core, leader, true));
@@ -352,7 +354,7 @@ impl World {
 
     /// Makes all further appends and syncs of a core fail.
     pub fn break_disk(&self, core: usize) {
-        self.disks[core].break_down();
+        self.disks[core].fail_writes();
     }
 
     /// The disk of a core as it is now, without what is being written.
@@ -361,13 +363,13 @@ impl World {
     }
 
     /// Restores a stopped core's disk from an image.
-    pub fn put_back(&mut self, core: usize, copy: MemoryDisk) {
+    pub fn restore_disk(&mut self, core: usize, copy: MemoryDisk) {
         assert!(!self.is_up(core));
         self.disks[core] = copy;
     }
 
     /// Changes a bit in every leaf on the disk of a core. The core must be down, so that it has no leaf in memory.
-    pub fn rot_leaves(&mut self, core: usize) {
+    pub fn corrupt_leaves(&mut self, core: usize) {
         assert!(!self.is_up(core));
         let content = self.disks[core].content(FileId::Pages);
         let is_leaf = |block: &[u8]| block[..4] == PAGE_MAGIC.to_le_bytes() && block[6] == 1;
@@ -379,7 +381,7 @@ impl World {
 
     /// In the log of a core that is down, changes a bit of the last frame that has records and a later frame to cover
     /// it.
-    pub fn rot_log(&mut self, core: usize) {
+    pub fn corrupt_log(&mut self, core: usize) {
         let disk = &self.disks[core];
         let content = disk.content(FileId::Segment(0));
         let (mut at, mut frames) = (0, Vec::new());
@@ -396,7 +398,7 @@ impl World {
     }
 
     /// Corrupts an idle core's data while keeping all checksums valid.
-    pub fn falsify(&mut self, core: usize, key: &[u8], image: &[u8]) {
+    pub fn tamper(&mut self, core: usize, key: &[u8], image: &[u8]) {
         let (_, mut items) = self.content(core);
         items.iter_mut().find(|item| item.0 == key).expect("there is such a key").1 = image.to_vec();
         let engine = self.engines[core].clone().unwrap();
@@ -450,7 +452,7 @@ impl World {
         self.runtime.run_ready();
         let busy: Vec<usize> =
             (0..4).filter(|&core| self.is_up(core) && !self.disks[core].in_flight().is_empty()).collect();
-        if !busy.is_empty() && (self.are_disks_prompt || !self.random.once_in(4)) {
+        if !busy.is_empty() && (self.instant_disks || !self.random.once_in(4)) {
             let disk = &self.disks[busy[self.random.below(busy.len() as u64) as usize]];
             let flying = disk.in_flight();
             disk.complete(flying[self.random.below(flying.len() as u64) as usize]);

@@ -60,10 +60,15 @@ pub fn table(version: u64, duties: TableFeatures) -> Vec<u8> {
 }
 
 /// Replicates this version of the table features through a member.
-pub fn renew(world: &mut World, core: usize, version: u64, duties: TableFeatures) -> Result<(), WriteError> {
-    let (partition, table) = (world.partition(core), table(version, duties));
+pub fn renew(
+    world: &mut World,
+    core: usize,
+    version: u64,
+    features: TableFeatures,
+) -> Result<(), WriteError> {
+    let (partition, table) = (world.partition(core), table(version, features));
     world
-        .run(TIMEOUT, async move { partition.changelog().renew_table(&table).await })
+        .run(TIMEOUT, async move { partition.changelog().update_features(&table).await })
         .expect("it is answered")
 }
 

@@ -8,7 +8,7 @@ use evenkeel_sim::names::partition_id;
 use evenkeel_sim::routes::Part;
 
 #[test]
-fn it_answers_at_once_and_is_asked_by_all_cores() {
+fn the_store_responds_at_once_and_is_shared_by_all_cores() {
     let archive = Archive::new(1, &[]);
     let name = GapName { from: Timestamp(5), to: Timestamp(7), partition: partition_id(3) };
     let folder = wanted(3, &Part::default(), RebuildLimit::End).folder;
@@ -21,5 +21,5 @@ fn it_answers_at_once_and_is_asked_by_all_cores() {
     assert_eq!(Vec::from_iter(archive.gaps()), [name]);
     assert_eq!(archive.missing().len(), 2);
     let empty = archive.rebuild(&wanted(3, &Part::default(), RebuildLimit::End));
-    assert!(matches!(empty, Err(RebuildError::Lacking(_))), "{empty:?}");
+    assert!(matches!(empty, Err(RebuildError::Missing(_))), "{empty:?}");
 }

@@ -9,7 +9,7 @@ fn is_understood(line: &str) -> bool {
 }
 
 #[test]
-fn one_thing_is_asked_for_at_a_time() {
+fn run_modes_are_mutually_exclusive() {
     for line in [
         "--seed 7",
         "--seed 7 --trace --mutant 18",

@@ -3,7 +3,7 @@
 use evenkeel_sim::clock::Clock;
 
 #[test]
-fn a_clock_shows_what_it_was_asked_for_at_the_time_it_names_and_not_before() {
+fn true_time_is_the_inverse_of_local_time() {
     for fast_ppm in [-4000, -1, 0, 1, 4000] {
         let mut clock = Clock::new(1_000, 50, fast_ppm);
         clock.set_rate(77_777, fast_ppm / 2);
@@ -16,14 +16,14 @@ fn a_clock_shows_what_it_was_asked_for_at_the_time_it_names_and_not_before() {
 }
 
 #[test]
-fn a_clock_that_stands_still_goes_on_from_where_it_was() {
+fn a_paused_clock_resumes_where_it_stopped() {
     let mut clock = Clock::new(0, 10, 0);
-    assert_eq!(clock.stand_still(5, 100), 105);
-    assert_eq!(clock.stand_still(50, 20), 125);
+    assert_eq!(clock.pause(5, 100), 105);
+    assert_eq!(clock.pause(50, 20), 125);
     clock.set_rate(60, 0);
     assert_eq!([5, 125, 130].map(|true_ns| clock.local_ns(true_ns)), [15, 15, 20]);
-    clock.stand_still(130, 100);
-    clock.go_on(140);
+    clock.pause(130, 100);
+    clock.resume(140);
     assert_eq!(clock.local_ns(141), 21);
 }
 

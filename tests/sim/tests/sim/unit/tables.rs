@@ -33,10 +33,10 @@ impl Store {
         Store { items: Items::find(1, 4, false), slot: 0, table, index }
     }
 
-    fn duties(&self) -> TableFeatures {
-        let mut duties = self.items.duties();
-        duties.global[0].table = TableId(INDEX);
-        duties
+    fn table_features(&self) -> TableFeatures {
+        let mut features = self.items.table_features();
+        features.global[0].table = TableId(INDEX);
+        features
     }
 
     /// Writes an item, or deletes it, with its row in the index and its record in the stream.
@@ -56,7 +56,7 @@ impl Store {
             item
         });
         let old = self.table.remove(&encoded);
-        let index = self.duties().global.remove(0);
+        let index = self.table_features().global.remove(0);
         let row = |item: &Vec<u8>| {
             let values = index.key.values(&index.name, &ItemView::parse(item).unwrap()).unwrap()?;
             Some((index.key.global(&values, &encoded), item.clone()))
@@ -92,7 +92,7 @@ impl Store {
         let catalogue = Catalogue {
             tables: BTreeMap::from([(CLIENTS_TABLE, Table { id: CLIENTS, is_ready: true })]),
             partitions: BTreeMap::from([(1, listed(CLIENTS)), (2, listed(INDEX))]),
-            duties: self.duties(),
+            features: self.table_features(),
             ..Catalogue::default()
         };
         let read = |partition| if partition == 1 { rows(&self.table) } else { rows(&self.index) };
@@ -111,14 +111,14 @@ fn written() -> Store {
 }
 
 #[test]
-fn a_table_agrees_with_all_that_follows_from_its_items() {
+fn a_table_agrees_with_its_derived_data() {
     let store = written();
     assert_eq!(store.check(&Transactions::default()), Ok(()));
     assert_eq!((store.table.len(), store.index.len()), (7, 1), "one item has no group");
 }
 
 #[test]
-fn whatever_is_missing_or_too_much_is_reported() {
+fn missing_and_extra_rows_are_reported() {
     for at in 0..7 {
         let mut store = written();
         let key = store.table.keys().nth(at).unwrap().clone();
@@ -140,10 +140,10 @@ fn an_item_that_was_not_due_must_not_expire() {
 }
 
 #[test]
-fn a_transaction_is_whole_and_written_once() {
+fn a_transaction_is_atomic_and_written_once() {
     let (transactions, mut random) = (Transactions::default(), Random(1));
     let txn = transactions.take(1, 4, &mut random).expect("the first one is new");
-    transactions.hear(txn.number, Verdict::Unknown);
+    transactions.record(txn.number, Verdict::Unknown);
     let mut store = Store::new();
     for (at, key) in txn.adds.iter().enumerate() {
         assert_eq!(store.check(&transactions).is_ok(), at == 0, "{at} of {:?}", txn.adds);

@@ -26,7 +26,7 @@ fn a_lost_request_times_out_and_a_duplicate_is_delivered_once() {
     runtime.spawn(async move {
         for sent in outbox.take() {
             let Outgoing::Message { message, .. } = sent else { panic!("there is no client") };
-            let Payload::Request(request) = message.said else { panic!("{message} is no request") };
+            let Payload::Request(request) = message.payload else { panic!("{message} is no request") };
             assert!(echo.is_new(&request) && !echo.is_new(&request));
             echo.complete(request);
         }

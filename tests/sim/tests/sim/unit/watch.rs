@@ -9,11 +9,11 @@ fn a_promise_covers_the_chosen_log_and_never_shrinks() {
     watch.acknowledged(3, 1, (1, 1), 7);
     watch.promised(3, 1, (2, 2));
     watch.promised(3, 1, (1, 3));
-    assert_eq!(watch.word(3, 1), Promise { upto: 0, ballot: (2, 2) });
+    assert_eq!(watch.promise(3, 1), Promise { upto: 0, ballot: (2, 2) });
     watch.applied(3, 8);
     watch.applied(3, 5);
-    assert_eq!(watch.word(3, 1).upto, 8);
-    assert_eq!(watch.word(3, 2), Promise::default());
+    assert_eq!(watch.promise(3, 1).upto, 8);
+    assert_eq!(watch.promise(3, 2), Promise::default());
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn a_number_is_used_once() {
 }
 
 #[test]
-fn children_hold_what_the_whole_held_at_the_end_of_its_log() {
+fn children_hold_the_final_content_of_their_parent() {
     let watch = PromiseChecker::default();
     // A deposed leader had proposed an earlier split.
     assert!(!watch.held(3, 7, 3, 1));
@@ -38,7 +38,7 @@ fn children_hold_what_the_whole_held_at_the_end_of_its_log() {
 }
 
 #[test]
-fn an_index_never_has_less_of_a_feed_than_it_said() {
+fn an_index_cursor_never_regresses() {
     let watch = PromiseChecker::default();
     watch.takes(4, 7, 0, 9);
     // A response that was late is no fault.
@@ -54,10 +54,10 @@ fn entries_that_a_later_leader_may_replace_are_not_promised() {
     watch.acknowledged(3, 1, (1, 1), 9);
     watch.applied(3, 9);
     watch.replaces(3, 1, (1, 1), 4);
-    assert_eq!(watch.word(3, 1).upto, 9, "the same leader has the same entries");
+    assert_eq!(watch.promise(3, 1).upto, 9, "the same leader has the same entries");
     watch.replaces(3, 1, (2, 2), 6);
-    assert_eq!(watch.word(3, 1).upto, 6);
+    assert_eq!(watch.promise(3, 1).upto, 6);
     watch.acknowledged(3, 1, (2, 2), 8);
     watch.replaces(3, 1, (2, 2), 6);
-    assert_eq!(watch.word(3, 1), Promise { upto: 8, ballot: (2, 2) });
+    assert_eq!(watch.promise(3, 1), Promise { upto: 8, ballot: (2, 2) });
 }

@@ -21,7 +21,7 @@ pub struct Folder {
     /// This export's directory.
     place: PathBuf,
     export: Export<fn() -> u64>,
-    about: ExportInfo,
+    info: ExportInfo,
 }
 
 fn random() -> u64 {
@@ -38,7 +38,7 @@ impl Folder {
         let place = ExportLocation { prefix: None, id, is_incremental: false };
         let summary = root.join(place.summary());
         let (export, started) = Export::begin(place, ExportFormat::Json, random as fn() -> u64);
-        let about = ExportInfo {
+        let info = ExportInfo {
             export_arn: ArnKind::Export.arn(REGION, &table.name, id),
             started_ms: id.ms,
             table_arn: table_arn(REGION, &table.name),
@@ -48,7 +48,7 @@ impl Folder {
         };
         let place = summary.parent().unwrap_or(root).to_owned();
         write(root, &started)?;
-        Ok(Folder { root: root.to_owned(), place, export, about })
+        Ok(Folder { root: root.to_owned(), place, export, info })
     }
 
     /// Adds a stored item.
@@ -67,8 +67,8 @@ impl Folder {
     /// # Errors
     /// A file cannot be written.
     pub fn finish(self) -> Result<PathBuf, DataError> {
-        let about = ExportInfo { ended_ms: now_ms(), ..self.about };
-        self.export.finish(&about).iter().try_for_each(|file| write(&self.root, file))?;
+        let info = ExportInfo { ended_ms: now_ms(), ..self.info };
+        self.export.finish(&info).iter().try_for_each(|file| write(&self.root, file))?;
         Ok(self.place)
     }
 }
@@ -91,7 +91,7 @@ mod tests {
     use evenkeel_transfer::input::Source;
 
     #[test]
-    fn an_export_in_a_folder_can_be_imported_once_it_is_whole() {
+    fn a_complete_folder_export_can_be_imported() {
         let partition = KeyAttribute { name: "name".to_owned(), key_type: KeyType::S };
         let table = TableRow::new(TableId(7), "ships", KeySchema { partition, sort: None });
         let directory = tempfile::tempdir().unwrap();

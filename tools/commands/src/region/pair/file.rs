@@ -64,7 +64,7 @@ pub fn read_ca(path: &Path) -> Result<String, String> {
 fn ca_certificates(bytes: &[u8]) -> Result<String, String> {
     let mut lines = Vec::new();
     for certificate in Certificate::read_all(bytes).map_err(|error| error.to_string())? {
-        if !certificate.is_authority {
+        if !certificate.is_ca {
             return Err("it holds a certificate that is not a CA".to_owned());
         }
         lines.push("-----BEGIN CERTIFICATE-----".to_owned());

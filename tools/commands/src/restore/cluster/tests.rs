@@ -5,6 +5,7 @@ use super::*;
 use clap::Parser;
 use evenkeel_archive::format;
 use evenkeel_archive::names::{LogName, SnapshotName};
+use evenkeel_host::Objects;
 use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::catalogue::{Restored, partition_key, table_key};
 use evenkeel_model::{ClusterId, Slot, encode_item};
@@ -29,21 +30,21 @@ fn found(lower: &[u8], upper: Option<&[u8]>, partition: Option<u64>) -> LostPart
 #[test]
 fn a_table_regains_its_features_unless_they_were_disabled() {
     let (then, none) = (table().duties, TableFeatures::default());
-    let change = lacks(&none, &then).unwrap();
+    let change = missing_features(&none, &then).unwrap();
     assert_eq!(change.stream, Some(StreamChange::On(StreamView::KeysOnly)));
     assert_eq!(change.expiry, Some(ExpiryChange::On("until".to_owned())));
     let without_expiry = TableFeatures { expiry: None, ..then.clone() };
     for now in [&then, &without_expiry] {
-        assert_eq!(lacks(now, &then), None);
+        assert_eq!(missing_features(now, &then), None);
     }
-    assert_eq!(lacks(&none, &none), None);
+    assert_eq!(missing_features(&none, &none), None);
 }
 
 #[test]
 fn a_table_is_restored_only_if_its_partitions_have_all_keys() {
     let found = |lower: &[u8], upper: Option<&[u8]>| found(lower, upper, Some(3));
-    assert!(are_all_keys(&[found(b"", None)]));
-    assert!(are_all_keys(&[found(b"", Some(b"m")), found(b"m", None)]));
+    assert!(covers_all_keys(&[found(b"", None)]));
+    assert!(covers_all_keys(&[found(b"", Some(b"m")), found(b"m", None)]));
     for partitions in [
         vec![],
         vec![found(b"a", None)],
@@ -51,12 +52,12 @@ fn a_table_is_restored_only_if_its_partitions_have_all_keys() {
         vec![found(b"", Some(b"m")), found(b"n", None)],
         vec![found(b"", None), found(b"m", None)],
     ] {
-        assert!(!are_all_keys(&partitions), "{partitions:?}");
+        assert!(!covers_all_keys(&partitions), "{partitions:?}");
     }
 }
 
 #[test]
-fn what_the_archive_does_not_have_yet_begins_empty_beside_what_it_has() {
+fn unarchived_partitions_are_restored_empty() {
     let made = parts_of(vec![
         found(b"", Some(b"c"), None),
         found(b"c", Some(b"m"), Some(4)),
@@ -116,7 +117,7 @@ async fn an_unarchived_copy_is_skipped_only_if_it_was_not_active_at_the_restore_
     };
     assert_eq!((is_skipped(1500).await, is_skipped(2500).await), (true, false));
     let time = Timestamp(3000 * NS_PER_MS);
-    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_sure: false, key: None };
+    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_verified: false, key: None };
     let name = base.in_folder(Folder { cluster, table: table.id, partition: id });
     archive.store.put(&name, Default::default()).await.unwrap();
     assert!(!is_skipped(1500).await, "its first snapshot is restored");
@@ -156,7 +157,7 @@ async fn a_catalogue_that_is_two_splits_ahead_yields_partitions_that_the_archive
 }
 
 #[tokio::test]
-async fn partitions_that_were_made_or_split_at_the_last_moment_are_found_all_the_same() {
+async fn just_created_or_split_partitions_are_found() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, url) = (ClusterId(1), format!("file://{}", directory.path().display()));
     let command = Command::parse_from(["restore", "--url", &url, "--from", &cluster.to_string()]);
@@ -169,7 +170,7 @@ async fn partitions_that_were_made_or_split_at_the_last_moment_are_found_all_the
     let of_catalogue = Folder { cluster, table: TableId::CATALOGUE, partition: PartitionId::CATALOGUE };
     let of_whole = Folder { cluster, table: table.id, partition: whole };
     let time = Timestamp(60 * NS_PER_MS);
-    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_sure: true, key: None };
+    let base = SnapshotName { slot: Slot(5), time, checksum: 6, writer: 7, is_verified: true, key: None };
     for name in [
         base.in_folder(of_catalogue),
         log(6, 7, 80, 6, 8).in_folder(of_catalogue),
@@ -190,6 +191,6 @@ async fn partitions_that_were_made_or_split_at_the_last_moment_are_found_all_the
     }
     assert_eq!(found(70, 8, None).await, Ok(None), "it began empty");
     let lacking = MissingData::Earlier { partition: PartitionId(8), from: None };
-    let refused = Err(RebuildError::Lacking(lacking));
+    let refused = Err(RebuildError::Missing(lacking));
     assert_eq!(found(50, 8, None).await, refused, "the archive is younger than the table");
 }

@@ -54,14 +54,14 @@ mod tests {
     fn only_a_node_that_is_drained_and_scaled_away_loses_its_claims() {
         let claims = ["data0-db-0", "data0-db-1", "data1-db-1", "data0-db-11", "data0-other-db-1"];
         let claims = claims.map(|name| json!({ "metadata": { "name": name } }));
-        for (pod, life, copies, count) in [
+        for (pod, status, copies, count) in [
             ("db-1", NodeStatus::Draining, 0, 2),
             ("db-1", NodeStatus::Draining, 1, 0),
             ("db-1", NodeStatus::Suspect, 0, 0),
             ("db-0", NodeStatus::Draining, 0, 0),
         ] {
-            let found = obsolete_claims(&node(1, "a", life, copies), pod, &["db-0".to_owned()], &claims);
-            assert_eq!(found.len(), count, "{pod} {life} {copies}");
+            let found = obsolete_claims(&node(1, "a", status, copies), pod, &["db-0".to_owned()], &claims);
+            assert_eq!(found.len(), count, "{pod} {status} {copies}");
         }
     }
 }

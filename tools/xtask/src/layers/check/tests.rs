@@ -5,7 +5,7 @@ use crate::layers::graph::{Edge, Package};
 use crate::layers::rules::RULES;
 
 /// A valid workspace with every crate in the table and every mandated crate in use.
-fn lawful() -> Graph {
+fn valid_graph() -> Graph {
     let mut graph = Graph::default();
     for known in RULES.crates {
         add_member(&mut graph, known.directory, known.package);
@@ -65,51 +65,51 @@ fn cut(graph: &mut Graph, from: &str, to: &str) {
 }
 
 /// Applies one change to the valid graph and returns the violations.
-fn said_after(change: impl FnOnce(&mut Graph)) -> Vec<String> {
-    let mut graph = lawful();
+fn check_after(change: impl FnOnce(&mut Graph)) -> Vec<String> {
+    let mut graph = valid_graph();
     change(&mut graph);
     check(&graph, &RULES).iter().map(Violation::to_string).collect()
 }
 
 #[track_caller]
-fn assert_one(said: &[String], parts: &[&str]) {
-    let matching = said.iter().filter(|text| parts.iter().all(|part| text.contains(part)));
-    assert_eq!(matching.count(), 1, "expected one violation with {parts:?} in {said:#?}");
+fn assert_one(errors: &[String], parts: &[&str]) {
+    let matching = errors.iter().filter(|text| parts.iter().all(|part| text.contains(part)));
+    assert_eq!(matching.count(), 1, "expected one violation with {parts:?} in {errors:#?}");
 }
 
 #[test]
-fn the_lawful_graph_has_no_violation() {
-    assert_eq!(said_after(|_| {}), Vec::<String>::new());
+fn the_valid_graph_has_no_violation() {
+    assert_eq!(check_after(|_| {}), Vec::<String>::new());
 }
 
 #[test]
 fn an_upward_dependency_between_folders_is_refused_of_either_kind() {
     for kind in [Kind::Normal, Kind::Test] {
-        let said = said_after(|graph| depend(graph, "evenkeel-partition", "evenkeel-caller", kind));
-        assert_one(&said, &["evenkeel-partition → evenkeel-caller", "folder router lies above node"]);
+        let errors = check_after(|graph| depend(graph, "evenkeel-partition", "evenkeel-caller", kind));
+        assert_one(&errors, &["evenkeel-partition → evenkeel-caller", "folder router lies above node"]);
     }
 }
 
 #[test]
 fn an_upward_dependency_inside_a_folder_is_refused_of_either_kind() {
     for kind in [Kind::Normal, Kind::Test] {
-        let said = said_after(|graph| depend(graph, "evenkeel-wire", "evenkeel-partition", kind));
-        assert_one(&said, &["evenkeel-wire → evenkeel-partition", "L2 to L3"]);
+        let errors = check_after(|graph| depend(graph, "evenkeel-wire", "evenkeel-partition", kind));
+        assert_one(&errors, &["evenkeel-wire → evenkeel-partition", "L2 to L3"]);
     }
 }
 
 #[test]
 fn a_sideways_dependency_is_refused_unless_for_tests() {
-    let said = said_after(|graph| depend(graph, "evenkeel-quic", "evenkeel-partition", Kind::Normal));
-    assert_one(&said, &["evenkeel-quic → evenkeel-partition", "L3 to L3"]);
-    let said = said_after(|graph| depend(graph, "evenkeel-quic", "evenkeel-partition", Kind::Test));
-    assert_eq!(said, Vec::<String>::new());
+    let errors = check_after(|graph| depend(graph, "evenkeel-quic", "evenkeel-partition", Kind::Normal));
+    assert_one(&errors, &["evenkeel-quic → evenkeel-partition", "L3 to L3"]);
+    let errors = check_after(|graph| depend(graph, "evenkeel-quic", "evenkeel-partition", Kind::Test));
+    assert_eq!(errors, Vec::<String>::new());
 }
 
 #[test]
 fn a_crate_may_depend_on_itself_in_tests() {
-    let said = said_after(|graph| depend(graph, "evenkeel-storage", "evenkeel-storage", Kind::Test));
-    assert_eq!(said, Vec::<String>::new());
+    let errors = check_after(|graph| depend(graph, "evenkeel-storage", "evenkeel-storage", Kind::Test));
+    assert_eq!(errors, Vec::<String>::new());
 }
 
 #[test]
@@ -134,72 +134,73 @@ fn a_forbidden_crate_is_refused_however_indirectly_it_is_reached() {
         ("evenkeel-sim", "evenkeel-driver"),
         ("evenkeel-sim", "evenkeel-node"),
     ] {
-        let said = said_after(|graph| {
+        let errors = check_after(|graph| {
             depend(graph, from, "innocent", Kind::Normal);
             depend(graph, "innocent", "helper", Kind::Normal);
             depend(graph, "helper", forbidden, Kind::Normal);
         });
         let expected = format!("{from} → innocent → helper → {forbidden} must not be reached");
-        assert!(said.iter().any(|text| text.starts_with(&expected)), "{expected}: {said:#?}");
+        assert!(errors.iter().any(|text| text.starts_with(&expected)), "{expected}: {errors:#?}");
     }
 }
 
 #[test]
-fn what_only_tests_reach_is_refused_where_the_rule_says_so() {
-    let dynamodb = said_after(|graph| depend(graph, "evenkeel-dynamodb", "tokio", Kind::Test));
+fn rules_can_forbid_test_dependencies() {
+    let dynamodb = check_after(|graph| depend(graph, "evenkeel-dynamodb", "tokio", Kind::Test));
     assert_eq!(dynamodb, Vec::<String>::new());
-    let sim = said_after(|graph| depend(graph, "evenkeel-sim", "evenkeel-quic", Kind::Test));
+    let sim = check_after(|graph| depend(graph, "evenkeel-sim", "evenkeel-quic", Kind::Test));
     assert_one(&sim, &["evenkeel-sim → evenkeel-quic must not be reached"]);
 }
 
 #[test]
 fn a_reserved_crate_is_refused_elsewhere() {
     for (from, package) in [("evenkeel-quic", "io-uring"), ("evenkeel-bench", "glommio")] {
-        let said = said_after(|graph| depend(graph, from, package, Kind::Test));
-        assert_one(&said, &[from, package, "reserved"]);
+        let errors = check_after(|graph| depend(graph, from, package, Kind::Test));
+        assert_one(&errors, &[from, package, "reserved"]);
     }
 }
 
 #[test]
 fn a_misnamed_crate_is_refused() {
-    let said = said_after(|graph| graph.packages.get_mut("evenkeel-quic").unwrap().name = "ek-quic".into());
-    assert_one(&said, &["node/network/quic is named ek-quic, expected evenkeel-quic"]);
+    let errors =
+        check_after(|graph| graph.packages.get_mut("evenkeel-quic").unwrap().name = "ek-quic".into());
+    assert_one(&errors, &["node/network/quic is named ek-quic, expected evenkeel-quic"]);
 }
 
 #[test]
 fn a_crate_outside_the_table_is_refused() {
     for directory in ["node/storage/wal", "shared", "node/cache"] {
-        let said = said_after(|graph| add_member(graph, directory, "evenkeel-cache"));
-        assert_one(&said, &[directory, "is in no layer"]);
+        let errors = check_after(|graph| add_member(graph, directory, "evenkeel-cache"));
+        assert_one(&errors, &[directory, "is in no layer"]);
     }
 }
 
 #[test]
 fn members_out_of_layer_order_are_refused() {
-    let said = said_after(|graph| {
+    let errors = check_after(|graph| {
         let at = graph.members.iter().position(|member| member.directory == "node/storage").unwrap();
         graph.members.swap(at, at + 1);
     });
-    assert_one(&said, &["out of layer order: node/storage comes after node/replication/paxos"]);
+    assert_one(&errors, &["out of layer order: node/storage comes after node/replication/paxos"]);
 }
 
 #[test]
 fn a_directory_that_is_no_member_is_refused() {
-    let said = said_after(|graph| graph.unlisted.push("node/forgotten".to_owned()));
-    assert_one(&said, &["node/forgotten", "not a member"]);
+    let errors = check_after(|graph| graph.unlisted.push("node/forgotten".to_owned()));
+    assert_one(&errors, &["node/forgotten", "not a member"]);
 }
 
 #[test]
 fn a_mandated_crate_must_be_depended_on_directly() {
-    let said = said_after(|graph| cut(graph, "evenkeel-quic", "quinn-proto"));
-    assert_one(&said, &["quinn-proto is mandated but no member"]);
+    let errors = check_after(|graph| cut(graph, "evenkeel-quic", "quinn-proto"));
+    assert_one(&errors, &["quinn-proto is mandated but no member"]);
 }
 
 #[test]
 fn a_mandated_crate_must_be_named_by_the_code_of_a_member_that_declares_it() {
-    let said = said_after(|graph| {
+    let errors = check_after(|graph| {
         let driver = graph.members.iter_mut().find(|member| member.key == "evenkeel-driver").unwrap();
         driver.names.remove("io-uring");
     });
-    assert_one(&said, &["io-uring is mandated and declared by evenkeel-driver, but no code"]);
+    assert_one(&errors, &["io-uring is mandated and declared by evenkeel-driver, but no code"]);
 }

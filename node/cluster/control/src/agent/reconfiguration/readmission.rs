@@ -1,9 +1,7 @@
 //! The leader's decision on orphaned replicas: drop, keep for now, or readmit.
 
 use super::{Change, ExpiringAddresses, Reconfigurator, ReconfigureError};
-use crate::limits::{
-    COPY_RETURNS_WITHIN, COPY_SPARED_AGAIN_AFTER, FULL_SHARD_AVOIDED_FOR, OVERTAKES_AGAIN_AFTER,
-};
+use crate::limits::{FULL_SHARD_AVOIDED_FOR, PREEMPT_COOLDOWN, READMISSION_COOLDOWN, READMISSION_TIMEOUT};
 use crate::members::CallError;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{MemberKind, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
@@ -18,45 +16,45 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     ///
     /// # Errors
     /// See [`ReconfigureError`]; the orphan must be kept for now.
-    pub fn take_back(self: &Rc<Self>, asked: &TakeBack) -> Result<(), ReconfigureError> {
+    pub fn take_back(self: &Rc<Self>, request: &TakeBack) -> Result<(), ReconfigureError> {
         let waits = |reason: &str| Err(ReconfigureError::InProgress(reason.to_owned()));
-        let (id, generation) = (asked.partition, asked.generation);
+        let (id, generation) = (request.partition, request.generation);
         let partition = self.led(id, generation)?;
-        if partition.may_count(asked.member) {
+        if partition.may_vote(request.member) {
             return waits("it is a current or pending member of its group");
         }
         let members = partition.redirect().members;
         // The request may be stale: the orphan may have tried an unreachable peer first and been dropped since.
         if members
             .descriptors()
-            .any(|descriptor| descriptor.place == asked.at && descriptor.member > asked.member)
+            .any(|descriptor| descriptor.place == request.at && descriptor.member > request.member)
         {
             return waits("a newer replica has replaced it");
         }
         let stand_in = members.descriptors().find(|descriptor| descriptor.kind == MemberKind::Log);
-        let stood_for = stand_in.filter(|_| asked.kind == MemberKind::Storage);
-        if let Some(stage) = self.occupied(&members, asked, stood_for) {
+        let replaced = stand_in.filter(|_| request.kind == MemberKind::Storage);
+        if let Some(stage) = self.occupied(&members, request, replaced) {
             return waits(stage);
         }
-        let made_room = |log: &ReplicaDescriptor| log.place == asked.at && asked.kind == MemberKind::Log;
+        let made_room = |log: &ReplicaDescriptor| log.place == request.at && request.kind == MemberKind::Log;
         if let Some(ReplicaDescriptor { member: lost, place: to, kind }) = stand_in.filter(made_room) {
             // The log replica was dropped for this replica, which ran out of space. Restore the third voter.
             return self.change(id, generation, Change::Replace { lost, to, kind });
         }
-        if let Some(ReplicaDescriptor { member: lost, .. }) = stood_for {
-            if !self.may_return(asked.at) {
+        if let Some(ReplicaDescriptor { member: lost, .. }) = replaced {
+            if !self.may_return(request.at) {
                 return waits("its node has not been stable for long enough");
             }
-            if self.remembers(&self.full, id, asked.at)
+            if self.remembers(&self.full, id, request.at)
                 && !self.runtime.mutant_enabled(crate::mutants::FREED_SPACE_IGNORED)
             {
                 // It has found space after all.
                 self.full.borrow_mut().remove(&id);
             }
-            return self.change(id, generation, Change::Replace { lost, to: asked.at, kind: asked.kind });
+            return self.change(id, generation, Change::Replace { lost, to: request.at, kind: request.kind });
         }
         // An orphan without data is then of no use, and may block the member that must be added.
-        let has_copy = asked.kind == MemberKind::Storage
+        let has_copy = request.kind == MemberKind::Storage
             || self.runtime.mutant_enabled(crate::mutants::EMPTY_ORPHAN_KEPT);
         if has_copy && members.places.iter().any(|place| self.shard.is_silent(place.node)) {
             return waits("another replica is on an unreachable node");
@@ -69,22 +67,23 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     fn occupied(
         &self,
         members: &Membership,
-        asked: &TakeBack,
+        query: &TakeBack,
         log: Option<ReplicaDescriptor>,
     ) -> Option<&'static str> {
         let mut in_flight = self.in_flight.borrow_mut();
-        let present = in_flight.get(&asked.partition).filter(|present| present.failure.is_none())?;
-        let (change, stage, is_made) = (present.change, present.stage, present.made.contains(&asked.member));
-        if log.is_some_and(|log| self.comes_first(members, asked, &log, &change)) {
+        let present = in_flight.get(&query.partition).filter(|present| present.failure.is_none())?;
+        let (change, stage, is_created) =
+            (present.change, present.stage, present.created.contains(&query.member));
+        if log.is_some_and(|log| self.preempts(members, query, &log, &change)) {
             // The preempted command is retried by its requester. It then proceeds even if this orphan is not
             // readmitted.
-            in_flight.remove(&asked.partition);
-            self.remember(&self.overtook, asked.partition, asked.at, OVERTAKES_AGAIN_AFTER);
+            in_flight.remove(&query.partition);
+            self.remember(&self.preempted, query.partition, query.at, PREEMPT_COOLDOWN);
             return None;
         }
-        if is_made && asked.kind != change.kind() {
+        if is_created && query.kind != change.kind() {
             // It was created to receive a snapshot, but its disk lacks the space.
-            self.remember(&self.full, asked.partition, asked.at, FULL_SHARD_AVOIDED_FOR);
+            self.remember(&self.full, query.partition, query.at, FULL_SHARD_AVOIDED_FOR);
         }
         Some(stage)
     }
@@ -92,7 +91,7 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// Whether a returning replica preempts the current change. It does if that change rebuilds the replica of another
     /// unreachable node: the group has a single storage replica until either finishes, and the returning one lacks only
     /// recent writes.
-    fn comes_first(
+    fn preempts(
         &self,
         members: &Membership,
         back: &TakeBack,
@@ -100,22 +99,22 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         present: &Change,
     ) -> bool {
         let Change::Replace { lost, kind: MemberKind::Storage, .. } = *present else { return false };
-        let is_away = |descriptor: ReplicaDescriptor| {
+        let is_offline = |descriptor: ReplicaDescriptor| {
             descriptor.member == lost
                 && descriptor.member != log.member
                 && self.shard.is_silent(descriptor.place.node)
         };
         let zone = |place: ShardAddr| self.nodes.get(place.node).map(|node| node.zone);
-        members.descriptors().any(is_away)
+        members.descriptors().any(is_offline)
             && members.descriptors().all(|other| other == *log || zone(other.place) != zone(back.at))
             && self.may_return(back.at)
-            && !self.remembers(&self.overtook, back.partition, back.at)
+            && !self.remembers(&self.preempted, back.partition, back.at)
     }
 
     /// Fails if a log replica would move to a shard where an orphan awaits readmission. The orphan's data would be
     /// lost, so it gets a few seconds to rejoin early. The shard is queried because the orphan may not have polled yet:
     /// there can be thousands, and leaders change.
-    pub(super) async fn spare_copy(
+    pub(super) async fn spare_orphan(
         &self,
         partition: &Partition<D, R>,
         change: &Change,
@@ -128,17 +127,17 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         if !partition.redirect().members.descriptors().any(moves) || self.remembers(&self.spared, id, to) {
             return Ok(());
         }
-        let question = PartitionState { partition: id, generation };
-        let copy = match self.members.ask_member(to, &question).await {
+        let query = PartitionState { partition: id, generation };
+        let copy = match self.members.query_member(to, &query).await {
             Ok(found) => found,
             Err(CallError::Refused { .. }) => None,
-            Err(error) => return Err(self.unreached(to, &error)),
+            Err(error) => return Err(self.create_failed(to, &error)),
         };
         if copy.is_none_or(|copy| copy.items == 0) {
             return Ok(());
         }
-        self.remember(&self.returning, id, to, COPY_RETURNS_WITHIN);
-        self.remember(&self.spared, id, to, COPY_SPARED_AGAIN_AFTER);
+        self.remember(&self.returning, id, to, READMISSION_TIMEOUT);
+        self.remember(&self.spared, id, to, READMISSION_COOLDOWN);
         Err("a former replica on that node is rejoining early".to_owned())
     }
 

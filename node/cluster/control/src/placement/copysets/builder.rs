@@ -1,7 +1,7 @@
 //! Builds copysets: keeps the triples in use that fit the quotas, then pairs of the others, and fills the gaps.
 
 use super::quotas::Quotas;
-use super::{COPIES, Copyset, Topology, scatter};
+use super::{Copyset, REPLICAS, Topology, scatter};
 use crate::slices::Slices;
 use evenkeel_model::{NodeId, ShardAddr};
 use std::collections::HashMap;
@@ -27,9 +27,9 @@ pub(super) async fn build(
 ) -> Vec<Copyset> {
     let mut builder = Builder { quotas: Quotas::new(topology), sets: Vec::new(), shared: HashMap::new() };
     let mut others = Vec::new();
-    slices.for_each(used.clone(), |set| others.extend((!builder.keep(set, COPIES)).then_some(set))).await;
+    slices.for_each(used.clone(), |set| others.extend((!builder.keep(set, REPLICAS)).then_some(set))).await;
     // A pair from a triple that was kept lets a new core take over groups by moving only one replica each.
-    slices.for_each(others.into_iter().chain(used), |set| _ = builder.keep(set, COPIES - 1)).await;
+    slices.for_each(others.into_iter().chain(used), |set| _ = builder.keep(set, REPLICAS - 1)).await;
     let (kept, count) = (builder.sets.len(), builder.quotas.copysets);
     builder.sets.resize(count, Vec::new());
     let mut free = Vec::new();
@@ -79,7 +79,7 @@ impl Builder {
 
     /// Adds cores from the zones with the most free positions, on the nodes that share least with its members.
     fn fill(&mut self, set: usize, free: &mut [Vec<ShardAddr>]) {
-        while self.sets[set].len() < COPIES {
+        while self.sets[set].len() < REPLICAS {
             let zones = (0..free.len()).filter(|&zone| self.member_in(set, zone).is_none());
             let Some(zone) = zones.max_by_key(|&zone| (free[zone].len(), scatter((zone << 32 | set) as u64)))
             else {
@@ -96,7 +96,7 @@ impl Builder {
     /// Completes a copyset that already has the zones of all cores that are left. Such a core goes to another copyset,
     /// which gives up a member. One exists, because no zone has more positions than there are copysets.
     fn fill_by_exchange(&mut self, set: usize, left: &mut impl Iterator<Item = ShardAddr>) {
-        for core in left.take(COPIES - self.sets[set].len()) {
+        for core in left.take(REPLICAS - self.sets[set].len()) {
             let fits = |set: usize, core: ShardAddr| self.member_in(set, self.quotas.zone(core)).is_none();
             let mut donors = (0..self.sets.len()).rev().filter(|&donor| fits(donor, core));
             let exchange =

@@ -1,6 +1,6 @@
 //! Divides the positions in copysets among zones, nodes and cores, in proportion to their size.
 
-use super::{COPIES, Topology};
+use super::{REPLICAS, Topology};
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use std::collections::HashMap;
 
@@ -38,7 +38,7 @@ struct NodeQuota {
 impl Quotas {
     pub fn new(topology: &Topology) -> Quotas {
         let sizes = topology.cores_per_zone();
-        let third = sizes.iter().sum::<usize>().div_ceil(COPIES);
+        let third = sizes.iter().sum::<usize>().div_ceil(REPLICAS);
         let copysets = COPYSETS_PER_CORE * sizes.iter().copied().fold(third, usize::max);
         let mut quotas = Quotas { copysets, zones: Vec::new(), nodes: HashMap::new() };
         for (zone, (nodes, positions)) in topology.0.values().zip(zone_shares(&sizes, copysets)).enumerate() {
@@ -92,7 +92,7 @@ impl Quotas {
 fn zone_shares(sizes: &[usize], copysets: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     order.sort_by_key(|&zone| sizes[zone]);
-    let (mut positions, mut cores) = (COPIES * copysets, sizes.iter().sum::<usize>());
+    let (mut positions, mut cores) = (REPLICAS * copysets, sizes.iter().sum::<usize>());
     let mut shares = vec![0; sizes.len()];
     for &zone in order.iter().rev() {
         shares[zone] = (positions * sizes[zone]).div_ceil(cores).min(copysets);

@@ -5,7 +5,7 @@ use super::*;
 fn cluster(zones: &[&str], shards: usize, groups: usize) -> World {
     let mut world = World::new(zones);
     world.set_shards(shards);
-    (0..groups / 12).for_each(|_| world.found(12, 1 << 20));
+    (0..groups / 12).for_each(|_| world.populate(12, 1 << 20));
     world
 }
 
@@ -41,7 +41,7 @@ fn partner_nodes(world: &World, node: u32) -> usize {
 
 /// The replicas that move until the cluster has converged.
 fn moved(world: &mut World) -> usize {
-    world.settle().iter().map(|step| step.copies_to().len()).sum()
+    world.settle().iter().map(|step| step.new_shards().len()).sum()
 }
 
 #[test]
@@ -59,13 +59,13 @@ fn a_lost_node_is_rebuilt_on_many_others_within_the_link_limit() {
         let mut world = cluster(&["a", "b", "c"].repeat(per_zone), 4, 600);
         world.settle();
         let lost = world.copies_on(3);
-        world.turn(3, DOWN);
-        world.stand_ins();
+        world.set_status(3, DOWN);
+        world.add_log_replicas();
         assert_eq!(moved(&mut world), 0, "it may return");
         world.pass(world.limits.replace_after_ms);
         let steps = world.settle();
         let repairs: Vec<_> = steps.iter().filter(|step| matches!(step, Step::Replace { .. })).collect();
-        let receivers: BTreeSet<_> = repairs.iter().map(|step| step.copies_to()[0].node).collect();
+        let receivers: BTreeSet<_> = repairs.iter().map(|step| step.new_shards()[0].node).collect();
         assert_eq!((repairs.len(), receivers.len()), (lost, per_zone - 1));
         assert!(links_max(&world) <= 6);
         world.assert_whole();
@@ -108,7 +108,7 @@ fn new_shards_get_replicas() {
 #[test]
 fn the_children_of_one_partition_spread_over_all_cores() {
     let mut world = cluster(&["a", "b", "c"].repeat(3), 4, 0);
-    world.found(1, 1 << 20);
+    world.populate(1, 1 << 20);
     let parent = world.view.groups[0].clone();
     world.view.groups.extend((2..=48).map(|id| GroupView { id: PartitionId(id), ..parent.clone() }));
     world.settle();
@@ -121,17 +121,17 @@ fn the_children_of_one_partition_spread_over_all_cores() {
 fn restored_groups_grow_onto_copysets() {
     let mut world = cluster(&["a", "b", "c"].repeat(3), 4, 120);
     world.view.groups.iter_mut().for_each(|group| group.descriptors.truncate(1));
-    world.plan().steps.iter().for_each(|step| world.carry_out(step));
+    world.plan().steps.iter().for_each(|step| world.execute(step));
     world.assert_whole();
     assert!(links_max(&world) <= 4);
 }
 
 #[test]
 fn concurrent_repairs_and_moves_grow_with_shards() {
-    for (life, per_shard) in [(NodeStatus::Gone, 16), (NodeStatus::Draining, 4)] {
+    for (status, per_shard) in [(NodeStatus::Gone, 16), (NodeStatus::Draining, 4)] {
         for shards in [2, 20] {
             let mut world = cluster(&["a", "b", "c"].repeat(2), shards, 48 * shards);
-            world.turn(3, life);
+            world.set_status(3, status);
             let steps = world.plan().steps;
             assert_eq!(
                 steps.iter().filter(|step| matches!(step, Step::Replace { .. })).count(),
@@ -151,7 +151,7 @@ fn random_clusters_without_copysets_converge_to_them_and_stay_after_a_failover()
         for node in &mut world.view.nodes {
             node.shards = vec![ShardLoad::default(); 3 + random.below(4) as usize];
         }
-        world.found(100, 1 << 20);
+        world.populate(100, 1 << 20);
         world.view.is_partial = random.once_in(4);
         for group in &mut world.view.groups {
             for member in &mut group.descriptors {

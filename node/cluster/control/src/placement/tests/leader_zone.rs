@@ -34,16 +34,16 @@ fn leaders_spread_again_without_a_zone_that_exists() {
 #[test]
 fn leaders_return_to_a_node_only_after_the_delay_and_with_all_its_replicas() {
     let mut world = led_in_a();
-    world.turn(1, DOWN);
-    world.stand_ins();
-    world.turn(1, UP);
+    world.set_status(1, DOWN);
+    world.add_log_replicas();
+    world.set_status(1, UP);
     let late = world.view.groups.iter().position(|group| group.former.is_some()).unwrap();
     let missing = world.view.groups[late].clone();
-    world.take_back(1);
+    world.readmit(1);
     world.view.groups[late] = missing;
     world.settle();
     assert_eq!(world.leads_on(1), 0);
-    world.take_back(1);
+    world.readmit(1);
     world.pass(world.limits.replace_after_ms);
     for (is_delayed, leads) in [(true, 0), (false, 30)] {
         world.view.groups.iter_mut().for_each(|group| group.is_return_delayed = is_delayed);
@@ -54,7 +54,7 @@ fn leaders_return_to_a_node_only_after_the_delay_and_with_all_its_replicas() {
 #[test]
 fn a_drain_moves_each_leader_out_and_back_once() {
     let mut world = led_in_a();
-    world.turn(1, NodeStatus::Draining);
+    world.set_status(1, NodeStatus::Draining);
     assert_eq!((world.settle().len(), world.leads_on(4)), (3 * 30, 60));
 }
 
@@ -78,7 +78,7 @@ fn a_new_node_of_the_zone_gets_its_share_of_the_leaders() {
 fn busy_children_of_a_split_are_led_by_different_cores_of_the_zone() {
     let mut world = World::new(&["a", "b", "c"]);
     world.set_shards(2);
-    world.found(1, 1 << 20);
+    world.populate(1, 1 << 20);
     prefer(&mut world, "b", 1);
     world.settle();
     world.view.groups.push(GroupView { id: PartitionId(1000), ..world.view.groups[0].clone() });
@@ -93,7 +93,7 @@ fn random_clusters_converge_with_every_leader_in_its_zone() {
         let mut random = Random(seed);
         let zones = &["a", "b", "c", "d", "e"][..3 + random.below(3) as usize];
         let mut world = World::new(zones);
-        world.found(40, 1 << 20);
+        world.populate(40, 1 << 20);
         for _ in 0..random.below(6) {
             world.join(zones[random.below(3) as usize]);
         }

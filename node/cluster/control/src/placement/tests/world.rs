@@ -44,7 +44,7 @@ impl World {
             id: NodeId(id),
             zone: zone.to_owned(),
             shards: vec![ShardLoad::default(); 1],
-            life: UP,
+            status: UP,
             since_ms: self.view.now_ms,
         });
         id
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Creates `count` partitions of equal size.
-    pub(super) fn found(&mut self, count: usize, bytes: u64) {
+    pub(super) fn populate(&mut self, count: usize, bytes: u64) {
         let group = |row: PartitionRow| GroupView {
             id: row.id,
             bytes,
@@ -86,13 +86,13 @@ impl World {
         }
     }
 
-    pub(crate) fn life(&self, id: u32) -> NodeStatus {
-        self.view.nodes[id as usize - 1].life
+    pub(crate) fn node_status(&self, id: u32) -> NodeStatus {
+        self.view.nodes[id as usize - 1].status
     }
 
-    pub(crate) fn turn(&mut self, id: u32, life: NodeStatus) {
+    pub(crate) fn set_status(&mut self, id: u32, status: NodeStatus) {
         let node = &mut self.view.nodes[id as usize - 1];
-        (node.life, node.since_ms) = (life, self.view.now_ms);
+        (node.status, node.since_ms) = (status, self.view.now_ms);
     }
 
     pub(crate) fn pass(&mut self, ms: u64) {
@@ -100,23 +100,23 @@ impl World {
     }
 
     /// Replaces members on down nodes with log replicas.
-    pub(crate) fn stand_ins(&mut self) {
+    pub(crate) fn add_log_replicas(&mut self) {
         self.elect();
         let node = |node: &NodeView| {
             let (zone, host) = (node.zone.clone(), String::new());
             let address =
                 NodeAddress { id: node.id, zone, host, port_base: 7000, shards: node.shards.len() as u16 };
-            MapNode { address, store: 1, life: node.life }
+            MapNode { address, store: 1, life: node.status }
         };
         let nodes = self.view.nodes.iter().map(node).collect();
         let map = ClusterMap { version: 1, nodes, catalogue: Vec::new() };
         for group in self.view.groups.iter_mut().filter(|group| group.leader.is_some()) {
             for at in 0..group.descriptors.len() {
                 let lost = group.descriptors[at];
-                if self.view.nodes[lost.place.node.0 as usize - 1].life != DOWN {
+                if self.view.nodes[lost.place.node.0 as usize - 1].status != DOWN {
                     continue;
                 }
-                let Some(place) = stand_in(&map, group.id, lost, &group.descriptors) else { continue };
+                let Some(place) = pick_shard(&map, group.id, lost, &group.descriptors) else { continue };
                 self.members += 1;
                 group.descriptors[at] =
                     ReplicaDescriptor { member: MemberId(self.members), kind: MemberKind::Log, place };
@@ -128,7 +128,7 @@ impl World {
     }
 
     /// Restarts a node and readmits its replicas in place of their log replicas.
-    pub(crate) fn take_back(&mut self, id: u32) {
+    pub(crate) fn readmit(&mut self, id: u32) {
         for group in &mut self.view.groups {
             let Some(former) = group.former.filter(|former| former.node == NodeId(id)) else { continue };
             for descriptor in
@@ -146,13 +146,13 @@ impl World {
     fn elect(&mut self) {
         let View { nodes, groups, .. } = &mut self.view;
         for group in groups {
-            let works = |descriptor: &&ReplicaDescriptor| {
+            let is_live = |descriptor: &&ReplicaDescriptor| {
                 !matches!(
-                    nodes[descriptor.place.node.0 as usize - 1].life,
+                    nodes[descriptor.place.node.0 as usize - 1].status,
                     NodeStatus::Down | NodeStatus::Gone
                 )
             };
-            let present: Vec<ReplicaDescriptor> = group.descriptors.iter().filter(works).copied().collect();
+            let present: Vec<ReplicaDescriptor> = group.descriptors.iter().filter(is_live).copied().collect();
             let has_majority = present.len() * 2 > group.descriptors.len();
             let leader = present.iter().find(|descriptor| Some(descriptor.member) == group.leader);
             let other = present.iter().find(|descriptor| descriptor.kind == MemberKind::Storage);
@@ -190,7 +190,7 @@ impl World {
         assert_eq!(groups.len(), plan.steps.len(), "one step for a group");
         let most = self.limits.repairs_at_once.max(self.limits.moves_at_once) as usize;
         for node in &self.view.nodes {
-            let places = plan.steps.iter().flat_map(Step::copies_to);
+            let places = plan.steps.iter().flat_map(Step::new_shards);
             assert!(
                 places.filter(|place| place.node == node.id).count() <= most * node.shards.len().max(2) / 2
             );
@@ -198,10 +198,10 @@ impl World {
         plan
     }
 
-    pub(crate) fn carry_out(&mut self, step: &Step) {
+    pub(crate) fn execute(&mut self, step: &Step) {
         let (nodes, groups) = (&self.view.nodes, &mut self.view.groups);
         let node = |place: &ShardAddr| &nodes[place.node.0 as usize - 1];
-        assert!(step.copies_to().iter().all(|place| node(place).life == UP), "{step:?}");
+        assert!(step.new_shards().iter().all(|place| node(place).status == UP), "{step:?}");
         let group = groups.iter_mut().find(|group| group.id == step.partition()).unwrap();
         self.members += 2;
         match *step {
@@ -215,14 +215,14 @@ impl World {
                 *descriptor = ReplicaDescriptor { member: MemberId(self.members), kind, place: to };
             }
             Step::MoveLeader { partition, lost, to, interim } => {
-                self.carry_out(&Step::Lead { partition, member: interim });
-                return self.carry_out(&Step::Replace { partition, lost, to, kind: MemberKind::Storage });
+                self.execute(&Step::Lead { partition, member: interim });
+                return self.execute(&Step::Replace { partition, lost, to, kind: MemberKind::Storage });
             }
             Step::Relocate { partition, relocation } => {
                 for (lost, to) in relocation.moves() {
                     let group = self.view.groups.iter().find(|group| group.id == partition).unwrap();
                     let interim = group.descriptors.iter().find(|other| other.member != lost).unwrap().member;
-                    self.carry_out(&match group.leader == Some(lost) {
+                    self.execute(&match group.leader == Some(lost) {
                         true => Step::MoveLeader { partition, lost, to, interim },
                         false => Step::Replace { partition, lost, to, kind: MemberKind::Storage },
                     });
@@ -241,7 +241,7 @@ impl World {
             Step::Lead { member, .. } => {
                 let successor =
                     group.descriptors.iter().find(|descriptor| descriptor.member == member).unwrap();
-                assert!(successor.kind == MemberKind::Storage && node(&successor.place).life == UP);
+                assert!(successor.kind == MemberKind::Storage && node(&successor.place).status == UP);
                 group.leader = Some(member);
             }
         }
@@ -258,7 +258,7 @@ impl World {
             if steps.is_empty() {
                 return done;
             }
-            steps.iter().for_each(|step| self.carry_out(step));
+            steps.iter().for_each(|step| self.execute(step));
             done.extend(steps);
         }
         panic!("plans go on for ever; the last steps: {:?}", &done[done.len() - 10..]);
@@ -289,7 +289,7 @@ impl World {
     pub(super) fn assert_whole(&self) {
         for group in &self.view.groups {
             let is_good = |descriptor: &ReplicaDescriptor| {
-                descriptor.kind == MemberKind::Storage && self.life(descriptor.place.node.0) == UP
+                descriptor.kind == MemberKind::Storage && self.node_status(descriptor.place.node.0) == UP
             };
             assert!(group.descriptors.len() == 3 && group.descriptors.iter().all(is_good), "{group:?}");
             assert!(group.leader.is_some());

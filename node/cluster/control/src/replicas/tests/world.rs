@@ -212,7 +212,7 @@ async fn send_heartbeats(control: Rc<Control>) {
             let report =
                 wire::ShardReport { place, incarnation: 1, load, map_version: 0, changed, upto: 1, led };
             // The first may come before the control plane has started.
-            let _ = control.hear(&report).await;
+            let _ = control.on_report(&report).await;
         }
         control.runtime.sleep(Duration::from_millis(500)).await;
     }
@@ -324,7 +324,7 @@ impl Members for Region {
         drop_member(wire::DropPartition) -> () = Ok(());
         renew_settings(wire::RenewSettings) -> () = Ok(());
         renew_features(wire::RenewDuties<'a>) -> () = Ok(());
-        ask_member(wire::PartitionState) -> Option<MemberState> = Ok(None);
+        query_member(wire::PartitionState) -> Option<MemberState> = Ok(None);
         replace_member(wire::ReplaceMember) -> () = Err(UNUSED);
         grow_group(wire::GrowGroup) -> () = Err(UNUSED);
         pass_lead(wire::PassLead) -> () = Err(UNUSED);
@@ -332,14 +332,14 @@ impl Members for Region {
         split_partition(wire::SplitPartition) -> wire::SplitResponse = Err(UNUSED);
     }
 
-    fn make_member<'a>(&'a self, _: ShardAddr, request: &'a wire::CreatePartition<'a>) -> Reply<'a, ()> {
+    fn create_member<'a>(&'a self, _: ShardAddr, request: &'a wire::CreatePartition<'a>) -> Reply<'a, ()> {
         self.tables
             .borrow_mut()
             .insert(crate::commands::partition_row(request.partition, request.row).unwrap().table);
         Box::pin(ready(Ok(())))
     }
 
-    fn ask_feed<'a>(&'a self, _: ShardAddr, _: &'a wire::AskFeed) -> Reply<'a, wire::FeedState> {
+    fn query_feed<'a>(&'a self, _: ShardAddr, _: &'a wire::AskFeed) -> Reply<'a, wire::FeedState> {
         let filled = |&index: &_| wire::IndexCursorState { index, upto: Default::default(), is_filled: true };
         Box::pin(ready(Ok(wire::FeedState {
             sent: self.tables.borrow().iter().map(filled).collect(),

@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks a table's features against its schema.
 pub(crate) fn check_features(table: &TableRow) -> Result<(), ControlError> {
-    let duties = &table.duties;
-    let fault = name_fault(duties)
+    let features = &table.duties;
+    let fault = name_fault(features)
         .or_else(|| key_fault(table))
-        .or_else(|| projection_fault(duties))
-        .or_else(|| expiry_fault(duties));
+        .or_else(|| projection_fault(features))
+        .or_else(|| expiry_fault(features));
     match fault {
         Some(fault) => Err(ControlError::Invalid(fault)),
-        None if duties.encode().len() > FEATURES_BYTES_MAX => {
+        None if features.encode().len() > FEATURES_BYTES_MAX => {
             let text = format!("a table's index definitions are limited to {FEATURES_BYTES_MAX} bytes");
             Err(ControlError::Invalid(text))
         }
@@ -29,15 +29,15 @@ pub(crate) fn check_features(table: &TableRow) -> Result<(), ControlError> {
     }
 }
 
-fn name_fault(duties: &TableFeatures) -> Option<String> {
-    if duties.local.len() > LOCAL_INDEXES_MAX || duties.global.len() > GLOBAL_INDEXES_MAX {
+fn name_fault(features: &TableFeatures) -> Option<String> {
+    if features.local.len() > LOCAL_INDEXES_MAX || features.global.len() > GLOBAL_INDEXES_MAX {
         return Some(format!(
             "a table can have at most {LOCAL_INDEXES_MAX} local and {GLOBAL_INDEXES_MAX} global indexes"
         ));
     }
-    let local = duties.local.iter().map(|index| &index.name);
+    let local = features.local.iter().map(|index| &index.name);
     let mut names = BTreeSet::new();
-    local.chain(duties.global.iter().map(|index| &index.name)).find_map(|name| {
+    local.chain(features.global.iter().map(|index| &index.name)).find_map(|name| {
         if !is_name(name) {
             return Some(format!("invalid index name {name:?}"));
         }
@@ -47,15 +47,15 @@ fn name_fault(duties: &TableFeatures) -> Option<String> {
 
 /// Validates the keys: each key attribute needs a single type and a valid name.
 fn key_fault(table: &TableRow) -> Option<String> {
-    let (schema, duties) = (&table.schema, &table.duties);
-    if !duties.local.is_empty() && schema.sort.is_none() {
+    let (schema, features) = (&table.schema, &table.duties);
+    if !features.local.is_empty() && schema.sort.is_none() {
         return Some("local indexes require a table with a sort key".to_owned());
     }
-    if duties.local.iter().any(|index| index.sort.name == schema.partition.name) {
+    if features.local.iter().any(|index| index.sort.name == schema.partition.name) {
         return Some("a local index's sort key must differ from the partition key".to_owned());
     }
-    let global = || duties.global.iter().map(|index| &index.key);
-    if !global().all(is_whole) {
+    let global = || features.global.iter().map(|index| &index.key);
+    if !global().all(is_valid) {
         return Some(format!(
             "a global index key must have 1 to {INDEX_KEY_ATTRIBUTES_MAX} partition attributes and at most \
              {INDEX_KEY_ATTRIBUTES_MAX} sort attributes, all distinct"
@@ -64,7 +64,7 @@ fn key_fault(table: &TableRow) -> Option<String> {
     let mut types: BTreeMap<&str, KeyType> = BTreeMap::new();
     let mut all = std::iter::once(&schema.partition)
         .chain(&schema.sort)
-        .chain(duties.local.iter().map(|index| &index.sort))
+        .chain(features.local.iter().map(|index| &index.sort))
         .chain(global().flat_map(attributes_of));
     all.find_map(|KeyAttribute { name, key_type }| {
         if name.is_empty() || name.len() > KEY_ATTRIBUTE_NAME_BYTES_MAX {
@@ -79,16 +79,16 @@ fn attributes_of(key: &IndexKey) -> impl Iterator<Item = &KeyAttribute> {
     key.partition.iter().chain(&key.sort)
 }
 
-fn is_whole(key: &IndexKey) -> bool {
+fn is_valid(key: &IndexKey) -> bool {
     let names: BTreeSet<&str> = attributes_of(key).map(|attribute| attribute.name.as_str()).collect();
     (1..=INDEX_KEY_ATTRIBUTES_MAX).contains(&key.partition.len())
         && key.sort.len() <= INDEX_KEY_ATTRIBUTES_MAX
         && names.len() == key.partition.len() + key.sort.len()
 }
 
-fn projection_fault(duties: &TableFeatures) -> Option<String> {
-    let local = duties.local.iter().map(|index| &index.projection);
-    let projections = local.chain(duties.global.iter().map(|index| &index.projection));
+fn projection_fault(features: &TableFeatures) -> Option<String> {
+    let local = features.local.iter().map(|index| &index.projection);
+    let projections = local.chain(features.global.iter().map(|index| &index.projection));
     let named = projections.map(|projection| match projection {
         Projection::Include(names) => names.len(),
         Projection::All | Projection::KeysOnly => 0,
@@ -97,8 +97,8 @@ fn projection_fault(duties: &TableFeatures) -> Option<String> {
         .then(|| format!("a table's indexes can project at most {PROJECTED_ATTRIBUTES_MAX} attributes"))
 }
 
-fn expiry_fault(duties: &TableFeatures) -> Option<String> {
-    let name = &duties.expiry.as_ref()?.attribute;
+fn expiry_fault(features: &TableFeatures) -> Option<String> {
+    let name = &features.expiry.as_ref()?.attribute;
     let is_possible = (1..=KEY_ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len());
     (!is_possible)
         .then(|| format!("the TTL attribute name must have 1 to {KEY_ATTRIBUTE_NAME_BYTES_MAX} bytes"))
@@ -160,7 +160,7 @@ mod tests {
         let include = Projection::Include(vec!["a".to_owned(); 60]);
         let wide = |name: &str| global(name, item(), include.clone());
         let long = Projection::Include(vec!["x".repeat(FEATURES_BYTES_MAX)]);
-        for (duties, expected) in [
+        for (features, expected) in [
             (with_local(vec![by_item(); 6]), "at most 5 local"),
             (with_local(vec![local("a:b", key("item", KeyType::S))]), "invalid index name \"a:b\""),
             (
@@ -175,7 +175,7 @@ mod tests {
             (with(vec![global("byItem", item(), long)]), "131072 bytes"),
             (TableFeatures { expiry: expiry(256), ..TableFeatures::default() }, "TTL attribute name"),
         ] {
-            let found = fault(true, duties);
+            let found = fault(true, features);
             assert!(found.contains(expected), "{found:?} is not about {expected:?}");
         }
         assert!(fault(false, with_local(vec![by_item()])).contains("with a sort key"));

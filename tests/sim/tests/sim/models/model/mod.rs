@@ -117,15 +117,15 @@ impl Core for Model {
     const OUTLIVES_A_DISK: bool = false;
 
     fn start(start: Start<Self::Message>) -> Self {
-        let Start { place, shape, outbox, disk, runtime, life, .. } = start;
+        let Start { place, shape, outbox, disk, runtime, boot, .. } = start;
         (0..shape.partitions).for_each(|partition| outbox.watch().listed(partition, GENERATION));
         let map = Rc::new(map::map(&shape));
         let model = Model { place, shape, outbox, runtime, map, state: Rc::default() };
-        if model.mutant_enabled(mutants::NO_RECOVERY) && life > 3 {
+        if model.mutant_enabled(mutants::NO_RECOVERY) && boot > 3 {
             return model;
         }
         model.runtime.spawn(model.clone().work(disk));
-        model.runtime.spawn(model.clone().ship_for_ever());
+        model.runtime.spawn(model.clone().ship_forever());
         model
     }
 
@@ -177,7 +177,7 @@ impl Core for Model {
         }
     }
 
-    fn obey(&self, _order: Command) {}
+    fn execute(&self, _order: Command) {}
 
     fn stopped(&self) -> Option<String> {
         None
@@ -193,7 +193,7 @@ impl Core for Model {
             tables: BTreeMap::from([(CLIENTS_TABLE, Table { id: TABLE, is_ready: true })]),
             partitions: listed.map(planned).collect(),
             nodes: (0..self.shape.nodes).map(|node| ((node, 0), NodeStatus::Up)).collect(),
-            duties: TableFeatures::default(),
+            features: TableFeatures::default(),
         })
     }
 
@@ -201,7 +201,7 @@ impl Core for Model {
         self.mapped()
     }
 
-    fn residents(&self) -> Option<Vec<HostedReplica>> {
+    fn hosted(&self) -> Option<Vec<HostedReplica>> {
         let resident = |partition| {
             let ReplicaLocation { member, .. } = self.descriptor(partition)?;
             let end = self.state.borrow().contents.get(&partition).map_or(0, |content| content.slot);
@@ -270,7 +270,7 @@ impl Model {
         self.recover(&disk).await;
         loop {
             let call = self.next_call().await;
-            let Some((record, outcome)) = self.judge(&call) else { continue };
+            let Some((record, outcome)) = self.evaluate(&call) else { continue };
             let answer = || self.outbox.answer(call.token.client, call.reply(outcome));
             let Some(record) = record else {
                 answer();
@@ -320,7 +320,7 @@ impl Model {
         self.state.borrow_mut().ready = true;
     }
 
-    async fn ship_for_ever(self) {
+    async fn ship_forever(self) {
         loop {
             self.runtime.sleep(SHIP).await;
             for partition in 0..self.shape.partitions {
@@ -353,7 +353,7 @@ impl Model {
     }
 
     /// The effect of a write, and how it ends; `None` if its session has moved on.
-    fn judge(&self, call: &Call) -> Option<(Option<Record>, Outcome)> {
+    fn evaluate(&self, call: &Call) -> Option<(Option<Record>, Outcome)> {
         let state = self.state.borrow();
         let content = state.contents.get(&call.partition);
         let settled = content.and_then(|content| content.settled.get(&call.token.client));
