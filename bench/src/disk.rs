@@ -2,14 +2,13 @@
 //!
 //! Appends work as in a node's WAL. Reads use plain direct I/O.
 
-use crate::baseline;
 use crate::baseline::UNPACED;
 use crate::engine::{Blocks, Latencies};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, check_span};
 use crate::report::figure;
-use crate::results;
 use crate::tally::PhaseResult;
+use crate::{baseline, results};
 use clap::Args;
 use serde::Serialize;
 use std::fmt;

@@ -7,11 +7,10 @@
 use crate::arguments::FrontArguments;
 use crate::error::{BenchError, InPhase};
 use crate::harness::{Background, check_span, with_cluster};
-use crate::http;
-use crate::items;
 use crate::load::{self, RunLength};
 use crate::native::{Access, Preloaded};
 use crate::tally::PhaseResult;
+use crate::{http, items};
 use bytes::Bytes;
 use evenkeel_http::{Connections, Endpoint};
 use evenkeel_local::{LocalCluster, LocalConfig};

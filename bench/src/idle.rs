@@ -8,10 +8,9 @@
 use crate::arguments::IdleArguments;
 use crate::error::{BenchError, InPhase};
 use crate::harness::{block_on, check_span, multi_process, with_cluster};
-use crate::native;
 use crate::program::processor_time;
 use crate::report::Goal;
-use crate::tables;
+use crate::{native, tables};
 use evenkeel_client::Client;
 use evenkeel_local::{LocalCluster, LocalConfig};
 use std::fs;

@@ -17,10 +17,9 @@ mod watch;
 
 use crate::error::{BenchError, InPhase};
 use crate::harness::{DataDirectory, multi_process, with_client, with_cluster, write_plot};
-use crate::items;
 use crate::native::{self, Access};
 use crate::plot::{Marker, Scale, Series, Timeline};
-use crate::tables;
+use crate::{items, tables};
 use clap::Args;
 use clients::{ClientPlan, Pace};
 use evenkeel_client::{Client, CreateTable};

@@ -17,10 +17,9 @@ use crate::certificates::{CA_FILE, IdentityFiles, files};
 use evenkeel_driver::{create_dir, write_file};
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
 
 const CA_KEY_FILE: &str = "ca.key";
 

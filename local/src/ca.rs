@@ -2,10 +2,10 @@
 //!
 //! Each certificate carries only the names its owner needs. This module does no file IO.
 
-use crate::layout::random_u64;
 use evenkeel_model::NodeId;
 use evenkeel_process::Certificate;
 use evenkeel_process::certificate::UnusableCertificate;
+use evenkeel_process::system::random;
 use evenkeel_quic::{Role, SERVER_NAME, node_name, user_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -144,7 +144,7 @@ impl CertificateAuthority {
     /// trust only this CA accept the new one's certificates.
     pub fn successor(&self, term: Validity) -> Result<(CertificateAuthority, String), AuthorityError> {
         let key = KeyPair::generate()?;
-        let params = ca_params(&format!("evenkeel authority {:016x}", random_u64()), term)?;
+        let params = ca_params(&format!("evenkeel authority {:016x}", random()), term)?;
         let trusted = params.self_signed(&key)?.pem() + &self.certificates;
         let cross = params.signed_by(&key, &self.issuer)?.pem();
         Ok((CertificateAuthority::open(trusted, &key.serialize_pem())?, cross))
@@ -241,7 +241,7 @@ fn params(subject: &str, names: Vec<String>, term: Validity) -> Result<Certifica
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, subject);
     // The default derives from the key, which a renewal keeps.
-    params.serial_number = Some(SerialNumber::from(random_u64()));
+    params.serial_number = Some(SerialNumber::from(random()));
     if let Validity::Days(days) = term {
         let now = OffsetDateTime::now_utc();
         // Clocks of other machines may be behind.

@@ -6,10 +6,9 @@
 use crate::ca::{AuthorityError, CertificateAuthority, Identity, Owner, Validity};
 use evenkeel_driver::{create_dir, write_file};
 use evenkeel_model::NodeId;
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// Nodes that get an identity in a cluster on this machine, numbered from 1: `node-<number>.pem` and
 /// `node-<number>.key`.

@@ -7,7 +7,8 @@
 //! | is killed together with that shell, or the machine crashes | the next ephemeral cluster in the same place |
 
 use crate::error::LocalError;
-use crate::{layout, warn};
+use crate::warn;
+use evenkeel_process::system::random;
 use rustix::io::{FdFlags, fcntl_setfd};
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
@@ -38,7 +39,7 @@ impl EphemeralDirectory {
     pub fn create_in(parent: &Path) -> Result<EphemeralDirectory, LocalError> {
         let failed = |source| LocalError::Temporary { parent: parent.to_owned(), source };
         remove_abandoned(parent);
-        let name = format!("{PREFIX}{:016x}", layout::random_u64());
+        let name = format!("{PREFIX}{:016x}", random());
         let path = std::path::absolute(parent.join(name)).map_err(failed)?;
         DirBuilder::new().mode(0o700).create(&path).map_err(failed)?;
         let owner = claim(&path).inspect_err(|_| remove(&path)).map_err(failed)?;

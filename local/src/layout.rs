@@ -17,6 +17,7 @@ use evenkeel_node::config::{
 };
 use evenkeel_process::documented;
 use evenkeel_process::keys::Section;
+use evenkeel_process::system::random;
 use evenkeel_router::config::{self as router, AdminSection, HttpSection, RouterConfig};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
@@ -55,7 +56,7 @@ const BUCKETS: &str = "buckets";
 const ARCHIVE_DELAY_SECONDS: u32 = 5;
 
 /// The settings a directory was created with.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, Default)]
 #[serde(deny_unknown_fields)]
 pub struct StoredSettings {
     pub cluster: String,
@@ -221,12 +222,7 @@ fn create(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
 
 /// A unique cluster id.
 pub fn new_cluster_id() -> String {
-    format!("{:016x}{:016x}", random_u64(), random_u64())
-}
-
-/// An unpredictable number.
-pub fn random_u64() -> u64 {
-    getrandom::u64().expect("the kernel's random source works on every supported kernel")
+    format!("{:016x}{:016x}", random(), random())
 }
 
 /// Records that all nodes are ready, and disables bootstrap in their configurations.
@@ -264,7 +260,7 @@ pub fn choose_entries(saved: &StoredSettings, metadata_servers: u16) -> Result<V
     let free = |base: u16| {
         (base..base + ports).all(|port| reserve_port(port) && UdpSocket::bind((HOST, port)).is_ok())
     };
-    let bases = (0..64).map(|_| PORTS.start + (random_u64() % u64::from(span)) as u16);
+    let bases = (0..64).map(|_| PORTS.start + (random() % u64::from(span)) as u16);
     let base = bases.into_iter().find(|base| free(*base)).ok_or(LocalError::Ports {
         ports,
         first: PORTS.start,
@@ -523,15 +519,7 @@ mod tests {
     #[test]
     fn nodes_are_spread_over_the_zones_or_have_one_each() {
         let zones = |nodes, zones| {
-            let saved = StoredSettings {
-                regions: Vec::new(),
-                cluster: String::new(),
-                nodes,
-                zones,
-                cores_per_node: 1,
-                formed: false,
-                encryption: None,
-            };
+            let saved = StoredSettings { nodes, zones, cores_per_node: 1, ..StoredSettings::default() };
             (0..nodes).map(|index| saved.zone_of(index)).collect::<String>()
         };
         assert_eq!(zones(6, Some(3)), "abcabc");
@@ -555,15 +543,7 @@ mod tests {
     #[test]
     fn no_two_nodes_of_one_zone_hold_the_catalogue() {
         let copies = |nodes, zones| {
-            let saved = StoredSettings {
-                regions: Vec::new(),
-                cluster: String::new(),
-                nodes,
-                zones,
-                cores_per_node: 1,
-                formed: false,
-                encryption: None,
-            };
+            let saved = StoredSettings { nodes, zones, cores_per_node: 1, ..StoredSettings::default() };
             catalogue_size(&choose_entries(&saved, 0).unwrap())
         };
         assert_eq!((copies(4, Some(2)), copies(2, None)), (1, 1));

@@ -2,7 +2,8 @@
 
 use crate::LocalConfig;
 use crate::error::LocalError;
-use crate::layout::{PORTS, random_u64};
+use crate::layout::PORTS;
+use evenkeel_process::system::random;
 use evenkeel_router::RouterHandle;
 use evenkeel_router::config::RouterConfig;
 use std::io;
@@ -49,7 +50,7 @@ fn consecutive(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, LocalEr
     TcpListener::bind(first).map_err(fault)?;
     for _ in 0..TRIES {
         // Any outgoing connection could take an ephemeral port before the router binds it.
-        let port = PORTS.start + (random_u64() % PORTS.len() as u64) as u16;
+        let port = PORTS.start + (random() % PORTS.len() as u64) as u16;
         let is_free = |address: &SocketAddr| TcpListener::bind(address).is_ok();
         if let Some(consecutive) = from(port).filter(|consecutive| consecutive.iter().all(is_free)) {
             return Ok(consecutive);

@@ -12,13 +12,12 @@ pub use data::{Data, ITEMS_MAX, KEY_BYTES, Shape, VALUE_BYTES_MIN, is_value_of, 
 use crate::random::mix;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 /// Acknowledged writes that a step records for the next step to verify.
 const WITNESSES_MAX: usize = 1024;

@@ -8,8 +8,7 @@ use crate::{Batch, Fault, Peer};
 use std::ffi::{CStr, CString, c_char};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::ptr;
-use std::slice;
+use std::{ptr, slice};
 use std::time::Duration;
 
 const MEMTABLES: usize = 4;

@@ -1,14 +1,12 @@
 //! Finds, starts, awaits and stops a peer system's processes.
 
 use crate::Fault;
-use std::env;
+use std::{env, io, thread};
 use std::fs::{self, File};
-use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// The listen address.

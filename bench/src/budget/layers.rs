@@ -1,14 +1,13 @@
 //! The measured layers, and the cost of an operation at each.
 
-use crate::baseline;
 use crate::echo::{Echo, LOOKUP_RESPONSE_BYTES, RESPONSE_BYTES};
 use crate::engine::{Blocks, Data, EngineChild, EngineSettings, Latencies, Outcome, Step};
 use crate::error::{BenchError, InPhase};
 use crate::program::processor_time;
-use crate::results;
 use crate::run::Subject;
 use crate::target::echo::EchoPairs;
 use crate::target::{AccessArguments, Address, Protocol, measure};
+use crate::{baseline, results};
 use evenkeel_load::{Arrivals, Dataset, Interval, Kind, Pace, Plan, Sizes, Stage, Target, Workload};
 use evenkeel_local::LocalCluster;
 use std::path::{Path, PathBuf};

@@ -4,9 +4,8 @@
 
 use super::PHASE;
 use crate::error::{BenchError, InPhase};
-use crate::http;
 use crate::items::{self, Template};
-use crate::tables;
+use crate::{http, tables};
 use evenkeel_load::experiment::Experiment;
 use evenkeel_load::{Fault, FaultKind, Kind, Operation, Session};
 use std::cell::RefCell;

@@ -9,10 +9,9 @@ use evenkeel_model::Slot;
 use evenkeel_wire::message::{LookUps, Lookup, LookupTarget, MapPart, PartitionLocation};
 use evenkeel_wire::{Frame, decode, encode, frame};
 use serde::Serialize;
-use std::fmt;
-use std::fs;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
+use std::{fmt, fs};
 
 /// Sizes of maps that are measured; a quick run measures the first ones.
 const SIZES: [u64; 4] = [10_000, 100_000, 1_000_000, 10_000_000];

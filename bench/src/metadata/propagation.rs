@@ -6,10 +6,8 @@
 use super::{PHASE, until};
 use crate::error::{BenchError, InPhase};
 use crate::harness::{leader, send, with_client};
-use crate::items;
 use crate::load::{self, Outcome, RunLength};
-use crate::native;
-use crate::tables;
+use crate::{items, native, tables};
 use evenkeel_client::{Client, CreateTable, MetadataServer, PartitionDescription, PartitionLocation};
 use evenkeel_local::LocalCluster;
 use evenkeel_model::catalogue::TableRow;

@@ -3,9 +3,8 @@
 use super::{Results, VERSION};
 use crate::error::{BenchError, InPhase};
 use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 /// Results are world-readable.
 const MODE: u32 = 0o644;

@@ -2,11 +2,9 @@
 //!
 //! Flooding it costs the senders and the machine as much as a real flood, but puts no load on the cluster.
 
-use crate::http;
-use crate::load;
-use std::io;
+use crate::{http, load};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::thread;
+use std::{io, thread};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;

@@ -6,12 +6,11 @@ use evenkeel_model::ItemView;
 use evenkeel_model::limits::NESTING_LEVELS_READ_MAX;
 use rkyv::api::high::{HighSerializer, HighValidator};
 use rkyv::bytecheck::CheckBytes;
-use rkyv::rancor;
 use rkyv::ser::allocator::ArenaHandle;
 use rkyv::validation::Validator;
 use rkyv::validation::archive::ArchiveValidator;
 use rkyv::validation::shared::SharedValidator;
-use rkyv::{Portable, Serialize};
+use rkyv::{Portable, Serialize, rancor};
 
 /// How deep the archive of a program nests: a value in a list of operands of a list of tests.
 const ARCHIVE_DEPTH_MAX: usize = 2 * NESTING_LEVELS_READ_MAX + 12;

@@ -23,12 +23,11 @@ use crate::ids::Slot;
 use crate::limits;
 use crate::time::Timestamp;
 use crate::value::{ArchivedAttribute, Attributes, checked_attributes_bytes};
-use rkyv::rancor;
 use rkyv::validation::Validator;
 use rkyv::validation::archive::ArchiveValidator;
 use rkyv::validation::shared::SharedValidator;
 use rkyv::vec::ArchivedVec;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Serialize, rancor};
 
 pub use builder::{Container, ItemBuilder};
 

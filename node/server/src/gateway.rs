@@ -1,7 +1,7 @@
 //! A gateway's port: a second QUIC endpoint that is open while the catalogue lists this shard as a gateway.
 //!
 //! It presents the node's certificate, and trusts only nodes of paired regions. Their CAs never reach the cluster's own
-//! endpoints, and their requests reach only `Service::serve_region`.
+//! endpoints, and their requests reach only `Gateway::serve_region`.
 
 mod connections;
 

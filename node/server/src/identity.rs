@@ -7,10 +7,9 @@ use evenkeel_quic::{
     ANY_NODE, Role, SERVER_NAME, TlsError, certificate_identity, client_tls, node_name, reset_key, server_tls,
 };
 use evenkeel_trust::Trust;
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 use tokio::sync::watch;
 
 /// The expected subject of the certificate.

@@ -12,10 +12,11 @@ pub use keys::KEYS;
 
 use crate::health::MapHealth;
 use crate::identity::{Identity, Owner};
-use crate::process::{NodeError, await_ready, last_cpu, random};
+use crate::process::{NodeError, await_ready, last_cpu};
 use crate::shard::ShardError;
 use evenkeel_driver::{CoreConfig, CoreHandle, Placement, raise_limits, run_core};
 use evenkeel_model::ShardId;
+use evenkeel_process::system::random;
 use evenkeel_process::{Changes, ConfigError, Liveness, Renewal, Warning};
 use evenkeel_trust::{Trust, default_path};
 use server::Plan;

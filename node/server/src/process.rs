@@ -15,6 +15,7 @@ use crate::store::{Store, StoreError};
 use evenkeel_driver::{CoreConfig, CoreError, CoreHandle, Placement, Topology, raise_limits, run_core};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_node_service::{LiveSettings, NodeState, Settings};
+use evenkeel_process::system::random;
 use evenkeel_process::{Changes, Liveness, Renewal, Warning};
 use evenkeel_quic::BindError;
 use evenkeel_trust::Trust;
@@ -341,11 +342,6 @@ fn settings(config: &NodeConfig) -> Settings {
         partition_units: config.admission.partition_units,
         metadata: config.cluster.metadata.clone(),
     }
-}
-
-/// 64 unpredictable bits.
-pub fn random() -> u64 {
-    getrandom::u64().expect("the kernel's random source works on every supported kernel")
 }
 
 #[cfg(test)]

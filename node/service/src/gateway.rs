@@ -43,7 +43,7 @@ pub type LinkReply<'a> = Pin<Box<dyn Future<Output = Result<Frame, RegionError>>
 
 /// A gateway's connections to other regions: QUIC in production, lossy links in the simulator.
 pub trait RegionLink {
-    /// Sends a request at most once to the peer's gateway at `address`, which passes it to [`Service::serve_region`].
+    /// Sends a request at most once to the peer's gateway at `address`, which passes it to [`Gateway::serve_region`].
     /// Waits for as long as that gateway is reachable, and fails within a few seconds otherwise.
     fn request<'a>(
         &'a self,

@@ -1,7 +1,5 @@
 //! Reads the catalogue's list of nodes.
 
-use crate::identity::CATALOGUE_GENERATION;
-use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::{NodeRow, nodes_prefix};
 use evenkeel_model::item::ItemView;
 use evenkeel_model::key::successor;
@@ -14,15 +12,12 @@ pub(crate) fn node_rows(consistent: bool) -> Range<'static> {
     static BOUNDS: LazyLock<(Vec<u8>, Option<Vec<u8>>)> =
         LazyLock::new(|| (nodes_prefix(), successor(&nodes_prefix())));
     Range {
-        partition: PartitionId::CATALOGUE,
-        generation: CATALOGUE_GENERATION,
         consistent,
-        reverse: false,
         items_max: u32::MAX,
         bytes_max: u32::MAX,
         lower: &BOUNDS.0,
         upper: BOUNDS.1.as_deref(),
-        filter: None,
+        ..Range::CATALOGUE
     }
 }
 

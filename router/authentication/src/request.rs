@@ -4,9 +4,9 @@
 //! signature.
 
 use crate::canonical::{
-    self, Text, host_without_port, parameters, percent_decode, push_hash, push_lines, unhex,
+    self, BodyHash, SIGNATURE_PARAMETER, Text, host_without_port, parameters, percent_decode, push_hash,
+    push_lines, unhex,
 };
-use crate::canonical::{BodyHash, SIGNATURE_PARAMETER};
 use crate::error::AuthenticationError;
 use crate::head::{RequestHead, ascii};
 use crate::key::{SERVICE, SigningKey, TERMINATOR};

@@ -2,8 +2,7 @@
 //! SDK.
 
 use crate::access_key::AccessKey;
-use crate::canonical::BodyHash;
-use crate::canonical::{self, Text, hex};
+use crate::canonical::{self, BodyHash, Text, hex};
 use crate::key::{SERVICE, SigningKeys, TERMINATOR};
 use crate::request::{ALGORITHM, push_string_to_sign};
 use crate::timestamp::Timestamp;

@@ -144,11 +144,8 @@ mod tests {
             ],
             copies_wanted: 3,
             partitions: [0, 0, 7, 0],
-            stand_ins: 0,
-            healing: None,
-            endangered: Vec::new(),
-            waiting: Vec::new(),
             replace_after_ms: 300_000,
+            ..ClusterState::default()
         };
         let view = |last| cluster(&state(last), &[])["nodes"].clone();
         let alone = view(node(4, "b", NodeStatus::Up));

@@ -182,11 +182,8 @@ mod tests {
             nodes: (1..).zip(lives).map(node).collect(),
             copies_wanted: 3,
             partitions,
-            stand_ins: 0,
-            healing: None,
-            endangered: Vec::new(),
-            waiting: Vec::new(),
             replace_after_ms: 300_000,
+            ..ClusterState::default()
         }
     }
 

@@ -13,9 +13,10 @@ use evenkeel_host::{ObjectError, Objects};
 use evenkeel_keys::RootKey;
 use evenkeel_model::{ClusterId, JobId, Part};
 use evenkeel_objects::{Marker, Store, StoreError, StoreSection, apart};
+use evenkeel_process::system::{now_ms, random};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Maximum concurrent backups.
@@ -292,15 +293,9 @@ impl JobFilter<'_> {
     }
 }
 
-/// The time in milliseconds since the Unix epoch.
-pub fn now_ms() -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// The id of a backup, an export or an import that begins now.
 pub fn new_id() -> JobId {
-    let random = getrandom::u32().expect("the kernel's random source works on every supported kernel");
+    let random = random() as u32;
     JobId { ms: now_ms(), random }
 }
 

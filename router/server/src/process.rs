@@ -16,14 +16,14 @@ use evenkeel_client::{Client, ClientConfig, ClientTls, tls};
 use evenkeel_objects::StoreError;
 use evenkeel_process::certificate::{check, now_s};
 use evenkeel_process::config::fault;
+use evenkeel_process::system::host_name;
 use evenkeel_process::{
     Admin, AdminEndpoint, Changes, Liveness, MetricsRenderer, Pem, PemError, Renewal, Status,
 };
 use evenkeel_trust::{Fingerprint, Trust, default_path};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -227,12 +227,6 @@ fn reporter(config: &RouterConfig, http_address: SocketAddr) -> Reporter {
         zone: config.cluster.zone.clone(),
         started_s: now_s().unsigned_abs(),
     }
-}
-
-/// The host name.
-fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
-    name.map_or_else(|_| "localhost".to_owned(), |name| name.trim().to_owned())
 }
 
 /// The router's `/status` content.

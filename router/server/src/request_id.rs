@@ -1,6 +1,7 @@
 //! Request ids: 52 letters and digits that no other request has.
 
 use evenkeel_host::random::Random;
+use evenkeel_process::system::random;
 
 /// Generates request IDs from a random seed. They are unlikely to repeat, but not secret.
 pub struct RequestIds {
@@ -16,11 +17,7 @@ pub type RequestId = [u8; LENGTH];
 impl RequestIds {
     /// Creates a randomly seeded generator.
     pub fn new() -> RequestIds {
-        RequestIds {
-            random: Random(
-                getrandom::u64().expect("the kernel's random source works on every supported kernel"),
-            ),
-        }
+        RequestIds { random: Random(random()) }
     }
 
     /// The next id.

@@ -17,6 +17,7 @@ use evenkeel_client::{Attempt, Client, Error, Quota, Written};
 use evenkeel_model::Units;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::units::{read_units, write_units};
+use evenkeel_process::system::random;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -71,7 +72,7 @@ impl Drop for WaitGuard<'_> {
 impl Throughput {
     /// Creates a worker's initial state.
     pub fn new(live: Arc<LiveSettings>, shown: LabelledTables) -> Throughput {
-        let asker = getrandom::u64().expect("the kernel's random source works on every supported kernel");
+        let asker = random();
         Throughput {
             live,
             consumption: Consumption::new(shown),

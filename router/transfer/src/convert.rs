@@ -12,8 +12,9 @@ pub(crate) mod ion;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_model::key::encode_item_key;
-use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema, KeyType, Number, NumberError};
-use evenkeel_model::{limits, value};
+use evenkeel_model::{
+    Attribute, AttributeValue, Attributes, KeySchema, KeyType, Number, NumberError, limits, value,
+};
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-use evenkeel_authentication::{BodyHash, SigningKey, SignedRequest};
+use evenkeel_authentication::{BodyHash, SignedRequest, SigningKey};
 use http::{HeaderValue, Request};
 use libfuzzer_sys::fuzz_target;
 

@@ -23,7 +23,7 @@ pub enum RouteUpdates {
 }
 
 /// The faults of a seed. Rates are in ppm; 0 is off.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Swarm {
     /// Messages lost.
     pub drop: u64,
@@ -109,45 +109,10 @@ impl Swarm {
     /// No faults at all.
     pub fn calm() -> Swarm {
         Swarm {
-            drop: 0,
-            duplicate: 0,
-            delay: 0,
-            delay_ns_max: 0,
-            cuts: false,
-            isolation: false,
-            power_cuts: false,
-            mass_crashes: false,
-            stalls: false,
-            pauses: false,
-            slow_disks: false,
-            always_slow: false,
-            stuck_disks: false,
-            full_disks: false,
-            corrupt_pages: false,
-            corrupt_frames: false,
-            rot: false,
-            lost_writes: false,
-            misdirected_writes: false,
-            failed_appends: false,
-            emptied_disks: false,
-            lost_drives: false,
-            added_shards: false,
-            lost_nodes: false,
-            drains: false,
-            old_copies: false,
-            drift_ppm: 0,
-            wall_jumps: false,
-            mutes: false,
-            transfers: false,
-            tables: false,
-            late_drops: false,
-            splits: false,
-            metadata: false,
             updates: RouteUpdates::All,
-            features: false,
             fault_pause_ns: 1_000_000_000,
-            fault_ns_min: 0,
             down_ns_max: u64::MAX,
+            ..Swarm::default()
         }
     }
 

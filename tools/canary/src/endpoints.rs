@@ -1,11 +1,9 @@
 //! The admin endpoints of the processes on this machine.
 
 use crate::alarms::is_used;
-use crate::cluster;
 use crate::config::AlarmsSection;
-use crate::legacy;
 use crate::scrape::Samples;
-use crate::web;
+use crate::{cluster, legacy, web};
 use evenkeel_http::AdminClient;
 use http::StatusCode;
 use std::collections::{BTreeMap, HashSet};

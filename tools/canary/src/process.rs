@@ -10,6 +10,7 @@ use evenkeel_authentication::SealingKey;
 use evenkeel_availability::{Reporter, ReporterKind};
 use evenkeel_client::{ClientTls, TlsFiles, now_s};
 use evenkeel_process::config::fault;
+use evenkeel_process::system::host_name;
 use evenkeel_process::{Changes, ConfigError, Liveness, Pem, Renewal, TlsSection, Warning, certificate};
 use std::fmt::Display;
 use std::path::Path;
@@ -128,11 +129,6 @@ pub fn start(config: CanaryConfig) -> Result<CanaryHandle, ConfigError> {
     };
     let thread = thread::Builder::new().name("canary".to_owned()).spawn(run).map_err(at("canary"))?;
     Ok(CanaryHandle { config, live, seen, pulse, renewal, stop, thread })
-}
-
-fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
-    name.map_or_else(|_| "localhost".to_owned(), |name| name.trim().to_owned())
 }
 
 impl CanaryHandle {

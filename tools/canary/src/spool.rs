@@ -5,10 +5,9 @@ use evenkeel_availability::{Reporter, TABLE, WindowRow, Windows};
 use evenkeel_client::{Client, Error};
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
+use std::{fs, io};
 
 /// Two days of rows.
 const ROWS_MAX: usize = 576;

@@ -5,13 +5,13 @@ mod source;
 mod verify;
 
 use crate::archive::ArchiveError;
-use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, PrintError, columns, eprint, print, print_json, size};
 use clap::{Args, Subcommand};
 use evenkeel_audit::{Event, Identity, KEYS_SUFFIX, SELECTION_PREFIX, Source, Trail};
 use evenkeel_authentication::Session;
 use evenkeel_client::Client;
+use evenkeel_process::system::now_ms;
 use serde_json::{Map, json};
 use source::{SourceArguments, head};
 

@@ -13,9 +13,8 @@ use evenkeel_process::keys::{Key, Section};
 use evenkeel_process::{AdminSection, ConfigError, Overrides, aliases, at};
 use evenkeel_router::{RouterConfig, StartError};
 use serde_json::{Value, json};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use toml::Table;
 
 /// Arguments of `evenkeel config`.

@@ -30,9 +30,8 @@ use evenkeel_process::documented;
 use evenkeel_process::keys::Section;
 use serde_json::Value;
 use settings::{ArchiveArguments, Settings};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// The cluster's topology file.
 const CLUSTER_FILE: &str = "cluster.toml";

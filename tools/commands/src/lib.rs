@@ -11,7 +11,6 @@ mod bootstrap;
 mod build_info;
 mod canary;
 mod certs;
-mod clock;
 mod cluster;
 #[cfg(test)]
 mod compatibility;

@@ -262,11 +262,8 @@ pub mod tests {
             nodes,
             copies_wanted: 3,
             partitions: [0, 0, 0, 7],
-            stand_ins: 0,
-            healing: None,
-            endangered: Vec::new(),
-            waiting: Vec::new(),
             replace_after_ms: 300_000,
+            ..ClusterState::default()
         }
     }
 

@@ -1,11 +1,10 @@
 //! `evenkeel router`: runs a router from its configuration file.
 
-use crate::doctor;
 use crate::output::announce;
 use crate::reload::{ReloadSignal, report_reload};
 use crate::service_manager::ServiceManager;
 use crate::signals::{StopSignals, waiting_runtime};
-use crate::telemetry;
+use crate::{doctor, telemetry};
 use clap::Args;
 use evenkeel_driver::raise_limits;
 use evenkeel_process::Overrides;

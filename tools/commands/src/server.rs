@@ -2,12 +2,11 @@
 
 mod users;
 
-use crate::doctor;
 use crate::output::announce;
 use crate::reload::{ReloadSignal, report_reload};
 use crate::service_manager::ServiceManager;
 use crate::signals::{StopSignals, waiting_runtime};
-use crate::telemetry;
+use crate::{doctor, telemetry};
 use evenkeel_driver::Requirements;
 use evenkeel_node::NodeError;
 use evenkeel_process::{

@@ -4,7 +4,6 @@ mod archive;
 mod check;
 mod outage;
 
-use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::encryption::EncryptionReport;
 use crate::nodes::node_status;
@@ -23,6 +22,7 @@ use evenkeel_console::outage::RECOVER;
 use evenkeel_console::{problems, regions};
 use evenkeel_model::catalogue::pairing::Pairings;
 use evenkeel_model::{NodeId, NodeStatus};
+use evenkeel_process::system::now_ms;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -17,9 +17,9 @@ use evenkeel_client::{
 };
 use evenkeel_http::users::{add_user_key, create_with};
 use evenkeel_model::catalogue::{AccessKeyRow, Permissions, PermissionsError, UserRow};
+use evenkeel_process::certificate::now_s;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Arguments of `evenkeel user`.
 #[derive(Args, Clone, Debug)]
@@ -325,11 +325,6 @@ pub fn is_key_of(key: &SealingKey, users: &[UserRow]) -> bool {
         user.keys.iter().any(|row| open_secret(key, &user.name, &row.id, &row.sealed_secret).is_ok())
     };
     users.iter().all(|user| user.keys.is_empty()) || users.iter().any(opens)
-}
-
-fn now_s() -> i64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX)
 }
 
 fn print(output: Output, rows: &[Value]) -> Result<(), PrintError> {

@@ -3,9 +3,8 @@
 use evenkeel_history::{
     Consistency, History, Limits, Operation, Outcome, Request, Verdict, final_state, lines, reads,
 };
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 /// Maximum operations shown per key.
 const SHOWN_MAX: usize = 40;

@@ -13,10 +13,9 @@ use evenkeel_canary::Alarm;
 use evenkeel_model::text::date::date;
 use evenkeel_report::plot::{self, Scale, Series, Span, Timeline};
 use page::Part;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 /// A game day's observations. Times are relative to its start.
 #[derive(Clone, Default, Debug)]

@@ -5,7 +5,6 @@
 
 pub(crate) mod restore_points;
 
-use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::limits::{
@@ -13,7 +12,7 @@ use crate::limits::{
 };
 use crate::members::CallError;
 use crate::tables::validation::table_name;
-use crate::{ControlError, StepError};
+use crate::{ControlError, DropGuard, StepError};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{RecoveryRow, TableRow, TableStatus, recovery_key};

@@ -12,14 +12,12 @@
 
 pub(crate) mod requests;
 
-use crate::DropGuard;
 use crate::catalogue::Term;
-use crate::commands;
 use crate::control::controller;
 use crate::groups::reconfiguration::{Command, GroupGuard, waiting};
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, SPLIT_BLOCKED_AFTER};
 use crate::members::CallError;
-use crate::{ControlError, StepError};
+use crate::{ControlError, DropGuard, StepError, commands};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};

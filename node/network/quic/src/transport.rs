@@ -12,9 +12,8 @@ use quinn_proto::{
     MtuDiscoveryConfig, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
 };
-use std::io;
 use std::net::SocketAddr;
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 /// Why a side closed a connection, as given in the closing frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

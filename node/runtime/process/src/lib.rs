@@ -23,6 +23,7 @@ mod renewal;
 mod revocations;
 pub mod samples;
 mod status;
+pub mod system;
 mod usage;
 mod web;
 

@@ -7,10 +7,10 @@
 //! | started | the same without the id, which is in the drives' labels, and is lost with them |
 
 use crate::config::NodeEntry;
-use crate::process::random;
 use crate::store::StoreError;
 use evenkeel_driver::{create_dir, write_file};
 use evenkeel_node_service::enrollment::Assignment;
+use evenkeel_process::system::random;
 use evenkeel_wire::message::{NamedNode, NodeAddress};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;

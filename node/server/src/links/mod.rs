@@ -65,6 +65,7 @@ pub struct Links {
 }
 
 /// The link to one other core.
+#[derive(Default)]
 struct Link {
     to: ShardAddr,
     up: RefCell<Option<ActiveLink>>,
@@ -217,17 +218,7 @@ impl Links {
         if let Some(link) = self.links.borrow().get(&to) {
             return link.clone();
         }
-        let link = Rc::new(Link {
-            to,
-            up: RefCell::default(),
-            dialing: Cell::new(false),
-            failures: Cell::new(0),
-            try_at_ns: Cell::new(0),
-            wanted_since_ns: Cell::new(None),
-            used_ns: Cell::new(None),
-            reported: RefCell::default(),
-            log_version: Cell::new(0),
-        });
+        let link = Rc::new(Link { to, ..Link::default() });
         self.links.borrow_mut().insert(to, link.clone());
         link
     }

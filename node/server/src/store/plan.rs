@@ -6,8 +6,8 @@
 use super::error::StoreError;
 use super::label::{DriveEntry, DriveId, Label, Layout, ShardEntry, shard_directory, shards_in};
 use crate::config::NodeConfig;
-use crate::process::random;
 use evenkeel_keys::RootKey;
+use evenkeel_process::system::random;
 use evenkeel_wire::message::encrypted_store_id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -4,11 +4,10 @@
 //! yet copies the map of another node.
 
 use crate::context::ShardContext;
-use crate::identity::CATALOGUE_GENERATION;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_metadata::{Comparison, Map};
-use evenkeel_model::{PartitionId, ShardAddr, ShardId, Slot};
+use evenkeel_model::{ShardAddr, ShardId, Slot};
 use evenkeel_wire::message::{MapPart, MapsCompared, Page, Range};
 use evenkeel_wire::{Kind, decode};
 use std::sync::Arc;
@@ -110,17 +109,7 @@ impl<D: Disk, R: Runtime> Follower<'_, D, R> {
 
     /// The leader's applied slot.
     async fn latest(&mut self) -> Option<Slot> {
-        let probe = Range {
-            partition: PartitionId::CATALOGUE,
-            generation: CATALOGUE_GENERATION,
-            consistent: true,
-            reverse: false,
-            items_max: 1,
-            bytes_max: 1,
-            lower: &[],
-            upper: None,
-            filter: None,
-        };
+        let probe = Range::CATALOGUE;
         let response = self.context.call_leader(&mut self.leader, &probe, Kind::Page).await?;
         Some((&decode::<Page>(&response).ok()?.applied).into())
     }

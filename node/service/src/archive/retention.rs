@@ -4,14 +4,13 @@
 
 use super::maintenance::archive_state;
 use crate::context::ShardContext;
-use crate::identity::CATALOGUE_GENERATION;
 use evenkeel_archive::{RebuildError, Window};
 use evenkeel_control::earliest_ms;
 use evenkeel_host::join::all;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::{RecoveryRow, recoveries_prefix};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{ItemView, PartitionId, ShardAddr, key};
+use evenkeel_model::{ItemView, ShardAddr, key};
 use evenkeel_partition::Job;
 use evenkeel_wire::message::{ArchiveState, Page, Range};
 use evenkeel_wire::{Kind, decode};
@@ -75,15 +74,11 @@ async fn read_windows<D: Disk, R: Runtime>(context: &ShardContext<D, R>, now_ms:
     let upper = key::successor(&lower);
     loop {
         let range = Range {
-            partition: PartitionId::CATALOGUE,
-            generation: CATALOGUE_GENERATION,
-            consistent: true,
-            reverse: false,
             items_max: 1000,
             bytes_max: PAGE_BYTES_MAX as u32,
             lower: &lower,
             upper: upper.as_deref(),
-            filter: None,
+            ..Range::CATALOGUE
         };
         let response = context.call_leader(&mut leader, &range, Kind::Page).await?;
         let page = decode::<Page>(&response).ok()?;

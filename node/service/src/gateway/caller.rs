@@ -35,7 +35,7 @@ impl<D: Disk, R: Runtime> Gateway<D, R> {
         self.call_region_encoded(region, table, class, timeout, request).await
     }
 
-    /// Like [`Service::call_region`], for an encoded frame.
+    /// Like [`Gateway::call_region`], for an encoded frame.
     ///
     /// # Errors
     /// See [`RegionError`].

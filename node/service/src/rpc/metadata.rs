@@ -105,17 +105,7 @@ impl<D: Disk, R: Runtime> MapClient<D, R> {
     /// # Errors
     /// The leader hint, if any.
     async fn applied(&self, place: ShardAddr) -> Result<Slot, Option<ShardAddr>> {
-        let range = Range {
-            partition: PartitionId::CATALOGUE,
-            generation: CATALOGUE_GENERATION,
-            consistent: true,
-            reverse: false,
-            items_max: 1,
-            bytes_max: 1,
-            lower: &[],
-            upper: None,
-            filter: None,
-        };
+        let range = Range::CATALOGUE;
         let reply = self.transport.ask(place, &range).await.map_err(|_| None::<ShardAddr>)?;
         match decode::<Page>(&reply) {
             Ok(page) => Ok((&page.applied).into()),

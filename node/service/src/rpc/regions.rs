@@ -1,8 +1,7 @@
 //! Connects the data plane of global tables to the gateways: calls to other regions, and the routing of their
 //! requests to local partitions. A sender knows nothing of the receiver's partitions.
 
-use super::workers::WorkerClient;
-use super::workers::decode_reply;
+use super::workers::{WorkerClient, decode_reply};
 use crate::context::ShardContext;
 use crate::gateway::{Gateway, Origin};
 use crate::limits::PEER_CALL_TIMEOUT;

@@ -28,7 +28,7 @@ const BYTES_MAX: u64 = 1 << 60;
 const CACHE_BYTES: u64 = 1 << 20;
 
 /// The result of an inspection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Inspection {
     /// The cluster, node and shard that wrote the files.
     pub owner: Option<(ClusterId, NodeId, u32)>,
@@ -80,19 +80,9 @@ pub async fn inspect<D: Disk, R: Runtime>(
     mut progress: impl FnMut(Progress),
 ) -> Result<Inspection, OpenError> {
     let mut found = Inspection {
-        owner: None,
-        checkpoint: 0,
-        blocks_total: 0,
-        space: SpaceUsed::default(),
         superblock_offsets: COPY_BLOCKS.map(|block| block * BLOCK_BYTES as u64),
-        manifest_offsets: Vec::new(),
-        manifest_blocks: 0,
-        manifest: Vec::new(),
         segment_bytes: segment_bytes(&disk).await?,
-        segments: Vec::new(),
-        segments_free: 0,
-        log: None,
-        faults: Vec::new(),
+        ..Inspection::default()
     };
     let Some(superblock) = scrub_superblock(&disk, &mut found).await? else { return Ok(found) };
     let config = pages_config(&superblock);

@@ -11,8 +11,7 @@
 //! partition layer is notified.
 
 use super::checkpoint::schedule::Schedule;
-use super::damage::ContentVersion;
-use super::damage::DamageTracker;
+use super::damage::{ContentVersion, DamageTracker};
 use super::frames::frame_at;
 use super::state::EngineState;
 use crate::{

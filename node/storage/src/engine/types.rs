@@ -34,7 +34,7 @@ pub struct EngineConfig {
     pub pages: PageSettings,
     /// How long recovery retains applied entries with metadata for the caller, by entry timestamps.
     pub notes_ns: u64,
-    /// Maximum WAL size retained for a tailing reader ([`Engine::hold_log`](crate::WalReader::hold_log)), capped at a
+    /// Maximum WAL size retained for a tailing reader (`WalReader::hold_log`), capped at a
     /// quarter of the WAL budget. 0 disables retention.
     pub held_log_bytes: u64,
 }

@@ -44,7 +44,7 @@ use std::fmt;
 use std::rc::Rc;
 
 /// The WAL's state after its last intact frame.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RecoveredWal {
     /// Sequence of the last frame; 0 for a new WAL.
     pub(crate) last: u64,
@@ -327,23 +327,10 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
         replay: &mut impl Replay,
     ) -> Result<(RecoveredWal, u32), OpenError> {
         let mut found = RecoveredWal {
-            last: 0,
-            previous: 0,
             version: FRAME_VERSION,
-            live: Vec::new(),
-            free: Vec::new(),
-            leaving: Vec::new(),
             segment_next: self.heads.last().map_or(1, |head| head.header.segment + 1),
             file_next: self.file_next,
-            cut: None,
-            frames: 0,
-            bytes: 0,
-            read_bytes: 0,
-            checkpoint: 0,
-            index: FrameIndex::default(),
-            gaps: Vec::new(),
-            end: None,
-            void: None,
+            ..RecoveredWal::default()
         };
         let Some(start) = start else {
             let files = self.files.clone();

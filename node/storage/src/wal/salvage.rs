@@ -13,7 +13,6 @@
 
 use super::frame;
 use super::frame::{FRAME_MAGIC, FrameHeader};
-use super::index::FrameIndex;
 use super::recovery::{End, Gap, Identity, RecoveredWal, Recovery, Replay, make_durable};
 use super::segment::LiveSegment;
 use crate::{
@@ -153,24 +152,11 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             replay,
             ignores_gaps: self.runtime.mutant_enabled(mutants::GAP_IGNORED),
             found: RecoveredWal {
-                last: 0,
-                previous: 0,
                 version: oldest.first.version,
-                live: Vec::new(),
-                free: Vec::new(),
-                leaving: Vec::new(),
                 // A file without an intact frame may have held a later segment, and sequences must not be reused.
                 segment_next: newest + 1 + self.files.len() as u32,
                 file_next: self.file_next,
-                cut: None,
-                frames: 0,
-                bytes: 0,
-                read_bytes: 0,
-                checkpoint: 0,
-                index: FrameIndex::default(),
-                gaps: Vec::new(),
-                end: None,
-                void: None,
+                ..RecoveredWal::default()
             },
             next: oldest.first.sequence,
             previous: None,

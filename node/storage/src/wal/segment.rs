@@ -45,7 +45,7 @@ pub(crate) struct WriteLocation {
 }
 
 /// The segments of a WAL.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SegmentRing {
     segment_bytes: u64,
     files_max: usize,
@@ -92,22 +92,10 @@ impl SegmentRing {
         SegmentRing {
             segment_bytes,
             files_max,
-            live: VecDeque::new(),
-            past: VecDeque::new(),
-            index: FrameIndex::default(),
             offset: segment_bytes,
-            leaving: VecDeque::new(),
-            free: VecDeque::new(),
             file_next,
             sequence_next,
-            released: Vec::new(),
-            recycled: 0,
-            preparing: None,
-            starved: false,
-            held: None,
-            retains: false,
-            unretained: 0,
-            written: 0,
+            ..SegmentRing::default()
         }
     }
 

@@ -140,11 +140,7 @@ mod tests {
             nodes: nodes.iter().map(state).collect(),
             copies_wanted: 3,
             partitions: [0; 4],
-            stand_ins: 0,
-            healing: None,
-            endangered: Vec::new(),
-            waiting: Vec::new(),
-            replace_after_ms: 0,
+            ..ClusterState::default()
         }
     }
 

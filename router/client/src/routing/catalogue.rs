@@ -175,15 +175,12 @@ impl Inner {
         let mut applied = Slot(u64::MAX);
         loop {
             let range = Range {
-                partition: PartitionId::CATALOGUE,
-                generation: CATALOGUE_GENERATION,
-                consistent: true,
-                reverse: false,
                 items_max: u32::MAX,
                 bytes_max: RANGE_BYTES_MAX,
                 lower: &lower,
                 upper: upper.as_deref(),
                 filter,
+                ..Range::CATALOGUE
             };
             let frame = self.call_catalogue(LaneChoice::Bulk, &range, deadline).await?;
             applied = applied.min((&decode::<Page>(&frame).map_err(Error::internal)?.applied).into());
@@ -225,17 +222,7 @@ impl Inner {
     /// # Errors
     /// Those of [`call_catalogue`](Inner::call_catalogue).
     pub(crate) async fn find_leader(&self, deadline: Instant) -> Result<Leader, Error> {
-        let row = Range {
-            partition: PartitionId::CATALOGUE,
-            generation: CATALOGUE_GENERATION,
-            consistent: true,
-            reverse: false,
-            items_max: 1,
-            bytes_max: 1,
-            lower: &[],
-            upper: None,
-            filter: None,
-        };
+        let row = Range::CATALOGUE;
         let frame = self.call_catalogue(LaneChoice::Bulk, &row, deadline).await?;
         let applied = (&decode::<Page>(&frame).map_err(Error::internal)?.applied).into();
         let route = self.catalogue(None).await?;

@@ -4,7 +4,7 @@
 use super::recovery::{backup_error, exists, ms_of};
 use super::tables::counts;
 use super::{Call, replicas, respond};
-use crate::archive::{Archive, JobFilter, new_id, now_ms, store_error};
+use crate::archive::{Archive, JobFilter, new_id, store_error};
 use crate::response::{ApiResponse, api_error, malformed};
 use bytes::Bytes;
 use evenkeel_archive_format::names::backups;
@@ -16,6 +16,7 @@ use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{Restored, RowError, TableRow};
 use evenkeel_model::{Backup, BackupKind, ItemView, JobId};
+use evenkeel_process::system::now_ms;
 use std::time::Duration;
 
 /// Timeout for archiving a table's latest entries.

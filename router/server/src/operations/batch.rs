@@ -1,7 +1,6 @@
 //! Batch operations. Items are processed independently and concurrently.
 
-use super::items::selection;
-use super::items::{collection_size, wanted_for};
+use super::items::{collection_size, selection, wanted_for};
 use super::{Call, OpenTable, RESPONSE_BYTES, consistency, respond};
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, error_text, malformed};

@@ -1,7 +1,6 @@
 //! Finds a stream, which is the latest one of its table or a retired one.
 
 use super::{Call, OpenTable};
-use crate::archive::now_ms;
 use crate::response::api_error;
 use evenkeel_client::{Client, Error, KeyHint};
 use evenkeel_dynamodb::request::{ShardIterator, StreamName};
@@ -10,6 +9,7 @@ use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::catalogue::streams::{RetiredStream, remnant_name, retired_prefix};
 use evenkeel_model::catalogue::{SecurityRow, TableRow, TableStatus};
 use evenkeel_policy::stream_time;
+use evenkeel_process::system::now_ms;
 use std::sync::Arc;
 
 /// A readable stream.

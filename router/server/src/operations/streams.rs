@@ -5,7 +5,6 @@
 
 use super::stream_lookup::OpenStream;
 use super::{Call, RESPONSE_BYTES, respond};
-use crate::archive::now_ms;
 use crate::offload::sized;
 use crate::response::{ApiResponse, api_error, malformed};
 use evenkeel_client::{Error, FeedShard};
@@ -23,6 +22,7 @@ use evenkeel_model::catalogue::{TableRow, TableStatus, is_hidden};
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::limits::STREAM_KEPT_MS;
 use evenkeel_policy::stream_time;
+use evenkeel_process::system::now_ms;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

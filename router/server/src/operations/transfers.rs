@@ -3,7 +3,7 @@
 use super::recovery::{backup_error, pitr_status, timestamp};
 use super::restores::require_pitr;
 use super::{Call, respond, tables};
-use crate::archive::{Archive, new_id, now_ms};
+use crate::archive::{Archive, new_id};
 use crate::buckets::{ARCHIVE_DENIED, reaches_archive};
 use crate::response::ApiResponse;
 use crate::transfers::{ExportJob, ImportJob, Jobs, begin};
@@ -19,6 +19,7 @@ use evenkeel_dynamodb::request::{
 use evenkeel_dynamodb::{ApiError, ArnKind, ErrorKind};
 use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::Transfer;
+use evenkeel_process::system::now_ms;
 use evenkeel_transfer::export::{ExportInfo, ExportLocation};
 use serde_json::Value;
 use std::ops::RangeInclusive;

@@ -2,7 +2,6 @@
 
 use super::changes::{Items, merge};
 use super::job::{RetryingStore, RunningJob, retrying};
-use crate::archive::now_ms;
 use crate::response::error_text;
 use evenkeel_archive_encryption::{EncryptedStore, ScratchStore};
 use evenkeel_archive_format::{Item, RebuildError, RebuildRequest, rebuild};
@@ -15,6 +14,7 @@ use evenkeel_model::item::packed::unpacked;
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemView, KeySchema, Part, Source, TableId, Timestamp};
 use evenkeel_objects::Store;
+use evenkeel_process::system::{now_ms, random};
 use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File, ItemChange};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -84,10 +84,6 @@ impl From<RebuildError> for Fault {
             error => Fault::Failed(failure("ArchiveFailed", error)),
         }
     }
-}
-
-fn random() -> u64 {
-    getrandom::u64().expect("the kernel's random source works on every supported kernel")
 }
 
 /// An attempt to write all files.

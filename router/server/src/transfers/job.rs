@@ -2,7 +2,7 @@
 
 use super::export::failure;
 use super::record::{Jobs, Record};
-use crate::archive::{Archive, now_ms, store_error};
+use crate::archive::{Archive, store_error};
 use evenkeel_archive_format::names::JobKind;
 use evenkeel_archive_format::{RetryStore, StoreLimits};
 use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure, ImportState, JobStatus, described};
@@ -12,6 +12,7 @@ use evenkeel_host::join::unless;
 use evenkeel_host::{ObjectError, Objects, Runtime};
 use evenkeel_model::JobId;
 use evenkeel_objects::{Store, TokioRuntime, apart};
+use evenkeel_process::system::now_ms;
 use serde::Serialize;
 use std::cell::RefCell;
 use std::future::poll_fn;

@@ -1,11 +1,12 @@
 //! Export and import records in the archive.
 
-use crate::archive::{Archive, JobFilter, now_ms, store_error};
+use crate::archive::{Archive, JobFilter, store_error};
 use evenkeel_archive_format::names::{JobKind, jobs};
 use evenkeel_dynamodb::request::{ListJobs, RequestFields};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
 use evenkeel_host::{ObjectError, Objects};
 use evenkeel_model::{AttributeValue, ItemView, JobId, Number, encode_item};
+use evenkeel_process::system::now_ms;
 use serde_json::{Value, json};
 use std::time::Duration;
 

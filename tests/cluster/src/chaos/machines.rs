@@ -13,14 +13,13 @@ use super::ChaosError;
 use super::disk::SlowDisk;
 use super::network::{self, End};
 use std::cell::Cell;
-use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 /// Two per zone, so that lost replicas can be rebuilt within the zone.
 pub const MACHINES: usize = 6;

@@ -8,8 +8,9 @@ use evenkeel_model::{
     AttributeValue, Attributes, Generation, MemberKind, PartitionId, ReplicaDescriptor, encode_item,
 };
 use evenkeel_wire::decode;
-use evenkeel_wire::message::{ShardWishes, SplitReason, SplitRequest};
-use evenkeel_wire::message::{StreamChange, UpdateFullTable, UpdateTable};
+use evenkeel_wire::message::{
+    ShardWishes, SplitReason, SplitRequest, StreamChange, UpdateFullTable, UpdateTable,
+};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -95,10 +95,7 @@ fn remnants_are_evicted_from_a_full_disk() {
             place: place(shard),
             incarnation: 1,
             load: ShardLoad { used_bytes: 1000, ..ShardLoad::default() },
-            map_version: 0,
-            changed: Vec::new(),
-            upto: 0,
-            led: Vec::new(),
+            ..ShardReport::default()
         };
         world.run(world.control.on_report(&report)).unwrap();
     }

@@ -12,7 +12,7 @@ use evenkeel_model::catalogue::{
 use evenkeel_model::{Generation, MemberId, NodeId, NodeStatus, PartitionId, ShardAddr, TableId};
 use evenkeel_wire::message::{
     Billing, ChangeUser, CreateTable, NewAccessKey, NodeAddress, NodeChange, RegisterNode, SetUser,
-    ShardLoad, ShardReport, ShardReportAck, ShardWishes, SplitReason, SplitRequest, UpdateTable, UserAction,
+    ShardReport, ShardReportAck, ShardWishes, SplitReason, SplitRequest, UpdateTable, UserAction,
 };
 use evenkeel_wire::{decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -73,15 +73,7 @@ impl World {
 
 /// A heartbeat from a shard with this map version.
 fn shard_report(shard: u16, map_version: u64) -> ShardReport {
-    ShardReport {
-        place: place(shard),
-        incarnation: 1,
-        load: ShardLoad::default(),
-        map_version,
-        changed: Vec::new(),
-        upto: 0,
-        led: Vec::new(),
-    }
+    ShardReport { place: place(shard), incarnation: 1, map_version, ..ShardReport::default() }
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! `evenkeel archive backups`: the backups in an object store, read without any cluster.
 
 use super::{Archive, ArchiveError, ReadArguments, shown_moment};
-use crate::clock::now_ms;
 use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
@@ -9,6 +8,7 @@ use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::{RowError, TableRow};
 use evenkeel_model::{Backup, ClusterId, ItemView};
+use evenkeel_process::system::now_ms;
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! `evenkeel archive verify`: checks that every backup and recovery point can be restored.
 
 use super::{Archive, ArchiveError, Catalogue, ReadArguments, shown_moment, snapshots_of};
-use crate::clock::now_ms;
 use crate::output::{Output, print, print_json};
 use evenkeel_archive::names::{Folder, GapName, LogName, SnapshotName, backups, table_folder, tables};
 use evenkeel_archive::{
@@ -11,6 +10,7 @@ use evenkeel_archive::{
 use evenkeel_host::{ObjectError, ObjectInfo, Objects};
 use evenkeel_model::catalogue::RecoveryRow;
 use evenkeel_model::{Backup, PartitionId, Slot, TableId, Timestamp};
+use evenkeel_process::system::now_ms;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::collections::BTreeSet;

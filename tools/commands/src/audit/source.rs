@@ -2,7 +2,6 @@
 
 use super::AuditError;
 use crate::archive::{Archive, ArchiveError, LocationArguments, parse_moment};
-use crate::clock::now_ms;
 use crate::cluster::ClusterArguments;
 use clap::Args;
 use clap::builder::ArgPredicate::IsPresent;
@@ -10,6 +9,7 @@ use evenkeel_audit::{Head, ObjectName, Trail};
 use evenkeel_client::audit::{self, AuditPage, AuditPart};
 use evenkeel_client::{Client, Error};
 use evenkeel_host::Objects;
+use evenkeel_process::system::now_ms;
 
 #[derive(Args)]
 pub(super) struct SourceArguments {

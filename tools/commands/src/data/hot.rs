@@ -1,7 +1,6 @@
 //! `evenkeel table hot`: a table's hottest partitions and keys, and their mitigation.
 
-use super::DataError;
-use super::display;
+use super::{DataError, display};
 use crate::output::columns;
 use evenkeel_client::{Heat, HotKey, PartitionHeat, Remedy};
 use evenkeel_model::catalogue::{Rates, TableRow};

@@ -2,7 +2,6 @@
 
 use super::features::{self, IndexCommand};
 use super::{DataError, ask, hot};
-use crate::clock::now_ms;
 use crate::cluster::ClusterArguments;
 use crate::import::key_attribute;
 use crate::output::{Output, columns, print, print_json, size, span};
@@ -13,6 +12,7 @@ use evenkeel_model::catalogue::{
     LEADER_ZONE_TAG, SettingsChange, TableRow, TableStatus, Throughput, is_hidden,
 };
 use evenkeel_model::{KeyAttribute, KeySchema};
+use evenkeel_process::system::now_ms;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 

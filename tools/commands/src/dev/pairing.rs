@@ -7,6 +7,7 @@ use super::regions::RegionArguments;
 use evenkeel_client::{Client, ClientConfig, ClientFile};
 use evenkeel_model::catalogue::pairing::{Gateway, LocalRegion, PeerRegion};
 use evenkeel_model::{ClusterId, NodeStatus, ShardAddr, ShardId};
+use evenkeel_process::system::random;
 use std::fmt::Display;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -91,7 +92,7 @@ impl Region {
 fn reserve_port() -> io::Result<UdpSocket> {
     let mut ports: Vec<_> =
         (30_000..32_768).map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).collect();
-    let first = getrandom::u32().unwrap_or_default() as usize % ports.len();
+    let first = random() as usize % ports.len();
     ports.rotate_left(first);
     UdpSocket::bind(&ports[..])
 }

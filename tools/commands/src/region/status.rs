@@ -1,6 +1,5 @@
 //! `evenkeel region status`, and the lines about global tables in `evenkeel status`.
 
-use crate::clock::now_ms;
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, columns, print, print_json, size, span, warning_lines};
 use clap::Args;
@@ -8,6 +7,7 @@ use evenkeel_client::Client;
 use evenkeel_client::global_tables::{GlobalTableRow, Verification};
 use evenkeel_console::regions::{self, link_state, links};
 use evenkeel_model::catalogue::pairing::{Pairings, PeerRegion};
+use evenkeel_process::system::now_ms;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -3,12 +3,11 @@
 //! Rejected requests are not stored: a leader that still wants a split requests it again.
 
 use super::SplitController;
-use crate::ControlError;
-use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::catalogue::view::Subset;
 use crate::limits::{SHARD_PARTITIONS_MAX, SHARDS_PER_SPLIT, SPLITS_AT_ONCE};
 use crate::placement::{initial_partitions, shard_count};
+use crate::{ControlError, DropGuard};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};

@@ -10,12 +10,11 @@ use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::indexes::has_index_in_flight;
 use crate::tables::validation::check_features;
 use evenkeel_host::Runtime;
-use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream};
 use evenkeel_model::catalogue::{
     FIRST_VERSION, RowError, SecurityRow, TableFeatures, TableRow, table_security_name,
 };
-use evenkeel_model::encode_item;
+use evenkeel_model::{TableId, encode_item};
 use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
     ArchivedCreateFullTable, ArchivedCreateTableWithPolicy, ArchivedExpiryChange, ArchivedIndexChange,

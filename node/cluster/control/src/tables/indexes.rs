@@ -11,14 +11,13 @@
 //!
 //! A new catalogue leader resumes at the step in the table's row.
 
-use crate::DropGuard;
 use crate::catalogue::Term;
 use crate::control::controller;
 use crate::groups::reconfiguration::waiting;
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, GROUPS_AT_ONCE, RETRY_PAUSE};
 use crate::tables::index_capacity::IndexCapacity;
 use crate::tables::new_table;
-use crate::{ControlError, StepError};
+use crate::{ControlError, DropGuard, StepError};
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus};

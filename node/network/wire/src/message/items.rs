@@ -175,6 +175,21 @@ pub struct Range<'a> {
     pub filter: Option<&'a [u8]>,
 }
 
+impl Range<'_> {
+    /// The smallest consistent read of the catalogue. Its response has the leader's applied slot.
+    pub const CATALOGUE: Self = Range {
+        partition: PartitionId::CATALOGUE,
+        generation: Generation(1),
+        consistent: true,
+        reverse: false,
+        items_max: 1,
+        bytes_max: 1,
+        lower: &[],
+        upper: None,
+        filter: None,
+    };
+}
+
 /// One item of a [`Page`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Row<'a> {

@@ -56,7 +56,7 @@ pub struct GroupReport {
 
 /// A shard's heartbeat to the catalogue's leader, once per second. Its size is bounded: excess groups are reported
 /// later.
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct ShardReport {
     /// The shard.
     pub place: ShardAddr,
@@ -130,7 +130,7 @@ pub enum NodeChange {
 pub struct DescribeCluster {}
 
 /// The response to [`DescribeCluster`].
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct ClusterState {
     /// The nodes, by id.
     pub nodes: Vec<NodeState>,
@@ -284,11 +284,7 @@ mod tests {
             nodes: (1..).zip(lives).map(node).collect(),
             copies_wanted: 3,
             partitions: [0; 4],
-            stand_ins: 0,
-            healing: None,
-            endangered: Vec::new(),
-            waiting: Vec::new(),
-            replace_after_ms: 0,
+            ..ClusterState::default()
         };
         let cases: [(u8, &[u32], bool); 7] = [
             (2, &[2], true),

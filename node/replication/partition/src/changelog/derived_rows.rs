@@ -11,8 +11,7 @@ use crate::partition::write::stamped;
 use crate::partition::{Change as ItemChange, Image};
 use crate::ttl::{TTL_AGE_MS_MAX, expiry_ms, ttl_key};
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::features::StreamView;
-use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, TableFeatures};
+use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, StreamView, TableFeatures};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
 use evenkeel_model::global::mark_outgoing;
 use evenkeel_model::index::{IndexFault, Projection, local_key, project, projected};
@@ -20,8 +19,7 @@ use evenkeel_model::item::{set_aside, stored_item_bytes, system_row_image};
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
 use evenkeel_model::{ItemError, ItemView, KeyValue, Slot, StoredHeader, TableId, Timestamp, stamp_item};
-use evenkeel_storage::COMPACT_CHANGES_FROM;
-use evenkeel_storage::{Operation, Operations};
+use evenkeel_storage::{COMPACT_CHANGES_FROM, Operation, Operations};
 use std::rc::Rc;
 
 /// The rows derived from a write. Does not allocate while empty.

@@ -445,7 +445,7 @@ pub struct CoreConfig {
     /// Memory for the outcomes of one partition's writes; at most [`OUTCOMES_BYTES_MAX`].
     pub outcomes_bytes_max: usize,
     /// Interval between consistency points of a partition that receives writes
-    /// ([`Engine::mark`](evenkeel_storage::Engine::mark)).
+    /// ([`TreeWriter::mark`](evenkeel_storage::TreeWriter::mark)).
     pub check_interval_ns: u64,
     /// Approximate bytes of keys and images in one piece of a snapshot.
     pub piece_bytes: usize,

@@ -1,13 +1,13 @@
 //! Consistency points: log entries at which a flush must end.
 //!
 //! They change no data. On applying one, each storage replica freezes its memtable and ends its next flush there
-//! ([`Engine::mark`]), so trees can be compared at the same slot. The leader writes one an interval after the last, if
+//! ([`TreeWriter::mark`]), so trees can be compared at the same slot. The leader writes one an interval after the last, if
 //! anything was written since. The first points of a core's partitions are staggered over an interval, and so are their
 //! flushes. A core tracks only scheduled points, so an idle partition costs nothing.
 //!
 //! Only the engine knows when a flush has ended at a consistency point.
 //!
-//! [`Engine::mark`]: evenkeel_storage::Engine::mark
+//! [`TreeWriter::mark`]: evenkeel_storage::TreeWriter::mark
 
 use super::Scrub;
 use crate::format::entry_metadata::EntryMetadata;

@@ -1,7 +1,7 @@
 //! Backups, exports and imports, on an in-memory cluster of which one table is in an archive.
 
 use super::{run_counted, throughput};
-use crate::archive::{Archive, now_ms};
+use crate::archive::Archive;
 use crate::config::ArchiveSection;
 use crate::throughput::Throughput;
 use evenkeel_archive_format::format::PartBuilder;
@@ -17,6 +17,7 @@ use evenkeel_model::{
     AttributeValue, ClusterId, Generation, KeyValue, Part, PartitionId, Slot, Source, TableId, Timestamp,
     encode_item,
 };
+use evenkeel_process::system::now_ms;
 use evenkeel_wire::message::{Recovery, TableRestorePoint};
 use evenkeel_wire::{Kind, Refusal, RefusalCode};
 use serde_json::{Value, json};

@@ -1,12 +1,12 @@
 //! Exports as DynamoDB writes them to S3, in a folder.
 
-use crate::clock::now_ms;
 use crate::data::DataError;
 use evenkeel_dynamodb::ArnKind;
 use evenkeel_dynamodb::reply::{table_arn, table_uuid};
 use evenkeel_dynamodb::request::ExportFormat;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{ItemView, JobId};
+use evenkeel_process::system::{now_ms, random};
 use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File};
 use std::fs;
 use std::io::{self, Write};
@@ -22,10 +22,6 @@ pub struct Folder {
     place: PathBuf,
     export: Export<fn() -> u64>,
     info: ExportInfo,
-}
-
-fn random() -> u64 {
-    getrandom::u64().expect("the kernel's random source works on every supported kernel")
 }
 
 impl Folder {
