@@ -59,7 +59,8 @@ pub async fn membership(
     let response = seeds.request(address, &encoder(&AskMembership { cluster: seeds.cluster() })).await;
     let read =
         |frame: Frame| decode::<Membership>(&frame).map(Membership::from).map_err(|_| refusal_text(&frame));
-    response.and_then(read).map(|found| (address, found)).map_err(|reason| format!("{address}: {reason}"))
+    let shown = SocketAddr::new(address.ip().to_canonical(), address.port());
+    response.and_then(read).map(|found| (address, found)).map_err(|reason| format!("{shown}: {reason}"))
 }
 
 async fn sample(runtime: &impl Runtime, seeds: &dyn Seeds) -> Vec<Result<SocketAddr, String>> {

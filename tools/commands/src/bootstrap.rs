@@ -73,10 +73,14 @@ fn progress() -> Box<dyn Fn(&str) + Send> {
     })
 }
 
+/// The nodes that are up and respond now. The status alone lags a failure by seconds.
 fn count_up(cluster: &ClusterArguments) -> Result<usize, String> {
     let mut up = 0;
     let counted = cluster.ask(async |client| {
-        up = client.cluster_state().await?.nodes.iter().filter(|node| node.life == NodeStatus::Up).count();
+        let nodes = client.cluster_state().await?.nodes;
+        let is_up = |id| nodes.iter().any(|node| node.address.id == id && node.life == NodeStatus::Up);
+        let responses = client.node_versions().await?;
+        up = responses.iter().filter(|response| response.versions.is_ok() && is_up(response.node)).count();
         Ok(())
     });
     counted.map(|()| up).map_err(|error| error.to_string())
