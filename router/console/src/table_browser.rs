@@ -56,7 +56,9 @@ enum RelayError {
     TooLarge,
     #[error("the table browser is busy; retry shortly")]
     Busy,
-    #[error("the request to the router failed: {0}")]
+    #[error(
+        "the request to the router failed: {0}; check --table-browser and, for a private CA, --router-ca"
+    )]
     Router(String),
     #[error("the router did not respond within {0:?}")]
     Timeout(Duration),

@@ -121,9 +121,10 @@ fn worst(state: &ClusterState, away: &[&NodeState], faulty: &[String]) -> (Urgen
     if let Some(fault) = faulty.first() {
         return (Urgency::Soon, format!("All nodes are up, but {fault}."));
     }
-    let nodes = present(state).count();
+    let count = present(state).count();
+    let nodes = if count == 1 { "1 node is".to_owned() } else { format!("{count} nodes are") };
     let copies = if is_unreplicated(state) { "one replica" } else { "three replicas" };
-    (Urgency::Never, format!("All is well: {nodes} nodes are up, and each partition has {copies}."))
+    (Urgency::Never, format!("All is well: {nodes} up, and each partition has {copies}."))
 }
 
 fn partitions(count: u64) -> String {

@@ -27,10 +27,11 @@ export async function call(operation, request) {
     referrerPolicy: 'same-origin',
     signal: AbortSignal.timeout(TIMEOUT_MS),
   }).catch(() => undefined);
-  const body = await response?.json().catch(() => undefined);
+  const body = await response?.clone().json().catch(() => undefined);
   if (body && response.ok) return body;
   const code = body?.__type?.split('#').at(-1);
-  const fallback = response ? `Unexpected response with status ${response.status}.` : NO_CONSOLE;
+  const text = await response?.text().catch(() => '');
+  const fallback = response ? `Unexpected response with status ${response.status}: ${text.slice(0, 200)}` : NO_CONSOLE;
   const message = code ? `${code}: ${body.message ?? body.Message ?? ''}` : body?.error ?? fallback;
   const isOutcomeUnknown = !body || response.status >= 500;
   throw Object.assign(new Error(message), { code, isOutcomeUnknown, needsSignIn: AUTHENTICATION_ERRORS.test(code) });

@@ -5,7 +5,7 @@
 #
 # EVENKEEL is the binary to test, also taken from EVENKEEL_BINARY. Chromium is installed if it is missing, which takes
 # root. Pictures of each screen are left in target/console: look at them, no test knows what looks good.
-# EVENKEEL_MINUTES: take the pictures of docs/images instead, after the cluster has been asked for so long.
+# EVENKEEL_MINUTES: take the pictures of docs/images instead, after that much load. They need fonts-inter.
 # The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 set -Eeuo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)

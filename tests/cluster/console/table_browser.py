@@ -142,6 +142,8 @@ def other_origin(scenario: Scenario, console: str) -> None:
         options = {"method": "POST", "mode": mode, "headers": {"x-evenkeel-request": request}, "body": request}
         browser.run(f"fetch('{console}/api/ExecuteStatement', {json.dumps(options)}).catch(() => null)")
     Page(scenario, console).run("ExecuteStatement", "no items", statement="SELECT * FROM cargo WHERE ship = 'other'")
+    # The browser logs the attempts that it blocked.
+    browser.errors[:] = [error for error in browser.errors if "frame-ancestors" not in error and "CORS" not in error]
 
 
 def permissions(scenario: Scenario, inspect: Inspect) -> None:

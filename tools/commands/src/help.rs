@@ -13,6 +13,8 @@ const GROUPS: [(&str, &str); 8] = [
     ("Reference", "completions manual"),
 ];
 
+const MANUAL: &str = "The manual is in docs/, which the package installs in /usr/share/doc/evenkeel.";
+
 /// Replaces the list of subcommands with one list per group.
 pub fn grouped(root: Command) -> Command {
     let list = |(heading, names): (&str, &'static str)| {
@@ -27,7 +29,7 @@ pub fn grouped(root: Command) -> Command {
     };
     let lists = GROUPS.map(list).concat();
     root.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}Options:\n{{options}}{{after-help}}"
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{MANUAL}\n\nOptions:\n{{options}}{{after-help}}"
     ))
 }
 
