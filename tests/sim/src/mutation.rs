@@ -167,7 +167,7 @@ pub static TABLE: [Row; 77] = [
         .focus(Focus::Transactions),
     row(archive::ENTRY_LEFT_OUT, Scenario::Crashes, "archive lacks: * nothing was wrong").archive(),
     row(archive::PARENT_FORGOTTEN, Scenario::SlowSplits, "archive differs").archive(),
-    row(partition::MADE_EMPTY, Scenario::Crashes, "tables differ: the restored one").archive(),
+    row(partition::CREATED_EMPTY, Scenario::Crashes, "tables differ: the restored one").archive(),
     row(service::KEY_NOT_FORWARDED, Scenario::Splits, "wrong: * does not reach child"),
     row(service::ABSENT_CHILD_SKIPPED, Scenario::Splits, "wrong: * a scan returns"),
     row(service::RANGE_ENDS_AT_SPLIT, Scenario::Splits, "wrong: * a scan returns"),

@@ -64,16 +64,16 @@ pub fn table_name(table: u32) -> String {
 
 /// The number of the table of this name.
 pub fn table_number(name: &str) -> u32 {
-    const MADE_HERE: &str = "only the operator makes tables and indexes";
+    const OPERATOR_ONLY: &str = "only the operator makes tables and indexes";
     match name.split_once(':') {
         _ if name == LEDGER => LEDGER_TABLE,
         Some((table, index)) => {
-            let (number, _) = (1..).zip(INDEXES).find(|(_, known)| *known == index).expect(MADE_HERE);
+            let (number, _) = (1..).zip(INDEXES).find(|(_, known)| *known == index).expect(OPERATOR_ONLY);
             LEDGER_TABLE + 2 * table_number(table) + number
         }
         None => {
             let number = name.strip_prefix("table-").and_then(|number| number.parse().ok());
-            number.expect(MADE_HERE)
+            number.expect(OPERATOR_ONLY)
         }
     }
 }

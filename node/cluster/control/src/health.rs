@@ -62,7 +62,7 @@ impl HealthController<'_> {
             && self.reports.nodes(now_ns).iter().any(|node| {
                 matches!(node.status, NodeStatus::Up | NodeStatus::Draining)
                     && u128::from(node.silent_ns) < NODE_SUSPECT_AFTER.as_nanos()
-                    && !self.reports.is_heard(node.row.id, node.row.shards)
+                    && !self.reports.has_reported(node.row.id, node.row.shards)
             })
     }
 

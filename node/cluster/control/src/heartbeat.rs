@@ -231,7 +231,7 @@ impl Reporter {
     }
 }
 
-/// Sends heartbeats for as long as it is polled. Sets `is_heard` on the first acknowledgement. `free_bytes` returns the
+/// Sends heartbeats for as long as it is polled. Sets `has_reported` on the first acknowledgement. `free_bytes` returns the
 /// shard's free space.
 pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>(
     runtime: &R,
@@ -240,7 +240,7 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
     mut reporter: Reporter,
     free_bytes: impl Fn() -> u64,
     call: impl Fn(ShardAddr, Rc<ShardReport>) -> Fut,
-    is_heard: &Cell<bool>,
+    has_reported: &Cell<bool>,
 ) {
     let (watch, mut leader, mut seed, mut refused) = (shard.watch_led(), None, None, String::new());
     let mut outage = OutageLog::new(reporter.own, runtime.now_ns());
@@ -262,7 +262,7 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
             Some((place, HeartbeatOutcome::Acked(ack))) => {
                 reporter.on_ack(ack.upto);
                 ack.map.into_iter().for_each(|map| nodes.take_map(map));
-                is_heard.set(true);
+                has_reported.set(true);
                 leader = Some(place);
             }
             Some((_, HeartbeatOutcome::Refused(reason))) if reason != refused => {
@@ -273,9 +273,9 @@ pub async fn report<D: Disk, R: Runtime, Fut: Future<Output = HeartbeatOutcome>>
         }
         // If the catalogue moved while this node was down, any other node can redirect to it. One that has just started
         // cannot, so rotate through them until a heartbeat is acknowledged.
-        let is_lost = !any_responded || !is_heard.get();
+        let is_lost = !any_responded || !has_reported.get();
         seed = is_lost.then(|| next_seed(nodes, reporter.own, seed)).flatten();
-        runtime.until_round(if is_heard.get() { HEARTBEAT_INTERVAL } else { HEARTBEAT_RETRY }).await;
+        runtime.until_round(if has_reported.get() { HEARTBEAT_INTERVAL } else { HEARTBEAT_RETRY }).await;
     }
 }
 

@@ -53,7 +53,7 @@ impl NodeController<'_> {
             replaces.or(present.and_then(|row| row.replaces)).or(self.predecessor(id, &zone).await?);
         let (life, since_ms) = match present {
             Some(present) => (present.life, present.since_ms),
-            None if self.reports.is_heard(id, shards) => (NodeStatus::Up, self.control.now_ms()),
+            None if self.reports.has_reported(id, shards) => (NodeStatus::Up, self.control.now_ms()),
             None => (NodeStatus::Joining, self.control.now_ms()),
         };
         let is_ignored = self.runtime.mutant_enabled(crate::mutants::ADDED_SHARDS_IGNORED);
@@ -67,7 +67,7 @@ impl NodeController<'_> {
             self.control.nodes.learn(address_of(&row));
             self.take_over_in_background(lock.term, row.clone());
             // A heartbeat during that write found no row. The node is about to report ready, so new tables must use it.
-            if life == NodeStatus::Joining && self.reports.is_heard(id, shards) {
+            if life == NodeStatus::Joining && self.reports.has_reported(id, shards) {
                 self.put_node(lock.term, NodeRow { life: NodeStatus::Up, ..row }).await?;
             }
         }

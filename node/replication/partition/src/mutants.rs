@@ -118,7 +118,7 @@ pub const OLD_COPY_TAKEN_IN: Mutant =
 /// A time is treated as closed although a later leader may still write at it.
 pub const SECOND_LEFT_OPEN: Mutant = Mutant("partition: a second is archived that is not over");
 /// A create command creates a restored partition empty.
-pub const MADE_EMPTY: Mutant = Mutant("partition: a restored partition is made empty");
+pub const CREATED_EMPTY: Mutant = Mutant("partition: a restored partition is made empty");
 /// A leader stamps writes with its own wall clock, whatever other nodes report.
 pub const LOCAL_CLOCK_TRUSTED: Mutant = Mutant("partition: the local wall clock is trusted");
 /// A time is closed while a transaction that was prepared by then is open.

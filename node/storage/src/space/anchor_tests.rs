@@ -27,7 +27,7 @@ fn read_back(disk: &MemoryDisk) -> Result<Option<SuperblockCopies>, OpenError> {
 }
 
 /// The sequence of the valid superblock, and the stale copies.
-fn says(disk: &MemoryDisk) -> (u64, Vec<usize>) {
+fn state_of(disk: &MemoryDisk) -> (u64, Vec<usize>) {
     let anchored = read_back(disk).unwrap().unwrap();
     assert_eq!(anchored.superblock, superblock(anchored.superblock.sequence));
     (anchored.superblock.sequence, anchored.stale)
@@ -55,9 +55,9 @@ fn any_single_or_double_damage_of_the_copies_is_survived() {
                 stale.push(second);
                 stale.sort_unstable();
             }
-            assert_eq!(says(&disk), (5, stale));
+            assert_eq!(state_of(&disk), (5, stale));
             repair(&disk);
-            assert_eq!(says(&disk), (5, vec![]));
+            assert_eq!(state_of(&disk), (5, vec![]));
         }
     }
 }
@@ -125,7 +125,7 @@ fn a_superblock_commit_is_atomic_across_power_cuts() {
             let (disk, done) = commit_until(steps);
             assert_eq!(done, steps == 6, "two writes and a sync for each pair");
             let cut = disk.cut_power(|write, index, _| lands(pattern, write.offset, index));
-            let (sequence, stale) = says(&cut);
+            let (sequence, stale) = state_of(&cut);
             match sequence {
                 5 => old += 1,
                 6 => new += 1,
@@ -134,7 +134,7 @@ fn a_superblock_commit_is_atomic_across_power_cuts() {
             assert!(steps < 3 || sequence == 6, "the first pair is durable after three steps");
             repair(&cut);
             let again = cut.cut_power(|_, _, _| false);
-            assert_eq!(says(&again), (sequence, vec![]), "healed, from {stale:?}");
+            assert_eq!(state_of(&again), (sequence, vec![]), "healed, from {stale:?}");
         }
     }
     assert!(old > 500 && new > 1000, "{old} old, {new} new");
@@ -182,9 +182,9 @@ fn writing_one_pair_only_would_be_noticed_by_these_tests() {
     let disk = anchored(5);
     let runtime = TestRuntime::new(1);
     runtime.block_on(&disk, write_copies(&disk, &superblock(6), &[0, 1])).unwrap();
-    assert_eq!(says(&disk), (6, vec![2, 3]));
+    assert_eq!(state_of(&disk), (6, vec![2, 3]));
     corrupt(&disk, 0);
-    assert_eq!(says(&disk), (5, vec![0, 1]));
+    assert_eq!(state_of(&disk), (5, vec![0, 1]));
 }
 
 #[test]

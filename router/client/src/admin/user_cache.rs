@@ -287,7 +287,7 @@ mod tests {
     use evenkeel_wire::message::{MapRange, MapRow};
 
     /// A response with these users at this slot.
-    fn told(slot: u64, names: &[&str]) -> MapsCompared {
+    fn users_at(slot: u64, names: &[&str]) -> MapsCompared {
         let row = |name: &&str| {
             let key = AccessKeyRow { id: format!("key of {name}"), sealed_secret: vec![1], created_ms: 0 };
             let row = encode_item(&UserRow::new(name, key).to_attributes());
@@ -302,7 +302,7 @@ mod tests {
     fn an_unfinished_comparison_is_not_visible() {
         let cache = UserCache::new();
         let before = cache.users.load_full();
-        cache.take(&mut of_users(), &told(9, &["ann"]), Slot(0));
+        cache.take(&mut of_users(), &users_at(9, &["ann"]), Slot(0));
         assert!(Arc::ptr_eq(&before, &cache.users()));
         cache.publish();
         assert!(!Arc::ptr_eq(&before, &cache.users()));
@@ -314,13 +314,13 @@ mod tests {
         let count = || lock(&user_cache.cached).map.rows(&users_prefix()).count();
         let (mut one, mut other) = (of_users(), of_users());
         let (_, known) = user_cache.question(&one, false).unwrap();
-        user_cache.take(&mut one, &told(9, &["ann", "bob"]), known);
+        user_cache.take(&mut one, &users_at(9, &["ann", "bob"]), known);
         assert_eq!((count(), user_cache.question(&one, false).is_none()), (2, true));
-        user_cache.take(&mut other, &told(5, &["ann"]), known);
+        user_cache.take(&mut other, &users_at(5, &["ann"]), known);
         assert_eq!(count(), 2);
         let (_, known) = user_cache.question(&other, false).expect("it is asked again");
         // All others are gone.
-        user_cache.take(&mut other, &told(5, &["ann"]), known);
+        user_cache.take(&mut other, &users_at(5, &["ann"]), known);
         assert_eq!(count(), 1);
     }
 

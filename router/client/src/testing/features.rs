@@ -70,7 +70,7 @@ impl IncomingRequest {
             Some(table) => table,
             None => data.add_hidden_table(LEDGER.to_owned(), ledger::schema(), Role::Ledger),
         });
-        self.told(&table)
+        self.table_reply(&table)
     }
 
     pub(super) fn range_of_index(&self) -> Answer {

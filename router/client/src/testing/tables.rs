@@ -50,7 +50,7 @@ impl IncomingRequest {
             data.add_table(&table, PARTITIONS);
             Ok(table)
         });
-        self.told(&created?)
+        self.table_reply(&created?)
     }
 
     pub(super) fn update_table(&self, request: &ArchivedUpdateTable, settings: SettingsChange) -> Answer {
@@ -98,10 +98,10 @@ impl IncomingRequest {
             let table = data.table(name).ok_or_else(absent)?;
             change(data, table)
         });
-        self.told(&changed?)
+        self.table_reply(&changed?)
     }
 
-    pub(super) fn told(&self, table: &TableRow) -> Answer {
+    pub(super) fn table_reply(&self, table: &TableRow) -> Answer {
         Ok(self.reply(&Table { row: &encode_item(&table.to_attributes()) }))
     }
 }

@@ -81,7 +81,7 @@ struct Interval<'a> {
 /// What the router and the metadata servers know, from stretch to stretch.
 struct RouteState {
     router_runs: bool,
-    servers_know: bool,
+    servers_current: bool,
     /// Whether the router has cached routes.
     is_remembered: bool,
 }
@@ -110,7 +110,7 @@ impl<'a> FaultHistory<'a> {
             listing.change_times().chain(of_faults).chain([Duration::ZERO]).collect();
         let ends = change_times.iter().skip(1).copied().chain([Duration::MAX]);
         let mut past = FaultHistory { listing, hosts, intervals: Vec::new() };
-        let mut knowledge = RouteState { router_runs: true, servers_know: true, is_remembered: true };
+        let mut knowledge = RouteState { router_runs: true, servers_current: true, is_remembered: true };
         for (&from, until) in change_times.iter().zip(ends) {
             let is_observed = |mark: &&FaultEvent| {
                 mark.began <= from && (from < recovered_at(mark) || is_lasting(mark.kind))
@@ -214,9 +214,9 @@ impl RouteState {
         // A restarted process loads its state from the catalogue.
         let is_led = past.outage(interval, &|row| row.id == PartitionId::CATALOGUE, End::Router).is_none();
         self.router_runs = !suffers(Kind::KillRouter) && (self.router_runs || is_led);
-        self.servers_know = !suffers(Kind::KillMetadata) && (self.servers_know || is_led);
+        self.servers_current = !suffers(Kind::KillMetadata) && (self.servers_current || is_led);
         let is_reached = |at: &usize| !interval.is_cut(End::Router, End::Machine(*at));
-        let can_ask = self.servers_know && METADATA_SERVERS.iter().any(is_reached);
+        let can_ask = self.servers_current && METADATA_SERVERS.iter().any(is_reached);
         let forgets = !self.router_runs || suffers(Kind::DropCaches);
         self.is_remembered = !forgets && (self.is_remembered || can_ask);
         match self.router_runs {

@@ -204,15 +204,16 @@ impl Reports {
     }
 
     /// Whether every shard of a node has reported. The node need not be registered.
-    pub(crate) fn is_heard(&self, id: NodeId, shards: u16) -> bool {
-        self.0.borrow().is_heard(id, shards)
+    pub(crate) fn has_reported(&self, id: NodeId, shards: u16) -> bool {
+        self.0.borrow().has_reported(id, shards)
     }
 
     /// Whether a node has stopped sending heartbeats.
     pub(crate) fn is_silent(&self, id: NodeId, now_ns: u64) -> bool {
         let state = self.0.borrow();
         let Some(row) = state.nodes.get(&id) else { return false };
-        state.is_heard(id, row.shards) && state.silent_ns(row, now_ns) >= NODE_SUSPECT_AFTER.as_nanos() as u64
+        state.has_reported(id, row.shards)
+            && state.silent_ns(row, now_ns) >= NODE_SUSPECT_AFTER.as_nanos() as u64
     }
 
     /// The cluster map sent to shards.
@@ -260,7 +261,7 @@ impl State {
         KnownNode { row: row.clone(), status, silent_ns, shards }
     }
 
-    fn is_heard(&self, id: NodeId, shards: u16) -> bool {
+    fn has_reported(&self, id: NodeId, shards: u16) -> bool {
         places(id, shards).all(|place| self.shards.contains_key(&place))
     }
 
@@ -273,7 +274,8 @@ impl State {
 
     fn next_node_state(&self, row: &NodeRow, now_ns: u64) -> Option<NodeStatus> {
         let silent_ns = self.silent_ns(row, now_ns);
-        let is_live = self.is_heard(row.id, row.shards) && silent_ns < NODE_SUSPECT_AFTER.as_nanos() as u64;
+        let is_live =
+            self.has_reported(row.id, row.shards) && silent_ns < NODE_SUSPECT_AFTER.as_nanos() as u64;
         match row.life {
             NodeStatus::Joining | NodeStatus::Down if is_live => Some(NodeStatus::Up),
             NodeStatus::Up if silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64 => Some(NodeStatus::Down),
@@ -340,7 +342,7 @@ mod tests {
         reports.begin(TERM, vec![row(1, NodeStatus::Joining)], 0);
         reports.on_report(&report(1, 0, Vec::new()), SECOND);
         assert_eq!(
-            (reports.is_heard(NodeId(1), 2), reports.next_node_state(NodeId(1), SECOND)),
+            (reports.has_reported(NodeId(1), 2), reports.next_node_state(NodeId(1), SECOND)),
             (false, None)
         );
         reports.on_report(&report(1, 1, Vec::new()), SECOND);

@@ -133,12 +133,12 @@ impl Survey {
         &self,
         basis: InputVersion,
         now_ns: u64,
-        is_heard: impl Fn(PartitionId) -> bool,
+        has_reported: impl Fn(PartitionId) -> bool,
     ) -> bool {
         let mut rest = self.rest.borrow_mut();
         let continues = rest.as_mut().is_some_and(|rest| {
             let waited = !rest.unreported.is_empty();
-            while rest.unreported.pop_if(|id| is_heard(*id)).is_some() {}
+            while rest.unreported.pop_if(|id| has_reported(*id)).is_some() {}
             rest.basis == basis && now_ns < rest.until_ns && !(waited && rest.unreported.is_empty())
         });
         if !continues {

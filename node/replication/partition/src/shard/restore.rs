@@ -152,7 +152,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) -> bool {
         let is_loader = loaders(initial_members).iter().any(|founder| founder.member == member.id);
         let begins_with_it = row.generation == Generation::WITH_CONTENT && row.parent.is_none();
-        begins_with_it && is_loader && !self.hub.runtime.mutant_enabled(mutants::MADE_EMPTY)
+        begins_with_it && is_loader && !self.hub.runtime.mutant_enabled(mutants::CREATED_EMPTY)
     }
 
     fn begin_restore(
