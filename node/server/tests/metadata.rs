@@ -54,7 +54,7 @@ fn a_catalogue_node_serves_and_counts_lookups() {
         await_tables(&client, &lane, 0).await;
         client.create_table(&lane, "ports").await;
         let found =
-            find(&client, &lane, "ports", true).await.expect("whoever wants to be sure misses nothing");
+            find(&client, &lane, "ports", true).await.expect("a verified look-up must find this table");
         assert_eq!(found.copies, [CORE]);
         assert_eq!(find(&client, &lane, "berths", true).await, None);
 
@@ -184,7 +184,7 @@ fn a_dedicated_metadata_server_syncs_from_the_nodes() {
 
         client.create_table(&node, "ports").await;
         let found =
-            find(&client, &server, "ports", true).await.expect("whoever wants to be sure misses nothing");
+            find(&client, &server, "ports", true).await.expect("a verified look-up must find this table");
         assert_eq!(found.copies, [CORE]);
         let known = await_tables(&client, &server, 1).await;
         assert_eq!((known.look_ups, known.partitions), (1, 1));
