@@ -51,10 +51,10 @@ pub struct CostArguments {
     closed_loop: bool,
     /// Binary that runs the servers [default: this one].
     #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    pub(crate) binary: Option<PathBuf>,
     /// Also measure this binary's servers, in alternating rounds, and print the ratios.
     #[arg(long, value_name = "FILE")]
-    against: Option<PathBuf>,
+    pub(crate) against: Option<PathBuf>,
     /// Encrypt the nodes' disks. The servers of --against stay unencrypted, so the ratios show the cost.
     #[arg(long)]
     encrypt: bool,
@@ -75,7 +75,7 @@ pub struct CostArguments {
     quick: bool,
     /// Print JSON instead of a table, or also write it to FILE.
     #[arg(long, value_name = "FILE")]
-    json: Option<Option<PathBuf>>,
+    pub(crate) json: Option<Option<PathBuf>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -196,7 +196,7 @@ pub fn run(arguments: &CostArguments) -> Result<(), BenchError> {
         report.add(*case, &sides[0].rounds[index], sides.get(1).map(|side| &side.rounds[index][..]));
     }
     match arguments.json {
-        Some(None) => println!("{}", serde_json::to_string_pretty(&report).phase(PHASE)?),
+        Some(None) => println!("{}", crate::harness::report_json(&report)?),
         _ => print!("{report}"),
     }
     write_report(json_file, &report)

@@ -7,6 +7,7 @@ use clap::Args;
 use evenkeel_client::{Client, ClientConfig, NodeId, PartitionDescription};
 use evenkeel_driver::{Core, CoreConfig, run_core};
 use evenkeel_local::{LocalCluster, LocalConfig};
+use evenkeel_process::build::{IS_UNOPTIMISED, UNOPTIMISED};
 use serde::Serialize;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -179,8 +180,16 @@ pub(crate) fn send(signal: &str, pid_file: &Path) -> Result<(), BenchError> {
 /// Writes the `--json` file, if requested.
 pub fn write_report(file: Option<&Path>, report: &impl Serialize) -> Result<(), BenchError> {
     let Some(file) = file else { return Ok(()) };
-    let json = serde_json::to_string_pretty(report).phase("report")?;
-    fs::write(file, json).map_err(|source| BenchError::File { path: file.to_owned(), source })
+    fs::write(file, report_json(report)?).map_err(|source| BenchError::File { path: file.to_owned(), source })
+}
+
+/// A report as JSON. An unoptimised build adds `"unoptimised": true`.
+pub fn report_json(report: &impl Serialize) -> Result<String, BenchError> {
+    if IS_UNOPTIMISED && let Ok(serde_json::Value::Object(mut fields)) = serde_json::to_value(report) {
+        fields.insert(UNOPTIMISED.to_owned(), true.into());
+        return serde_json::to_string_pretty(&fields).phase("report");
+    }
+    serde_json::to_string_pretty(report).phase("report")
 }
 
 /// Writes the `--plot` file and prints its path.

@@ -49,6 +49,7 @@ mod servers;
 mod tables;
 mod target;
 mod throughput;
+mod unoptimised;
 mod verify;
 mod wake;
 
@@ -71,12 +72,14 @@ fn print_measured(text: fmt::Arguments<'_>) {
     }
 }
 
-/// Runs the requested benchmark and prints its results to stdout. `program` is the version string to record in them.
-pub fn run(arguments: BenchArguments, program: &str) -> Result<(), BenchError> {
+/// Runs the requested benchmark and prints its results to stdout. `version` is recorded in them.
+pub fn run(arguments: BenchArguments, version: &str) -> Result<(), BenchError> {
+    let program = &unoptimised::describe(version);
+    unoptimised::announce(&arguments.command, program);
     match arguments.command {
         BenchCommand::Run(arguments) => run::run(&arguments, program),
         BenchCommand::Ab(arguments) => run::ab::run(&arguments, program),
-        BenchCommand::Knee(arguments) => run::knee::run(&arguments),
+        BenchCommand::Knee(arguments) => run::knee::run(&arguments, program),
         BenchCommand::Quick(arguments) => quick::run(&arguments),
         BenchCommand::Cost(arguments) => cost::run(&arguments),
         BenchCommand::Front(arguments) => front::run(&arguments),

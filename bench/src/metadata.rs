@@ -46,7 +46,7 @@ pub struct MetadataArguments {
     quick: bool,
     /// Baseline `evenkeel` binary to compare HTTP GetItem throughput with.
     #[arg(long, value_name = "PROGRAM")]
-    against: Option<PathBuf>,
+    pub(crate) against: Option<PathBuf>,
 }
 
 /// Runs all measurements, prints them, and writes the requested files.

@@ -6,7 +6,7 @@
 use crate::arguments::QuickArguments;
 use crate::baseline::UNPACED;
 use crate::echo::{Echo, RESPONSE_BYTES};
-use crate::error::{BenchError, InPhase};
+use crate::error::BenchError;
 use crate::harness::{check_span, temporary_directory, with_cluster};
 use crate::load::RunLength;
 use crate::native::{Access, Preloaded};
@@ -95,9 +95,7 @@ pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
         rows,
     };
     match arguments.json {
-        true => {
-            println!("{}", serde_json::to_string_pretty(&report).phase("report")?)
-        }
+        true => println!("{}", crate::harness::report_json(&report)?),
         false => print!("{report}"),
     }
     if arguments.check { check(&measured, arguments.json) } else { Ok(()) }

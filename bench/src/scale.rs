@@ -34,7 +34,7 @@ pub struct ScaleArguments {
     #[arg(long)]
     quick: bool,
     #[command(flatten)]
-    output: Output,
+    pub(crate) output: Output,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

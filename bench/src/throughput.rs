@@ -67,7 +67,7 @@ pub struct ThroughputArguments {
     index: bool,
     /// Baseline `evenkeel` binary without throughput accounting.
     #[arg(long, value_name = "PROGRAM", requires = "price")]
-    against: Option<PathBuf>,
+    pub(crate) against: Option<PathBuf>,
 }
 
 fn letters(text: &str) -> Result<String, String> {

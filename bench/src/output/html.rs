@@ -17,11 +17,14 @@ pub(super) fn page(results: &Results) -> Result<String, BenchError> {
     let target = escape(&printable(&results.target));
     let steps: String = results.steps.iter().map(step).collect();
     let early = if results.is_interrupted { ", ended early" } else { "" };
+    let warning = crate::unoptimised::warning(results.descriptions());
+    let warning =
+        warning.map_or(String::new(), |line| format!("<p><strong>{}</strong></p>\n", escape(&line)));
     let settings = results.settings.iter().map(|(flag, value)| (flag.as_str(), value.clone()));
     let about = results.about.iter().map(|fact| ("about the target", fact.clone()));
     let environment = [("measured from", results.environment.to_string())];
     let body = format!(
-        "<p>{}{early}</p>\n{steps}\
+        "<p>{}{early}</p>\n{warning}{steps}\
          <h2>Latencies by percentile</h2>\n{}\
          <h2>Over time</h2>\n{}\
          <h2>How it was measured</h2>\n<table class=\"words\">\n{}</table>\n",

@@ -63,6 +63,7 @@ pub fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
         let reason = "the two runs measured nothing that could be compared".to_owned();
         return Err(BenchError::Phase { phase: "compare", reason });
     }
+    crate::unoptimised::warn(before.descriptions().chain(after.descriptions()));
     print!("{comparison}");
     let faults: Vec<String> = comparison.worse().map(|row| format!("{} {}", row.name, row.ratio)).collect();
     BenchError::check(faults)

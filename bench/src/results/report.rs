@@ -1,6 +1,7 @@
 //! The plain-text report. Text from the target is stripped of control characters.
 
 use super::{Environment, Figures, Percentiles, Results, Step};
+use crate::unoptimised::warning;
 use evenkeel_load::{FaultKind, Faults};
 use std::fmt;
 
@@ -10,6 +11,13 @@ const TEXT_MAX: usize = 300;
 pub(crate) const COLUMNS: [&str; 9] =
     ["successes", "per second", "min", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
 
+impl Results {
+    /// What the target and the load generator say about themselves.
+    pub(crate) fn descriptions(&self) -> impl Iterator<Item = &String> {
+        self.about.iter().chain([&self.environment.program])
+    }
+}
+
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", printable(&self.target))?;
@@ -18,6 +26,7 @@ impl fmt::Display for Results {
             self.settings.iter().map(|(flag, value)| format!("{flag} {value}")).collect();
         writeln!(f, "settings: {}", settings.join(", "))?;
         writeln!(f, "measured from: {}", self.environment)?;
+        warning(self.descriptions()).iter().try_for_each(|line| writeln!(f, "{line}"))?;
         for step in &self.steps {
             write!(f, "\n{step}")?;
         }

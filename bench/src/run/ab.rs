@@ -90,6 +90,7 @@ pub fn run(arguments: &AbArguments, program: &str) -> Result<(), BenchError> {
     }
     let each = plan.stages.iter().filter(|stage| stage.is_measured).count();
     let rows = compare(before, after, complete as usize * each);
+    crate::unoptimised::warn(before.descriptions().chain(after.descriptions()));
     println!("A: {}\nB: {}\n{complete} rounds\n", before.target, after.target);
     println!("{:<28} {:>10} {:>10}  change (95 % confidence)", "", "A", "B");
     rows.iter().for_each(|row| println!("{row}"));

@@ -42,7 +42,7 @@ fn percentile(text: &str) -> Result<f64, String> {
 ///
 /// # Errors
 /// See [`BenchError`]; [`BenchError::Check`] if no rate keeps the limit.
-pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
+pub fn run(arguments: &KneeArguments, program: &str) -> Result<(), BenchError> {
     let KneeArguments { percentile, limit, target, load } = arguments;
     let plan = load.plan(1)?;
     let mut search = Search::new(only_rate(&plan)?);
@@ -50,6 +50,8 @@ pub fn run(arguments: &KneeArguments) -> Result<(), BenchError> {
     if !subject.fill(load, &plan)? {
         return Ok(());
     }
+    let target = crate::target::about(&target.target, &target.access);
+    crate::unoptimised::warn(target.iter().chain([&program.to_owned()]));
     println!("{:>12} {:>12} {:>9}", "per second", format!("p{percentile} us"), "failed");
     let found = loop {
         let mut tried = Trial::default();

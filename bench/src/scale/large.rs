@@ -63,7 +63,7 @@ pub struct LargeArguments {
     #[arg(long, conflicts_with_all = ["gigabytes", "memory_mib", "down_seconds"])]
     quick: bool,
     #[command(flatten)]
-    output: Output,
+    pub(crate) output: Output,
 }
 
 /// A validated run.

@@ -1,7 +1,7 @@
 //! Counts with their bounds, as a table or as JSON.
 
-use crate::error::{BenchError, InPhase};
-use crate::harness::write_report;
+use crate::error::BenchError;
+use crate::harness::{report_json, write_report};
 use crate::report::figure;
 use crate::results;
 use clap::Args;
@@ -23,9 +23,14 @@ impl Output {
         self.file().map_or(Ok(()), results::check)
     }
 
+    /// Whether stdout is for JSON.
+    pub fn prints_json(&self) -> bool {
+        self.json == Some(None)
+    }
+
     /// Prints an experiment's table, unless stdout is for JSON.
     pub fn show(&self, outcome: &Outcome) {
-        if self.json != Some(None) {
+        if !self.prints_json() {
             println!("{outcome}");
         }
     }
@@ -34,8 +39,8 @@ impl Output {
     pub fn finish(&self, experiments: &[Outcome]) -> Result<(), BenchError> {
         let faults: Vec<String> = experiments.iter().flat_map(Outcome::faults).collect();
         let report = serde_json::json!({ "met": faults.is_empty(), "experiments": experiments });
-        if self.json == Some(None) {
-            println!("{}", serde_json::to_string_pretty(&report).phase("report")?);
+        if self.prints_json() {
+            println!("{}", report_json(&report)?);
         }
         write_report(self.file(), &report)?;
         BenchError::check(faults)

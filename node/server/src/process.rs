@@ -164,7 +164,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
         (NodeState::new(random(), config.own().shards, &settings(&config)), Arc::<DnsCache>::default());
     node.settings.size_region_buffers(config.buffers().regions);
     node.trust = trust;
-    node.commit = config.commit;
+    node.build = evenkeel_process::build::metadata(config.commit);
     let record = Record::read(&config.node.data)?;
     (node.name, node.initial_members) = (config.node.name.clone(), record.initial_members());
     let config = Arc::new(config);

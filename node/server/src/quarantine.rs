@@ -44,7 +44,7 @@ impl Quarantine {
                 engine.suspend_checkpoints(found.id);
             }
         }
-        if evenkeel_process::IS_TEST_BUILD
+        if evenkeel_process::build::injects_faults()
             && let Ok(Ok(id)) =
                 std::fs::read_to_string(directory.join("inject-flush-panic")).map(|id| id.parse())
         {

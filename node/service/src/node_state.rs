@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub struct NodeState {
     /// Chosen at random when the node starts.
     pub incarnation: u64,
-    /// The commit of the running binary, if known.
-    pub commit: Option<&'static str>,
+    /// The build metadata of the running binary's version, if it has any.
+    pub build: Option<String>,
     /// The node's name, if it has one.
     pub name: Option<String>,
     /// The initial members that `evenkeel bootstrap` chose, if this node is one.
@@ -43,7 +43,7 @@ impl NodeState {
     pub fn new(incarnation: u64, shards: u16, settings: &Settings) -> NodeState {
         NodeState {
             incarnation,
-            commit: None,
+            build: None,
             name: None,
             initial_members: Vec::new(),
             settings: Arc::new(LiveSettings::new(settings)),

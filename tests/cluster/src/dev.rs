@@ -78,7 +78,7 @@ impl Dev {
 
     /// The same with more arguments.
     pub fn start_with(data: &Path, arguments: &[&str]) -> Dev {
-        Dev::launch(data, arguments, false).unwrap_or_else(|exit| panic!("dev ended: {exit:?}"))
+        Dev::launch(data, arguments, &[], false).unwrap_or_else(|exit| panic!("dev ended: {exit:?}"))
     }
 
     /// The same where it may end at once.
@@ -86,13 +86,26 @@ impl Dev {
     /// # Errors
     /// How it ended, if it did so before it was ready. It is killed if it waits for an operator to accept data loss.
     pub fn try_start(data: &Path, arguments: &[&str]) -> Result<Dev, Exit> {
-        Dev::launch(data, arguments, true)
+        Dev::launch(data, arguments, &[], true)
     }
 
-    fn launch(data: &Path, arguments: &[&str], stops_at_loss: bool) -> Result<Dev, Exit> {
+    /// The same with fault injection enabled.
+    ///
+    /// # Errors
+    /// As for [`Dev::try_start`].
+    pub fn try_start_with_faults(data: &Path, arguments: &[&str]) -> Result<Dev, Exit> {
+        Dev::launch(data, arguments, &[("EVENKEEL_FAULT_INJECTION", "1")], true)
+    }
+
+    fn launch(
+        data: &Path,
+        arguments: &[&str],
+        environment: &[(&str, &str)],
+        stops_at_loss: bool,
+    ) -> Result<Dev, Exit> {
         let started = Instant::now();
         let mut command = binary::command(&["dev", "--port", "0", "--data"]);
-        command.arg(data).args(arguments);
+        command.arg(data).args(arguments).envs(environment.iter().copied());
         if std::env::var_os("EVENKEEL_TEST_ENCRYPT").is_some_and(|value| value == "1")
             && !arguments.contains(&"--encrypt")
         {

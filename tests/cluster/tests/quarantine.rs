@@ -63,7 +63,7 @@ async fn quarantine_all(data: &Path) -> (Dev, String) {
     let id = prepare(data).await;
     (1..=3).for_each(|node| fs::write(injection(data, node), &id).unwrap());
     for _ in 0..2 {
-        let exit = match Dev::try_start(data, &[]) {
+        let exit = match Dev::try_start_with_faults(data, &[]) {
             Ok(mut dev) => {
                 crash(&dev, &id, 1).await;
                 dev.wait()
@@ -73,7 +73,7 @@ async fn quarantine_all(data: &Path) -> (Dev, String) {
         };
         assert!(exit.status.code() == Some(1) && exit.logged.contains(EXITS), "{exit:?}");
     }
-    let dev = Dev::start(data);
+    let dev = Dev::try_start_with_faults(data, &[]).unwrap();
     until_quarantined(&dev, 3).await;
     fill(&dev, "other").await;
     assert_eq!(dev.http().await.count("other").await, ITEMS);
@@ -92,7 +92,7 @@ async fn an_encrypted_shard_records_a_panic_without_its_message() {
     );
     let id = prepare(data).await;
     fs::write(injection(data, 1), &id).unwrap();
-    if let Ok(mut dev) = Dev::try_start(data, &[]) {
+    if let Ok(mut dev) = Dev::try_start_with_faults(data, &[]) {
         crash(&dev, &id, 1).await;
         dev.wait();
     }
@@ -110,8 +110,9 @@ async fn released_replicas_have_all_their_items() {
     assert_eq!(binary::run(&release).await.status.code(), Some(1));
     assert!(dev.stop().status.success());
     binary::printed(&["inspect", "--verify", "--data", path]).await;
-    (1..=3).for_each(|node| fs::remove_file(injection(data, node)).unwrap());
+    // The injection files stay, and have no effect without the environment variable.
     let dev = Dev::start(data);
+    dev.text_of(&["partition", "scrub", &id]);
     assert_eq!(dev.http().await.count(TABLE).await, ITEMS);
     assert!(!dev.logged().contains("quarantined"));
 }
@@ -131,7 +132,7 @@ async fn a_supervised_node_quarantines_its_replica_and_rebuilds_it_on_request() 
     let (data, path) = (directory.path(), directory.path().to_str().unwrap());
     let id = prepare(data).await;
     fs::write(injection(data, 2), &id).unwrap();
-    let dev = Dev::start_with(data, &["--processes"]);
+    let dev = Dev::try_start_with_faults(data, &["--processes"]).unwrap();
     crash(&dev, &id, 2).await;
     until_quarantined(&dev, 1).await;
     assert_eq!(dev.http().await.count(TABLE).await, ITEMS);

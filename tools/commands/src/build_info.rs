@@ -1,8 +1,11 @@
-//! The version and commit of this binary.
+//! The version, commit and optimisation of this binary.
 //!
 //! The commit comes from the build's environment, never from git: watching the repository would repeat the final link
 //! after every commit. Other crates receive it at run time, so that changing it recompiles only this one.
 
+use crate::telemetry;
+use evenkeel_driver::diagnostics::{Fault, Finding};
+use evenkeel_process::build::IS_UNOPTIMISED;
 use std::sync::LazyLock;
 
 /// The commit hash, optionally followed by a space and its date. `cargo xtask package` sets it.
@@ -23,4 +26,23 @@ pub fn version() -> &'static str {
 /// The commit hash, if known.
 pub fn commit() -> Option<&'static str> {
     COMMIT?.split_whitespace().next()
+}
+
+/// What `doctor` reports about this binary.
+pub fn finding() -> Finding {
+    let fault = IS_UNOPTIMISED.then(|| Fault {
+        is_fatal: false,
+        consequence: "Requests take up to ten times the CPU time, so use it only to try Evenkeel",
+        remedy: "For real use and for measurements, install a package or run `cargo install --locked --path tools/cli`"
+            .to_owned(),
+    });
+    let measured = if IS_UNOPTIMISED { "unoptimised" } else { "optimised" };
+    Finding { subject: "build", measured: measured.to_owned(), fault }
+}
+
+/// Warns at a server's start if this binary is unoptimised. No log filter hides it.
+pub fn warn_if_unoptimised() {
+    if IS_UNOPTIMISED {
+        telemetry::eprint(tracing::Level::WARN, format_args!("warning: {}", finding()));
+    }
 }

@@ -232,11 +232,13 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     let metrics = telemetry::collect_metrics();
     let mut config = arguments.cluster(metrics).unwrap_or_else(|error| error.exit());
     if arguments.demo {
+        crate::build_info::warn_if_unoptimised();
         return Ok(demo::run(config)?);
     }
     let (runtime, region_index) = (waiting_runtime()?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
     if !is_supervised {
+        crate::build_info::warn_if_unoptimised();
         arguments.addresses.warning(arguments.authentication).into_iter().for_each(eprint);
         if !arguments.regions.regions.is_empty() && !arguments.regions.stretched {
             return runtime.block_on(regions::supervise(

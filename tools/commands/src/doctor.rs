@@ -76,6 +76,7 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
         probe_core(data, needs.backend).map(|found| findings.extend(found.into_iter().skip(index.min(1))))
     });
     findings.extend(drives);
+    findings.push(crate::build_info::finding());
     findings.extend(arguments.config.as_deref().and_then(key_file::check));
     match arguments.output {
         Output::Table => output::print(&findings.iter().map(as_text).collect::<String>())?,

@@ -47,6 +47,9 @@ pub enum RouterCommandError {
 pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
     let config = load(arguments)?;
     telemetry::log_as(config.log);
+    if !arguments.attached {
+        crate::build_info::warn_if_unoptimised();
+    }
     // Every connection needs an open file.
     raise_limits();
     doctor::warn(&doctor::router_needs(&config), |finding| finding.is_fatal() || !arguments.attached);

@@ -128,6 +128,9 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let ServerInfo { log, needs, admin, status, cluster } = S::info(&config);
     status.set("commit", crate::build_info::commit());
     telemetry::log_as(log);
+    if !attached {
+        crate::build_info::warn_if_unoptimised();
+    }
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
     let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);
     let metrics = telemetry::collect_metrics();

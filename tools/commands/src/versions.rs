@@ -3,6 +3,7 @@
 use crate::cluster::{ClusterArguments, ClusterError};
 use crate::output::{Output, columns, print, print_json};
 use evenkeel_client::{NodeVersions, VersionSupport, Versions};
+use evenkeel_process::build::UNOPTIMISED;
 use evenkeel_storage::LOG_VERSION;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,13 +94,19 @@ pub fn as_json(node: &NodeVersions) -> Value {
         Ok(Versions { program, requests, links, log }) => json!({
             "node": node.node.0,
             "program": program.split('+').next(),
-            "commit": program.split_once('+').map(|(_, commit)| commit),
+            "commit": build_identifiers(program).find(|identifier| *identifier != UNOPTIMISED),
+            "optimised": build_identifiers(program).all(|identifier| identifier != UNOPTIMISED),
             "requests": spoken(*requests),
             "links": spoken(*links),
             "log": log,
         }),
         Err(reason) => json!({ "node": node.node.0, "reason": reason }),
     }
+}
+
+/// The parts of a version's build metadata.
+fn build_identifiers(program: &str) -> impl Iterator<Item = &str> {
+    program.split_once('+').into_iter().flat_map(|(_, metadata)| metadata.split('.'))
 }
 
 #[cfg(test)]
@@ -131,6 +138,12 @@ mod tests {
         );
         let [new, old, _] = nodes.each_ref().map(as_json);
         assert_eq!([&new["program"], &new["commit"], &old["program"]], ["0.2.0", "0123456789ab", "0.1.0"]);
+        assert_eq!(new["optimised"], true);
+        for (program, commit) in [("0.3.0+abc.unoptimised", json!("abc")), ("0.3.0+unoptimised", Value::Null)]
+        {
+            let shown = as_json(&node(1, program));
+            assert_eq!([&shown["commit"], &shown["optimised"]], [&commit, &json!(false)]);
+        }
         assert_eq!(old["commit"], Value::Null);
     }
 

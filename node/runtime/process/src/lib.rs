@@ -5,6 +5,7 @@
 
 pub mod admin;
 pub mod aliases;
+pub mod build;
 pub mod certificate;
 pub mod config;
 mod config_writer;
@@ -45,6 +46,3 @@ pub use renewal::Renewal;
 pub use status::Status;
 pub use usage::{CERTIFICATE_EXPIRES, ProcessUsage, process_metrics, thread_cpu_time};
 pub use web::{RequestHead, Site, WebServer};
-
-/// Whether this is a build with the default profile, in which tests can inject faults.
-pub const IS_TEST_BUILD: bool = cfg!(debug_assertions);

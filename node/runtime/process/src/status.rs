@@ -22,6 +22,7 @@ impl Status {
         let mut facts = Map::new();
         facts.insert("process".to_owned(), process.into());
         facts.insert("version".to_owned(), env!("CARGO_PKG_VERSION").into());
+        facts.insert("optimised".to_owned(), (!crate::build::IS_UNOPTIMISED).into());
         facts.insert("pid".to_owned(), std::process::id().into());
         facts.insert("started_s".to_owned(), began_s.into());
         Status { started: Instant::now(), facts: Mutex::new(facts), pulse: OnceLock::new() }

@@ -18,8 +18,8 @@ const _: () =
 pub(super) fn versions<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     decode::<AskVersions>(frame)?;
     let mut versions = Versions::own(context.shard.log_version());
-    if let Some(commit) = context.node.commit {
-        versions.program.extend(["+", commit]);
+    if let Some(build) = &context.node.build {
+        versions.program.extend(["+", build]);
     }
     Ok(reply(&frame.header, &versions))
 }

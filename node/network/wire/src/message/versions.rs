@@ -10,7 +10,8 @@ pub struct AskVersions {}
 /// The response to [`AskVersions`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Versions {
-    /// The version of the program, with its commit as build metadata if known: `0.2.0+0123456789ab`.
+    /// The version of the program. Its build metadata has the commit if known, and ends with `unoptimised` for such a
+    /// build: `0.2.0+0123456789ab`, `0.3.0+0123456789ab.unoptimised`.
     pub program: String,
     /// The versions of requests.
     pub requests: VersionSupport,
