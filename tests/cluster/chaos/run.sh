@@ -43,7 +43,7 @@ binary=${1:-${EVENKEEL_BINARY:-}}
 if [ -z "$binary" ]; then
     binary=${CARGO_TARGET_DIR:-$root/target}/quick/evenkeel
 fi
-(cd "$root" && cargo build --profile quick -p evenkeel -p evenkeel-cluster-tests)
+(cd "$root" && cargo build --profile quick -p evenkeel -p evenkeel-cluster-tests --features evenkeel-cluster-tests/rigs)
 [ -x "$binary" ] || not_run "$binary is no program"
 
 out=${EVENKEEL_CHAOS:-${CARGO_TARGET_DIR:-$root/target}/chaos}

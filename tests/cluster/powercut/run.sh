@@ -40,10 +40,10 @@ cd "$root"
 unflushed=${EVENKEEL_UNFLUSHED:-$target/unflushed/debug/evenkeel}
 # A directory of its own, so that no build without flushes ever stands where a real one is looked for.
 [ -n "${EVENKEEL_UNFLUSHED:-}" ] || RUSTFLAGS="${RUSTFLAGS:-} --cfg evenkeel_unflushed" \
-    cargo build --quiet --locked --target-dir "$target/unflushed" ||
+    cargo build --quiet --locked --profile test --target-dir "$target/unflushed" ||
     not_run "the build without flushes failed"
-cargo build --quiet --locked -p evenkeel-cluster-tests -p evenkeel-features --features evenkeel-features/tests \
-    --bin powercut || not_run "the test cannot be built"
+cargo build --quiet --locked --profile test -p evenkeel-cluster-tests -p evenkeel-features \
+    --features evenkeel-features/tests --bin powercut || not_run "the test cannot be built"
 
 # In memory: what is recorded is the order of writes and flushes, not the speed of a device.
 [ -d /dev/shm ] || not_run "there is no /dev/shm"

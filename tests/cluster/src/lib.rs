@@ -4,6 +4,7 @@
 //! on failure, except [`chaos`], which is a standalone program and returns errors.
 
 pub mod applications;
+pub mod archive;
 pub mod aws_proxy;
 pub mod binary;
 pub mod bit_rot;

@@ -1,14 +1,12 @@
 //! All tests on a cluster in one program, so that some run while others wait.
 //!
-//! Tests that need the machine to themselves are in `exclusive`.
+//! Tests that need the machine to themselves are in `exclusive`, and those of the quick tier in `quick`.
 
 mod access;
 mod admin_tls;
-mod archive;
 mod archive_encryption;
 mod archive_mount;
 mod audit;
-mod authentication;
 mod availability;
 mod budget;
 mod canary;
@@ -16,7 +14,6 @@ mod commands;
 mod configuration;
 mod consistent_cut;
 mod console;
-mod damage;
 mod damaged_log;
 mod diagnostics;
 mod disaster_recovery;
@@ -24,7 +21,6 @@ mod drives;
 mod encryption;
 mod examples;
 mod global_tables;
-mod http_cases;
 mod http_slice;
 mod import;
 mod import_cases;
@@ -38,15 +34,12 @@ mod lost_drives;
 mod metadata;
 mod migration;
 mod migration_through_proxy;
-mod native;
 mod no_quorum;
 mod nodes;
 mod observability;
 mod output;
-mod pages;
 mod pairing;
 mod permissions;
-mod policies;
 mod quarantine;
 mod quotas;
 mod readiness;
@@ -61,7 +54,6 @@ mod service_manager;
 mod stale_disk;
 mod startup_wait;
 mod stored;
-mod stretched;
 mod test_double;
 mod throughput;
 mod unattended;

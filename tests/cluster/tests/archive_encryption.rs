@@ -1,7 +1,7 @@
 //! An encrypted archive, as routers, commands and another cluster read it.
 
-use crate::archive::{export, import, read, restorable, restore_backup, write};
 use crate::disaster_recovery::assert_fails;
+use evenkeel_cluster_tests::archive::{export, import, read, restorable, restore_backup, write};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::cluster::cluster_id;
 use evenkeel_cluster_tests::{Dev, data_directory, until};

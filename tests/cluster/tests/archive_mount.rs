@@ -1,6 +1,6 @@
 //! A directory archive that is unmounted, unreachable, damaged or lost. Each node reaches it by a link of its own.
 
-use crate::archive::restore_backup;
+use evenkeel_cluster_tests::archive::restore_backup;
 use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::{Cluster, HANG_TIMEOUT, binary, data_directory, until};
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! `evenkeel import` and ImportTable of the files that people have: what programs, spreadsheets and DynamoDB write.
 
-use crate::archive::poll_until;
+use evenkeel_cluster_tests::archive::poll_until;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::import::{CREATE, assert_imported, import};
 use evenkeel_cluster_tests::{Dev, Http, data_directory};

@@ -1,6 +1,6 @@
 //! Capacity settings and statistics of indexes, through creation, updates and restores.
 
-use crate::archive::poll_until;
+use evenkeel_cluster_tests::archive::poll_until;
 use evenkeel_cluster_tests::http::create_table;
 use evenkeel_cluster_tests::{Dev, Http};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Tables and backups of a cluster that is killed under transactions, restored into a fresh `evenkeel dev`.
 
-use crate::archive::restore_backup;
+use evenkeel_cluster_tests::archive::restore_backup;
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, Wait, data_directory};
 use serde_json::{Value, json};

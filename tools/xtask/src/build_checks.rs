@@ -4,24 +4,67 @@ use std::path::Path;
 
 use crate::failure::Failure;
 use crate::run::Call;
-use crate::test::Selection;
+use crate::test::{Profile, Selection};
 use crate::workspace::Workspace;
 
 /// The future of `Client::manage`, as `nm` prints it.
 const MANAGE: &str = "evenkeel_client::audit::<impl evenkeel_client::client::Client>::manage::{{closure}}";
+/// The one crate that proptest needs with more features than the program. Only the program's log filter links it.
+const PROPTEST_SHARES: &str = "#regex-syntax@";
 
-/// After the workspace's tests are built, fails if `cargo xtask test CRATE` would compile anything for any crate.
+/// After the workspace's tests are built, fails if `cargo xtask test CRATE` or the quick tier would compile anything.
 pub fn nothing_is_rebuilt(workspace: &Workspace) -> Result<(), Failure> {
     let metadata = workspace.metadata()?;
-    for package in metadata.workspace_packages() {
-        let compiled = Selection::new(&metadata, Some(&package.name), false, &[]).build(workspace)?.compiled;
+    let of_package = |name| (name, Selection::new(&metadata, Profile::Test, Some(name), false, &[]));
+    let packages = metadata.workspace_packages().into_iter().map(|package| of_package(package.name.as_str()));
+    for (name, selection) in packages.chain([("the quick tier", Selection::quick(Profile::Test))]) {
+        let compiled = selection.build(workspace)?.compiled;
         if !compiled.is_empty() {
-            println!("the tests of {} rebuilt {}", package.name, compiled.join(", "));
+            println!("the tests of {name} rebuilt {}", compiled.join(", "));
             println!("tests/features/Cargo.toml must enable every feature that a member's tests enable");
             return Err(Failure::Violations { check: "build once", count: compiled.len() });
         }
     }
     Ok(())
+}
+
+/// A compilation in Cargo's unit graph.
+#[derive(serde::Deserialize, PartialEq)]
+struct Unit {
+    pkg_id: String,
+    features: Vec<String>,
+}
+
+/// Fails if the quick tier would compile a crate that `cargo run` has compiled with other features. Builds nothing.
+pub fn quick_tier_reuses_the_program(workspace: &Workspace) -> Result<(), Failure> {
+    let program = units(workspace, Call::new("cargo build"))?;
+    let mut count = 0;
+    for call in Selection::quick(Profile::Dev).calls {
+        for unit in units(workspace, call)? {
+            if !program.contains(&unit)
+                && program.iter().any(|built| built.pkg_id == unit.pkg_id)
+                && !unit.pkg_id.contains(PROPTEST_SHARES)
+            {
+                println!(
+                    "the quick tier compiles {} again, with the features {:?}",
+                    unit.pkg_id, unit.features
+                );
+                count += 1;
+            }
+        }
+    }
+    if count == 0 { Ok(()) } else { Err(Failure::Violations { check: "features of the quick tier", count }) }
+}
+
+fn units(workspace: &Workspace, cargo: Call) -> Result<Vec<Unit>, Failure> {
+    #[derive(serde::Deserialize)]
+    struct Graph {
+        units: Vec<Unit>,
+    }
+    // Only this unstable output has the features of each unit. The variable enables it on a stable toolchain.
+    let cargo = cargo.arguments(&["-Zunstable-options", "--unit-graph"]).with("RUSTC_BOOTSTRAP", 1);
+    let graph = serde_json::from_slice::<Graph>(&cargo.output(&workspace.root)?);
+    graph.map(|graph| graph.units).map_err(|error| Failure::not_run(cargo.line(), error))
 }
 
 /// Fails unless the client's management requests are compiled once.

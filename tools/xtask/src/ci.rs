@@ -1,20 +1,21 @@
 //! `cargo xtask ci`: all checks for a change, ordered to fail fast.
 //!
 //! It stops at the first failure. A step that cannot run fails rather than being skipped. The test and demo commands
-//! are read from README.md. The demo and benchmarks use the test build, not a release build, since they check
-//! correctness rather than speed.
+//! are read from README.md. They and the benchmarks all use the build of the full suite, so that the gate compiles
+//! once; `cargo xtask long readme` runs them as a newcomer does.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::failure::Failure;
-use crate::run::Call;
+use crate::run::{Call, SummaryFormat};
+use crate::test::{Profile, Tier};
 use crate::workspace::Workspace;
 use crate::{build_checks, compile_times, deny, layers, package, scripts, test, tidy};
 
 /// Commands that README.md promises to work.
-const TEST: &str = "cargo xtask test";
-const DEMO: &str = "cargo run --release -- dev --demo";
+const TEST: &str = "cargo xtask test --quick";
+const DEMO: &str = "cargo run -- dev --demo";
 
 #[derive(clap::Args)]
 pub struct Arguments {
@@ -36,6 +37,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         ("deny", Box::new(|| deny::run(workspace))),
         ("tidy", Box::new(|| tidy::run(workspace))),
         ("scripts", Box::new(|| scripts::run(workspace))),
+        ("features", Box::new(|| build_checks::quick_tier_reuses_the_program(workspace))),
         ("manual", Box::new(|| Call::new("mdbook build").run(&workspace.root))),
         ("clippy", measured("cargo clippy --workspace --all-targets -- -D warnings")),
         ("build", measured("cargo test --workspace --no-run")),
@@ -73,8 +75,10 @@ fn in_order(steps: Vec<Step<'_>>) -> Result<(), Failure> {
 }
 
 fn run_tests(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
-    println!("$ {}", readme_command(workspace, TEST)?.line());
-    let counts = test::run(workspace, &test::Arguments::default())?;
+    let quick = readme_command(workspace, TEST)?.with(test::PROFILE_VARIABLE, Profile::Test.name());
+    let (mut counts, outcome) = quick.run_counted(&workspace.root, SummaryFormat::Plain);
+    outcome?;
+    counts += test::run_tier(workspace, &test::Arguments::default(), Tier::Rest, Profile::Test)?;
     if counts.skipped > 0 {
         return Err(Failure::not_run("the skipped tests", "the gate needs a machine that allows io_uring"));
     }
@@ -102,8 +106,8 @@ fn program_checks(workspace: &Workspace, program: &Path) -> Result<(), Failure> 
             .under(&[&format!("/proc/{}/exe", std::process::id())])
     };
     in_order(vec![
-        ("bench", built("cargo run --release -- bench quick --check")),
-        ("engine", built("cargo run --release -- bench engine --quick --check")),
+        ("bench", built("cargo run -- bench quick --check")),
+        ("engine", built("cargo run -- bench engine --quick --check")),
         ("demo", Box::new(|| run(readme_command(workspace, DEMO)?))),
         (
             "clients",
@@ -126,13 +130,13 @@ fn compiler_checks(workspace: &Workspace) -> Result<(), Failure> {
         let check = format!("check --locked --no-default-features --manifest-path {directory}/Cargo.toml");
         // These are workspaces of their own, and reuse third-party crates only with this one's profile.
         let profile = [
-            "opt-level=1",
+            "opt-level=0",
             "debug=false",
             "debug-assertions=false",
             "overflow-checks=true",
             "incremental=false",
             "lto='off'",
-            "codegen-units=1",
+            "codegen-units=16",
         ];
         let check = cargo(
             &profile.iter().fold(check, |line, setting| format!("{line} --config=profile.dev.{setting}")),
@@ -197,12 +201,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let workspace = Workspace { root: directory.path().to_path_buf() };
         let error = |workspace: &Workspace| readme_command(workspace, TEST).unwrap_err().to_string();
-        assert!(error(&workspace).starts_with("NOT RUN: cargo xtask test: "));
-        for text in ["", "cargo xtask test\n", "```\ncargo xtask test --release\n```\n"] {
+        assert!(error(&workspace).starts_with("NOT RUN: cargo xtask test --quick: "));
+        for text in ["", "cargo xtask test --quick\n", "```\ncargo xtask test\n```\n"] {
             std::fs::write(directory.path().join("README.md"), text).unwrap();
             assert!(error(&workspace).ends_with("README.md does not give it in a fenced block"), "{text}");
         }
-        std::fs::write(directory.path().join("README.md"), "```sh\ncargo xtask test\n```\n").unwrap();
+        std::fs::write(directory.path().join("README.md"), "```sh\ncargo xtask test --quick\n```\n").unwrap();
         assert_eq!(readme_command(&workspace, TEST).unwrap(), Call::new(TEST));
     }
 

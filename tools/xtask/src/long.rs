@@ -29,6 +29,9 @@ pub struct Arguments {
     /// Only one test of `archive`
     #[arg(long, value_enum, value_name = "TEST")]
     only: Option<ArchiveTest>,
+    /// Leave the optimised install and the full suite out of `readme`
+    #[arg(long)]
+    quick: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -82,6 +85,8 @@ enum Part {
     Fuzz,
     /// The package on a fresh Debian 12: its services under systemd, and its container
     Packages,
+    /// The README's commands, run verbatim on a fresh clone, with their times
+    Readme,
     /// The operations guide, run verbatim on separate machines: from installation to an upgrade under load
     Guide,
     /// From the newest release to this commit and back, one process after the other, under load
@@ -115,6 +120,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     if arguments.only.is_some() && arguments.part != Part::Archive {
         let what = format!("long {} --only", name(arguments.part));
         return Err(Failure::not_run(what, "only `archive` has tests that can be chosen"));
+    }
+    if arguments.quick && arguments.part != Part::Readme {
+        let what = format!("long {} --quick", name(arguments.part));
+        return Err(Failure::not_run(what, "only `readme` has a quick form"));
     }
     let mut counts = TestCounts::default();
     let mut outcome = Ok(());
@@ -182,6 +191,10 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
         Part::Oracle => on_program(Call::new("bash tests/cluster/oracle/run.sh")),
         Part::Fuzz => vec![arguments.configure(Call::new("bash tests/fuzz/run.sh"))],
         Part::Packages => vec![Call::new("bash tests/cluster/packages/run.sh")],
+        Part::Readme => {
+            let call = Call::new("bash tests/cluster/readme/run.sh");
+            vec![if arguments.quick { call.with("EVENKEEL_QUICK", 1) } else { call }]
+        }
         Part::Guide => vec![Call::new("bash tests/cluster/guide/run.sh")],
         Part::Upgrade => on_program(Call::new("bash tests/cluster/upgrade/run.sh")),
         Part::Gameday => vec![arguments.configure(Call::new("bash tests/cluster/gameday/run.sh"))],
@@ -200,7 +213,9 @@ fn calls(arguments: &Arguments, binary: &str) -> Vec<Call> {
             vec![arguments.configure(Call::new(line).with("EVENKEEL_LONG", 1))]
         }
         Part::Chaos => {
-            let both = Call::new("cargo build --profile quick -p evenkeel -p evenkeel-cluster-tests");
+            let both = Call::new(
+                "cargo build --profile quick -p evenkeel -p evenkeel-cluster-tests --features evenkeel-cluster-tests/rigs",
+            );
             let call = Call::new("bash tests/cluster/chaos/run.sh").with("EVENKEEL_BINARY", binary);
             let line = "cargo test --profile quick -p evenkeel-cluster-tests --test exclusive failover:: -- --nocapture";
             let import = Call::new(line).with("EVENKEEL_LONG", 1).with("EVENKEEL_BINARY", binary);

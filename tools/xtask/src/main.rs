@@ -10,6 +10,7 @@ mod failure;
 mod layers;
 mod long;
 mod package;
+mod release;
 mod run;
 mod scripts;
 mod source;
@@ -48,10 +49,12 @@ enum Command {
     Tidy,
     /// Lint Python and shell scripts
     Scripts,
-    /// Build and run all tests, or those of one crate
+    /// Build and run all tests, the quick ones, or those of one crate
     Test(test::Arguments),
     /// Build the Debian package and the tarball
     Package(package::Arguments),
+    /// Put everything that users download into one folder, with checksums
+    Release(release::Arguments),
     /// Run a part of the long checks
     Long(long::Arguments),
 }
@@ -78,6 +81,7 @@ fn run(line: CommandLine) -> Result<(), Failure> {
         Command::Scripts => scripts::run(&workspace),
         Command::Test(arguments) => test::run(&workspace, arguments).map(drop),
         Command::Package(arguments) => package::run(&workspace, arguments),
+        Command::Release(arguments) => release::run(&workspace, arguments),
         Command::Long(arguments) => long::run(&workspace, arguments),
     }
 }

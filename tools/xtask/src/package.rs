@@ -63,8 +63,28 @@ struct Build {
     installed_kib: String,
 }
 
+/// The tarball and the Debian package of one binary.
+pub struct Packages {
+    pub tarball: PathBuf,
+    pub debian: PathBuf,
+    /// The binary's version without its commit, such as `0.3.0`.
+    pub release: String,
+    /// The packages' version, which has the commit.
+    pub version: String,
+    pub architecture: String,
+    /// The time of all files, in seconds since 1970. A fixed one makes archives reproducible.
+    file_time: String,
+}
+
 /// Builds both packages. The last two lines that it prints are the paths of the tarball and the Debian package.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> {
+    let packages = build(workspace, arguments)?;
+    println!("{}\n{}", packages.tarball.display(), packages.debian.display());
+    Ok(())
+}
+
+/// Builds both packages.
+pub fn build(workspace: &Workspace, arguments: &Arguments) -> Result<Packages, Failure> {
     let target = workspace.metadata()?.target_directory.into_std_path_buf();
     let binary = match &arguments.binary {
         Some(binary) => fs::canonicalize(binary).map_err(Failure::file(binary))?,
@@ -79,6 +99,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     if version.commit.is_none() {
         println!("package: warning: the binary has no commit; build it with {COMMIT_VARIABLE} set");
     }
+    if evenkeel(&binary, "doctor").capture(&target).0.contains("unoptimised") {
+        println!("package: warning: the binary is unoptimised; do not give these packages to users");
+    }
     let needs = SharedLibraries::of(&binary, &workspace.root)?;
     reject_missing(&needs.missing())?;
     // What an earlier run has left must not get into the package, or be taken for it.
@@ -92,8 +115,6 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     }
     lay_out(workspace, &tree, &binary)?;
     let (minute, seconds) = version.commit_time(&workspace.root).unzip();
-    // Fixed file times make the packages reproducible.
-    let seconds = seconds.as_deref().unwrap_or("0");
     let size = stdout(Call::new("du --summarize --apparent-size --block-size=1024").path(&tree.0))?;
     let build = Build {
         version: version.package_version(minute),
@@ -104,18 +125,27 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
     tree.write("DEBIAN/control", build.control())?;
     // Make permissions independent of the umask.
     Call::new("chmod --recursive u=rwX,go=rX").path(&tree.0).run(&workspace.root)?;
-    let package = packages.join(format!("evenkeel_{}_{}.deb", build.version, build.architecture));
-    let pack = Call::new("dpkg-deb --root-owner-group -Zxz --build").path(&tree.0).path(&package);
-    pack.with("SOURCE_DATE_EPOCH", seconds).run(&workspace.root)?;
     let name = format!("evenkeel-{}-linux-{}", build.version, build.architecture);
-    let tarball = tarballs.join(format!("{name}.tar.gz"));
-    let tar = format!(
-        "tar --create --gzip --sort=name --owner=0 --group=0 --numeric-owner --mtime=@{seconds} \
-         --transform=s,^usr,{name}, usr/bin usr/share --file"
-    );
-    Call::new(&tar).path(&tarball).run(&tree.0)?;
-    println!("{}\n{}", tarball.display(), package.display());
-    Ok(())
+    let packages = Packages {
+        tarball: tarballs.join(format!("{name}.tar.gz")),
+        debian: packages.join(format!("evenkeel_{}_{}.deb", build.version, build.architecture)),
+        release: version.release.to_owned(),
+        version: build.version,
+        architecture: build.architecture,
+        file_time: seconds.unwrap_or_else(|| "0".to_owned()),
+    };
+    let pack = Call::new("dpkg-deb --root-owner-group -Zxz --build").path(&tree.0).path(&packages.debian);
+    pack.with("SOURCE_DATE_EPOCH", &packages.file_time).run(&workspace.root)?;
+    packages.tar(&format!("--transform=s,^usr,{name}, usr/bin usr/share"), &packages.tarball).run(&tree.0)?;
+    Ok(packages)
+}
+
+impl Packages {
+    /// The command that writes a reproducible, compressed archive. `content` has further options and the files.
+    pub fn tar(&self, content: &str, archive: &Path) -> Call {
+        let options = "--create --gzip --sort=name --owner=0 --group=0 --numeric-owner";
+        Call::new(&format!("tar {options} --mtime=@{} {content} --file", self.file_time)).path(archive)
+    }
 }
 
 /// Builds the binary with its commit, and returns its path.

@@ -1,11 +1,14 @@
-//! `cargo xtask test [CRATE] [FILTER]`: builds and runs all tests, or those of one crate.
+//! `cargo xtask test [CRATE] [FILTER]`: builds and runs all tests, the quick tier, or the tests of one crate.
 //!
 //! It uses the same binaries as `cargo test --workspace`, but overlaps the tests that wait with those that compute.
 
 mod build;
+mod plan;
 mod runner;
+mod wrapper;
 
 pub use build::{Selection, TEST_FEATURES};
+pub use plan::{PROFILE_VARIABLE, Profile, Tier};
 
 use crate::failure::Failure;
 use crate::run::TestCounts;
@@ -19,6 +22,9 @@ pub struct Arguments {
     /// Run only the tests whose names contain one of these
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
+    /// Run the quick tier, which reuses the build of `cargo run`: unit tests that compile quickly, and real clusters
+    #[arg(long, conflicts_with_all = ["name", "lib", "test"])]
+    quick: bool,
     /// Build only the unit tests
     #[arg(long)]
     lib: bool,
@@ -35,16 +41,29 @@ pub struct Arguments {
 
 /// Runs the tests; fails if one fails or the filters match none.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<TestCounts, Failure> {
-    let metadata = workspace.metadata()?;
+    let tier = if arguments.quick { Tier::Quick } else { Tier::All };
+    run_tier(workspace, arguments, tier, tier.profile(std::env::var(PROFILE_VARIABLE).ok().as_deref())?)
+}
+
+/// The same for a tier and a profile that the caller chooses.
+pub fn run_tier(
+    workspace: &Workspace,
+    arguments: &Arguments,
+    tier: Tier,
+    profile: Profile,
+) -> Result<TestCounts, Failure> {
     let package = arguments.name.as_deref().map(|name| package(name.trim_end_matches('/'))).transpose()?;
-    let selection = Selection::new(&metadata, package, arguments.lib, &arguments.test);
+    let selection = match tier {
+        Tier::Quick => Selection::quick(profile),
+        _ => Selection::new(&workspace.metadata()?, profile, package, arguments.lib, &arguments.test),
+    };
     let build = selection.build(workspace)?;
     if arguments.no_run {
         return Ok(TestCounts::default());
     }
     let options = [&arguments.filters[..], &arguments.harness].concat();
     let mut jobs = Vec::new();
-    for binary in &build.binaries {
+    for binary in build.binaries.iter().filter(|binary| tier.has(binary)) {
         jobs.extend(runner::list(binary, &options)?);
     }
     jobs.extend(selection.doctests(&options).map(|call| runner::Job::doctests(call, &workspace.root)));

@@ -2,7 +2,7 @@
 //! stream, TTL, point-in-time recovery and a backup of its first 600 items. The directories of 412d0969 have the same table.
 
 use super::{assert_same, expected, found, items_of, opens_intact_and, scanned, stored, unpack};
-use crate::archive::{poll_until, restore_backup};
+use evenkeel_cluster_tests::archive::{poll_until, restore_backup};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Value, json};

@@ -14,7 +14,7 @@ const DIRTY: &str = "-dirty";
 /// What `evenkeel --version` prints.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BinaryVersion<'a> {
-    release: &'a str,
+    pub release: &'a str,
     pub commit: Option<&'a str>,
     date: Option<&'a str>,
 }

@@ -1,9 +1,11 @@
-//! Builds test binaries, always with the features of `cargo test --workspace`.
+//! Builds test binaries, with the features of a build that exists already: `cargo test --workspace`, or `cargo run`.
 
 use std::path::PathBuf;
 
-use cargo_metadata::{Message, Metadata, Package};
+use cargo_metadata::{Message, Metadata};
 
+use super::plan::{Profile, QUICK_TARGET, QUICK_UNITS};
+use super::wrapper::with_wrapper;
 use crate::failure::Failure;
 use crate::run::Call;
 use crate::workspace::Workspace;
@@ -14,12 +16,12 @@ pub const TEST_FEATURES: &str = "-p evenkeel-features --features evenkeel-featur
 const CLUSTER_TESTS: &str = "evenkeel-cluster-tests";
 
 /// The tests to build.
-pub struct Selection<'a> {
-    /// `None` selects the workspace.
-    package: Option<&'a Package>,
-    /// Cargo's target options.
-    targets: Vec<String>,
-    has_doctests: bool,
+pub struct Selection {
+    profile: Profile,
+    /// The Cargo commands that build the tests and the programs that they run.
+    pub calls: Vec<Call>,
+    /// The command that runs the doctests, if there are any.
+    doctests: Option<Call>,
 }
 
 /// The result of a build.
@@ -31,35 +33,68 @@ pub struct Build {
 }
 
 /// An executable with a test harness.
+#[derive(Default)]
 pub struct TestBinary {
     /// The crate's directory, relative to the workspace.
     pub member: String,
     pub target: String,
+    /// Whether it has the unit tests of a library.
+    pub is_library: bool,
     pub executable: PathBuf,
     /// The working directory of its tests.
     pub directory: PathBuf,
 }
 
-impl<'a> Selection<'a> {
+impl Selection {
     /// All tests of a package or the workspace, unless `lib` or `tests` name targets.
-    pub fn new(metadata: &'a Metadata, package: Option<&str>, lib: bool, tests: &[String]) -> Self {
+    pub fn new(
+        metadata: &Metadata,
+        profile: Profile,
+        package: Option<&str>,
+        lib: bool,
+        tests: &[String],
+    ) -> Self {
         let package =
             metadata.workspace_packages().into_iter().find(|member| Some(member.name.as_str()) == package);
         let tests = tests.iter().map(|name| format!("--test={name}"));
         let targets: Vec<String> = tests.chain(lib.then(|| "--lib".to_owned())).collect();
         let has_doctests = targets.is_empty()
             && package.is_none_or(|package| package.targets.iter().any(|target| target.doctest));
-        Selection { package, targets, has_doctests }
+        let scope = package
+            .map_or("--workspace".to_owned(), |package| format!("-p {} {TEST_FEATURES}", package.name));
+        let mut calls = vec![cargo("test", profile, &format!("{scope} --no-run")).arguments(&targets)];
+        if package.map_or(!targets.is_empty(), |package| package.name == CLUSTER_TESTS) {
+            calls.push(cargo(
+                "build",
+                profile,
+                &format!("--workspace {TEST_FEATURES} --bin evenkeel --examples"),
+            ));
+        }
+        let doctests = has_doctests.then(|| cargo("test", profile, &format!("{scope} --doc --")));
+        Selection { profile, calls, doctests }
+    }
+
+    /// The quick tier. It reuses the build that a profile is for: that of `cargo run`, or that of the full suite.
+    pub fn quick(profile: Profile) -> Self {
+        // Cargo unifies the features of the selected packages, also of those that have no target to build.
+        let features = match profile {
+            Profile::Dev => "-p evenkeel".to_owned(),
+            Profile::Test => format!("-p evenkeel {TEST_FEATURES}"),
+        };
+        // The unit tests are built apart, because proptest adds features to a crate that the program links.
+        let calls = vec![
+            cargo("build", profile, &format!("{features} --bin evenkeel")),
+            cargo("test", profile, &format!("{features} -p {CLUSTER_TESTS} --test {QUICK_TARGET} --no-run")),
+            cargo("test", profile, &format!("{features} -p {} --lib --no-run", QUICK_UNITS.join(" -p "))),
+        ];
+        Selection { profile, calls, doctests: None }
     }
 
     /// Compiles what is out of date.
     pub fn build(&self, workspace: &Workspace) -> Result<Build, Failure> {
-        let mut calls = vec![self.cargo_test("--no-run").arguments(&self.targets)];
-        if self.package.map_or(!self.targets.is_empty(), |package| package.name == CLUSTER_TESTS) {
-            calls.push(Call::new("cargo build --workspace --bin evenkeel --examples"));
-        }
         let mut build = Build::default();
-        for call in calls {
+        for call in self.calls.iter().cloned() {
+            let call = if self.profile == Profile::Test { with_wrapper(workspace, call) } else { call };
             let output =
                 call.arguments(&["--message-format=json-render-diagnostics"]).output(&workspace.root)?;
             for message in Message::parse_stream(&output[..]).flatten() {
@@ -71,15 +106,12 @@ impl<'a> Selection<'a> {
 
     /// The command that runs the selected doctests with these harness options.
     pub fn doctests(&self, options: &[String]) -> Option<Call> {
-        self.has_doctests.then(|| self.cargo_test("--doc --").arguments(options))
+        self.doctests.clone().map(|call| call.arguments(options))
     }
+}
 
-    fn cargo_test(&self, options: &str) -> Call {
-        Call::new(&match self.package {
-            Some(package) => format!("cargo test -p {} {TEST_FEATURES} {options}", package.name),
-            None => format!("cargo test --workspace {options}"),
-        })
-    }
+fn cargo(command: &str, profile: Profile, options: &str) -> Call {
+    Call::new(&format!("cargo {command} --profile {} {options}", profile.name()))
 }
 
 impl Build {
@@ -92,6 +124,7 @@ impl Build {
         let directory = artifact.manifest_path.parent().expect("a manifest is in a directory");
         self.binaries.push(TestBinary {
             member: directory.strip_prefix(&workspace.root).unwrap_or(directory).to_string(),
+            is_library: artifact.target.is_lib(),
             target: artifact.target.name,
             executable: executable.into(),
             directory: directory.into(),

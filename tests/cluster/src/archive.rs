@@ -1,19 +1,21 @@
-//! Point-in-time recovery, backups, exports and imports through the API of `evenkeel dev`.
+//! Backups, restores, exports and imports through the API, mostly of one small table.
 
-use evenkeel_cluster_tests::http::create_table;
-use evenkeel_cluster_tests::{Dev, Http, until};
+use crate::http::create_table;
+use crate::{Http, until};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const TABLE: &str = "orders";
-const KEYS: [(&str, &str); 1] = [("id", "S")];
+/// The name of that table.
+pub const TABLE: &str = "orders";
+/// Its key attributes.
+pub const KEYS: [(&str, &str); 1] = [("id", "S")];
 const BUCKET: &str = "exports";
 /// As many as a batch may have.
 const ITEMS: usize = 25;
 
 /// Items by their ids.
-type Items = BTreeMap<String, Value>;
+pub type Items = BTreeMap<String, Value>;
 
 fn named(table: &str) -> Value {
     json!({ "TableName": table })
@@ -25,6 +27,7 @@ pub async fn write(http: &mut Http, state: &str) {
     http.put_all(TABLE, (0..ITEMS).map(item)).await;
 }
 
+/// Reads all items of a table with those keys.
 pub async fn read(http: &mut Http, table: &str) -> Items {
     let (items, _) = http.pages("Scan", named(table)).await;
     let id = |item: &Value| item["id"]["S"].as_str().expect("each item has an id").to_owned();
@@ -61,49 +64,6 @@ pub async fn restorable(http: &mut Http) -> f64 {
         |answer: &Value| time(answer, "LatestRestorableDateTime").is_some_and(|latest| latest >= now);
     poll_until(http, operation, &table, latest).await;
     now
-}
-
-#[tokio::test]
-async fn a_table_is_restored_by_time_from_a_backup_and_from_an_export() {
-    let dev = Dev::temporary(&[]);
-    let http = &mut dev.http().await;
-    http.create_table(TABLE, &KEYS).await;
-    write(http, "placed").await;
-    let wanted = json!({ "PointInTimeRecoveryEnabled": true });
-    let change = json!({ "TableName": TABLE, "PointInTimeRecoverySpecification": wanted });
-    http.call("UpdateContinuousBackups", change).await;
-    let (placed, moment) = (read(http, TABLE).await, restorable(http).await);
-
-    write(http, "paid").await;
-    let paid = read(http, TABLE).await;
-    let created = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": "paid" })).await;
-    let details = &created["BackupDetails"];
-    assert_eq!((&details["BackupStatus"], &details["BackupType"]), (&json!("AVAILABLE"), &json!("USER")));
-    let backup = json!({ "BackupArn": details["BackupArn"] });
-    write(http, "lost").await;
-
-    let to_moment = json!({
-        "SourceTableName": TABLE, "TargetTableName": "from-moment", "RestoreDateTime": moment,
-    });
-    let begun = http.call("RestoreTableToPointInTime", to_moment).await;
-    assert_eq!(begun["TableDescription"]["RestoreSummary"]["RestoreInProgress"], json!(true), "{begun}");
-    let from_backup = json!({ "BackupArn": details["BackupArn"], "TargetTableName": "from-backup" });
-    http.call("RestoreTableFromBackup", from_backup).await;
-    for (table, expected) in [("from-moment", &placed), ("from-backup", &paid)] {
-        http.wait_until_active(table).await;
-        assert_eq!(&read(http, table).await, expected, "{table}");
-    }
-    // The archive may have nothing of such a table yet.
-    let created =
-        http.call("CreateBackup", json!({ "TableName": "from-backup", "BackupName": "again" })).await;
-    restore_backup(http, &created["BackupDetails"]["BackupArn"], "from-copy").await;
-    assert_eq!(read(http, "from-copy").await, paid);
-    http.call("DeleteBackup", backup.clone()).await;
-    assert_eq!(http.refused("DescribeBackup", backup).await.0, "BackupNotFoundException");
-
-    let prefix = export(http, moment).await;
-    assert_eq!(import(http, &prefix).await, placed);
-    assert!(dev.stop().status.success());
 }
 
 /// Exports the table as it was at a time; returns where its items are.

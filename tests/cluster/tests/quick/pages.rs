@@ -4,12 +4,12 @@ use evenkeel_cluster_tests::{Dev, binary, data_directory};
 use std::path::Path;
 use std::process::Command;
 
-const README: &str = include_str!("../../../README.md");
-const DEV: &str = include_str!("../../../docs/dev.md");
-const COMMANDS: &str = include_str!("../../../docs/commands.md");
-const USERS: &str = include_str!("../../../docs/users.md");
+const README: &str = include_str!("../../../../README.md");
+const DEV: &str = include_str!("../../../../docs/dev.md");
+const COMMANDS: &str = include_str!("../../../../docs/commands.md");
+const USERS: &str = include_str!("../../../../docs/users.md");
 /// How steps call the program.
-const CALLS: [&str; 2] = ["cargo run --release -- ", "evenkeel "];
+const CALLS: [&str; 2] = ["cargo run -- ", "evenkeel "];
 
 /// Types all shell commands of the texts, in a directory of their own. The first one starts a cluster.
 fn follow(texts: &[&str]) {
@@ -40,7 +40,7 @@ fn follow(texts: &[&str]) {
 fn run(step: &str, directory: &Path) {
     let program = binary::evenkeel().display();
     let script =
-        format!("evenkeel() {{ '{program}' \"$@\"; }}\ncargo() {{ shift 3; evenkeel \"$@\"; }}\n{step}");
+        format!("evenkeel() {{ '{program}' \"$@\"; }}\ncargo() {{ shift 2; evenkeel \"$@\"; }}\n{step}");
     let output = Command::new("sh").args(["-c", &script]).current_dir(directory).output().expect("sh runs");
     assert!(output.status.success(), "{step}: {output:?}");
 }

@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# Runs the README's commands verbatim on a fresh clone of HEAD, and prints their times: `cargo xtask long readme`.
+#
+# With EVENKEEL_QUICK=1 it leaves out the section "Install", whose optimised build and full suite take most of an hour.
+# It needs port 8000, and Python with venv for the boto3 example. The last line is `N passed, M failed`.
+set -Eeuo pipefail
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../.." && pwd)
+target=${CARGO_TARGET_DIR:-$root/target}
+mkdir -p "$target"
+work=$(mktemp -d "$target/readme.XXXXXX")
+server=
+cleanup() {
+    [ -z "$server" ] || { kill "$server" && wait "$server"; } || true
+    rm -rf "$work"
+}
+trap cleanup EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM
+
+git clone --quiet "$root" "$work/evenkeel"
+cd "$work/evenkeel"
+unset CARGO_TARGET_DIR EVENKEEL_TEST_PROFILE
+# `cargo install` must not replace the user's binary, and the commands must not find that binary.
+export CARGO_INSTALL_ROOT=$work/installed
+if command -v evenkeel >/dev/null; then
+    echo "NOT RUN: take $(command -v evenkeel) off the PATH"
+    exit 1
+fi
+python3 -m venv "$work/python"
+"$work/python/bin/pip" install --quiet --disable-pip-version-check boto3
+
+# blocks LANGUAGE: the lines of the README's code blocks in that language.
+blocks() {
+    awk -v fence="\`\`\`$1" -v skipped="${EVENKEEL_QUICK:+## Install}" '
+        /^## / { section = $0 }
+        /^```/ { inside = $0 == fence; next }
+        inside && (skipped == "" || section != skipped)' README.md
+}
+
+start_server() {
+    eval "exec $1" >"$work/server" 2>&1 &
+    server=$!
+    for _ in $(seq 600); do
+        if grep '^ready: ' "$work/server"; then
+            return
+        fi
+        kill -0 "$server" || break
+        sleep 0.1
+    done
+    cat "$work/server"
+    return 1
+}
+
+passed=0
+# step TITLE COMMAND...: runs a command in this shell, so that `export` lasts, and records its times.
+step() {
+    local title=$1 TIMEFORMAT='%R %U %S'
+    shift
+    echo "\$ $title"
+    # Indented, so that the counts of the tests that it runs are not taken for this script's.
+    if ! { time "$@" </dev/null > >(sed -u 's/^/    /') 2>&1; } 2>"$work/time"; then
+        echo "$passed passed, 1 failed"
+        exit 1
+    fi
+    passed=$((passed + 1))
+    tr , . <"$work/time" | TITLE=${title%% #*} awk '{ printf "%9.1f %9.1f  %s\n", $1, $2 + $3, ENVIRON["TITLE"] }' >>"$work/times"
+}
+
+mapfile -t commands < <(blocks sh)
+for command in "${commands[@]}"; do
+    if [ "$command" = "evenkeel dev" ]; then
+        step "$command" start_server "$command"
+    else
+        step "$command" eval "$command"
+    fi
+done
+step "the Python example" "$work/python/bin/python" -c "$(blocks python)"
+# "Use it" ran on the first command's binary, because the installed one is not on the PATH.
+[ -n "${EVENKEEL_QUICK:-}" ] || step "the installed binary's demo" "$CARGO_INSTALL_ROOT/bin/evenkeel" dev --demo
+
+printf '\n%9s %9s\n' "elapsed s" "CPU s"
+cat "$work/times"
+echo "$passed passed, 0 failed"
