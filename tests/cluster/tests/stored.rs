@@ -7,6 +7,7 @@ mod features;
 mod global;
 mod orders;
 mod recovery;
+mod regions;
 mod stuck;
 
 use base64::Engine as _;
@@ -31,13 +32,17 @@ fn stored(commit: &str, file: &str) -> BufReader<File> {
     BufReader::new(File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display())))
 }
 
-/// Unpacks an archive; returns the directory of the cluster.
+/// Unpacks an archive and gives its nodes free ports; returns the directory of the cluster.
 fn unpack(archive: impl Read, to: &Path) -> PathBuf {
-    let decoder = ruzstd::decoding::StreamingDecoder::new(archive).expect("it is an archive");
-    tar::Archive::new(decoder).unpack(to).expect("there is room for it");
-    let data = to.join(DATA);
+    let data = extract(archive, to);
     assign_free_ports(&data);
     data
+}
+
+fn extract(archive: impl Read, to: &Path) -> PathBuf {
+    let decoder = ruzstd::decoding::StreamingDecoder::new(archive).expect("it is an archive");
+    tar::Archive::new(decoder).unpack(to).expect("there is room for it");
+    to.join(DATA)
 }
 
 /// Other clusters from the same archive may run beside this one: none may take another's node for its own.
@@ -57,7 +62,11 @@ fn assign_free_ports(data: &Path) {
 
 /// Every item with its table, as text.
 fn expected(commit: &str) -> BTreeSet<String> {
-    let lines = BufReader::new(flate2::read::GzDecoder::new(stored(commit, "expected.jsonl.gz"))).lines();
+    items_in(commit, "expected.jsonl.gz")
+}
+
+fn items_in(commit: &str, file: &str) -> BTreeSet<String> {
+    let lines = BufReader::new(flate2::read::GzDecoder::new(stored(commit, file))).lines();
     let parse = |line: String| serde_json::from_str::<Value>(&line).expect("a line is JSON").to_string();
     lines.map(|line| parse(line.expect("it is compressed text"))).collect()
 }
@@ -181,6 +190,12 @@ async fn data_of_412d0969_opens_after_a_kill_with_indexes_and_backup() {
 #[tokio::test]
 async fn encrypted_data_of_412d0969_opens_with_indexes_and_backup() {
     opens_intact_and("412d0969-encrypted", "killed.tar.zst", orders::check_features).await;
+}
+
+/// Its table `compacting` is in the middle of a compaction, `folding` in the middle of a fold, and `packed` has packed rows.
+#[tokio::test]
+async fn data_of_580c4158_opens_after_a_kill_with_runs_and_packed_rows() {
+    opens_intact_and("580c4158", "killed.tar.zst", orders::check_features).await;
 }
 
 #[test]
