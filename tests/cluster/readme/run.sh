@@ -10,8 +10,11 @@ mkdir -p "$target"
 work=$(mktemp -d "$target/readme.XXXXXX")
 server=
 cleanup() {
-    [ -z "$server" ] || { kill "$server" && wait "$server"; } || true
-    rm -rf "$work"
+    local status=$?
+    if [ -n "$server" ] && kill "$server"; then
+        wait "$server" || true
+    fi
+    if [ "$status" = 0 ]; then rm -rf "$work"; else echo "the clone is kept in $work" >&2; fi
 }
 trap cleanup EXIT
 trap 'exit 130' INT
