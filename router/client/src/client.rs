@@ -192,6 +192,14 @@ impl Client {
         Client { max_wait: Some(Timeouts::Each(timeout)), ..self.clone() }
     }
 
+    /// The timeout set by [`Client::within`], if any.
+    pub(crate) fn timeout_override(&self) -> Option<Duration> {
+        match self.max_wait? {
+            Timeouts::Each(timeout) => Some(timeout),
+            Timeouts::Until(_) => None,
+        }
+    }
+
     /// A clone whose operations share the deadline of one operation starting now.
     pub fn for_one_request(&self) -> Client {
         self.until(self.deadline())

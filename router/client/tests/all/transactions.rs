@@ -11,7 +11,7 @@ use evenkeel_wire::message::{Finish, Prepare, Prepared, PreparedState};
 use evenkeel_wire::{Kind, decode};
 use serde::Deserialize;
 use std::sync::mpsc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// They lie in several partitions.
 const KEYS: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
@@ -183,12 +183,37 @@ async fn invalid_transactions_are_rejected_before_sending() {
         (many, "a transaction must have 1 to 100 items, not 101"),
         (put_all(&client, 1).delete("spread", "a"), "a transaction may include each item only once"),
         (large, "the items of a transaction total 4400"),
+        (
+            client.transaction().when(attribute("v").equals(7)).put("spread", item("a", 1)),
+            "`when` has no preceding action",
+        ),
+        (
+            client.transaction().update("spread", "a", |item| item.add("v", 1).returning_new()),
+            "a transaction cannot return new items",
+        ),
+        (
+            client.transaction().update("spread", "a", |_| client.items("other").update("a").add("v", 1)),
+            "an update names another table",
+        ),
     ];
     for (transaction, expected) in cases {
         let refused = transaction.await.unwrap_err().to_string();
         assert!(refused.starts_with(&format!("invalid request: {expected}")), "{refused}");
     }
     assert!(all_are(&client, 0).await);
+}
+
+#[tokio::test]
+async fn an_update_in_a_transaction_keeps_its_options() {
+    let (_cluster, client) = spread().await;
+    let never = || attribute("v").equals(7);
+    let transaction = client.transaction().update("spread", "a", |item| item.when(never()).returning_old());
+    let Err(TransactionFailure::Refused(refused)) = transaction.await else { panic!("the condition fails") };
+    assert!(matches!(refused[..], [(0, Error::ConditionFailed { old: Some(_), .. })]), "{refused:?}");
+
+    let hasty = client.within(Duration::ZERO);
+    let transaction = hasty.transaction().update("spread", "a", |item| item.within(Duration::from_secs(60)));
+    transaction.await.unwrap();
 }
 
 #[tokio::test]

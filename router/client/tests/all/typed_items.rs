@@ -129,6 +129,9 @@ async fn a_query_finds_what_is_asked_for_in_order() {
         (query().sort(SortCondition::greater_than(18)), vec![19, 20]),
         (query().sort(SortCondition::at_least(18)).reverse(), vec![20, 19, 18]),
         (query().sort(SortCondition::between(4, 6)), vec![4, 5, 6]),
+        (query().sort(SortCondition::at_least(4)).sort(SortCondition::less_than(7)), vec![4, 5, 6]),
+        (query().sort(SortCondition::at_most(2)).sort(SortCondition::All).reverse(), vec![2, 1]),
+        (query().sort(SortCondition::equals(4)).sort(SortCondition::equals(5)), vec![]),
         (query().filter(odd()).limit(4), vec![1, 3, 5, 7]),
         (query().filter(odd()).filter(attribute("number").at_least(16)), vec![17, 19]),
         (query().limit(0), vec![]),
@@ -203,6 +206,40 @@ async fn many_items_are_written_and_read_at_once() {
         read.iter().map(|item| item.as_ref().map(|item| item.to::<Berth>().unwrap().number)).collect();
     assert_eq!(found, (0..100).map(|number| (number % 2 == 1).then_some(number)).collect::<Vec<_>>());
     assert!(matches!(berths.get_many(["Hull"]).await, Err(Error::Invalid { .. })));
+}
+
+#[tokio::test]
+async fn the_last_write_of_an_item_in_a_batch_wins() {
+    let (cluster, berths) = berths().await;
+    let arn = "arn:aws:dynamodb:local:000000000000:table/berths";
+    // The first write is retried after a backoff, so an unordered later one would overtake it.
+    for (number, table) in [(1, "berths"), (2, arn)] {
+        cluster.fail_next(Request::Put, Failure::Overloaded);
+        let batch = cluster.client().await.batch().put("berths", &berth("Hull", number, "earlier"));
+        batch.put(table, &berth("Hull", number, "later")).await.unwrap();
+    }
+    cluster.fail_next(Request::Put, Failure::Overloaded);
+    let batch = cluster.client().await.batch().put("berths", &berth("Hull", 3, "earlier"));
+    let batch = batch.delete("berths", ("Hull", 3));
+    let batch = (0..100).fold(batch, |batch, turn| batch.put("berths", &berth("Hull", 4, &turn.to_string())));
+    batch.await.unwrap();
+    let found: Vec<Berth> =
+        berths.query("Hull").await.unwrap().iter().map(|item| item.to().unwrap()).collect();
+    assert_eq!(found, [berth("Hull", 1, "later"), berth("Hull", 2, "later"), berth("Hull", 4, "99")]);
+}
+
+#[tokio::test]
+async fn a_batch_does_not_write_an_item_whose_earlier_write_may_still_arrive() {
+    let (cluster, berths) = berths().await;
+    let client = cluster.client().await;
+    client.items("berths").put(&berth("Hull", 1, "first")).await.unwrap();
+    for _ in 0..100 {
+        cluster.fail_next(Request::Put, Failure::Silence(Duration::from_secs(30)));
+    }
+    let batch = client.batch().put("berths", &berth("Hull", 1, "second")).delete("berths", ("Hull", 1));
+    let failure = batch.within(Duration::from_millis(200)).await.unwrap_err();
+    assert_eq!((failure.done, failure.left.len()), (0, 2));
+    assert!(berths.get(("Hull", 1)).await.unwrap().is_some());
 }
 
 #[tokio::test]

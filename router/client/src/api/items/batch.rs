@@ -1,15 +1,21 @@
 //! Batch writes.
 
 use super::Items;
-use super::change::WriteItem;
+use super::change::{WriteAction, WriteItem};
 use super::get::IN_FLIGHT_MAX;
 use super::key::ToKey;
 use super::value::ToItem;
+use crate::api::named_table::with_table;
+use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use evenkeel_caller::{Backoff, Error};
+use evenkeel_model::TableId;
+use evenkeel_model::catalogue::TableRow;
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 /// Initial backoff after a retryable rejection. It doubles each time, and half of it is jitter.
@@ -17,8 +23,8 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// Longest pause between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Any number of puts and deletes, in any tables. They run independently and unordered, 32 at a time, so each item
-/// should appear only once.
+/// Any number of puts and deletes, in any tables. They run independently, 32 at a time. Writes of the same item run
+/// in the order of the calls, so the last one wins; other writes are unordered.
 ///
 /// Temporary rejections are retried. The timeout applies to each write; once one times out, no more are started.
 #[must_use = "nothing is written until this is awaited"]
@@ -75,48 +81,139 @@ impl Batch {
     }
 
     pub(super) async fn execute(self) -> Result<(), BatchFailure> {
-        let mut failure = BatchFailure { done: 0, left: Vec::new() };
-        let mut writes = self.writes.into_iter().enumerate();
-        let mut in_flight = JoinSet::new();
-        let mut is_late = false;
-        loop {
-            while in_flight.len() < IN_FLIGHT_MAX
-                && let Some((place, write)) = writes.next()
-            {
-                if is_late {
-                    let message = "not attempted because an earlier write in the batch timed out".to_owned();
-                    failure.left.push((place, Error::Expired { message }));
-                    continue;
-                }
-                let client = self.client.clone();
-                in_flight.spawn(async move { (place, retry_write(client, write).await) });
-            }
-            match in_flight.join_next().await {
-                None => break,
-                Some(Ok((_, Ok(())))) => failure.done += 1,
-                Some(Ok((place, Err(error)))) => {
-                    is_late |= error.is_retry_safe() || matches!(error, Error::OutcomeUnknown { .. });
-                    failure.left.push((place, error));
-                }
-                // Tasks are not aborted before the set is dropped.
-                Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+        let mut run = Run::default();
+        for (index, write) in self.writes.into_iter().enumerate() {
+            run.wait_for_at_most(IN_FLIGHT_MAX - 1).await;
+            if let Err(error) = run.start(&self.client, index, write).await {
+                run.record(index, Err(error));
             }
         }
-        failure.left.sort_by_key(|(place, _)| *place);
-        if failure.left.is_empty() { Ok(()) } else { Err(failure) }
+        run.wait_for_at_most(0).await;
+        let Run { done, mut left, .. } = run;
+        left.sort_by_key(|(index, _)| *index);
+        if left.is_empty() { Ok(()) } else { Err(BatchFailure { done, left }) }
     }
 }
 
-/// Retries a write until it succeeds, fails permanently or times out.
-async fn retry_write(client: Client, write: WriteItem) -> Result<(), Error> {
-    let deadline = client.deadline();
-    let WriteItem { items, action, requires } = write;
-    let (items, action) = (Items { client: client.until(deadline), ..items }, action?);
-    let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
-    loop {
-        let Err(error) = items.write(&action, &requires).await else { return Ok(()) };
-        if !error.is_retry_safe() || !backoff.wait(client.caller(), deadline).await {
-            return Err(error);
+/// A batch in progress.
+#[derive(Default)]
+struct Run {
+    in_flight: JoinSet<(usize, Result<(), Error>)>,
+    /// The tables seen so far, by name. Their schemas tell which writes have the same key.
+    tables: HashMap<String, Arc<TableRow>>,
+    /// For each item, a signal from its latest write. The sender is dropped unused if that write times out.
+    latest: HashMap<(TableId, Vec<u8>), oneshot::Receiver<()>>,
+    done: usize,
+    left: Vec<(usize, Error)>,
+    has_timed_out: bool,
+}
+
+impl Run {
+    /// Starts a write, behind the previous one of the same item.
+    async fn start(&mut self, client: &Client, index: usize, write: WriteItem) -> Result<(), Error> {
+        if self.has_timed_out {
+            return Err(not_attempted());
+        }
+        let WriteItem { items: Items { table, .. }, action, requires } = write;
+        let action = action?;
+        let (client, item) = self.identify(client, name_of(&table), &action).await?;
+        let (settled, signal) = oneshot::channel();
+        let previous = self.latest.insert(item, signal);
+        self.in_flight.spawn(async move {
+            // A write that timed out may still be applied, and would then overwrite this one.
+            if let Some(previous) = previous
+                && previous.await.is_err()
+            {
+                return (index, Err(not_attempted()));
+            }
+            let items = Items { client: client.for_one_request(), table };
+            let result = retry(&items.client, || items.write(&action, &requires)).await.map(drop);
+            if !result.as_ref().is_err_and(is_timeout) {
+                // The receiver is gone only if the batch was dropped.
+                let _ = settled.send(());
+            }
+            (index, result)
+        });
+        Ok(())
+    }
+
+    /// The table and key that a write changes, and a client with the route if that had to be looked up.
+    async fn identify(
+        &mut self,
+        client: &Client,
+        name: &str,
+        action: &WriteAction,
+    ) -> Result<(Client, (TableId, Vec<u8>)), Error> {
+        if let Some(table) = self.tables.get(name)
+            && let Ok(key) = action.key(&table.schema)
+        {
+            return Ok((client.clone(), (table.id, key)));
+        }
+        let client = client.for_one_request();
+        let (opened, table, key) = retry(&client, || open(&client, name, action)).await?;
+        let id = table.id;
+        if self.tables.insert(name.to_owned(), table).is_some() {
+            // The table was recreated with other keys, which cannot be compared with those in flight.
+            self.wait_for_at_most(0).await;
+        }
+        Ok((opened, (id, key)))
+    }
+
+    async fn wait_for_at_most(&mut self, in_flight: usize) {
+        while self.in_flight.len() > in_flight
+            && let Some(ended) = self.in_flight.join_next().await
+        {
+            // Tasks are not aborted before the set is dropped.
+            let (index, result) = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+            self.record(index, result);
         }
     }
+
+    fn record(&mut self, index: usize, result: Result<(), Error>) {
+        match result {
+            Ok(()) => self.done += 1,
+            Err(error) => {
+                self.has_timed_out |= is_timeout(&error);
+                self.left.push((index, error));
+            }
+        }
+    }
+}
+
+/// Looks up the table of a write, and encodes its key.
+async fn open(
+    client: &Client,
+    name: &str,
+    action: &WriteAction,
+) -> Result<(Client, Arc<TableRow>, Vec<u8>), Error> {
+    with_table!(client, name, || action.hint(), |opened, table| {
+        action.key(&table.schema).map(|key| (opened.clone(), table.clone(), key))
+    })
+}
+
+/// Retries a request until it succeeds, fails permanently or reaches the client's deadline.
+async fn retry<T, F>(client: &Client, request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
+    loop {
+        match request().await {
+            Err(error) if error.is_retry_safe() => {
+                if !backoff.wait(client.caller(), client.deadline()).await {
+                    return Err(error);
+                }
+            }
+            settled => return settled,
+        }
+    }
+}
+
+/// Whether [`retry`] ended with this error for lack of time.
+fn is_timeout(error: &Error) -> bool {
+    error.is_retry_safe() || matches!(error, Error::OutcomeUnknown { .. })
+}
+
+fn not_attempted() -> Error {
+    Error::Expired { message: "not attempted because an earlier write in the batch timed out".to_owned() }
 }

@@ -76,13 +76,23 @@ impl WriteAction {
         }
     }
 
+    /// The encoded key.
+    pub(super) fn key(&self, schema: &KeySchema) -> Result<Vec<u8>, Error> {
+        match self {
+            WriteAction::Put(item) => item_key(schema, item),
+            WriteAction::Delete(key) | WriteAction::Update(key, _) => key.encode(schema),
+        }
+    }
+
     /// The encoded key, and what the change holds: the new item, or the key attributes for an update.
     pub(super) fn encode(&self, schema: &KeySchema) -> Result<(Vec<u8>, Vec<u8>), Error> {
-        Ok(match self {
-            WriteAction::Put(item) => (item_key(schema, item)?, encode_checked(item)?),
-            WriteAction::Delete(key) => (key.encode(schema)?, Vec::new()),
-            WriteAction::Update(key, _) => (key.encode(schema)?, encode_item(&key.attributes(schema))),
-        })
+        let key = self.key(schema)?;
+        let held = match self {
+            WriteAction::Put(item) => encode_checked(item)?,
+            WriteAction::Delete(_) => Vec::new(),
+            WriteAction::Update(key, _) => encode_item(&key.attributes(schema)),
+        };
+        Ok((key, held))
     }
 
     /// Adds the candidate attributes to an update error, since the node does not name them.

@@ -39,7 +39,8 @@ impl GetItem {
 }
 
 impl GetItems {
-    /// Reads up to 100 items as a consistent snapshot, which shows all or none of any transaction.
+    /// Reads up to 100 items as a consistent snapshot, which shows all or none of any transaction. It is
+    /// strongly consistent, even with `eventually`.
     pub fn together(mut self) -> GetItems {
         self.is_atomic = true;
         self

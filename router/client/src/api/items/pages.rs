@@ -32,6 +32,8 @@ use std::vec;
 pub struct QueryItems {
     pub(super) many: ReadOptions,
     query: Query,
+    /// Sort key conditions after the first.
+    narrowed: Vec<SortCondition>,
 }
 
 /// Reads all items of a table, in unspecified order.
@@ -86,7 +88,7 @@ struct Segment {
 type KeyRange = (Vec<u8>, Option<Vec<u8>>, bool);
 
 enum ReadKind {
-    Query(Query),
+    Query(Query, Vec<SortCondition>),
     Scan(Segment),
 }
 
@@ -166,12 +168,15 @@ impl Index {
 
 impl QueryItems {
     pub(super) fn new(items: Items, partition: KeyValue) -> QueryItems {
-        QueryItems { many: ReadOptions::new(items), query: Query::new(partition) }
+        QueryItems { many: ReadOptions::new(items), query: Query::new(partition), narrowed: Vec::new() }
     }
 
-    /// Reads these sort keys only.
+    /// Reads these sort keys only. Multiple conditions must all hold.
     pub fn sort(mut self, condition: SortCondition) -> QueryItems {
-        self.query.sort = condition;
+        match self.query.sort {
+            SortCondition::All => self.query.sort = condition,
+            _ => self.narrowed.push(condition),
+        }
         self
     }
 
@@ -182,7 +187,7 @@ impl QueryItems {
     }
 
     fn pages(self) -> Pages {
-        Pages { many: self.many, kind: ReadKind::Query(self.query) }
+        Pages { many: self.many, kind: ReadKind::Query(self.query, self.narrowed) }
     }
 }
 
@@ -213,7 +218,7 @@ impl ReadKind {
     /// The routing hint for the first or next page.
     fn hint(&self, after: Option<&PageKey>) -> KeyHint {
         match self {
-            ReadKind::Query(query) => begin_hint(query_bounds(query), query.reverse, after),
+            ReadKind::Query(query, _) => begin_hint(query_bounds(query), query.reverse, after),
             ReadKind::Scan(segment) => match segment.bounds() {
                 Ok(bounds) => begin_hint(bounds, false, after),
                 Err(_) => KeyHint::Nothing,
@@ -224,12 +229,19 @@ impl ReadKind {
     /// The key range and direction, in a table or local index.
     fn range(&self, schema: &KeySchema, index: Option<u8>) -> Result<KeyRange, Error> {
         match self {
-            ReadKind::Query(query) => {
-                check_query(schema, query)?;
-                let (lower, upper) = query_bounds_in(query, |key| match index {
+            ReadKind::Query(query, narrowed) => {
+                let place = |key| match index {
                     Some(index) => in_local_index(index, key),
                     None => key,
-                });
+                };
+                let bounds =
+                    |query: &Query| check_query(schema, query).map(|()| query_bounds_in(query, place));
+                let (mut lower, mut upper) = bounds(query)?;
+                for sort in narrowed {
+                    let (from, to) = bounds(&Query { sort: sort.clone(), ..query.clone() })?;
+                    lower = lower.max(from);
+                    upper = upper.into_iter().chain(to).min();
+                }
                 Ok((lower, upper, query.reverse))
             }
             ReadKind::Scan(segment) => {

@@ -1,12 +1,12 @@
 //! The transaction builder.
 
-use super::change::WriteAction;
+use super::change::{WriteAction, WriteRequirements};
 use super::condition::Condition;
 use super::key::{ItemKey, ToKey};
 use super::update::UpdateItem;
 use super::value::ToItem;
 use crate::api::named_table::may_be_stale;
-use crate::api::table_lookup::KeyHint;
+use crate::api::table_lookup::{KeyHint, name_of};
 use crate::api::transactions::conflict_error;
 use crate::client::Client;
 use evenkeel_caller::{
@@ -39,13 +39,15 @@ pub struct Transaction {
     actions: Vec<Action>,
     name: Option<u128>,
     return_old: bool,
+    /// The first builder call that cannot take effect.
+    misuse: Option<&'static str>,
 }
 
 /// One item's change and condition.
 struct Action {
     table: Arc<str>,
     action: Result<ActionKind, ItemFault>,
-    condition: Option<Condition>,
+    requires: WriteRequirements,
 }
 
 enum ActionKind {
@@ -85,7 +87,7 @@ impl From<Error> for TransactionFailure {
 impl Client {
     /// Creates an empty transaction.
     pub fn transaction(&self) -> Transaction {
-        Transaction { client: self.clone(), actions: Vec::new(), name: None, return_old: false }
+        Transaction { client: self.clone(), actions: Vec::new(), name: None, return_old: false, misuse: None }
     }
 }
 
@@ -101,15 +103,30 @@ impl Transaction {
     }
 
     /// Updates or creates an item. `change` receives a builder like that of [`Items::update`](crate::Items::update).
+    ///
+    /// On that builder, `when` and `returning_old` apply to this action, and `within` to the whole transaction.
+    /// `returning_new` makes the transaction fail with [`Error::Invalid`], since it returns no written items.
     pub fn update(
-        self,
+        mut self,
         table: impl Into<Arc<str>>,
         key: impl ToKey,
         change: impl FnOnce(UpdateItem) -> UpdateItem,
     ) -> Transaction {
         let table = table.into();
-        let UpdateItem { key, changes, requires, .. } = change(self.client.items(table.clone()).update(key));
-        self.with(table, Ok(ActionKind::Write(WriteAction::Update(key, changes))), requires.condition)
+        let UpdateItem { items, key, changes, requires } =
+            change(self.client.items(table.clone()).update(key));
+        if requires.return_new {
+            self.misuse.get_or_insert("a transaction cannot return new items; remove `returning_new`");
+        }
+        if name_of(&items.table) != name_of(&table) {
+            self.misuse.get_or_insert("an update names another table than its action; use the given builder");
+        }
+        if let Some(timeout) = items.client.timeout_override() {
+            self = self.within(timeout);
+        }
+        let action = Ok(ActionKind::Write(WriteAction::Update(key, changes)));
+        self.actions.push(Action { table, action, requires });
+        self
     }
 
     /// Checks a condition on an item without writing it.
@@ -117,10 +134,13 @@ impl Transaction {
         self.with(table.into(), Ok(ActionKind::Check(key.into_key())), Some(condition))
     }
 
-    /// Adds a condition to the preceding action.
+    /// Adds a condition to the preceding action. Without one, the transaction fails with [`Error::Invalid`].
     pub fn when(mut self, condition: Condition) -> Transaction {
-        if let Some(action) = self.actions.last_mut() {
-            action.condition = Condition::join_all(action.condition.take(), condition);
+        if let Some(Action { requires, .. }) = self.actions.last_mut() {
+            requires.condition = Condition::join_all(requires.condition.take(), condition);
+        } else {
+            self.misuse
+                .get_or_insert("`when` has no preceding action; call it after the action that it guards");
         }
         self
     }
@@ -150,6 +170,9 @@ impl Transaction {
     }
 
     pub(super) async fn execute(self) -> Result<(), TransactionFailure> {
+        if let Some(misuse) = self.misuse {
+            return Err(Error::invalid(misuse).into());
+        }
         let mut client = self.client.for_one_request();
         let transacted = loop {
             let mut tables = Vec::new();
@@ -180,7 +203,8 @@ impl Transaction {
         action: Result<ActionKind, ItemFault>,
         condition: Option<Condition>,
     ) -> Transaction {
-        self.actions.push(Action { table, action, condition });
+        let requires = WriteRequirements { condition, ..WriteRequirements::default() };
+        self.actions.push(Action { table, action, requires });
         self
     }
 
@@ -191,13 +215,13 @@ impl Transaction {
         tables: &mut Vec<Arc<TableRow>>,
     ) -> Result<TransactOutcome, Error> {
         let mut actions = Vec::with_capacity(self.actions.len());
-        for Action { table, action, condition } in &self.actions {
+        for Action { table, action, requires } in &self.actions {
             let action = action.as_ref().map_err(ItemFault::clone)?;
             let (_, table) = client.open_table(table, || action.hint()).await?;
             tables.push(table.clone());
             let (key, kind) = action.encode(&table)?;
-            let condition = condition.as_ref().map(Condition::encode).transpose()?;
-            let return_old_on_failure = self.return_old;
+            let condition = requires.condition.as_ref().map(Condition::encode).transpose()?;
+            let return_old_on_failure = self.return_old || requires.return_old;
             actions.push(Transact { table, key, kind, condition, return_old_on_failure });
         }
         let name = self.name.map(|token| TransactName::new(token, &actions));
