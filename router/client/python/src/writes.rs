@@ -167,7 +167,7 @@ pub fn update<'py>(
     terms.answer(py, result, &named)
 }
 
-/// Puts and deletes items. The writes are unordered, so keys must be unique.
+/// Puts and deletes items. As in boto3, keys must be unique.
 pub fn batch(
     py: Python<'_>,
     client: &Connection,

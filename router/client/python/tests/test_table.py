@@ -165,6 +165,32 @@ def test_a_batch_has_an_item_once():
     assert "duplicates" in str(refused("ValidationException", twice))
 
 
+def test_a_batch_writer_outside_a_block_writes_at_once() -> None:
+    table = create("unbuffered", ("pk", "S"))
+    with table.batch_writer() as batch:
+        batch.put_item(Item={"pk": "a"})
+    batch.put_item(Item={"pk": "b"})
+    table.batch_writer().put_item(Item={"pk": "c"})
+    assert table.scan(ConsistentRead=True)["Count"] == 3
+
+
+def test_arguments_that_would_be_ignored_are_rejected() -> None:
+    table = create("ignored", ("pk", "S"))
+    refused("ValidationException", table.scan, Select="SPECIFIC_ATTRIBUTES")
+    refused("ValidationException", table.scan, Select="ALL_ATTRIBUTES", ProjectionExpression="pk")
+    assert table.scan(Select="SPECIFIC_ATTRIBUTES", ProjectionExpression="pk")["Items"] == []
+    try:
+        db.create_table(
+            TableName="mistyped",
+            KeySchema=[{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": "sk", "KeyType": "SORT"}],
+            AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ("pk", "sk")],
+        )
+    except ValueError as error:
+        assert "RANGE" in str(error)
+    else:
+        raise AssertionError("the sort key was ignored")
+
+
 def test_a_batch_that_an_exception_ends_is_written_all_the_same():
     table = create("ended", ("pk", "S"))
     try:

@@ -41,6 +41,14 @@ def _call(operation, function, *arguments):
     raise ClientError(response, operation)
 
 
+def _check_select(operation: str, request: dict) -> None:
+    """Rejects a ``Select`` that contradicts the projection, since one of them would be ignored."""
+    select = request.get("Select")
+    if select is not None and (select == "SPECIFIC_ATTRIBUTES") != (request.get("ProjectionExpression") is not None):
+        message = "Select must be SPECIFIC_ATTRIBUTES if, and only if, there is a ProjectionExpression"
+        raise ClientError({"Error": {"Code": "ValidationException", "Message": message}}, operation)
+
+
 def connect(file="evenkeel-data/client.toml", *, timeout=None):
     """Connects to the cluster that a ``client.toml`` describes. Each request may take ``timeout`` seconds."""
     return Database(_native.Database(file, timeout))
@@ -76,6 +84,8 @@ class Database:
             raise ValueError("only BillingMode PAY_PER_REQUEST is supported")
         types = {one["AttributeName"]: one["AttributeType"] for one in AttributeDefinitions}
         keys = {one["KeyType"]: one["AttributeName"] for one in KeySchema}
+        if len(keys) != len(KeySchema) or not set(keys) <= {"HASH", "RANGE"}:
+            raise ValueError("KeySchema takes one HASH key and at most one RANGE key")
         if "HASH" not in keys or set(types) != set(keys.values()):
             raise ValueError("KeySchema needs a HASH key, and AttributeDefinitions the types of all keys")
         partition, sort = keys["HASH"], keys.get("RANGE")
@@ -131,6 +141,7 @@ class Table:
         Also: ``FilterExpression``, ``ProjectionExpression``, ``Select``, ``Limit``, ``ScanIndexForward``,
         ``ConsistentRead``, ``ExclusiveStartKey``.
         """
+        _check_select("Query", request)
         return self._request("Query", request)
 
     def scan(self, **request):
@@ -139,6 +150,7 @@ class Table:
         Also: ``FilterExpression``, ``ProjectionExpression``, ``Select``, ``Limit``, ``ConsistentRead``,
         ``ExclusiveStartKey``, ``Segment`` and ``TotalSegments``.
         """
+        _check_select("Scan", request)
         return self._request("Scan", request)
 
     def batch_writer(self):
@@ -155,11 +167,14 @@ class _BatchWriter:
         self._table = table
         self._puts = []
         self._deletes = []
+        self._is_open = False
 
     def __enter__(self):
+        self._is_open = True
         return self
 
     def __exit__(self, *_):
+        self._is_open = False
         # As in boto3: what was asked for is written, also if an exception ends the block.
         self._flush()
 
@@ -174,7 +189,8 @@ class _BatchWriter:
         self._flush_if_full()
 
     def _flush_if_full(self):
-        if len(self._puts) + len(self._deletes) >= _BATCH_ITEMS:
+        # Outside a `with` block, nothing would send the remainder.
+        if not self._is_open or len(self._puts) + len(self._deletes) >= _BATCH_ITEMS:
             self._flush()
 
     def _flush(self):
