@@ -3,10 +3,11 @@
 //! A node is ready while at least one of its partitions has a reachable leader. It may be isolated because its peers
 //! are down or reject its certificates; it then neither leads nor knows a leader. It is also not ready if its disk is
 //! full (it only reads and deletes), or if it serves look-ups and its map has been incomplete for long. After a restart
-//! it is ready only once its replicas have caught up.
+//! it is ready only once its replicas have caught up, and after an empty start once it has supplied the missing ones.
 
 use crate::core_types::CoreShard;
 use crate::links::Links;
+use evenkeel_node_service::Rebuild;
 use evenkeel_process::Liveness;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -23,6 +24,7 @@ pub struct Health {
     shards: Mutex<Vec<LastObserved>>,
     maps: Vec<MapHealth>,
     catching_up: Vec<AtomicBool>,
+    rebuild: Option<Arc<Rebuild>>,
     pulse: Arc<Liveness>,
 }
 
@@ -66,8 +68,9 @@ enum LastObserved {
 
 impl Health {
     /// Starts with no reports.
-    pub fn new(shards: u16) -> Health {
+    pub fn new(shards: u16, rebuild: Option<Arc<Rebuild>>) -> Health {
         Health {
+            rebuild,
             shards: Mutex::new(vec![LastObserved::Isolated(None); shards.into()]),
             maps: (0..shards).map(|_| MapHealth::default()).collect(),
             catching_up: (0..shards).map(|_| AtomicBool::new(false)).collect(),
@@ -120,6 +123,7 @@ impl Health {
     /// Why the node is not ready.
     pub fn get(&self) -> Result<(), String> {
         self.check_partitions()?;
+        self.rebuild.iter().try_for_each(|rebuild| rebuild.check())?;
         if self.catching_up.iter().any(|shard| shard.load(Ordering::Relaxed)) {
             return Err("its replicas are catching up after a restart; see `evenkeel status`".to_owned());
         }
@@ -153,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_node_is_ready_while_a_partition_has_a_leader_or_an_election_runs() {
-        let health = Health::new(2);
+        let health = Health::new(2, None);
         let update = |shard, holds, is_any_led| {
             health.update(shard, holds, is_any_led, || Some("node 2 is silent".to_owned()));
             health.get()
@@ -174,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_node_that_serves_lookups_soon_needs_a_complete_map() {
-        let health = Health::new(2);
+        let health = Health::new(2, None);
         health.update(0, true, true, || None);
         let observe = |lacks_tables| {
             health.record_map(1, lacks_tables);

@@ -11,7 +11,7 @@ use crate::requirements::warn_of_shortage;
 use crate::revocations::LIST_FILE;
 use crate::sampler::Measurements;
 use crate::shard::{self, ShardError, ShardPlan};
-use crate::store::{Store, StoreError};
+use crate::store::{Store, StoreError, unfinished_rebuild};
 use evenkeel_driver::{CoreConfig, CoreError, CoreHandle, Placement, Topology, raise_limits, run_core};
 use evenkeel_model::{NodeId, ShardId};
 use evenkeel_node_service::{LiveSettings, NodeState, Settings};
@@ -174,7 +174,8 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     let keys = keys.transpose().map_err(NodeError::KeyThread)?;
     node.keys = keys.clone().map(|keys| keys as _);
     let (end, ended) = tokio::sync::mpsc::channel(1);
-    let health = Arc::new(Health::new(config.own().shards));
+    node.rebuild = unfinished_rebuild(&config.node.data, store.is_fresh).map(Arc::new);
+    let health = Arc::new(Health::new(config.own().shards, node.rebuild.clone()));
     let (has_flushed, flushed) = mpsc::channel();
     let mut handle = NodeHandle {
         flushed: flushed.into(),

@@ -14,6 +14,7 @@ mod error;
 mod keyring;
 mod label;
 mod plan;
+mod rebuild;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use evenkeel_keys::Keyring;
 pub use keyring::read_keys;
 use label::{Label, Layout, shard_directory};
 use plan::{Desired, Plan, REPLACED};
+pub use rebuild::unfinished_rebuild;
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -133,6 +135,10 @@ fn open(wanted: &Desired<'_>) -> Result<(Store, Option<Keyring>), StoreError> {
         let files = shards.map(|shard| shard.join(LOCK)).filter(|file| file.exists());
         let _shards = files.map(|file| lock(&file)).collect::<Result<Vec<_>, _>>()?;
         plan.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
+        if plan.current.shards.is_empty() {
+            // Before the labels, or a crash in between would leave a node that does not know that it is empty.
+            rebuild::mark(wanted.paths)?;
+        }
         plan.commit(&plan.current)?;
         keyring.iter().try_for_each(|keyring| keyring.save(wanted.paths)).map_err(StoreError::SaveKeyring)?;
         plan.create_shards()?;

@@ -5,6 +5,7 @@ use crate::access::follower::follow_directory;
 use crate::archive::maintain;
 use crate::default_servers::probe_servers;
 use crate::heartbeat::report;
+use crate::rebuild::RebuildPoller;
 use crate::registration::register;
 use crate::rejoin::rejoin;
 use crate::rounds::{METERS_PHASE, METRICS_PHASE, REPORTS_PHASE, until_phase};
@@ -58,7 +59,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     ) -> Halt {
         let (registration, is_heard) = (Cell::new(None), Cell::new(false));
         let mut jobs: Vec<NamedLoop<'_>> = vec![
-            ("registration", Box::pin(async { registration.set(Some(register(&self.control).await)) })),
+            ("registration", Box::pin(join_cluster(self, &registration))),
             ("name", Box::pin(crate::enrollment::member::record_own_name(&self.context))),
             ("rejoin", Box::pin(rejoin(&self.control))),
             ("heartbeat", Box::pin(report(&self.heartbeats, free_bytes, &is_heard))),
@@ -117,6 +118,22 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             self.context.runtime.yield_to_requests(Urgency::High).await;
         }
     }
+}
+
+/// Registers the node and stores the result. Then follows the rebuild of a node that started empty.
+async fn join_cluster<D: Disk, R: Runtime>(
+    service: &Service<D, R>,
+    registration: &Cell<Option<Result<(), RegistrationError>>>,
+) {
+    let poller = RebuildPoller::new(&service.context);
+    let registered = register(&service.control).await;
+    let Some(mut poller) = poller.filter(|_| registered.is_ok()) else {
+        return registration.set(Some(registered));
+    };
+    // Before the node announces its start, so that a node of a new cluster is ready by then.
+    poller.poll().await;
+    registration.set(Some(registered));
+    poller.run().await;
 }
 
 /// Runs the index, TTL and transaction workers at the configured rates.

@@ -22,6 +22,8 @@ pub struct NodeState {
     pub name: Option<String>,
     /// The initial members that `evenkeel bootstrap` chose, if this node is one.
     pub initial_members: Vec<evenkeel_wire::message::NamedNode>,
+    /// Present if the node started empty, and has not been ready since.
+    pub rebuild: Option<Arc<crate::Rebuild>>,
     /// The reloadable settings.
     pub settings: Arc<LiveSettings>,
     /// Users, table names and security settings.
@@ -46,6 +48,7 @@ impl NodeState {
             build: None,
             name: None,
             initial_members: Vec::new(),
+            rebuild: None,
             settings: Arc::new(LiveSettings::new(settings)),
             trust: Trust::new(None),
             reports: Arc::default(),

@@ -61,6 +61,9 @@ impl Schedule {
                 _ => self.0.machines().for_each(|machine| self.0.restart(machine)),
             }
             self.until_healed().await?;
+            for machine in self.0.machines() {
+                self.until("readiness", async || self.0.process(machine).check_ready()).await?;
+            }
             self.read_all(round).await?;
         }
         Ok(())
@@ -96,11 +99,29 @@ impl Schedule {
             1 => drop(self.0.mount(machine, None)),
             _ => {}
         }
+        self.check_replicas_when_ready(machine).await?;
         self.until_healed().await?;
         let current = self.0.mount(machine, Some(old));
         self.until("the old volume's rejection", async || self.reports(machine, "permanently replaced"))
             .await?;
         self.0.mount(machine, Some(current));
+        Ok(())
+    }
+
+    /// Once the only empty node is ready, all groups must survive the loss of any other.
+    async fn check_replicas_when_ready(&self, machine: usize) -> Checked {
+        self.until("readiness", async || self.0.process(machine).check_ready()).await?;
+        let own = self.0.process(machine).id()?;
+        let runs = |node| self.0.machines().any(|machine| self.0.process(machine).id() == Ok(node));
+        for (_, group) in self.leaders() {
+            let (id, members) = (group.row().id, group.redirect().members);
+            if !members.descriptors().all(|one| one.kind == MemberKind::Storage && runs(one.place.node)) {
+                return Err(format!("node {own} is ready, but partition {id} lacks a replica"));
+            }
+            if members.places.iter().any(|place| place.node == own) && !members.configuration.is_settled() {
+                return Err(format!("node {own} is ready, but partition {id} needs a former member"));
+            }
+        }
         Ok(())
     }
 

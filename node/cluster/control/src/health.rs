@@ -7,6 +7,7 @@ pub(crate) mod census;
 mod delay;
 mod lag;
 mod monitor;
+mod rebuild;
 mod reports;
 mod tally;
 

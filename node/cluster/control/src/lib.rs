@@ -65,7 +65,7 @@ pub use control::{Control, ControlParts};
 pub use drop_guard::DropGuard;
 pub use health::census::Overview;
 pub use health::{Monitor, Sample};
-pub use limits::{NODE_DOWN_AFTER, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
+pub use limits::{HEARTBEAT_INTERVAL, NODE_DOWN_AFTER, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
 pub use members::{CallError, MemberState, Members, Reply};
 pub use nodes::Nodes;
 pub use registry::reports::{KnownNode, Reports};

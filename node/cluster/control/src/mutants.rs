@@ -62,3 +62,7 @@ pub const FORMER_HOSTS_COMPARED: Mutant = Mutant("control: routes are compared w
 pub const ID_FOLLOWS_NAME: Mutant = Mutant("control: a name keeps its id");
 /// An empty node replaces its former self although partitions need the old data.
 pub const REPLACED_WITHOUT_QUORUM: Mutant = Mutant("control: a node is replaced without a quorum");
+/// An empty node is ready although the lost member of a group was not replaced yet.
+pub const READY_BEFORE_REBUILD: Mutant = Mutant("control: an empty node ignores lost replicas");
+/// An empty node is ready while its groups still depend on the members that it has replaced.
+pub const READY_BEFORE_SETTLED: Mutant = Mutant("control: an empty node ignores unsettled groups");

@@ -325,6 +325,8 @@ numbered! {
         FormCluster = 0x0291,
         /// [`Enroll`].
         Enroll = 0x0292,
+        /// [`AskRebuild`].
+        AskRebuild = 0x0293,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -466,6 +468,8 @@ numbered! {
         Membership = 0x8290,
         /// [`Enrolled`].
         Enrolled = 0x8292,
+        /// [`RebuildState`].
+        RebuildState = 0x8293,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -636,6 +640,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (194, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (196, Some(Kind::Refusal)));
     }
 }

@@ -72,6 +72,20 @@ impl Machine {
 }
 
 #[test]
+fn only_a_node_that_started_empty_has_a_rebuild_and_keeps_it_across_restarts() {
+    let machine = Machine::new("ab", 2);
+    let is_rebuilding = |drives| {
+        machine.start(drives, 2);
+        unfinished_rebuild(&machine.paths(drives), false).is_some()
+    };
+    assert!(is_rebuilding("ab"));
+    machine.rename("a", "lost");
+    assert!(is_rebuilding("b"), "any drive remembers it");
+    fs::remove_file(machine.path("b/rebuilding")).unwrap();
+    assert!(!is_rebuilding("bc"), "a new drive does not make a node empty");
+}
+
+#[test]
 fn drives_are_recognised_in_any_order_and_at_any_path() {
     let machine = Machine::new("abc", 4);
     assert_eq!(machine.start("cba", 4), "a0 b0 c0 a0");

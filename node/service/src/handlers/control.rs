@@ -47,6 +47,11 @@ pub(super) async fn serve(
             let request = decode::<wire::ChangeNode>(frame)?;
             control?.change_node((&request.node).into(), (&request.change).into()).await.map(done)?
         }
+        Kind::AskRebuild => {
+            let request = wire::AskRebuild::from(decode::<wire::AskRebuild>(frame)?);
+            only_from(session, request.node)?;
+            reply(header, &control?.rebuild_state(&request).await?)
+        }
         Kind::DescribeHealth => reply(header, &control?.describe_health().await?),
         Kind::DescribeCluster => reply(header, &control?.describe_cluster().await?),
         Kind::ChangeRecovery => {

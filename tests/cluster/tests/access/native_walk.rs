@@ -35,7 +35,7 @@ const BY_ROLE: [(&str, &str); 10] = [
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall"),
-    ("node", "DeliverCall Detoured ComparePerformance Enroll"),
+    ("node", "DeliverCall Detoured ComparePerformance Enroll AskRebuild"),
     ("router node", "TakeShares"),
     (
         "admin",

@@ -14,8 +14,8 @@ use evenkeel_node_service::enrollment::{Applicant, Assignment, Resolving, SeedRe
 use evenkeel_node_service::limits::PEER_CALL_TIMEOUT;
 use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
 use evenkeel_node_service::{
-    Channel, Identity, NodeState, Principal, Service, Session, Settings, Transport, bootstrap_catalogue,
-    catalogue_members,
+    Channel, Identity, NodeState, Principal, Rebuild, Service, Session, Settings, Transport,
+    bootstrap_catalogue, catalogue_members,
 };
 use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Shard};
 use evenkeel_storage::Engine;
@@ -26,6 +26,8 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -41,6 +43,7 @@ pub struct Volume {
     disk: MemoryDisk,
     assignment: Option<Assignment>,
     has_started: bool,
+    is_rebuilt: Arc<AtomicBool>,
 }
 
 pub struct Site {
@@ -73,6 +76,7 @@ impl Volume {
             disk: MemoryDisk::automatic(),
             assignment: None,
             has_started: false,
+            is_rebuilt: Arc::default(),
         }
     }
 }
@@ -225,7 +229,8 @@ impl Process {
 
     async fn open(self: &Rc<Self>, Assignment { id, initial_members }: Assignment) -> Rc<LocalService> {
         let (place, runtime) = (ShardAddr { node: id, shard: ShardId(0) }, &self.runtime);
-        let Volume { nonce, disk, has_started, .. } = self.site.volumes[self.machine].borrow().clone();
+        let Volume { nonce, disk, has_started, is_rebuilt, .. } =
+            self.site.volumes[self.machine].borrow().clone();
         let replicas = catalogue_members(initial_members.iter().map(|member| member.address.id));
         self.nodes.learn(self.own.borrow().address.clone());
         initial_members.iter().for_each(|member| self.nodes.add_hint(member.address.clone()));
@@ -234,6 +239,10 @@ impl Process {
             Settings { replace_after_seconds: 3_600, metadata: Vec::new(), ..settings(&shape(), None) };
         let mut node = NodeState::new(runtime.random(), 1, &settings).without_users();
         (node.name, node.initial_members) = (Some(self.own.borrow().name.clone()), initial_members);
+        if !is_rebuilt.load(Ordering::Relaxed) {
+            let on_complete = move || is_rebuilt.store(true, Ordering::Relaxed);
+            node.rebuild = Some(Arc::new(Rebuild::new(has_started, on_complete)));
+        }
         let opened = Engine::open(disk, runtime.clone(), config(place, &shape(), false, None)).await;
         let (engine, recovery) = opened.expect("these runs damage no disk");
         let archive = ShardArchive::new(None, node.settings.clone(), &engine, runtime.clone());
@@ -267,6 +276,12 @@ impl Process {
     pub fn id(&self) -> Checked<NodeId> {
         let own = self.own.borrow();
         own.is_member().then_some(own.address.id).ok_or_else(|| self.status.borrow().clone())
+    }
+
+    /// Checks that it does not wait for replicas after an empty start.
+    pub fn check_ready(&self) -> Checked {
+        let service = self.service.borrow().clone().ok_or_else(|| self.status.borrow().clone())?;
+        service.context.node.rebuild.as_ref().map_or(Ok(()), |rebuild| rebuild.check())
     }
 
     pub fn led(&self) -> Vec<Rc<Local>> {

@@ -1,6 +1,8 @@
 //! Nodes whose ids the cluster assigns. `EVENKEEL_SEEDS=a..b` chooses other seeds.
 
-use evenkeel_control::mutants::{ID_FOLLOWS_NAME, REPLACED_WITHOUT_QUORUM};
+use evenkeel_control::mutants::{
+    ID_FOLLOWS_NAME, READY_BEFORE_REBUILD, READY_BEFORE_SETTLED, REPLACED_WITHOUT_QUORUM,
+};
 use evenkeel_host::memory::seeds;
 use evenkeel_node_service::mutants::INITIAL_MEMBER_BY_NAME;
 use evenkeel_sim::unattended::run;
@@ -17,6 +19,8 @@ fn mutants_are_caught() {
         (&[ID_FOLLOWS_NAME], "two volumes have the id"),
         (&[INITIAL_MEMBER_BY_NAME], "two volumes have the id"),
         (&[REPLACED_WITHOUT_QUORUM], "got an id without a quorum"),
+        (&[READY_BEFORE_REBUILD], "is ready, but"),
+        (&[READY_BEFORE_SETTLED], "is ready, but"),
     ] {
         let found = (0..20).find_map(|seed| run(seed, mutant).err());
         assert!(found.as_ref().is_some_and(|found| found.contains(violation)), "{mutant:?}: {found:?}");

@@ -131,6 +131,12 @@ requests! {
     /// Those of [`Control::on_report`].
     health.handle_health_report(message: &'a HealthReport) -> HealthReportAck;
 
+    /// Whether a node that started empty must still wait for replicas.
+    ///
+    /// # Errors
+    /// If this member does not lead the catalogue, or the node is not registered or was removed.
+    health.rebuild_state(request: &'a evenkeel_wire::message::AskRebuild) -> evenkeel_wire::message::RebuildState;
+
     /// The state of the cluster and its problems.
     ///
     /// # Errors

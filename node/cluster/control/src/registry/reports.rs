@@ -208,6 +208,12 @@ impl Reports {
         self.0.borrow().has_reported(id, shards)
     }
 
+    /// Whether every shard of a node has reported at or after this time.
+    pub(crate) fn has_reported_since(&self, row: &NodeRow, since_ns: u64) -> bool {
+        let shards = &self.0.borrow().shards;
+        places(row.id, row.shards).all(|place| shards.get(&place).is_some_and(|last| last.at_ns >= since_ns))
+    }
+
     /// Whether a node has stopped sending heartbeats.
     pub(crate) fn is_silent(&self, id: NodeId, now_ns: u64) -> bool {
         let state = self.0.borrow();

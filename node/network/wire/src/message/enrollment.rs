@@ -1,7 +1,8 @@
-//! Messages by which empty nodes find a cluster and get their ids. Each names the cluster, and needs no handshake.
+//! Messages by which empty nodes find a cluster, get their ids and become ready. Those that name the cluster need no
+//! handshake.
 
 use super::NodeAddress;
-use evenkeel_model::{ClusterId, NodeId, ShardAddr};
+use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardAddr};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// A node with its name.
@@ -68,6 +69,26 @@ pub enum Enrolled {
     Wait(String),
 }
 
+/// Asks the catalogue's leader whether a node that started empty must still wait for replicas.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct AskRebuild {
+    /// The node, which is registered.
+    pub node: NodeId,
+    /// Milliseconds since it started. Only a later heartbeat proves that another node has outlived its predecessor.
+    pub uptime_ms: u64,
+    /// The nodes that were running at some time since it started empty. `None` if it has restarted and does not know.
+    pub seen: Option<Vec<NodeId>>,
+}
+
+/// The response to [`AskRebuild`].
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct RebuildState {
+    /// One of the partitions that lack a replica which the node could supply, if there is any.
+    pub awaited: Option<PartitionId>,
+    /// The nodes that are known to run.
+    pub running: Vec<NodeId>,
+}
+
 impl NamedNode {
     /// Whether it has an id.
     pub fn is_member(&self) -> bool {
@@ -81,10 +102,14 @@ crate::kinds!(
     FormCluster => FormCluster,
     Enroll => Enroll,
     Enrolled => Enrolled,
+    AskRebuild => AskRebuild,
+    RebuildState => RebuildState,
 );
 
 evenkeel_model::from_archived!(
     ArchivedNamedNode as NamedNode,
     ArchivedMembership as Membership,
-    ArchivedEnrolled as Enrolled
+    ArchivedEnrolled as Enrolled,
+    ArchivedAskRebuild as AskRebuild,
+    ArchivedRebuildState as RebuildState
 );
