@@ -15,7 +15,7 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 /// Arguments of `evenkeel health`.
 #[derive(Args)]
 pub struct HealthArguments {
-    /// URL of the DynamoDB API, or of any server's admin endpoint.
+    /// URL of the DynamoDB API, or of any server's admin endpoint. End it with /livez to check liveness instead.
     #[arg(default_value = "http://127.0.0.1:8000", value_parser = readiness_url)]
     url: Uri,
     /// Keep trying for this many seconds.
@@ -56,7 +56,11 @@ pub fn run(HealthArguments { url, wait, ca }: &HealthArguments) -> Result<(), He
 }
 
 fn readiness_url(text: &str) -> Result<Uri, &'static str> {
-    let url = format!("{}/readyz", text.trim_end_matches('/').trim_end_matches("/readyz")).parse::<Uri>();
+    let text = text.trim_end_matches('/');
+    let (base, path) = text
+        .strip_suffix("/livez")
+        .map_or((text.trim_end_matches("/readyz"), "readyz"), |base| (base, "livez"));
+    let url = format!("{base}/{path}").parse::<Uri>();
     let url = url.ok().filter(|url| matches!(url.scheme_str(), Some("http" | "https")));
     url.ok_or("expected a URL such as http://127.0.0.1:8000")
 }
@@ -74,6 +78,19 @@ async fn probe(url: &Uri, ca: Option<&Path>) -> Result<(), String> {
         StatusCode::OK => Ok(()),
         status => {
             Err(format!("{status}: {}", String::from_utf8_lossy(response.body()).trim().escape_debug()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readiness_is_probed_unless_the_url_names_liveness() {
+        for (end, path) in [("", "/readyz"), ("/", "/readyz"), ("/readyz", "/readyz"), ("/livez/", "/livez")]
+        {
+            assert_eq!(readiness_url(&format!("http://db1:9101{end}")).unwrap().path(), path);
         }
     }
 }

@@ -100,8 +100,9 @@ spec:
         {{- if $isRouter }}
         - {name: api, containerPort: 8000}
         {{- end }}
-      # A server may wait a day for its cluster. Routers then stay ready: tables outlive the catalogue's quorum.
-      startupProbe: {httpGet: {path: /readyz, port: admin}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 43200}
+      # A node is not ready while it rebuilds, however long that takes, so only /livez may restart it.
+      # Other servers may wait a day for their cluster. Routers then stay ready: tables outlive the catalogue's quorum.
+      startupProbe: {httpGet: {path: {{ ternary "/livez" "/readyz" $isNode }}, port: admin}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 43200}
       readinessProbe: {httpGet: {path: {{ ternary "/readyz" "/livez" $isNode }}, port: admin}, periodSeconds: 3, timeoutSeconds: 3}
       livenessProbe: {httpGet: {path: /livez, port: admin}, timeoutSeconds: 5, failureThreshold: 6}
       {{- else }}
