@@ -1,7 +1,9 @@
 //! Split forwarding: the child partitions that serve a range of their parent.
 //!
 //! Clients address the parent until they refresh their routes. Meanwhile the children serve those requests on every
-//! core that has them.
+//! core that has them. That holds only for requests that name their keys, which pass [`ShardContext::owner`] or
+//! [`owners`]. All others are about the named partition itself, pass [`ShardContext::partition`], and are rejected after a
+//! split.
 
 use crate::context::ShardContext;
 use crate::item_request::{KeyRequest, leader_timeout};
@@ -9,7 +11,7 @@ use crate::mutants::{ABSENT_CHILD_SKIPPED, KEY_NOT_FORWARDED};
 use crate::response::Rejection;
 use crate::session::Session;
 use evenkeel_control::Nodes;
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{Disk, Mutant, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Ballot, Generation, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::{Partition, Redirect, Shard};
@@ -91,6 +93,19 @@ impl<D: Disk, R: Runtime> ShardContext<D, R> {
         let owner = owner
             .filter(|owner| !self.runtime.mutant_enabled(KEY_NOT_FORWARDED) || owner.row().id == target.id);
         owner.ok_or_else(|| self.missing(target.id, target.generation))
+    }
+
+    /// Like [`partition`](Self::partition), with a mutant that lets the left child answer for its parent.
+    pub(crate) fn feed_partition(
+        &self,
+        id: PartitionId,
+        generation: Generation,
+        forwarded: Mutant,
+    ) -> Result<Rc<Partition<D, R>>, Rejection> {
+        self.partition(id, generation).or_else(|missing| match self.shard.children(id).as_slice() {
+            [left, _] if self.runtime.mutant_enabled(forwarded) => Ok(Rc::clone(left)),
+            _ => Err(missing),
+        })
     }
 
     /// Calls a partition. If it has no leader, waits up to `max_wait` and retries if this member becomes leader.
@@ -178,6 +193,7 @@ mod tests {
             Some(owners.iter().map(|owner| owner.row().id.0).collect::<Vec<_>>())
         };
         assert_eq!((at(14), at(15), over(0, None)), (Some(7), Some(7), Some(vec![7])));
+        assert_eq!((at(9), at(20)), (None, None), "naming a partition does not make a key its own");
 
         split(&runtime, &disk, &shard);
         assert_eq!((at(14), at(15), at(20)), (Some(8), Some(9), None));

@@ -4,6 +4,9 @@ use evenkeel_host::Mutant;
 
 /// The load on metadata servers then depends on the clients' caches.
 pub const HIT_NOT_ASKED: Mutant = Mutant("client: an operation whose route is cached is not looked up");
+/// As up to release 0.2.0. Nodes of that release then return the records of another shard.
+pub const FEED_ROUTE_UNCHECKED: Mutant =
+    Mutant("client: a stream shard is read by a route from before its split");
 /// The write can be applied twice.
 pub const RESENT_AS_NEW: Mutant = Mutant("client: a write of unknown outcome is resent with a new token");
 /// A write that was applied can be reported as not applied.

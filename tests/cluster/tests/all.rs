@@ -54,6 +54,7 @@ mod service_manager;
 mod stale_disk;
 mod startup_wait;
 mod stored;
+mod streams;
 mod test_double;
 mod throughput;
 mod unattended;

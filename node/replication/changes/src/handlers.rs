@@ -1,10 +1,10 @@
 //! Handlers for feed requests from other cores and from stream readers.
 
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::system_rows::SystemRow;
-use evenkeel_model::{PartitionId, Slot};
-use evenkeel_partition::{Batch, ChangePage, Partition, ReadError, Shard, WriteError};
+use evenkeel_partition::{Batch, ChangePage, Partition, ReadError, WriteError};
 use evenkeel_wire::message::{ArchivedTakeChanges, Changes, ChangesAck, ReadChanges, Row};
 use std::rc::Rc;
 
@@ -32,23 +32,8 @@ impl Records {
     }
 }
 
-/// The first key of a batch, by which its partition is found.
-pub fn first_key<'a>(request: &'a ArchivedTakeChanges<'_>) -> &'a [u8] {
-    request.rows.first().map(|row| &*row.key).unwrap_or_default()
-}
-
-/// Applies rows to an index partition, or to the child that owns them. Applies none if they span both children.
+/// Applies a batch to the index partition that it names, and returns that partition's cursor.
 pub async fn apply_changes<D: Disk, R: Runtime>(
-    shard: &Shard<D, R>,
-    request: &ArchivedTakeChanges<'_>,
-) -> Result<ChangesAck, WriteError> {
-    let id = PartitionId::from(&request.partition);
-    let owner = shard.owner(id, (&request.generation).into(), first_key(request));
-    apply_changes_in(&*owner.ok_or(WriteError::NotOwned(id))?, request).await
-}
-
-/// Applies the rows to this partition.
-pub async fn apply_changes_in<D: Disk, R: Runtime>(
     partition: &Partition<D, R>,
     request: &ArchivedTakeChanges<'_>,
 ) -> Result<ChangesAck, WriteError> {
@@ -57,18 +42,11 @@ pub async fn apply_changes_in<D: Disk, R: Runtime>(
     Ok(ChangesAck { upto: partition.index_writer().apply_changes(&Batch { feed, after, upto, rows }).await? })
 }
 
-/// Reads stream records from the partition that owns the feed, or from its left child.
+/// Reads stream records from the partition that the request names.
 pub async fn read_changes<D: Disk, R: Runtime>(
-    shard: &Shard<D, R>,
+    partition: &Partition<D, R>,
     request: &ReadChanges,
 ) -> Result<Records, ReadError> {
-    let left_half = || {
-        // A lone child may be the right child, which has a different feed.
-        let halves = shard.children(request.partition);
-        halves.first().filter(|_| halves.len() == 2).cloned()
-    };
-    let partition = shard.serving(request.partition, request.generation).or_else(left_half);
-    let partition = partition.ok_or(ReadError::NotOwned(request.partition))?;
     if partition.term().is_none() {
         return Err(partition.redirect().into());
     }
@@ -117,7 +95,7 @@ fn records_of<'a>(
 mod tests {
     use super::*;
     use evenkeel_model::changes::Cause;
-    use evenkeel_model::{Generation, TableId};
+    use evenkeel_model::{Generation, PartitionId, TableId};
 
     const STREAM: u64 = 5;
 

@@ -2,7 +2,8 @@
 
 use crate::admission::Admission;
 use crate::context::ShardContext;
-use crate::item_request::KeyRequest;
+use crate::item_request::leader_timeout;
+use crate::mutants::{BATCH_FORWARDED, STREAM_READ_FORWARDED};
 use crate::response::{Response, reply};
 use crate::session::Session;
 use evenkeel_changes::handlers;
@@ -22,11 +23,14 @@ pub(super) async fn apply_changes<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let batch = decode::<TakeChanges>(frame)?;
-    let key = handlers::first_key(batch);
-    let request = KeyRequest::new(&frame.header, &batch.partition, &batch.generation, key);
-    let owner = admission.context.owner(&request)?;
-    let take = async |owner: &Partition<D, R>| handlers::apply_changes_in(owner, batch).await;
-    let taken = admission.context.call_owner(session, &request, owner.clone(), take).await?;
+    let (context, id, generation) =
+        (&admission.context, (&batch.partition).into(), (&batch.generation).into());
+    // The sender skips all rows up to the cursor in the response, so a child must not answer for its sibling.
+    let owner = context.feed_partition(id, generation, BATCH_FORWARDED)?;
+    let take = async |owner: &Partition<D, R>| handlers::apply_changes(owner, batch).await;
+    let taken = context.ask(&owner, || leader_timeout(&frame.header), take).await;
+    let taken = taken.map_err(|rejection| context.add_route(session, &owner, rejection))?;
+    let taken = taken.ok_or_else(|| context.missing(id, generation))?;
     // Writers were already charged, but this load may call for a split.
     for row in batch.rows.iter() {
         let bytes = row.item.as_deref().map_or(0, stored_item_bytes);
@@ -45,7 +49,8 @@ pub(super) async fn read_changes<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let request = ReadChanges::from(decode::<ReadChanges>(frame)?);
-    let records = handlers::read_changes(&context.shard, &request).await?;
+    let partition = context.feed_partition(request.partition, request.generation, STREAM_READ_FORWARDED)?;
+    let records = handlers::read_changes(&partition, &request).await?;
     Ok(reply(&frame.header, &records.answer()))
 }
 
@@ -54,8 +59,7 @@ pub(super) async fn list_stream_shards<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let request = decode::<ListStreamShards>(frame)?;
-    let (id, generation) = ((&request.partition).into(), (&request.generation).into());
-    let partition = context.shard.serving(id, generation).ok_or_else(|| context.missing(id, generation))?;
+    let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
     let (shards, end) = partition.changelog().stream_shards(request.stream.into()).await?;
     let (lower, shards) =
         (partition.row().lower.clone(), shards.into_iter().map(commands::shard_state).collect());
@@ -67,8 +71,7 @@ pub(super) async fn seek_stream<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let request = decode::<SeekStream>(frame)?;
-    let (id, generation) = ((&request.partition).into(), (&request.generation).into());
-    let partition = context.shard.serving(id, generation).ok_or_else(|| context.missing(id, generation))?;
+    let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
     let next = Some(partition.changelog().seek(request.at_ms.into()).await?);
     let oldest = partition.changelog().trim_point().await?;
     Ok(reply(&frame.header, &Changes { next, oldest, rows: Vec::new() }))

@@ -2,6 +2,7 @@
 
 use super::items::Items;
 use crate::context::ShardContext;
+use crate::item_request::KeyRequest;
 use crate::response::{Response, reply};
 use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
@@ -25,9 +26,7 @@ pub(super) async fn weigh_collection<D: Disk, R: Runtime>(
     frame: &Frame,
 ) -> Response {
     let request = decode::<WeighCollection>(frame)?;
-    let (id, generation) = ((&request.partition).into(), (&request.generation).into());
-    let owner =
-        context.shard.owner(id, generation, &request.key).ok_or_else(|| context.missing(id, generation))?;
-    let bytes = owner.measure(&request.key).await?;
+    let target = KeyRequest::new(&frame.header, &request.partition, &request.generation, &request.key);
+    let bytes = context.owner(&target)?.measure(&request.key).await?;
     Ok(reply(&frame.header, &CollectionWeight { bytes }))
 }

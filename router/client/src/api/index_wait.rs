@@ -4,10 +4,9 @@
 //! client, so the wait covers the writes of all clients.
 
 use crate::api::attributes::Bounds;
-use crate::api::streams::ListShards;
 use crate::client::Client;
 use crate::routing::fan_out::call_each;
-use evenkeel_caller::{Backoff, Error};
+use evenkeel_caller::{Backoff, DescribeFeed, Error};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{Slot, TableId};
 use std::sync::Arc;
@@ -47,7 +46,7 @@ impl Client {
         let mut backoff = Backoff { next: BACKOFF_MIN, max: BACKOFF_MAX };
         let mut target = Slot(u64::MAX);
         loop {
-            match self.inner().call(&ListShards { table, key }, deadline).await {
+            match self.inner().call(&DescribeFeed { table, key, stream: None }, deadline).await {
                 Ok((bounds, feed)) => {
                     // Later writes do not prolong the wait, and a failover may discard unacknowledged ones. Child
                     // partitions continue their parent's slots, so the target also holds after a split.

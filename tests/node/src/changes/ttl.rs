@@ -59,7 +59,7 @@ fn a_stream_keeps_its_records_for_a_day() {
             records_max: 1000,
             bytes_max: 1 << 20,
         };
-        let read = world.run(read_changes(&world.shard(TABLES), &request)).unwrap();
+        let read = world.run(read_changes(&partition, &request)).unwrap();
         (read.rows.len(), read.oldest > FeedPosition::default())
     };
     world.write(1, Some(attributes(1, &[])));

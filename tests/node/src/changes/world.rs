@@ -65,7 +65,11 @@ impl Network {
 
     /// Delivers an encoded batch to a core.
     async fn take(&self, shard: &TestShard, sent: &Frame) -> WorkerReply {
-        match handlers::apply_changes(shard, decode::<TakeChanges>(sent).unwrap()).await {
+        let batch = decode::<TakeChanges>(sent).unwrap();
+        let Some(partition) = shard.serving((&batch.partition).into(), (&batch.generation).into()) else {
+            return WorkerReply::Refused(RefusalCode::WrongPartition);
+        };
+        match handlers::apply_changes(&partition, batch).await {
             Ok(taken) => WorkerReply::Taken(taken.upto),
             Err(WriteError::NotOwned(_)) => WorkerReply::Refused(RefusalCode::WrongPartition),
             Err(WriteError::NotLeader(_)) => WorkerReply::Elsewhere(None),

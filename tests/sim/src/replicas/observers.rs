@@ -1,11 +1,9 @@
 //! Checks and counts the requests and responses that enter and leave a core. Nothing here changes them.
 
-use super::LocalShard;
 use super::message_tap::check_read;
 use super::node::Node;
 use crate::cluster::may_be_initial;
 use crate::names::partition_number;
-use evenkeel_changes::handlers::first_key;
 use evenkeel_model::{MemberId, PartitionId, Slot};
 use evenkeel_wire::message::{
     AskFeed, AskLed, ChangesAck, CreatePartition, Finish, Get, GetResponse, LedResponse, MetadataState,
@@ -60,22 +58,14 @@ impl Node {
 
     /// An index partition never reports a lower cursor than it, or its parent, has reported before.
     fn observe_batch(self: Rc<Self>, request: Frame) -> Option<Observer> {
-        let feed = u64::from(decode::<TakeChanges>(&request).ok()?.feed);
-        let owner = move |shard: &LocalShard| {
-            let batch = decode::<TakeChanges>(&request).ok()?;
-            shard.owner((&batch.partition).into(), (&batch.generation).into(), first_key(batch))
-        };
-        let first = owner(&self.shard)?;
+        let batch = decode::<TakeChanges>(&request).ok()?;
+        let (id, feed) = (PartitionId::from(&batch.partition), u64::from(batch.feed));
+        let named = self.shard.serving(id, (&batch.generation).into())?;
         let cursor = |id| self.outbox.watch().taken(partition_number(id), feed);
-        let before = cursor(first.row().id).max(first.row().parent.map_or(0, cursor));
+        let before = cursor(id).max(named.row().parent.map_or(0, cursor));
         Some(Box::new(move |response| {
-            if let (Ok(taken), Some(owner)) = (decode::<ChangesAck>(response), owner(&self.shard)) {
-                self.outbox.watch().takes(
-                    partition_number(owner.row().id),
-                    feed,
-                    before,
-                    Slot::from(&taken.upto).0,
-                );
+            if let Ok(taken) = decode::<ChangesAck>(response) {
+                self.outbox.watch().takes(partition_number(id), feed, before, Slot::from(&taken.upto).0);
             }
         }))
     }

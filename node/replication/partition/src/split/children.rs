@@ -46,9 +46,12 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     }
 
     /// The local replica that serves a key: the partition's or, after a split, that of the child that owns the key.
+    ///
+    /// This is only for requests about keys. A request about a partition's own state, such as its feed or its cursors,
+    /// needs [`serving`](Self::serving): the sender would take a child's state for that of both children.
     pub fn owner(&self, id: PartitionId, generation: Generation, key: &[u8]) -> Option<Rc<Partition<D, R>>> {
         let child = || self.children(id).into_iter().find(|child| child.row().owns(key));
-        self.serving(id, generation).or_else(child)
+        self.serving(id, generation).filter(|named| named.row().owns(key)).or_else(child)
     }
 
     /// Prepares the core for a child partition's replica, and starts it if the child is known here. A local parent

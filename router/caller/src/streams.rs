@@ -1,0 +1,260 @@
+//! The stream reader: lists a partition's stream shards, and reads their records.
+//!
+//! A feed is identified by the lower bound of its partition, because the left child of a split continues it. A cached
+//! route that owns that key may predate the split that began the feed, so a response counts only if the bounds are equal.
+
+use crate::mutants::FEED_ROUTE_UNCHECKED;
+use crate::{
+    Caller, Destination, Effect, Error, LaneChoice, Options, Request, RequestWriter, Route, StoredItem,
+    Transport, stored,
+};
+use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::changes::FeedPosition;
+use evenkeel_model::limits::PAGE_BYTES_MAX;
+use evenkeel_model::{PartitionId, Slot};
+use evenkeel_wire::message::{
+    ArchivedRow, AskFeed, Changes, FeedState, ListStreamShards, ReadChanges, ShardState,
+};
+use evenkeel_wire::{DecodeError, Frame, decode};
+
+/// Bytes of a [`FeedPosition`] in a key.
+const POSITION_BYTES: usize = 10;
+
+/// A partition's inclusive lower and exclusive upper bound.
+type Bounds = (Vec<u8>, Option<Vec<u8>>);
+
+/// A stream shard: the records written by one partition within a few hours.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedShard {
+    /// The lower bound of the partition that now stores the records. Reads are routed by this key.
+    pub lower: Vec<u8>,
+    /// The shard's id. The first shard of a partition has the partition's id.
+    pub partition: PartitionId,
+    /// The id of the parent shard, which must be read first.
+    pub parent: Option<PartitionId>,
+    /// The records start after this slot.
+    pub begins: Slot,
+    /// The slot at which the shard ends, if it is closed.
+    pub ends: Option<Slot>,
+    /// There were no records after this slot at the time of the request.
+    pub last: Slot,
+    /// The earliest possible record time, in Unix milliseconds.
+    pub began_ms: u64,
+}
+
+/// Records of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedPage {
+    /// Where to resume; `None` if the shard has ended.
+    pub next: Option<FeedPosition>,
+    /// The oldest retained record.
+    pub oldest: FeedPosition,
+    /// The changes and their positions, for [`Change::parse`](evenkeel_model::changes::Change::parse).
+    pub changes: Vec<(FeedPosition, StoredItem)>,
+}
+
+impl<T: Transport> Caller<'_, T> {
+    /// The key range of the partition that owns a key, and its shards of the row's stream, even if that was replaced
+    /// since.
+    pub async fn list_shards(
+        self,
+        table: &TableRow,
+        key: &[u8],
+        options: Options<'_, T>,
+    ) -> Result<(Bounds, Vec<FeedShard>), Error> {
+        let mut request = DescribeFeed { table, key, stream: table.duties.stream.map(|stream| stream.since) };
+        let (bounds, feed) = loop {
+            match self.call(&request, options).await {
+                Err(error) if request.stream.is_some() && is_unsupported(&error) => request.stream = None,
+                described => break described?,
+            }
+        };
+        Ok((bounds, feed.shards.iter().map(|state| listed_shard(state, &feed)).collect()))
+    }
+
+    /// The current state of a shard; `None` if it is no longer listed.
+    pub async fn refresh_shard(
+        self,
+        table: &TableRow,
+        shard: &FeedShard,
+        options: Options<'_, T>,
+    ) -> Result<Option<FeedShard>, Error> {
+        let ((lower, _), shards) = self.list_shards(table, &shard.lower, options).await?;
+        // In another partition's list the shard would be missing, and so pass for finished.
+        if lower != shard.lower {
+            let (id, name) = (shard.partition, &table.name);
+            return Err(Error::invalid(format!(
+                "stream shard {id} is in no partition of table {name}; list the stream's shards again"
+            )));
+        }
+        Ok(shards.into_iter().find(|now| now.partition == shard.partition))
+    }
+
+    /// Reads up to `records_max` records at or after `from`. The shard may have ended since it was listed.
+    pub async fn read_shard(
+        self,
+        table: &TableRow,
+        shard: &FeedShard,
+        from: FeedPosition,
+        records_max: u32,
+        options: Options<'_, T>,
+    ) -> Result<FeedPage, Error> {
+        let stream = table.duties.stream.ok_or_else(|| Error::invalid("the table has no stream"))?.since;
+        let trusts_any_route = self.0.mutant_enabled(FEED_ROUTE_UNCHECKED);
+        let read = ReadShard { table, shard, stream, from, records_max, trusts_any_route };
+        let page = loop {
+            match self.call(&read, options).await? {
+                Some(page) => break page,
+                // Nodes of all releases reject a listing of a split partition, which replaces the cached route.
+                None => drop(self.refresh_shard(table, shard, options).await?),
+            }
+        };
+        if shard.ends.is_some() {
+            return Ok(page);
+        }
+        // The feed continues after a rotation or split, but its records belong to another shard.
+        let now = self.refresh_shard(table, shard, options).await?;
+        // An unlisted shard ended without records, or its records were trimmed.
+        Ok(match now.map_or(Some(Slot(0)), |now| now.ends) {
+            Some(end) => page.before(end),
+            None => page,
+        })
+    }
+}
+
+/// Whether a node has rejected a request as unknown, as those of earlier releases do.
+pub fn is_unsupported(error: &Error) -> bool {
+    let texts = ["unknown request kind", "does not support"];
+    matches!(error, Error::Internal { message } if texts.iter().any(|text| message.contains(text)))
+}
+
+fn listed_shard(state: &ShardState, feed: &FeedState) -> FeedShard {
+    let ShardState { partition, parent, begins, ends, began_ms } = *state;
+    let last = ends.map_or(feed.end, |end| end.min(feed.end));
+    FeedShard { lower: feed.lower.clone(), partition, parent, begins, ends, last, began_ms }
+}
+
+impl FeedPage {
+    /// Truncates the page before the shard's end slot.
+    fn before(mut self, end: Slot) -> FeedPage {
+        self.changes.retain(|(turn, _)| turn.slot < end);
+        self.next = self.next.filter(|next| next.slot < end);
+        self
+    }
+}
+
+/// Requests the key range and feed state of the partition that owns a key.
+pub struct DescribeFeed<'a> {
+    /// The table.
+    pub table: &'a TableRow,
+    /// An encoded key.
+    pub key: &'a [u8],
+    /// The stream whose shards to list. With `None` it is the partition's latest, and the response has index cursors.
+    pub stream: Option<u64>,
+}
+
+impl Request for DescribeFeed<'_> {
+    type Answer = (Bounds, FeedState);
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, self.key)
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        match self.stream {
+            Some(stream) => out.write(&ListStreamShards { partition, generation, stream }),
+            None => out.write(&AskFeed { partition, generation }),
+        }
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
+        Ok(((route.lower.clone(), route.upper.clone()), decode::<FeedState>(frame)?.into()))
+    }
+}
+
+/// Reads records of a shard.
+struct ReadShard<'a> {
+    table: &'a TableRow,
+    shard: &'a FeedShard,
+    stream: u64,
+    from: FeedPosition,
+    records_max: u32,
+    /// Set only by a mutant.
+    trusts_any_route: bool,
+}
+
+impl Request for ReadShard<'_> {
+    /// `None` if the route led to an ancestor of the partition that has the feed.
+    type Answer = Option<FeedPage>;
+
+    fn effect(&self) -> Effect {
+        Effect::Read
+    }
+
+    fn lane(&self) -> LaneChoice {
+        LaneChoice::Bulk
+    }
+
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(self.table, &self.shard.lower)
+    }
+
+    fn encode(&self, route: &Route, out: RequestWriter<'_>) {
+        let Route { partition, generation, .. } = *route;
+        let ReadShard { shard, stream, from, records_max, .. } = *self;
+        let (before, bytes_max) = (shard.ends, PAGE_BYTES_MAX as u32);
+        let read = ReadChanges { partition, generation, stream, from, before, records_max, bytes_max };
+        out.write(&read);
+    }
+
+    fn read(&self, route: &Route, frame: &Frame) -> Result<Option<FeedPage>, DecodeError> {
+        // An ancestor with the same lower bound had the same feed. For any other, a node of release 0.2.0 or earlier
+        // responds with the left child's records.
+        if route.lower != self.shard.lower && !self.trusts_any_route {
+            return Ok(None);
+        }
+        let page = decode::<Changes>(frame)?;
+        let change = |row: &ArchivedRow<'_>| Some((position_of(&row.key)?, stored(frame, Some(&*row.item))?));
+        let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();
+        Ok(Some(FeedPage {
+            next: page.next.as_ref().map(FeedPosition::from),
+            oldest: (&page.oldest).into(),
+            changes: changes.ok_or_else(|| DecodeError::Malformed("invalid change record key".to_owned()))?,
+        }))
+    }
+}
+
+/// The feed position at the end of a change's key.
+fn position_of(key: &[u8]) -> Option<FeedPosition> {
+    FeedPosition::from_bytes(key.last_chunk::<POSITION_BYTES>()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    #[test]
+    fn a_page_ends_with_its_shard() {
+        let turn = |slot| FeedPosition::first_of(Slot(slot));
+        let page = |next, slots: &[u64]| {
+            let change = |slot: &u64| (turn(*slot), StoredItem::new(Bytes::new()));
+            FeedPage { next: Some(turn(next)), oldest: turn(1), changes: slots.iter().map(change).collect() }
+        };
+        let ended = FeedPage { next: None, ..page(0, &[3, 4]) };
+        let cases = [
+            (page(5, &[3, 4]), page(5, &[3, 4])),
+            (page(6, &[3, 4]), ended.clone()),
+            (page(9, &[3, 4, 7, 8]), ended),
+            (page(9, &[7, 8]), FeedPage { next: None, ..page(0, &[]) }),
+        ];
+        for (found, expected) in cases {
+            assert_eq!(found.before(Slot(6)), expected);
+        }
+    }
+}
