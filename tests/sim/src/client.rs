@@ -5,6 +5,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod operation;
+pub(crate) mod streams;
 pub(crate) mod transactions;
 pub(crate) mod transport;
 
@@ -185,6 +186,18 @@ impl Clients {
             self.env.runtime.spawn(transactions::run(Rc::clone(&coordinator), Rc::clone(items)));
             self.clients.push(coordinator);
         }
+    }
+
+    /// Starts a stream consumer. Its routers are of this release, or behave like those of 0.2.0.
+    pub(crate) fn begin_stream(&mut self, is_old_release: bool) -> Rc<streams::Consumer> {
+        let faults =
+            Faults { silence: REPLY_TIMEOUT, misroute_once_in: 16, is_old_release, ..Faults::default() };
+        let ids = (self.clients.len() as u64..).take(streams::ROUTERS);
+        let routers: Vec<_> = ids.map(|id| SimTransport::new(id, &self.env, faults)).collect();
+        self.clients.extend_from_slice(&routers);
+        let consumer = Rc::new(streams::Consumer::new(routers));
+        self.env.runtime.spawn(Rc::clone(&consumer).run());
+        consumer
     }
 
     /// Starts the workload of a disaster run.

@@ -15,7 +15,7 @@ pub enum Focus {
     Transactions,
     /// Index creation and deletion under writes.
     Indexes,
-    /// Partition splits and leader changes.
+    /// Partition splits and leader changes, under a stream consumer.
     Splits,
     /// Leaders isolated from other zones.
     Zones,

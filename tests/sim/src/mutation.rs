@@ -89,7 +89,7 @@ const fn row(mutant: Mutant, scenario: Scenario, violation: &'static str) -> Row
 }
 
 /// All mutants of random runs. Those that need several rare events at once have [scripted](crate::scripted) tests.
-pub static TABLE: [Row; 77] = [
+pub static TABLE: [Row; 79] = [
     row(partition::SENT_BEFORE_DURABLE, Scenario::PowerCuts, "promise broken").trap(1),
     row(partition::SWAP_BEFORE_LEARNED, Scenario::LogReplicas, "taken in early").trap(8),
     row(IDENTITY_REUSED, Scenario::Replacements, "false alarm: * outdated disk image").trap(9),
@@ -186,4 +186,6 @@ pub static TABLE: [Row; 77] = [
     row(partition::DELTA_STARTS_LATE, Scenario::CatchUp, "wrong: an incremental snapshot"),
     row(caller::PARTICIPANTS_NOT_RECORDED, Scenario::Stretched, "tables differ: * half of it is written")
         .focus(Focus::Transactions),
+    row(service::STREAM_READ_FORWARDED, Scenario::Splits, "wrong: a stream reader gets").focus(Focus::Splits),
+    row(service::BATCH_FORWARDED, Scenario::Splits, "wrong: * an index batch reaches a child"),
 ];

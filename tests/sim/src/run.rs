@@ -14,6 +14,7 @@ mod disaster;
 mod features;
 
 use crate::census::Census;
+use crate::client::streams::Consumer;
 use crate::client::{Clients, Workload};
 use crate::cluster::{Core, CoreAddr, OUTCOMES_BYTES_MAX, REPLICAS, ReplicaState, Shape, Throttle};
 use crate::coverage::Counts;
@@ -35,6 +36,7 @@ use evenkeel_host::memory::Random;
 use features::BackfillCheck;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// A seed counts only with at least this many operations of clients.
 pub const OPERATIONS_MIN: u64 = 1_000;
@@ -100,6 +102,8 @@ pub struct Report {
 
 /// One seed in this many encrypts its disks.
 const ENCRYPTED_EVERY: u64 = 7;
+/// One seed in this many reads streams through routers of this release.
+const UPGRADED_ROUTERS_EVERY: u64 = 3;
 /// One seed in this many has zones that are up to 200 ms apart.
 const STRETCHED_EVERY: u64 = 19;
 
@@ -146,6 +150,11 @@ impl Plan {
     /// Whether the run encrypts disks.
     pub fn is_encrypted(&self) -> bool {
         self.has_extra(ENCRYPTED_EVERY, 6)
+    }
+
+    /// Whether stream readers omit their own check of routes, which would mask that of the nodes.
+    pub fn has_old_routers(&self) -> bool {
+        self.seed % UPGRADED_ROUTERS_EVERY != 2
     }
 
     /// Whether the run has an extra that one seed in `every` gets.
@@ -248,9 +257,10 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         marks: BTreeMap::new(),
         compared: BTreeSet::new(),
         filling: BackfillCheck::default(),
+        consumer: None,
         archived: Archived::default(),
     };
-    simulation.run()
+    simulation.run(focus)
 }
 
 struct Simulation<C: Core> {
@@ -270,13 +280,16 @@ struct Simulation<C: Core> {
     compared: BTreeSet<(usize, u64, CoreAddr)>,
     /// The check of the latest index backfill.
     filling: BackfillCheck,
+    /// The stream consumer, if the run has one.
+    consumer: Option<Rc<Consumer>>,
     /// What the archive is asked for in the end.
     archived: Archived,
 }
 
 impl<C: Core> Simulation<C> {
-    fn run(mut self) -> Result<Report, Violation> {
+    fn run(mut self, focus: Focus) -> Result<Report, Violation> {
         self.found()?;
+        self.begin_stream(focus);
         if self.plan.disaster {
             self.run_disaster()?;
         } else {

@@ -198,6 +198,11 @@ impl Tables {
             .collect()
     }
 
+    /// The positions of each key's stream records.
+    pub(crate) fn positions(&self) -> impl Iterator<Item = (&Vec<u8>, Vec<FeedPosition>)> {
+        self.clients.records.iter().map(|(key, records)| (key, records.keys().copied().collect()))
+    }
+
     /// Whether no item waits for the decision of a transaction.
     pub fn are_free(&self) -> bool {
         self.clients.prepared == 0 && self.hidden.values().all(|content| content.prepared == 0)

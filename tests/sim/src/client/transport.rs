@@ -7,6 +7,7 @@ use crate::coverage::Coverage;
 use crate::names::{core_of, place, table_name};
 use crate::watch::PromiseChecker;
 use bytes::BytesMut;
+use evenkeel_caller::mutants::FEED_ROUTE_UNCHECKED;
 use evenkeel_caller::{
     BudgetPolicy, Caller, CallerState, Deadline, Error, Failure, HedgePolicy, Hedging, LaneChoice,
     LookupMode, LookupOutcome, Outcome, PrefetchedRoute, RequestWriter, RetryBudget, RetryPolicy, Route,
@@ -61,6 +62,8 @@ pub struct Faults {
     pub detour_once_in: u64,
     /// Whether a core stays suspected after a lost connection. Otherwise connections are restored at once.
     pub remembers_losses: bool,
+    /// Whether it reads streams like release 0.2.0, and so depends on the nodes' check alone.
+    pub is_old_release: bool,
 }
 
 /// One client.
@@ -413,6 +416,7 @@ impl Transport for SimTransport {
     }
 
     fn mutant_enabled(&self, mutant: Mutant) -> bool {
-        self.env.runtime.mutant_enabled(mutant)
+        (self.faults.is_old_release && mutant == FEED_ROUTE_UNCHECKED)
+            || self.env.runtime.mutant_enabled(mutant)
     }
 }

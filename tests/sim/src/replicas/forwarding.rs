@@ -1,13 +1,15 @@
 //! Checks split forwarding: reads that name a split partition must agree with its children on the same core.
 //!
-//! A scan may be rejected, but one that completes returns every key of both children once, in order.
+//! A scan may be rejected, but one that completes returns every key of both children once, in order. Requests
+//! about the partition's own feed or cursors must be rejected.
 
 use super::node::Node;
 use super::observers::refusal_code;
 use super::replica_reader::all_items;
 use evenkeel_host::Runtime;
+use evenkeel_model::Slot;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_wire::message::{Get, Page, Range};
+use evenkeel_wire::message::{AskFeed, Get, ListStreamShards, Page, Range, SeekStream, TakeChanges};
 use evenkeel_wire::{RefusalCode, decode};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -51,6 +53,9 @@ impl Node {
 
     /// Returns `None` if a child cannot be read now.
     async fn probe(&self, parent: &PartitionRow) -> Option<Result<(), String>> {
+        if let Err(error) = self.probe_own_state(parent).await {
+            return Some(Err(error));
+        }
         let (children, mut expected) = (self.shard.children(parent.id), Vec::new());
         for child in &children {
             let items = all_items(Rc::clone(child)).await.ok().filter(|_| !child.is_split())?.items;
@@ -67,6 +72,24 @@ impl Node {
             false => Err(format!(
                 "a scan returns {found:x?}; {count} of its children are here, with {expected:x?}"
             )),
+        })
+    }
+
+    /// No child may answer for the state of its parent. The stream consumer checks that for `ReadChanges`.
+    async fn probe_own_state(&self, parent: &PartitionRow) -> Result<(), String> {
+        let (partition, generation) = (parent.id, parent.generation);
+        // It would change nothing, since it advances no cursor.
+        let batch =
+            TakeChanges { partition, generation, feed: 0, after: Slot(0), upto: Slot(0), rows: Vec::new() };
+        let responses = [
+            ("an index batch", self.request(&batch).await),
+            ("a feed query", self.request(&AskFeed { partition, generation }).await),
+            ("a shard listing", self.request(&ListStreamShards { partition, generation, stream: 0 }).await),
+            ("a stream seek", self.request(&SeekStream { partition, generation, stream: 0, at_ms: 0 }).await),
+        ];
+        responses.iter().try_for_each(|(request, response)| match refusal_code(response) {
+            Some(RefusalCode::WrongPartition | RefusalCode::Damaged) => Ok(()),
+            _ => Err(format!("{request} reaches a child")),
         })
     }
 

@@ -94,6 +94,23 @@ impl<C: Core> Simulation<C> {
         self.world.cores().find_map(|(_, core)| core.rows(partition, ticket))
     }
 
+    /// Starts a stream consumer in runs that concentrate on splits.
+    pub(super) fn begin_stream(&mut self, focus: Focus) {
+        if focus == Focus::Splits && !self.plan.disaster {
+            self.consumer = Some(self.clients.begin_stream(self.plan.has_old_routers()));
+        }
+    }
+
+    /// Waits until the consumer has read every stored record, then stops it.
+    fn finish_stream(&mut self, tables: &Tables) -> Result<(), Violation> {
+        let Some(consumer) = self.consumer.take() else { return Ok(()) };
+        let has_all =
+            |_: &Self| tables.positions().all(|(key, positions)| consumer.has_read(key, &positions));
+        self.until("a stream reader lacks records", LIVENESS_NS_MAX, has_all)?;
+        consumer.stop();
+        Ok(())
+    }
+
     /// Checks feeds and new indexes.
     pub(super) fn check_features(&mut self) -> Result<(), Violation> {
         if self.world.shape.items.is_none() {
@@ -198,6 +215,7 @@ impl<C: Core> Simulation<C> {
         let tables = self.tables_when("what follows from items does not come to rest", Tables::are_free)?;
         let transactions = self.world.watch.transactions().clone();
         tables.check(&items, &transactions).map_err(Violation::TablesDiffer)?;
+        self.finish_stream(&tables)?;
         if !items.has_stream() {
             self.tables_when("unneeded changes are retained", Tables::are_trimmed)?;
             return Ok(());
