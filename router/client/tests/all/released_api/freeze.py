@@ -182,7 +182,7 @@ class Printer:
         body = f"{path}{'::' * bool(types)}{types}({', '.join(names)})"
         if header["is_async"]:
             is_generic = any(one[0] != "'" for one in parameters) or any("impl " in one for one in inputs)
-            body = f"{body}.await" if is_generic or path in NOT_SEND else f"send({body}).await"
+            body = f"{body}.await" if is_generic or path.split("::")[-1] in NOT_SEND else f"send({body}).await"
         keyword = "const " * header["is_const"] + "async " * header["is_async"]
         arguments = ", ".join(f"{name}: {of}" for name, of in zip(names, inputs))
         return f"{keyword}fn @{angled(parameters)}({arguments}){output}{where} {{ {body} }}"
