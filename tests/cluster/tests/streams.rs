@@ -39,7 +39,8 @@ async fn a_router_that_knows_only_the_parent_reads_each_childs_own_records() {
         storage.insert("partition_bytes_max".to_owned(), PARTITION_BYTES_MAX.into());
     })
     .await;
-    let router = Router::start(directory.path());
+    let ports = ["EVENKEEL__HTTP__LISTEN", "EVENKEEL__ADMIN__LISTEN"].map(|name| (name, "127.0.0.1:0"));
+    let router = Router::start_with(directory.path(), &ports);
     let (mut fresh, mut stale) = (cluster.http().await, router.http().await);
     let mut create = create_table(TABLE, &[("pk", "S"), ("sk", "N")]);
     create["StreamSpecification"] = json!({ "StreamEnabled": true, "StreamViewType": "KEYS_ONLY" });
@@ -51,9 +52,11 @@ async fn a_router_that_knows_only_the_parent_reads_each_childs_own_records() {
         assert!(read(&mut fresh, &mut stale, &stream, &shard).await.is_empty());
     }
 
-    for number in 0..ITEMS {
-        fresh.put(TABLE, &item(number, &random.bytes(ITEM_BYTES))).await;
-    }
+    // One request, because a write during the split might be rejected.
+    let put =
+        |number| json!({ "Put": { "TableName": TABLE, "Item": item(number, &random.bytes(ITEM_BYTES)) } });
+    let puts: Vec<Value> = (0..ITEMS).map(put).collect();
+    fresh.call("TransactWriteItems", json!({ "TransactItems": puts })).await;
     let is_child = |shard: &Value| shard["ParentShardId"].is_string();
     until!(shards(&mut fresh, &stream).await.iter().any(is_child));
     for number in 0..ITEMS {
