@@ -1,9 +1,11 @@
 //! A received item: a slice of its frame, which is read in place or deserialized with serde.
 
 mod fault;
+mod floats;
 mod read;
 
 pub use fault::ItemFault;
+pub use floats::stored_number;
 
 use bytes::Bytes;
 use evenkeel_model::{ItemError, ItemView};

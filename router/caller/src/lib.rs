@@ -42,7 +42,7 @@ pub use coordinator::{
 pub use credit::{Credit, CreditPermit};
 pub use error::{Blame, Error, Quota, SeedFailure};
 pub use hedge::{HedgePolicy, Hedging};
-pub use item::{ItemFault, NUMBER, StoredItem, stored};
+pub use item::{ItemFault, NUMBER, StoredItem, stored, stored_number};
 pub use join::join_all;
 pub use operations::{Change, Consistency, GetItem, WriteItem, Written};
 pub use replicas::{Replicas, Target};

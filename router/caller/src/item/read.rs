@@ -1,7 +1,7 @@
 //! A zero-copy serde deserializer for stored items: strings and binaries borrow from the received bytes.
 
 use super::fault::ItemFault;
-use super::{NUMBER, StoredItem};
+use super::{NUMBER, StoredItem, floats};
 use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, Attributes, Number};
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{
@@ -18,6 +18,7 @@ impl StoredItem {
     /// # Errors
     /// [`ItemFault`] names the attribute that is missing, or does not fit.
     pub fn to<'a, T: Deserialize<'a>>(&'a self) -> Result<T, ItemFault> {
+        let _scope = floats::Scope::enter();
         T::deserialize(Value::Map(self.view().map_err(ItemFault::new)?.attributes()))
     }
 
@@ -77,7 +78,11 @@ fn visit_number<'de, V: Visitor<'de>>(number: Number, visitor: V) -> Result<V::V
     let text = number.to_string();
     match text.parse::<i64>() {
         Ok(value) => visitor.visit_i64(value),
-        Err(_) => visitor.visit_f64(text.parse::<f64>().map_err(ItemFault::new)?),
+        Err(_) => {
+            let float = text.parse::<f64>().map_err(ItemFault::new)?;
+            floats::record(float, number);
+            visitor.visit_f64(float)
+        }
     }
 }
 
@@ -96,7 +101,7 @@ where
     }
 }
 
-/// Methods that parse the number's text: the widest integers, and `f32` to avoid double rounding.
+/// Methods that parse the number's text: the widest integers, and floats, which need no record of their digits.
 macro_rules! parsed {
     ($($method:ident $visit:ident)*) => {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ItemFault> {
@@ -126,7 +131,9 @@ impl<'de> Deserializer<'de> for Value<'de> {
         }
     }
 
-    parsed! { deserialize_i128 visit_i128 deserialize_u128 visit_u128 deserialize_f32 visit_f32 }
+    parsed! {
+        deserialize_i128 visit_i128 deserialize_u128 visit_u128 deserialize_f32 visit_f32 deserialize_f64 visit_f64
+    }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ItemFault> {
         match self {
@@ -177,7 +184,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f64 char bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
+        bool i8 i16 i32 i64 u8 u16 u32 u64 char bytes byte_buf unit unit_struct seq tuple tuple_struct map struct
         identifier
     }
 }

@@ -157,6 +157,87 @@ fn types_need_not_match_the_item_exactly() {
     assert_eq!(item.to(), Ok(Ship { name: None, tons: "12.5".to_owned(), rest }));
 }
 
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Price {
+    net: Decimal,
+    taxes: Vec<Option<Decimal>>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Tagged {
+    Sale(Price),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged {
+    Text { net: String },
+    Price(Price),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type", content = "content")]
+enum Adjacent {
+    Sale(Price),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Flattened<T> {
+    #[serde(flatten)]
+    inner: T,
+}
+
+fn price(net: &str, tax: &str) -> Price {
+    let decimal = |text| Decimal(Number::parse(text).unwrap());
+    Price { net: decimal(net), taxes: vec![None, Some(decimal(tax))] }
+}
+
+#[test]
+fn decimals_are_exact_where_serde_buffers_values() {
+    fn check<T: Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug>(item: T) {
+        assert_eq!(stored(&item).to(), Ok(item));
+    }
+    let numbers = [
+        "12345678901234567.89",
+        "19.99",
+        "0.10000000000000000000000000000000000001",
+        "18446744073709551617",
+        "-9223372036854775809",
+        "-7",
+        "1.0000000000000000001e-130",
+    ];
+    for (net, tax) in numbers.into_iter().flat_map(|net| numbers.map(|tax| (net, tax))) {
+        check(Tagged::Sale(price(net, tax)));
+        check(Untagged::Price(price(net, tax)));
+        check(Adjacent::Sale(price(net, tax)));
+        check(Flattened { inner: price(net, tax) });
+        check(Flattened { inner: Tagged::Sale(price(net, tax)) });
+    }
+}
+
+#[test]
+fn buffered_decimals_that_round_to_the_same_float_are_an_error() {
+    for (net, tax) in [("0.1", "0.10000000000000000001"), ("12345678901234567.89", "12345678901234567.88")] {
+        let item = stored(&Tagged::Sale(price(net, tax)));
+        let fault = item.to::<Tagged>().unwrap_err();
+        assert!(fault.reason.starts_with("a Decimal cannot be read exactly"), "{fault}");
+        assert_eq!(item.to(), Ok(price(net, tax)));
+    }
+}
+
+#[test]
+fn buffered_floats_stay_floats_and_no_digits_outlive_their_item() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Rough {
+        net: f64,
+    }
+    let item = stored(&price("0.10000000000000000001", "1"));
+    assert_eq!(item.to(), Ok(Flattened { inner: Rough { net: 0.1 } }));
+    assert_eq!(item.to::<serde_json::Value>().unwrap()["net"], json!(0.1));
+    assert_eq!(serde_json::from_str::<Decimal>("0.1").unwrap(), price("0.1", "1").net);
+}
+
 #[test]
 fn type_mismatches_name_the_attribute() {
     #[derive(Debug, Deserialize)]

@@ -1,7 +1,7 @@
 //! Conversions from Rust types to attribute values and items, and wrappers for types that serde lacks.
 
 use super::write::{SET, ValueWriter};
-use evenkeel_caller::{ItemFault, NUMBER};
+use evenkeel_caller::{ItemFault, NUMBER, stored_number};
 use evenkeel_model::value::sorted_by_name;
 use evenkeel_model::{Attribute, AttributeValue, Attributes, KeyValue, Number};
 use serde::de::{self, Deserialize, Deserializer, SeqAccess, Visitor};
@@ -43,6 +43,9 @@ pub struct Binary(pub Vec<u8>);
 pub struct Set<C>(pub C);
 
 /// A number with all of its 38 digits, which neither integers nor `f64` have.
+///
+/// It is also exact inside tagged, untagged and flattened types. There, reading fails if the item has two different
+/// numbers that round to the same `f64`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Decimal(pub Number);
 
@@ -283,8 +286,12 @@ impl<'de> Visitor<'de> for DecimalVisitor {
         self.visit_str(&value.to_string())
     }
 
+    /// Stored numbers that serde has buffered arrive as floats.
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<Decimal, E> {
-        self.visit_str(&value.to_string())
+        match stored_number(value).map_err(E::custom)? {
+            Some(number) => Ok(Decimal(number)),
+            None => self.visit_str(&value.to_string()),
+        }
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<Decimal, D::Error> {
