@@ -7,8 +7,10 @@
 //! This module knows nothing of files, line numbers or sockets.
 
 pub mod cells;
+pub mod decimal_mark;
 pub(crate) mod ion;
 
+use crate::records::Unreadable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_model::key::encode_item_key;
@@ -115,6 +117,20 @@ pub enum ValueError {
     /// A cell that is not a number.
     #[error("{0:?} is not a number; write it as in 1234.5, without a unit or thousands separator")]
     NotANumber(String),
+    /// A cell with a decimal comma, where points are expected.
+    #[error(
+        "{0:?} is not a number; write it as in 1234.5, or pass --decimal-mark comma if the file has decimal commas"
+    )]
+    DecimalComma(String),
+    /// A cell that is not a number with a decimal comma.
+    #[error("{0:?} is not a number; with --decimal-mark comma, write it as in 1234,5 or 1.234,5")]
+    NotACommaNumber(String),
+    /// A cell whose point may be a decimal mark or separate thousands.
+    #[error(
+        "{0:?} is ambiguous: its point may be a decimal point or a thousands separator; pass --decimal-mark point \
+         or --decimal-mark comma"
+    )]
+    AmbiguousNumber(String),
     /// Not base64.
     #[error("binary values must be base64: {0}")]
     Base64(String),
@@ -199,25 +215,32 @@ pub fn change(text: &str, format: Format, schema: &KeySchema) -> Result<Change, 
     }
 }
 
-/// Whether a JSON text has more values than any item. Parsing it would take many times its length in memory.
-pub(crate) fn has_too_many_values(json: &str) -> bool {
+/// Rejects a JSON text with more values or a longer string than any item. Parsing it would take many times its length
+/// in memory.
+pub(crate) fn check_size(json: &str) -> Result<(), Unreadable> {
+    const STRING_BYTES_MAX: usize = "\\u0000".len() * limits::ITEM_BYTES_MAX;
     // `{"S":""},` counts twice below, and takes one byte of an item.
     const MARKS_MAX: usize = 2 * limits::ITEM_BYTES_MAX + 1024;
     if json.len() <= MARKS_MAX {
-        return false;
+        return Ok(());
     }
-    let (mut marks, mut in_string, mut bytes) = (0, false, json.bytes().enumerate());
+    let (mut marks, mut string_start, mut bytes) = (0, None, json.bytes().enumerate());
     while let Some((at, byte)) = bytes.next() {
         match byte {
-            b'"' => in_string = !in_string,
+            b'"' => match string_start.take() {
+                None => string_start = Some(at),
+                Some(start) if at - start > STRING_BYTES_MAX => return Err(Unreadable::LongString),
+                Some(_) => {}
+            },
             b'\\' => _ = bytes.next(),
             // A set has no size of its own.
             b'[' if json[..at].trim_ascii_end().ends_with("S\":") => {}
-            b',' | b'[' | b'{' if !in_string => marks += 1,
+            b',' | b'[' | b'{' if string_start.is_none() => marks += 1,
             _ => {}
         }
     }
-    marks > MARKS_MAX * if json.contains("\"OldImage\"") { 2 } else { 1 }
+    let images = if json.contains("\"OldImage\"") { 2 } else { 1 };
+    if marks > images * MARKS_MAX { Err(Unreadable::TooManyValues) } else { Ok(()) }
 }
 
 fn put(attributes: Attributes, schema: &KeySchema) -> Result<Change, LineError> {
@@ -372,7 +395,8 @@ fn type_of(raw: &RawValue) -> Option<&'static str> {
 /// The typed members under `Item`, also inside a put request, unless `Item` is itself an attribute.
 fn exported_item<'a>(members: &[(String, &'a RawValue)]) -> Option<Entries<'a>> {
     let [(name, raw)] = members else { return None };
-    if first_byte(raw) != b'{' || type_of(raw).is_some() {
+    // A lone attribute is the key, which is never a map. So `M` here is the name of the key.
+    if first_byte(raw) != b'{' || type_of(raw).is_some_and(|type_name| type_name != "M") {
         return None;
     }
     let Members(inner) = read::<Members<'a>>(raw).ok()?;

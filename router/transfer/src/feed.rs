@@ -1,13 +1,18 @@
 //! Reads sources one after the other.
 
+mod look_ahead;
+
+pub use look_ahead::LookAhead;
+
 use crate::convert::Change;
 use crate::convert::cells::Column;
-use crate::input::{Reopen, Source, Text, manifest};
+use crate::convert::decimal_mark::DecimalMark;
+use crate::input::{self, Pipe, Source, Text, manifest};
 use crate::records::{Notation, Records};
 use encoding_rs::Encoding;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::{KeyAttribute, KeySchema};
-use std::io;
+use std::io::{self, Read};
 use std::ops::ControlFlow;
 
 /// Stack of a thread that reads: unoptimised builds of the Ion parser use much of it for each level of nesting.
@@ -34,6 +39,8 @@ pub struct Feed {
     pub encoding: Option<&'static Encoding>,
     /// The types of non-string CSV columns.
     pub columns: Vec<Column>,
+    /// The decimal mark of CSV; `None` expects points, and rejects numbers that may mean something else.
+    pub decimal_mark: Option<DecimalMark>,
     /// The table that the records are for.
     pub table: String,
     /// Its keys.
@@ -74,6 +81,7 @@ impl Feed {
             notation: None,
             encoding: None,
             columns: Vec::new(),
+            decimal_mark: None,
             table: table.name.clone(),
             schema: table.schema.clone(),
             index_keys: local.chain(global).cloned().collect(),
@@ -89,35 +97,42 @@ impl Feed {
         count: impl Fn(u64) + Clone + Send + 'static,
         sink: &mut impl Sink,
     ) -> Result<ControlFlow<()>, ReadFault> {
+        let pipe = |source: &Source| {
+            let source = source.clone();
+            source.bytes().is_none().then(|| Pipe::new(move || source.open()))
+        };
+        let pipes: Vec<Option<Pipe>> = self.sources.iter().map(pipe).collect();
+        let raw = |index: usize, is_look_ahead| match &pipes[index] {
+            Some(pipe) => Ok(Box::new(pipe.reader(is_look_ahead)) as Box<dyn Read + Send>),
+            None => self.sources[index].open(),
+        };
+        let names = self.sources.iter().map(Source::name).collect();
+        let mut ahead = LookAhead::new(names, |index| input::open(raw(index, true)?, self.encoding, |_| ()));
         for (index, source) in self.sources.iter().enumerate() {
             let item_count = if let Source::Exported(_, item_count) = source { *item_count } else { None };
-            let text = source.open(self.encoding, count.clone());
-            let (again, encoding) = (source.clone(), self.encoding);
-            let reopen = source.bytes().map(|_| Box::new(move || again.open(encoding, |_| ())) as Reopen);
-            if self.read_text(index, &source.name(), text, reopen, item_count, sink)?.is_break() {
+            let text = raw(index, false).and_then(|raw| input::open(raw, self.encoding, count.clone()));
+            if self.read_text(index, text, &mut ahead, item_count, sink)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Reads a text as the source with this index and name. `item_count` is what its manifest states.
+    /// Reads a text as the source with this index in `ahead`. `item_count` is what its manifest states.
     ///
     /// # Errors
     /// It cannot be read further, or has another number of records.
     pub fn read_text(
         &self,
         index: usize,
-        name: &str,
         text: io::Result<Text>,
-        reopen: Option<Reopen>,
+        ahead: &mut LookAhead<'_>,
         item_count: Option<u64>,
         sink: &mut impl Sink,
     ) -> Result<ControlFlow<()>, ReadFault> {
-        let failed = |line, error| ReadFault { name: name.to_owned(), line, source: error };
-        let open =
-            |text| Records::new(text, self.notation.clone(), &self.schema, &self.index_keys, &self.columns);
-        let mut records = match text.and_then(open) {
+        let name = ahead.names[index].clone();
+        let failed = |line, error| ReadFault { name: name.clone(), line, source: error };
+        let mut records = match text.and_then(|text| self.records(text)) {
             Ok(records) => records,
             // An unrelated file in a folder fails alone.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -125,21 +140,43 @@ impl Feed {
             }
             Err(error) => return Err(failed(None, error)),
         };
-        records.select_table(&self.table, reopen);
-        let mut found = 0;
-        while let Some(record) =
+        let (mut found, mut has_decimal_points) = (0, None);
+        while let Some(mut record) =
             records.next_record(&self.schema).map_err(|error| failed(Some(records.line()), error))?
         {
             found += 1;
+            if let Some(table) = records.table()
+                && let Err(reason) = ahead.check_table(self, table)
+            {
+                record.change = Err(reason);
+            }
+            if let Some(ambiguity) = records.ambiguity()
+                && !*has_decimal_points.get_or_insert_with(|| ahead.has_decimal_points(self, index, &records))
+            {
+                record.change = Err(ambiguity.to_string());
+            }
             let origin = Origin { source: index, line: record.line };
             if sink.record(origin, record.change.map_err(shortened)).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
-        records.warnings().iter().for_each(|warning| sink.warning(name, warning));
+        records.warnings().iter().for_each(|warning| sink.warning(&name, warning));
+        // Exports often have empty data files. The caller warns if the whole input is empty.
+        if found == 0 && item_count.is_none() && ahead.names.len() > 1 {
+            sink.warning(&name, "it holds no items");
+        }
         manifest::check_count(found, item_count)
             .map(ControlFlow::Continue)
             .map_err(|error| failed(None, error))
+    }
+
+    fn records(&self, text: Text) -> io::Result<Records> {
+        let mut records =
+            Records::new(text, self.notation.clone(), &self.schema, &self.index_keys, &self.columns)?;
+        if let Records::Csv { decimal_mark, .. } = &mut records {
+            *decimal_mark = self.decimal_mark;
+        }
+        Ok(records)
     }
 }
 
@@ -152,3 +189,6 @@ fn shortened(reason: String) -> String {
         [REASON_BYTES_MAX / 2, reason.len() - REASON_BYTES_MAX / 2].map(|at| reason.floor_char_boundary(at));
     format!("{}…{}", &reason[..head], &reason[tail..])
 }
+
+#[cfg(test)]
+mod tests;

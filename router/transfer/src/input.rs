@@ -4,11 +4,13 @@ mod compression;
 mod encoding;
 mod folder;
 pub mod manifest;
+mod pipe;
 pub mod selection;
 mod text;
 
 pub use encoding::by_name as encoding_by_name;
 pub use folder::FolderError;
+pub(crate) use pipe::Pipe;
 pub use text::Text;
 
 use encoding_rs::Encoding;
@@ -16,9 +18,6 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-
-/// Opens a source a second time.
-pub type Reopen = Box<dyn FnOnce() -> io::Result<Text>>;
 
 /// A file to import, or standard input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,20 +76,12 @@ impl Source {
         }
     }
 
-    /// Opens the source. `count` receives the bytes read, before decompression.
-    ///
-    /// # Errors
-    /// An I/O error, or the detected file type if it is not text.
-    pub fn open(
-        &self,
-        encoding: Option<&'static Encoding>,
-        count: impl Fn(u64) + Send + 'static,
-    ) -> io::Result<Text> {
-        let raw: Box<dyn Read + Send> = match self {
+    /// Opens the source's bytes.
+    pub(crate) fn open(&self) -> io::Result<Box<dyn Read + Send>> {
+        Ok(match self {
             Source::StandardInput => Box::new(io::stdin()),
             Source::File(path) | Source::Exported(path, _) => Box::new(File::open(path)?),
-        };
-        open(raw, encoding, count)
+        })
     }
 }
 

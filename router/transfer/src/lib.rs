@@ -13,4 +13,4 @@ pub mod input;
 pub mod records;
 
 pub use completion::{WorkerDied, check_complete};
-pub use feed::{Feed, Origin, READER_STACK_BYTES, ReadFault, Sink};
+pub use feed::{Feed, LookAhead, Origin, READER_STACK_BYTES, ReadFault, Sink};

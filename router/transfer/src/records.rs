@@ -7,8 +7,9 @@ mod record;
 mod scanner;
 
 use crate::convert::cells::{self, CellType, Column};
+use crate::convert::decimal_mark::DecimalMark;
 use crate::convert::{self, Format, LineError};
-use crate::input::{Reopen, Text};
+use crate::input::Text;
 use csv::{Header, Rows};
 use evenkeel_model::{KeyAttribute, KeySchema};
 use ion::{BinaryStream, TextStream, begins_ion};
@@ -93,6 +94,10 @@ pub enum Records {
         warnings: Vec<String>,
         /// Why the header cannot be used, until a row has been rejected for it.
         header_error: Option<String>,
+        /// The decimal mark, if the user has given it.
+        decimal_mark: Option<DecimalMark>,
+        /// A number in the last row that depends on an unknown decimal mark.
+        ambiguity: Option<LineError>,
     },
 }
 
@@ -132,7 +137,15 @@ impl Records {
                 let header_error = (!header.names.is_empty() && !header.has_keys(&names))
                     .then(|| format!("the header {:?} lacks the key {}", header.names, names.join(" or ")));
                 let rows = Box::new(Rows::new(text, &header));
-                Ok(Records::Csv { rows, columns, has_lost_labels: false, warnings, header_error })
+                Ok(Records::Csv {
+                    rows,
+                    columns,
+                    has_lost_labels: false,
+                    warnings,
+                    header_error,
+                    decimal_mark: None,
+                    ambiguity: None,
+                })
             }
             None => {
                 let format = if let Some(Notation::Json(format)) = notation { format } else { None };
@@ -141,11 +154,43 @@ impl Records {
         }
     }
 
-    /// Names the table whose requests are taken from a `batch-write-item` file for several.
-    pub fn select_table(&mut self, table: &str, reopen: Option<Reopen>) {
-        if let Records::Json { values, .. } = self {
-            (values.table, values.reopen) = (table.to_owned(), reopen);
+    /// The table under which a `batch-write-item` file lists the last record.
+    pub(crate) fn table(&self) -> Option<&str> {
+        if let Records::Json { values, .. } = self { values.table() } else { None }
+    }
+
+    /// Reads on, without converting records, to find a batch for any table but this one.
+    pub(crate) fn has_other_table(&mut self, table: &str) -> io::Result<bool> {
+        let Records::Json { values, .. } = self else { return Ok(false) };
+        loop {
+            let has_ended = values.next_value()?.is_none();
+            let is_found = values.has_other_table(table);
+            if is_found || has_ended {
+                return Ok(is_found);
+            }
         }
+    }
+
+    /// The error for the last record, unless the source has decimal points.
+    pub(crate) fn ambiguity(&self) -> Option<&LineError> {
+        if let Records::Csv { ambiguity, .. } = self { ambiguity.as_ref() } else { None }
+    }
+
+    /// The delimiter of CSV.
+    pub(crate) fn delimiter(&self) -> Option<u8> {
+        if let Records::Csv { rows, .. } = self { Some(rows.delimiter) } else { None }
+    }
+
+    /// The decimal marks that the next row shows; `None` at the end or beyond this offset.
+    pub(crate) fn next_decimal_marks(&mut self, offset_max: u64) -> io::Result<Option<Vec<DecimalMark>>> {
+        let Records::Csv { rows, columns, .. } = self else { return Ok(None) };
+        if rows.offset() > offset_max {
+            return Ok(None);
+        }
+        Ok(rows.next_row()?.map(|row| {
+            let numbers = cells::numbers(columns, row.cells.into_iter().flatten());
+            numbers.filter_map(|(_, cell)| DecimalMark::shown_by(cell)).collect()
+        }))
     }
 
     /// The line that is read, from 1.
@@ -182,7 +227,10 @@ impl Records {
         match self {
             Records::Ion(stream) => stream.next_record(schema),
             Records::BinaryIon(stream) => stream.next_record(schema),
-            Records::Csv { rows, columns, has_lost_labels, header_error, .. } => {
+            Records::Csv {
+                rows, columns, has_lost_labels, header_error, decimal_mark, ambiguity, ..
+            } => {
+                *ambiguity = None;
                 let header_error = header_error.take().map(|reason| Record { line: 1, change: Err(reason) });
                 let Some(row) = rows.next_row()? else { return Ok(header_error) };
                 let change = match row.cells {
@@ -190,7 +238,11 @@ impl Records {
                         let mut labels = cells.clone().take(cells::row_labels(columns));
                         *has_lost_labels |=
                             labels.any(|label| !label.bytes().all(|byte| byte.is_ascii_digit()));
-                        cells::change(columns, cells, schema).map_err(|error| error.to_string())
+                        if decimal_mark.is_none() {
+                            *ambiguity = cells::ambiguity(columns, cells.clone());
+                        }
+                        let mark = decimal_mark.unwrap_or(DecimalMark::Point);
+                        cells::change(columns, cells, mark, schema).map_err(|error| error.to_string())
                     }
                     Err(reason) => Err(reason.to_string()),
                 };
@@ -207,9 +259,7 @@ impl Records {
 fn json_record(value: &json::Value<'_>, format: &mut Option<Format>, schema: &KeySchema) -> Record {
     let mut line = value.line;
     let change = value.text.map_err(|reason| reason.to_string()).and_then(|text| {
-        if convert::has_too_many_values(text) {
-            return Err(Unreadable::TooManyValues.to_string());
-        }
+        convert::check_size(text).map_err(|reason| reason.to_string())?;
         let detected = format.or_else(|| convert::detect(text, &schema.partition.name));
         let change = convert::change(text, detected.unwrap_or(Format::Plain), schema);
         // A bad line must not determine the format of later ones.

@@ -14,7 +14,7 @@ const MANIFEST: &str = r#"{"itemCount":1,"dataFileS3Key":"AWSDynamoDB/1/data/x.j
 /// The files; the keys that the command and the API load; and a part of the command's warning or of both errors.
 type Case<'a> = (&'a [(&'a str, &'a str)], [&'a str; 2], Result<&'a str, &'a str>);
 
-/// In contents, `OWN` is the table's name, `PUT(x)` a request, and `LARGE` 9 MB of whitespace.
+/// In contents, `OWN` is the table's name, `PUT(x)` a request, and `LARGE` more whitespace than the longest record.
 #[rustfmt::skip]
 const CASES: &[Case<'_>] = &[
     (&[("1/manifest-files.json", MANIFEST), ("1/data/x.json", A)], ["a"; 2], Ok("")),
@@ -35,6 +35,10 @@ const CASES: &[Case<'_>] = &[
     (&[("a.json", A), ("b.json", r#"{"P":"b","Items":[]}"#)], ["a"; 2], Err("b.json:1")),
     (&[("a.json", r#"{"OWN":[PUT(a)],"other":[PUT(b)]}"#)], ["a"; 2], Err("another table")),
     (&[("a.json", r#"{"other":[PUT(b) LARGE],"OWN":[PUT(a)]}"#)], ["a"; 2], Err("another table")),
+    (&[("a.json", r#"{"OWN":[PUT(a)]}"#), ("b.json", r#"{"other":[PUT(b)]}"#)], ["a"; 2], Err("another table")),
+    (&[("a.json", r#"{"other":[PUT(b)]}"#), ("b.json", r#"{"OWN":[PUT(a)]}"#)], ["a"; 2], Err("another table")),
+    (&[("a.json", r#"{"other":[PUT(a)]}"#), ("b.json", r#"{"other":[PUT(b)]}"#)], ["ab"; 2], Ok("")),
+    (&[("a.csv", "p,v\n")], [""; 2], Ok("no items")),
     (&[("a.json", r#"{"other":[PUT(a), LARGE PUT(b)]}"#)], ["ab"; 2], Ok("")),
 ];
 
@@ -58,7 +62,7 @@ async fn the_command_and_the_api_choose_and_check_files_alike() {
                     .replace("OWN", &table)
                     .replace("PUT(", r#"{"PutRequest":{"Item":{"p":{"S":""#)
                     .replace(')', r#""}}}}"#);
-                write(&bucket.join(&table), name, text.replace("LARGE", &" ".repeat(9_000_000)).as_bytes());
+                write(&bucket.join(&table), name, text.replace("LARGE", &" ".repeat(43_000_000)).as_bytes());
             }
             table
         });

@@ -19,6 +19,7 @@ use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
 use evenkeel_transfer::Feed;
 use evenkeel_transfer::convert::Format;
 use evenkeel_transfer::convert::cells::{CellType, Column};
+use evenkeel_transfer::convert::decimal_mark::DecimalMark;
 use evenkeel_transfer::input::{FolderError, Source, encoding_by_name};
 use evenkeel_transfer::records::Notation;
 use lanes::Stop;
@@ -55,9 +56,12 @@ pub struct ImportArguments {
     /// Puts in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub concurrency: u16,
-    /// Type of a non-key CSV column: string, number, base64 binary or boolean; may be repeated.
-    #[arg(long = "column", value_name = "NAME:S|N|B|BOOL", value_parser = column)]
+    /// Type of a non-key CSV column: S, N, B (base64), BOOL, NULL, or JSON for L, M, SS, NS and BS; may be repeated.
+    #[arg(long = "column", value_name = "NAME:TYPE", value_parser = column)]
     pub columns: Vec<Column>,
+    /// Decimal mark of numbers in CSV. With `comma`, 1.250,5 is 1250.5 [default: point, unless that is ambiguous].
+    #[arg(long, value_name = "point|comma", value_parser = decimal_mark)]
+    pub decimal_mark: Option<DecimalMark>,
     /// Encoding of text without a byte order mark, such as windows-1252 [default: UTF-8].
     #[arg(long, value_name = "NAME", value_parser = encoding_by_name)]
     pub encoding: Option<&'static Encoding>,
@@ -180,9 +184,18 @@ pub fn key_attribute(text: &str) -> Result<KeyAttribute, String> {
 
 fn column(text: &str) -> Result<Column, String> {
     let (name, type_name) = text.rsplit_once(':').ok_or("the type is missing, as in price:N")?;
-    let cell_type = CellType::from_name(type_name)
-        .ok_or_else(|| format!("type {type_name:?} is not one of S, N, B and BOOL"))?;
+    let cell_type = CellType::from_name(type_name).ok_or_else(|| {
+        format!("type {type_name:?} is not one of S, N, B, BOOL, NULL, L, M, SS, NS and BS")
+    })?;
     Ok(Column { name: name.to_owned(), cell_type })
+}
+
+fn decimal_mark(text: &str) -> Result<DecimalMark, &'static str> {
+    match text {
+        "point" | "." => Ok(DecimalMark::Point),
+        "comma" | "," => Ok(DecimalMark::Comma),
+        _ => Err("it must be point or comma"),
+    }
 }
 
 impl ImportArguments {
@@ -240,6 +253,7 @@ async fn import(arguments: ImportArguments) -> Result<(), ImportError> {
         notation: arguments.notation(),
         encoding: arguments.encoding,
         columns: arguments.columns.clone(),
+        decimal_mark: arguments.decimal_mark,
         ..Feed::new(&table)
     };
     let mut events = lanes::start(client, feed, table, arguments.concurrency, report.bar.clone())
@@ -334,6 +348,8 @@ mod tests {
             "import --table t --create --partition-key :S f",
             "import --table t --concurrency 0 f",
             "import --table t --format xml f",
+            "import --table t --column tags:SET f",
+            "import --table t --decimal-mark dot f",
         ];
         for line in cases {
             assert_eq!(parse(line).unwrap_err().exit_code(), 2, "{line}");

@@ -16,7 +16,7 @@ use evenkeel_objects::Store;
 use evenkeel_transfer::convert::{Change, Format};
 use evenkeel_transfer::input::selection::File;
 use evenkeel_transfer::records::{CsvDialect, Notation};
-use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, Sink, input};
+use evenkeel_transfer::{Feed, LookAhead, Origin, READER_STACK_BYTES, Sink, input};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -139,14 +139,17 @@ struct Reader {
 
 impl Reader {
     fn run(mut self, feed: &Feed, files: Vec<File>) {
-        for (index, File { name, bytes, stated, .. }) in files.into_iter().enumerate() {
-            let object = Remote::new(self.bucket.clone(), self.runtime.clone(), name.clone(), bytes);
+        let remote = |file: &File| {
+            Remote::new(self.bucket.clone(), self.runtime.clone(), file.name.clone(), file.bytes)
+        };
+        let objects: Vec<Remote> = files.iter().map(remote).collect();
+        let names = files.iter().map(|file| file.name.clone()).collect();
+        let mut ahead = LookAhead::new(names, |index| input::open(objects[index].clone(), None, |_| ()));
+        for (index, (File { stated, .. }, object)) in files.into_iter().zip(&objects).enumerate() {
             let shared = self.shared.clone();
             let count = move |bytes| _ = shared.read_bytes.fetch_add(bytes, Ordering::Relaxed);
             let text = input::open(stated.verifying(object.clone()), None, count);
-            let reopen = Box::new(|| input::open(object, None, |_| ()));
-            let goes_on = match feed.read_text(index, &name, text, Some(reopen), stated.item_count, &mut self)
-            {
+            let goes_on = match feed.read_text(index, text, &mut ahead, stated.item_count, &mut self) {
                 Ok(flow) => flow.is_continue(),
                 Err(fault) if fault.source.get_ref().is_some_and(|cause| cause.is::<ObjectError>()) => {
                     self.send(Event::Stopped(failure("BucketFailed", fault)));

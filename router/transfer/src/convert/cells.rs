@@ -3,11 +3,12 @@
 //! Cells are untyped. Table and index keys have their declared types; other columns have the type given by the caller
 //! or header, or S. An empty cell is an absent attribute.
 
-use super::{Change, LineError, ValueError, has_too_many_values, plain_value, put, sorted_set, typed_value};
+use super::decimal_mark::{DecimalMark, is_ambiguous};
+use super::{Change, LineError, ValueError, check_size, plain_value, put, sorted_set, typed_value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
-use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema, KeyType, Number, NumberError};
+use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema, KeyType};
 use serde_json::value::RawValue;
 
 /// What a cell is read as.
@@ -15,7 +16,7 @@ use serde_json::value::RawValue;
 pub enum CellType {
     /// Verbatim text.
     S,
-    /// A number with a decimal point.
+    /// A number.
     N,
     /// Base64.
     B,
@@ -31,19 +32,18 @@ impl CellType {
     /// Splits a column name like `price (N)`, as the DynamoDB console writes them.
     pub fn split_header(header: &str) -> Option<(&str, CellType)> {
         let (name, type_name) = header.strip_suffix(')')?.rsplit_once('(')?;
-        let cell_type = match ["M", "L", "SS", "NS", "BS"].into_iter().find(|name| *name == type_name) {
-            Some(name) => CellType::Collection(name),
-            None if type_name == "NULL" => CellType::Null,
-            None => CellType::from_name(type_name)?,
-        };
-        Some((name.trim_end(), cell_type)).filter(|(name, _)| !name.is_empty())
+        Some((name.trim_end(), CellType::from_name(type_name)?)).filter(|(name, _)| !name.is_empty())
     }
 
     /// The type of this name.
     pub fn from_name(name: &str) -> Option<CellType> {
+        let collection = ["M", "L", "SS", "NS", "BS"].into_iter().find(|known| *known == name);
         match name {
             "BOOL" => Some(CellType::Bool),
-            _ => KeyType::from_name(name).map(CellType::from),
+            "NULL" => Some(CellType::Null),
+            _ => {
+                collection.map(CellType::Collection).or_else(|| KeyType::from_name(name).map(CellType::from))
+            }
         }
     }
 }
@@ -72,6 +72,21 @@ pub fn row_labels(columns: &[Column]) -> usize {
     columns.iter().take_while(|column| column.name.is_empty()).count()
 }
 
+/// The cells of a row that are read as numbers, with their columns.
+pub fn numbers<'a, 'c>(
+    columns: &'c [Column],
+    cells: impl Iterator<Item = &'a str>,
+) -> impl Iterator<Item = (&'c Column, &'a str)> {
+    columns.iter().zip(cells).filter(|(column, _)| column.cell_type == CellType::N)
+}
+
+/// The error for the first number of a row whose value depends on the decimal mark.
+pub fn ambiguity<'a>(columns: &[Column], cells: impl Iterator<Item = &'a str>) -> Option<LineError> {
+    let (column, cell) = numbers(columns, cells).find(|(_, cell)| is_ambiguous(cell))?;
+    let reason = ValueError::AmbiguousNumber(cell.trim().to_owned());
+    Some(LineError::Attribute { name: column.name.clone(), reason })
+}
+
 /// Converts a row to an item, validated against the schema and item limits.
 ///
 /// # Errors
@@ -79,6 +94,7 @@ pub fn row_labels(columns: &[Column]) -> usize {
 pub fn change<'a>(
     columns: &[Column],
     cells: impl ExactSizeIterator<Item = &'a str>,
+    decimal_mark: DecimalMark,
     schema: &KeySchema,
 ) -> Result<Change, LineError> {
     let (count, mut bytes) = (cells.len(), 0);
@@ -89,8 +105,16 @@ pub fn change<'a>(
         else {
             return Err(LineError::NoColumn { cell: at + 1 });
         };
-        let value =
-            value(cell, *cell_type).map_err(|reason| LineError::Attribute { name: name.clone(), reason })?;
+        let value = match cell_type {
+            CellType::N => decimal_mark.parse(cell).map(AttributeValue::N).map_err(|error| match error {
+                ValueError::NotANumber(cell) if DecimalMark::shown_by(&cell).is_some() => {
+                    ValueError::DecimalComma(cell)
+                }
+                error => error,
+            }),
+            _ => value(cell, *cell_type),
+        };
+        let value = value.map_err(|reason| LineError::Attribute { name: name.clone(), reason })?;
         bytes += value.size_bytes();
         if bytes > 2 * ITEM_BYTES_MAX {
             // Not worth converting further for its exact size.
@@ -111,10 +135,7 @@ pub fn change<'a>(
 pub fn value(cell: &str, cell_type: CellType) -> Result<AttributeValue, ValueError> {
     Ok(match cell_type {
         CellType::S => AttributeValue::S(cell.to_owned()),
-        CellType::N => AttributeValue::N(Number::parse(cell.trim()).map_err(|error| match error {
-            NumberError::Syntax(text) => ValueError::NotANumber(text),
-            error => error.into(),
-        })?),
+        CellType::N => AttributeValue::N(DecimalMark::Point.parse(cell)?),
         CellType::B => AttributeValue::B(
             BASE64.decode(cell.trim()).map_err(|error| ValueError::Base64(error.to_string()))?,
         ),
@@ -133,9 +154,7 @@ pub fn value(cell: &str, cell_type: CellType) -> Result<AttributeValue, ValueErr
 
 /// A map, list or set in JSON, plain or typed. A set may also be written in braces.
 fn collection(cell: &str, type_name: &'static str) -> Result<AttributeValue, ValueError> {
-    if has_too_many_values(cell) {
-        return Err(ValueError::ItemSize);
-    }
+    check_size(cell).map_err(|_| ValueError::ItemSize)?;
     let shape = || ValueError::Shape {
         type_name,
         wanted: if type_name == "M" { "a JSON object" } else { "a JSON array" },

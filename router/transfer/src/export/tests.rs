@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::convert::Change;
-use crate::input::Source;
+use crate::input::{Source, Text};
+use crate::records::Records;
 use crate::{Feed, Origin, Sink};
+use evenkeel_model::limits::ITEM_BYTES_MAX;
 use evenkeel_model::{
     Attribute, AttributeValue as Value, Attributes, JobId, KeyAttribute, KeySchema, KeyType, Number,
     StoredHeader, Timestamp, encode_item, stamp_item,
@@ -95,6 +97,7 @@ fn changes(folder: &Path) -> Vec<Change> {
         notation: None,
         encoding: None,
         columns: Vec::new(),
+        decimal_mark: None,
         table: String::new(),
         schema: schema(),
         index_keys: Vec::new(),
@@ -119,6 +122,53 @@ fn exported_files_read_back_equal_the_items_of_every_type() {
         let found = changes(&root.path().join("some/prefix"));
         let found: Vec<Attributes> = found.into_iter().map(|change| change.item.unwrap()).collect();
         assert_eq!(found, items, "{format:?}");
+    }
+}
+
+/// Exports a change with this item as both images, and checks that it is imported.
+fn check_change_loads(format: ExportFormat, item: &Attributes) {
+    let stored = stored(item, 1);
+    let (view, schema) = (ItemView::parse(&stored).unwrap(), schema());
+    let change =
+        ItemChange { schema: &schema, written_us: 1, old: Some(&view), new: Some(&view), keyed: &view };
+    let mut line = Vec::new();
+    lines::write_change(&mut line, format, &change);
+    let text = Text::new(Box::new(std::io::Cursor::new(line)));
+    let record = Records::new(text, None, &schema, &[], &[]).unwrap().next_record(&schema).unwrap().unwrap();
+    assert!(record.change.unwrap().item.as_ref() == Some(item), "{format:?}");
+}
+
+#[test]
+fn the_most_verbose_items_are_imported_again() {
+    // Ion is slow to parse, and takes under half as many bytes, so a smaller item keeps the test short.
+    let cases = [
+        (ExportFormat::Json, Value::N(number("1E-130")), ITEM_BYTES_MAX - 8),
+        (ExportFormat::Ion, Value::Bs(vec![Vec::new()]), ITEM_BYTES_MAX / 2),
+    ];
+    for (format, element, item_bytes) in cases {
+        let list = Value::L(vec![element.clone(); item_bytes / (element.size_bytes() + 1)]);
+        check_change_loads(format, &[("pk", Value::S("a".to_owned())), ("l", list)].into_iter().collect());
+    }
+}
+
+#[test]
+fn names_that_resemble_syntax_are_imported_again() {
+    let names =
+        ["Item", "Items", "PutRequest", "M", "nullable", "nano", "true_", "inf", "$", "$ion_1_0", "$1st"];
+    let attributes = names.into_iter().chain(["pk"]).map(|name| (name, Value::S("a".to_owned())));
+    let item: Attributes = attributes.collect();
+    for format in [ExportFormat::Json, ExportFormat::Ion] {
+        check_change_loads(format, &item);
+        for name in names {
+            let key = KeyAttribute { name: name.to_owned(), key_type: KeyType::S };
+            let schema = KeySchema { partition: key, sort: None };
+            let item: Attributes = [(name, Value::S("a".to_owned()))].into_iter().collect();
+            let (stored, mut line) = (stored(&item, 1), Vec::new());
+            lines::write_item(&mut line, format, ItemView::parse(&stored).unwrap().attributes());
+            let mut records = Records::new(Text::in_chunks(line), None, &schema, &[], &[]).unwrap();
+            let change = records.next_record(&schema).unwrap().unwrap().change;
+            assert_eq!(change.map(|change| change.item), Ok(Some(item)), "{format:?}");
+        }
     }
 }
 

@@ -17,6 +17,8 @@ const ROW_BYTES_MAX: usize = VALUE_BYTES_MAX;
 pub struct Rows {
     text: Text,
     splitter: Splitter,
+    /// The byte between cells.
+    pub delimiter: u8,
     /// The column names.
     names: Vec<String>,
     /// The text before this offset was within the quotes of a bad row, and is read again as rows.
@@ -35,12 +37,18 @@ impl Rows {
     /// The rows of a text below the header that was found in it.
     pub fn new(mut text: Text, header: &Header) -> Rows {
         text.take(header.end);
-        Rows { text, splitter: Splitter::new(header.separator), names: header.names.clone(), reread_until: 0 }
+        let (splitter, delimiter) = (Splitter::new(header.separator), header.separator.delimiter);
+        Rows { text, splitter, delimiter, names: header.names.clone(), reread_until: 0 }
     }
 
     /// The line that is read, from 1.
     pub fn line(&self) -> u64 {
         self.text.line()
+    }
+
+    /// Bytes consumed so far.
+    pub fn offset(&self) -> u64 {
+        self.text.offset()
     }
 
     /// Whether the row that was split last is the header of another file. A single name may as well be a value.

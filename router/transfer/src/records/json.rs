@@ -5,12 +5,17 @@
 
 use super::record::Unreadable;
 use super::scanner::{ScanResult, Scanner};
-use crate::input::{Reopen, Text};
+use crate::input::Text;
 use std::io;
 
-/// Maximum value length: a 400 KiB item in the most verbose notation, at nine bytes per byte.
-pub const VALUE_BYTES_MAX: usize = 8 * 1024 * 1024;
-const _: () = assert!(VALUE_BYTES_MAX > 10 * evenkeel_model::limits::ITEM_BYTES_MAX);
+/// Maximum value length: a change with two images of 400 KiB in the most verbose notation.
+pub const VALUE_BYTES_MAX: usize = 40 * 1024 * 1024;
+/// Exports write `1E-130` without an exponent. In a list, that takes 141 bytes of JSON for three bytes of an item.
+const JSON_BYTES_PER_BYTE_MAX: usize = 47;
+const _: () = assert!(
+    VALUE_BYTES_MAX > 2 * (JSON_BYTES_PER_BYTE_MAX + 1) * evenkeel_model::limits::ITEM_BYTES_MAX,
+    "every export can be imported"
+);
 
 /// A value, and where it begins.
 #[derive(Debug, PartialEq, Eq)]
@@ -35,14 +40,9 @@ enum List {
     /// The array `Items` of an object.
     Items,
     /// One table's requests in the input of `batch-write-item`.
-    Requests {
-        is_selected: bool,
-    },
+    Requests,
     /// The object around those.
-    Tables {
-        takes_any: bool,
-        has_table: bool,
-    },
+    Tables,
 }
 
 /// Where a value ends, or why it cannot be read; `None` at the end of the text.
@@ -62,12 +62,8 @@ pub struct Values {
     pub has_next_page: bool,
     /// A list of `Items` had members beside it that Scan output does not.
     pub has_lost_members: bool,
-    /// The table whose requests are taken from a batch for several.
-    pub table: String,
-    /// Opens the text again, to count the tables of a batch that does not fit in memory.
-    pub reopen: Option<Reopen>,
-    /// That count has found only batches for one table.
-    is_single_table: bool,
+    /// The last table that a batch has named.
+    table: Option<String>,
     has_several_tables: bool,
 }
 
@@ -88,9 +84,7 @@ impl Values {
             line_lost: false,
             has_next_page: false,
             has_lost_members: false,
-            table: String::new(),
-            reopen: None,
-            is_single_table: false,
+            table: None,
             has_several_tables: false,
         }
     }
@@ -100,6 +94,16 @@ impl Values {
         self.text.line()
     }
 
+    /// The table under which a batch lists the last value; empty if that is malformed.
+    pub fn table(&self) -> Option<&str> {
+        self.table.as_deref().filter(|_| self.open.contains(&List::Requests))
+    }
+
+    /// Whether the batches so far name any table but this one.
+    pub fn has_other_table(&self, table: &str) -> bool {
+        self.has_several_tables || self.table.as_ref().is_some_and(|last| last != table)
+    }
+
     /// The next value, `None` at the end.
     pub fn next_value(&mut self) -> io::Result<Option<Value<'_>>> {
         self.skip_broken()?;
@@ -107,9 +111,6 @@ impl Values {
         let (line, column) = (self.text.line(), self.text.column());
         let taken = self.text.take(*end.as_ref().unwrap_or(&self.text.buffered().len()));
         let text = match end {
-            Ok(_) if self.open.contains(&List::Requests { is_selected: false }) => {
-                Err(Unreadable::OtherTable)
-            }
             Ok(end) if end > VALUE_BYTES_MAX => Err(Unreadable::TooLong),
             Ok(_) => str::from_utf8(taken).map_err(|error| Unreadable::NotUtf8(error.valid_up_to() + 1)),
             Err(reason) => Err(reason),
@@ -135,12 +136,12 @@ impl Values {
                     self.text.take(1);
                     self.open.push(List::Array);
                 }
-                (Some(b'}'), Some(List::Tables { .. })) => {
+                (Some(b'}'), Some(List::Tables)) => {
                     self.text.take(1);
                     self.open.pop();
                 }
-                (Some(_), Some(&List::Tables { takes_any, has_table })) => {
-                    if !self.begin_table(takes_any, has_table)? {
+                (Some(_), Some(List::Tables)) => {
+                    if !self.begin_table()? {
                         return self.broken(0);
                     }
                 }
@@ -163,11 +164,9 @@ impl Values {
                     let mut scanner = Scanner::new(&self.key);
                     let found = scan(&mut self.text, &mut scanner)?;
                     match (scanner.items(), found) {
-                        (items, _) if scanner.tables() > items.map(|_| 1) => {
-                            let takes_any = scanner.tables() == Some(1)
-                                && (matches!(found, ScanResult::End(_)) || self.is_single_table()?);
+                        _ if scanner.is_batch() => {
                             self.text.take(1);
-                            self.open.push(List::Tables { takes_any, has_table: false });
+                            self.open.push(List::Tables);
                         }
                         (Some(items), _) => {
                             self.has_lost_members |= scanner.has_other_members;
@@ -187,19 +186,8 @@ impl Values {
         }
     }
 
-    /// Whether every batch of the text is for one table, whose name then does not matter. Unknown counts as no.
-    fn is_single_table(&mut self) -> io::Result<bool> {
-        if let Some(reopen) = self.reopen.take() {
-            let mut ahead = Values::new(reopen()?, &self.key);
-            while !ahead.has_several_tables && ahead.next_value()?.is_some() {}
-            self.is_single_table = !ahead.has_several_tables;
-        }
-        Ok(self.is_single_table)
-    }
-
-    /// Reads `"NAME": [` in a batch, and returns whether it was there. Nothing is selected after a malformed one.
-    fn begin_table(&mut self, takes_any: bool, has_table: bool) -> io::Result<bool> {
-        self.has_several_tables |= has_table;
+    /// Reads `"NAME": [` in a batch, and returns whether it was there.
+    fn begin_table(&mut self) -> io::Result<bool> {
         let mut name = None;
         if self.text.buffered().starts_with(b"\"")
             && let ScanResult::End(end) = scan(&mut self.text, &mut Scanner::new(""))?
@@ -209,10 +197,11 @@ impl Values {
         let is_list = self.text.skip_while(|byte| byte == b':' || byte.is_ascii_whitespace())? == Some(b'[');
         self.text.take(usize::from(is_list));
         // The name may be an ARN.
-        let is_own = name.is_some_and(|name| name.rsplit('/').next() == Some(&self.table));
-        self.open.pop();
-        self.open.push(List::Tables { takes_any: false, has_table: true });
-        self.open.push(List::Requests { is_selected: is_list && (takes_any || is_own) });
+        let name =
+            name.as_deref().filter(|_| is_list).and_then(|name| name.rsplit('/').next()).unwrap_or_default();
+        self.has_several_tables = self.has_other_table(name);
+        self.table = Some(name.to_owned());
+        self.open.push(List::Requests);
         Ok(is_list)
     }
 
@@ -263,10 +252,7 @@ impl Values {
             if first == b'{' && self.text.column() <= column {
                 break;
             }
-            if first == b'"'
-                && self.text.column() < column
-                && matches!(self.open.last(), Some(List::Requests { .. }))
-            {
+            if first == b'"' && self.text.column() < column && self.open.last() == Some(&List::Requests) {
                 self.open.pop();
                 break;
             }

@@ -40,12 +40,12 @@ pub enum Unreadable {
     /// No item has so many values.
     #[error("the record is too large: it has more values than fit an item of {ITEM_BYTES_MAX} bytes")]
     TooManyValues,
+    /// No item has so long a string.
+    #[error("a string is longer than any item; the item size limit is {ITEM_BYTES_MAX} bytes")]
+    LongString,
     /// No item nests so deep.
     #[error("lists and maps nest at most {NESTING_LEVELS_MAX} levels deep")]
     TooDeep,
-    /// A request of `batch-write-item` under another table's name.
-    #[error("this request is listed under another table; import the file into that table too")]
-    OtherTable,
     /// Not a record of Ion.
     #[error("malformed Ion: {0}")]
     Ion(&'static str),

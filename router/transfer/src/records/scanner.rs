@@ -109,10 +109,10 @@ impl<'a> Scanner<'a> {
         self.items.filter(|_| !self.keyed && (self.has_keyed_item || !self.has_other_members))
     }
 
-    /// The number of tables so far, if this value is the input of `batch-write-item`.
-    pub fn tables(&self) -> Option<usize> {
+    /// Whether this value, so far, is the input of `batch-write-item`.
+    pub fn is_batch(&self) -> bool {
         let is_cut_in_member = self.open.len() == 1;
-        (self.has_requests && self.arrays + usize::from(is_cut_in_member) >= self.names).then_some(self.names)
+        self.has_requests && self.arrays + usize::from(is_cut_in_member) >= self.names
     }
 
     /// Continues scanning. `text` starts at the value's first byte and has grown since the last call.
@@ -313,14 +313,14 @@ mod tests {
     #[test]
     fn an_object_with_only_arrays_of_requests_is_a_batch() {
         for (text, expected) in [
-            (r#"{"Ships":[{"PutRequest":{"Item":{}}}]}"#, Some(1)),
-            (r#"{"Ships":[],"Ports":[{"PutRequest":{}}]}"#, Some(2)),
-            (r#"{"pk":1,"log":[{"PutRequest":{}}]}"#, None),
-            (r#"{"log":[[{"PutRequest":{}}]]}"#, None),
+            (r#"{"Ships":[{"PutRequest":{"Item":{}}}]}"#, true),
+            (r#"{"Ships":[],"Ports":[{"PutRequest":{}}]}"#, true),
+            (r#"{"pk":1,"log":[{"PutRequest":{}}]}"#, false),
+            (r#"{"log":[[{"PutRequest":{}}]]}"#, false),
         ] {
             let mut scanner = Scanner::new("pk");
             scanner.advance(text.as_bytes());
-            assert_eq!(scanner.tables(), expected, "{text}");
+            assert_eq!(scanner.is_batch(), expected, "{text}");
         }
     }
 

@@ -189,8 +189,6 @@ fn requests_to_put_items_are_read_as_these_items() {
     for text in [format!("{{\"Ships\": [\n  {first},\n  {second}\n]}}\n"), format!("[{first},{second}]")] {
         assert_eq!(items(&text, &[]), expected, "{text}");
     }
-    let of_two_tables = format!(r#"{{"Ships":[{first}],"Ports":[{second}]}}"#);
-    assert_eq!(faults(&of_two_tables).len(), 2, "none of them is taken for one of this table");
 }
 
 #[test]
@@ -241,6 +239,19 @@ fn a_header_has_types_if_a_key_has_one() {
 }
 
 #[test]
+fn columns_can_be_given_every_type_of_a_header() {
+    let types = [("z", "NULL"), ("l", "L"), ("m", "M"), ("s", "SS"), ("t", "NS"), ("u", "BS")];
+    let column =
+        |(name, of): (&str, &str)| Column { name: name.into(), cell_type: CellType::from_name(of).unwrap() };
+    // As the console of AWS saves them.
+    let row =
+        r#""a","1","null","[{""S"":""x""}]","{""k"":{""N"":""3""}}","[""x""]","[""5"",""4""]","[""AA==""]""#;
+    let json = r#"{"pk":{"S":"a"},"n":{"N":"1"},"z":{"NULL":true},"l":{"L":[{"S":"x"}]},
+        "m":{"M":{"k":{"N":"3"}}},"s":{"SS":["x"]},"t":{"NS":["4","5"]},"u":{"BS":["AA=="]}}"#;
+    assert_eq!(items(&format!("pk,n,z,l,m,s,t,u\n{row}"), &types.map(column)), items(json, &[]));
+}
+
+#[test]
 fn missing_pages_and_skipped_labels_give_warnings() {
     let cases = [
         (r#"{"Items":[],"LastEvaluatedKey":{"pk":{"S":"a"}}}"#, true),
@@ -265,21 +276,5 @@ fn a_record_with_too_many_values_is_rejected_unparsed() {
         let mut records = Records::new(text, None, &schema(), &[], &[]).unwrap();
         let mut next = || records.next_record(&schema()).unwrap().unwrap().change.map(drop);
         assert_eq!([next(), next()], [Err(Unreadable::TooManyValues.to_string()), Ok(())]);
-    }
-}
-
-#[test]
-fn a_malformed_request_does_not_hide_where_the_next_table_begins() {
-    let request = r#"{"PutRequest":{"Item":{"pk":{"S":"a"},"n":{"N":"1"}}}}"#;
-    for end in ["],", "\n ],"] {
-        let text = format!(
-            "{{\n \"Ships\": [\n  {request},\n  {{\"bad\" 1}}{end}\n \"Ports\": [\n  {request}\n ]\n}}"
-        );
-        for (table, expected) in [("Ships", [true, false, false]), ("Ports", [false, false, true])] {
-            let mut records = Records::new(Text::in_chunks(&text), None, &schema(), &[], &[]).unwrap();
-            records.select_table(table, None);
-            let found = std::iter::from_fn(|| records.next_record(&schema()).unwrap());
-            assert_eq!(found.map(|record| record.change.is_ok()).collect::<Vec<_>>(), expected, "{text}");
-        }
     }
 }

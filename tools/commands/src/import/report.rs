@@ -132,6 +132,9 @@ impl Report {
         if let Some(stop) = self.stop.or(died.map(Stop::from)) {
             return Err(ImportError::Stopped { acknowledged, stop });
         }
+        if self.read == Some(0) {
+            output::eprint("warning: the input is empty: it holds no items, so nothing was imported");
+        }
         let seconds = self.started.elapsed().as_secs_f64();
         let rate = acknowledged as f64 / seconds.max(1e-9);
         let deleted = if self.deleted > 0 { format!(", {} deleted", self.deleted) } else { String::new() };

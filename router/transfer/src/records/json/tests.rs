@@ -63,7 +63,7 @@ fn values_come_one_by_one_however_they_are_laid_out() {
 #[test]
 fn a_list_of_items_is_read_whatever_its_size() {
     let item = format!(r#"{{"pk":"{}"}}"#, "x".repeat(1000));
-    let count = 2 * VALUE_BYTES_MAX / item.len();
+    let count = (VALUE_BYTES_MAX + 2 * 1024 * 1024) / item.len();
     let text = format!(r#"{{"Items":[{}],"Count":{count}}}"#, vec![item.as_str(); count].join(","));
     let mut values = Values::new(Text::new(Box::new(io::Cursor::new(text))), "pk");
     for _ in 0..count {
@@ -125,14 +125,16 @@ fn what_is_lost_with_a_broken_value_is_reported() {
 
 #[test]
 fn oversized_value_is_skipped() {
+    // More than is ever buffered beyond the limit.
+    const BEYOND: usize = 2 * 1024 * 1024;
     let long = |bytes: usize| format!(r#"{{"pk":"{}"}}"#, "x".repeat(bytes - r#"{"pk":""}"#.len()));
-    let text =
-        [long(VALUE_BYTES_MAX), long(VALUE_BYTES_MAX + 1), long(3 * VALUE_BYTES_MAX), long(20)].join("\n");
+    let text = [long(VALUE_BYTES_MAX), long(VALUE_BYTES_MAX + 1), long(VALUE_BYTES_MAX + BEYOND), long(20)]
+        .join("\n");
     let found = values(&text);
     assert!(found[0].1.as_ref().is_ok_and(|text| text.len() == VALUE_BYTES_MAX));
     let too_long = Err(Unreadable::TooLong);
     assert_eq!(found[1..], [(2, too_long.clone()), (3, too_long.clone()), (4, Ok(long(20)))]);
-    let junk = [vec![b'x'; 2 * VALUE_BYTES_MAX], b"\n{}".to_vec()].concat();
+    let junk = [vec![b'x'; VALUE_BYTES_MAX + BEYOND], b"\n{}".to_vec()].concat();
     assert_eq!(values_of(junk), [(1, too_long), (2, Ok("{}".to_owned()))]);
 }
 

@@ -1,0 +1,125 @@
+//! Tests of what is decided across the records and sources of an import.
+
+use super::*;
+use evenkeel_model::{AttributeValue, KeyType};
+
+/// For each record, its attribute `n` or its error; and the warnings.
+#[derive(Default)]
+struct Outcomes {
+    records: Vec<Result<String, String>>,
+    warnings: Vec<String>,
+}
+
+impl Sink for Outcomes {
+    fn record(&mut self, _: Origin, change: Result<Change, String>) -> ControlFlow<()> {
+        self.records.push(change.map(|change| match change.item.unwrap().get("n") {
+            Some(AttributeValue::N(number)) => number.to_string(),
+            other => panic!("{other:?}"),
+        }));
+        ControlFlow::Continue(())
+    }
+
+    fn warning(&mut self, name: &str, text: &str) {
+        self.warnings.push(format!("{name}: {text}"));
+    }
+}
+
+impl Outcomes {
+    /// The numbers, with `!` for each error that contains `reason`.
+    fn summary(&self, reason: &str) -> String {
+        let shown = self.records.iter().map(|record| match record {
+            Err(error) if error.contains(reason) => "!",
+            Ok(text) | Err(text) => text.as_str(),
+        });
+        shown.collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn feed() -> Feed {
+    let key = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };
+    Feed {
+        sources: Vec::new(),
+        notation: None,
+        encoding: None,
+        columns: Vec::new(),
+        decimal_mark: None,
+        table: "orders".to_owned(),
+        schema: KeySchema { partition: key("pk", KeyType::S), sort: Some(key("n", KeyType::N)) },
+        index_keys: Vec::new(),
+    }
+}
+
+fn import(feed: &Feed, texts: &[impl AsRef<str>]) -> Outcomes {
+    let open = |index: usize| Ok(Text::in_chunks(texts[index].as_ref()));
+    let mut ahead = LookAhead::new((0..texts.len()).map(|index| format!("file{index}")).collect(), open);
+    let mut outcomes = Outcomes::default();
+    for index in 0..texts.len() {
+        assert!(feed.read_text(index, open(index), &mut ahead, None, &mut outcomes).unwrap().is_continue());
+    }
+    outcomes
+}
+
+/// Expands `<7>` to a put request.
+fn requests(text: &str) -> String {
+    text.replace('<', r#"{"PutRequest":{"Item":{"pk":{"S":"a"},"n":{"N":""#).replace('>', r#""}}}}"#)
+}
+
+#[test]
+fn another_tables_requests_load_only_if_the_import_names_no_second_table() {
+    let cases: [(&[&str], &str); 11] = [
+        (&[r#"{"users":[<1>,<2>]}"#], "1 2"),
+        (&[r#"{"users":[<1>]}"#, "pk,n\na,2", r#"{"arn:aws:dynamodb:r:1:table/users":[<3>]}"#], "1 2 3"),
+        (&[r#"{"orders":[<1>]}"#, r#"{"users":[<2>]}"#], "1 !"),
+        (&[r#"{"users":[<1>]}"#, r#"{"orders":[<2>]}"#], "! 2"),
+        (&[r#"{"users":[<1>]}"#, r#"{"ships":[<2>]}"#], "! !"),
+        (&[r#"{"users":[<1>]}"#, r#"{"Items":[<2>]}"#], "! !"),
+        (&[r#"{"users":[<1>]} {"orders":[<2>]} {"pk":{"S":"a"},"n":{"N":"3"}}"#], "! 2 3"),
+        (&[r#"[{"orders":[<1>]},{"users":[<2>]}]"#], "1 !"),
+        (&[r#"{"users":[<1>],"orders":[<2>]}"#], "! 2"),
+        (&[r#"{"users":[<1>],"orders":[]}"#], "!"),
+        (&[r#"{"ships":[],"users":[<1>]}"#], "!"),
+    ];
+    for (texts, expected) in cases {
+        let texts: Vec<String> = texts.iter().copied().map(requests).collect();
+        assert_eq!(import(&feed(), &texts).summary("another table"), expected, "{texts:?}");
+    }
+}
+
+#[test]
+fn a_malformed_request_does_not_hide_where_the_next_table_begins() {
+    for end in ["],", "\n ],"] {
+        let text = format!("{{\n \"Ships\": [\n  <1>,\n  {{\"bad\" 1}}{end}\n \"Ports\": [\n  <2>\n ]\n}}");
+        for (table, expected) in [("Ships", "1 ! !"), ("Ports", "! ! 2")] {
+            let feed = Feed { table: table.to_owned(), ..feed() };
+            assert_eq!(import(&feed, &[requests(&text)]).summary(""), expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_point_that_may_separate_thousands_needs_evidence_or_an_option() {
+    let cases = [
+        ("pk;n\na;1.250\nb;7", None, "! 7"),
+        ("pk;n\na;1.250\nb;2,5\nc;3.500", None, "! ! !"),
+        ("pk;n\na;0.5\nb;1.250\nc;2,5", None, "0.5 ! !"),
+        ("pk\tn\na\t1.250\nb\t1.000.000", None, "! !"),
+        ("pk;n\na;1.250\nb;2.5", None, "1.25 2.5"),
+        ("pk\tn\na\t1.250", None, "1.25"),
+        ("pk,n\na,1.250", None, "1.25"),
+        ("pk;n;text\n1.250;7;1.250", None, "7"),
+        ("pk;n\na;1.250", Some(DecimalMark::Point), "1.25"),
+        ("pk;n\na;1.250\nb;2,5\nc;2.5", Some(DecimalMark::Comma), "1250 2.5 !"),
+    ];
+    for (text, decimal_mark, expected) in cases {
+        let outcomes = import(&Feed { decimal_mark, ..feed() }, &[text]);
+        assert_eq!(outcomes.summary("--decimal-mark"), expected, "{text}");
+    }
+    let outcomes = import(&feed(), &["pk;n\na;0.5", "pk;n\na;1.250"]);
+    assert_eq!(outcomes.summary(r#"attribute "n": "1.250" is ambiguous"#), "0.5 !", "each file has its own");
+}
+
+#[test]
+fn an_empty_source_among_others_is_named() {
+    let outcomes = import(&feed(), &["", "pk,n\na,1", "pk,n\n", "[]"]);
+    assert_eq!(outcomes.warnings, [0, 2, 3].map(|index| format!("file{index}: it holds no items")));
+}
