@@ -9,7 +9,7 @@ use crate::cluster::CLIENTS_TABLE;
 use crate::names::table_name;
 use evenkeel_caller::{Caller, Error, FeedShard, Transport};
 use evenkeel_model::PartitionId;
-use evenkeel_model::catalogue::{TableRow, TableStatus};
+use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::hex::Hex;
 use evenkeel_model::item::HEADER_BYTES;
@@ -141,7 +141,7 @@ fn checked<T>(router: &SimTransport, result: Result<T, Error>) -> Option<T> {
 async fn open(router: &SimTransport) -> Option<Arc<TableRow>> {
     let (table, _) =
         router.open_table(&table_name(CLIENTS_TABLE), b"", options(router).deadline).await.ok()?;
-    (table.status == TableStatus::Active).then_some(table)
+    Some(table)
 }
 
 /// The shards of all partitions up to the first that does not respond.
