@@ -11,6 +11,7 @@ mod leader_zone;
 mod liveness;
 mod metadata;
 mod placement;
+mod rebuild;
 mod replicas;
 mod restores;
 mod splits;
