@@ -145,6 +145,5 @@ fn a_second_fault_during_a_rebuild_keeps_the_node_waiting_for_a_limited_time() {
     node.seen.borrow_mut().insert(NodeId(other));
     cluster.pass(TIMEOUT);
     assert!(!node.is_ready(&cluster));
-    cluster.pass(2 * TIMEOUT);
-    assert!(node.is_ready(&cluster));
+    assert!(node.until_ready(&cluster, 2 * TIMEOUT).is_some());
 }
