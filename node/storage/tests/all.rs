@@ -13,6 +13,7 @@ mod holes;
 mod load;
 mod logs;
 mod model;
+mod offline;
 mod pages;
 mod quarantine;
 mod read_back;

@@ -13,6 +13,7 @@ const HEAD_BLOCKS: u64 = 64;
 /// The first four bytes of every page of a tree. The byte at [`KIND_AT`] says whether it is a leaf.
 const PAGE_MAGIC: [u8; 4] = 0x454B_5047_u32.to_le_bytes();
 const KIND_AT: usize = 6;
+const PARTITION_AT: usize = 8;
 const LEAF: u8 = 1;
 /// The byte of a leaf in which a bit changes.
 const FLIP_AT: usize = 77;
@@ -52,6 +53,19 @@ pub fn corrupt_leaves(data: &Path) -> io::Result<Vec<CorruptLeaf>> {
 }
 
 impl CorruptLeaf {
+    /// The partition that wrote it, unless it is compressed or encrypted.
+    pub fn partition(&self) -> u64 {
+        u64::from_le_bytes(*self.block[PARTITION_AT..].first_chunk().expect("a block has a header"))
+    }
+
+    /// Fills its first block with zeros.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn erase(&self) -> io::Result<()> {
+        open(&self.file)?.write_all_at(&vec![0; self.block.len()], self.offset)
+    }
+
     /// Changes the bit back, unless something else has been written there.
     ///
     /// # Errors

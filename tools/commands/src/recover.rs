@@ -10,6 +10,7 @@
 mod archived;
 mod error;
 mod load;
+mod losses;
 mod plan;
 mod progress;
 mod ranges;
@@ -37,7 +38,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use error::RecoverError;
+pub use losses::Losses;
 pub use plan::Plan;
+pub use scan::Subject;
 pub use survivors::Survivors;
 
 /// Arguments of `evenkeel recover`.
@@ -59,7 +62,7 @@ pub struct RecoverArguments {
     /// Continue although data is known to be lost: missing or damaged partitions, corrupt pages, rejected items.
     #[arg(long)]
     accept_loss: bool,
-    /// Also take archived transactions that may be missing in other partitions.
+    /// Also take archived transactions that may be missing in other partitions, and older values of lost items.
     #[arg(long, requires = "config")]
     salvage: bool,
     #[command(flatten)]
@@ -99,21 +102,23 @@ impl RecoverArguments {
         if plan.catalogue_range.sources.is_empty() {
             return Err(RecoverError::NoCatalogue);
         }
-        let mut result = report::json(&plan);
+        let (mut result, mut losses) = (report::json(&plan), Losses::default());
         match &self.into {
-            Some(file) => result["recovered"] = self.recover(&plan, file).await?,
+            Some(file) => result["recovered"] = self.recover(&plan, file, &mut losses).await?,
             None => eprint(
                 "\nNothing was changed. To recover, start a new cluster with the old users.key, and repeat this command \
                  with --into NEW/operator. See docs/disaster-recovery.md.",
             ),
         }
         if self.output == Output::Json {
+            losses.add_to(&mut result);
             print_json(&result)?;
         }
         Ok(())
     }
 
-    async fn recover(&self, plan: &Plan, file: &Path) -> Result<Value, RecoverError> {
+    /// Adds what the tables turn out to lack to `losses`.
+    async fn recover(&self, plan: &Plan, file: &Path, losses: &mut Losses) -> Result<Value, RecoverError> {
         if !self.accept_loss && !plan.losses().is_empty() {
             return Err(RecoverError::Loss("the plan lists lost data".to_owned()));
         }
@@ -135,6 +140,8 @@ impl RecoverArguments {
             let outcome = loader.load(table).await.inspect_err(|_| failed += 1);
             let outcome = outcome.unwrap_or_else(|error| error.to_string());
             eprint(format_args!("table {}: {outcome}", table.row.name));
+            let progress = loader.progress.get(&table.row.name);
+            losses.append(progress.map(|progress| progress.losses.clone()).unwrap_or_default());
         }
         if failed > 0 {
             return Err(RecoverError::Unfinished(failed));
@@ -155,7 +162,8 @@ impl RecoverArguments {
         let (tables, users) = (plan.tables.len(), users.len());
         if self.output == Output::Table {
             print(&format!(
-                "\nrecovered {tables} tables, {users} users and {backups} backups into cluster {new}\n"
+                "\nrecovered {tables} tables, {users} users and {backups} backups into cluster {new}{}\n",
+                losses.suffix()
             ))?;
         }
         Ok(json!({ "cluster": new.to_string(), "tables": tables, "users": users, "backups": backups }))

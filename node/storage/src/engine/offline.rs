@@ -5,18 +5,20 @@
 
 use super::inspect::{pages_config, segment_bytes};
 use super::open::{check_junction, checkpointed, describe};
-use super::{Counts, KeyAndImage, Operation, Recovery};
+use super::{Counts, KeyAndImage, Operation, Position, Recovery};
 use crate::PayloadView;
 use crate::error::OpenError;
 use crate::partitions::Partitions;
 use crate::space::{Pages, anchor};
-use crate::tree::{Cursor, TreeError};
+use crate::tree::{Cursor, RangeHint};
 use crate::wal::record::{RecordHeader, RecordKind, RecordView};
 use crate::wal::recovery::{Identity, RecordLocation, Replay, ReplayFault, recover};
 use crate::wal::salvage::salvage;
 use evenkeel_cipher::DataKeys;
 use evenkeel_host::{Disk, FileId, Runtime};
 use evenkeel_model::{ClusterId, PartitionId, ShardAddr};
+
+pub use crate::tree::{DamagedRange, PageCorrector, UnreadablePage};
 
 /// Sees every entry in the WAL, chosen or not, at least once.
 pub type EntryObserver<'a> = dyn FnMut(&RecordHeader, &PayloadView<'_>) + 'a;
@@ -31,14 +33,21 @@ pub struct OfflineShard<D: Disk, R: Runtime> {
     partitions: Partitions,
 }
 
-/// The first part of a key range: what one leaf covers, or one unreadable page.
+/// The first part of a key range: as much as lies within one leaf or unreadable page of each layer.
 pub struct Chunk {
-    /// The rows in the tree, in key order.
-    pub flushed: Result<Vec<KeyAndImage>, TreeError>,
+    /// The rows in the tree, in key order, or what is left of them.
+    pub flushed: Result<Vec<KeyAndImage>, DamagedRange>,
     /// The newer rows and tombstones in the memtable.
     pub unflushed: Vec<Operation>,
     /// Where the next chunk starts; `None` at the end of the range.
     pub next: Option<Vec<u8>>,
+}
+
+impl Chunk {
+    /// The rows that are known to be the tree's current ones.
+    pub fn rows(&self) -> &[KeyAndImage] {
+        self.flushed.as_ref().unwrap_or_else(|damage| &damage.rows)
+    }
 }
 
 impl<D: Disk, R: Runtime> OfflineShard<D, R> {
@@ -100,24 +109,35 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
         (!content.is_absent()).then(|| content.counts())
     }
 
+    /// The last entry in a replica's tree. `None` if it is unknown, as when a child still shares its parent's tree.
+    pub fn flushed_position(&self, id: PartitionId) -> Option<Position> {
+        let content = &self.partitions.get(id)?.content;
+        let row = content.checkpoint().filter(|row| row.root == content.tree())?;
+        Some(Position { slot: row.applied, checksum: row.checksum })
+    }
+
+    /// The sum of the hashes of all rows in a replica's tree.
+    pub fn flushed_hash(&self, id: PartitionId) -> u128 {
+        let root = self.partitions.get(id).and_then(|partition| partition.content.tree());
+        root.map_or(0, |root| root.content_hash)
+    }
+
     /// Reads the start of a key range, which must lie inside the partition.
     ///
     /// # Panics
     /// If the partition is not here.
     pub async fn read(&self, id: PartitionId, lower: &[u8], upper: Option<&[u8]>) -> Chunk {
         let content = &self.partitions.get(id).expect("recovery has listed the partition").content;
-        let (mut flushed, end) = match content.tree() {
+        let (range, end) = match content.tree() {
             Some(root) => {
                 let mut cursor = Cursor::new(&self.pages, self.pages.pin(), root, false);
-                (cursor.next(lower.into()).await.map(|leaf| leaf.items), cursor.upper().map(<[u8]>::to_vec))
+                let range = cursor.salvage(RangeHint { upper, ..lower.into() }).await;
+                (range, cursor.upper().map(<[u8]>::to_vec))
             }
-            None => (Ok(Vec::new()), None),
+            None => (DamagedRange::default(), None),
         };
-        let is_inside = |key: &[u8]| upper.is_none_or(|upper| key < upper);
-        if let Ok(rows) = &mut flushed {
-            rows.retain(|(key, _)| is_inside(key));
-        }
-        let next = end.filter(|end| is_inside(end));
+        let flushed = if range.pages.is_empty() { Ok(range.rows) } else { Err(range) };
+        let next = end.filter(|end| upper.is_none_or(|upper| end.as_slice() < upper));
         let memtable = content.memtable().range(lower, next.as_deref().or(upper), false);
         let unflushed = memtable
             .map(|(key, image)| match image {

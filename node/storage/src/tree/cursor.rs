@@ -1,5 +1,9 @@
 //! Reads a range of a base and its runs together, in *windows*: key ranges that lie within one leaf of each layer.
 
+mod salvage;
+
+pub use salvage::{DamagedRange, UnreadablePage};
+
 use super::change::Change;
 use super::pages::{LeafPage, TreeError};
 use super::read::{RangeHint, seek};
@@ -137,7 +141,7 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
         self.layers.iter().filter_map(|layer| Some(&layer.at.as_ref()?.lower[..])).max().unwrap_or_default()
     }
 
-    /// The end of the current window. After an error, a new cursor can continue there.
+    /// The end of the current window.
     pub(crate) fn upper(&self) -> Option<&[u8]> {
         self.layers.iter().filter_map(|layer| layer.at.as_ref()?.upper.as_deref()).min()
     }

@@ -16,6 +16,7 @@ mod builder;
 mod change;
 pub mod compare;
 pub mod compression;
+mod correction;
 mod cursor;
 mod filter;
 mod get;
@@ -37,7 +38,9 @@ mod subtree;
 mod tests;
 pub mod verify;
 
+pub use correction::PageCorrector;
 pub(crate) use cursor::{Cursor, Leaf};
+pub use cursor::{DamagedRange, UnreadablePage};
 pub(crate) use get::{get, try_get};
 pub(crate) use load::{LoadFault, load};
 use merge::merge;

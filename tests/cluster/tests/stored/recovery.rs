@@ -3,12 +3,13 @@
 use super::orders::check_features;
 use super::{access_key, assert_same, content, expected, found, stored, unpack};
 use crate::disaster_recovery::{assert_fails, survivor};
-use evenkeel_cluster_tests::binary::printed;
+use evenkeel_cluster_tests::binary::{printed, run};
 use evenkeel_cluster_tests::bit_rot::corrupt_leaves;
 use evenkeel_cluster_tests::cluster::change_file;
 use evenkeel_cluster_tests::http::{list_tables, now_s};
 use evenkeel_cluster_tests::processes::ChildGuard;
 use evenkeel_cluster_tests::{Dev, binary, data_directory, native};
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Command, Stdio};
@@ -95,4 +96,32 @@ async fn corrupt_pages_are_read_from_another_survivor_or_reported() {
     assert!(!corrupt_leaves(&old.join("node-1/data")).unwrap().is_empty());
     assert_fails(&["export", "--table", "plain", &one], "is unreadable").await;
     assert_same(&export(&[&one, &two]).await, &intact, "with a second survivor");
+}
+
+#[tokio::test]
+async fn a_flipped_bit_is_corrected_and_an_erased_leaf_is_reported() {
+    let directory = data_directory();
+    let old = unpack(stored(COMMIT, "killed.tar.zst"), directory.path());
+    let (data, file) = (survivor(&old, 1), directory.path().join("plain.json"));
+    let export = async || -> (Value, String) {
+        let file = file.to_str().unwrap();
+        let output = run(&["export", "--table", "plain", &data, "--accept-loss", "-o", "json", file]).await;
+        assert!(output.status.success(), "{output:?}");
+        (serde_json::from_slice(&output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+    let (intact, _) = export().await;
+    let leaves = corrupt_leaves(&old.join("node-1/data")).unwrap();
+    let (corrected, messages) = export().await;
+    assert!(messages.contains("corrected by its checksum"), "{messages}");
+    assert_eq!((&corrected["items"], &corrected["losses"]), (&intact["items"], &json!([])));
+
+    let plan: Value = serde_json::from_str(&printed(&["recover", &data, "-o", "json"]).await).unwrap();
+    let table = plan["tables"].as_array().unwrap().iter().find(|table| table["name"] == "plain").unwrap();
+    for leaf in leaves.iter().filter(|leaf| table["ranges"][0]["partition"] == leaf.partition()) {
+        leaf.erase().unwrap();
+    }
+    let (result, messages) = export().await;
+    assert!(result["items"].as_u64() < intact["items"].as_u64(), "{result}");
+    let loss = result["losses"].as_array().unwrap().last().unwrap().as_str().unwrap();
+    assert!(loss.starts_with("table plain: a page") && messages.contains(loss), "{loss}: {messages}");
 }

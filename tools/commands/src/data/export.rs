@@ -9,7 +9,7 @@ use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::encryption::RootKeyOptions;
 use crate::output::{Output, eprint, print, print_json, print_part};
-use crate::recover::{self, Plan, Survivors};
+use crate::recover::{self, Losses, Plan, Subject, Survivors};
 use clap::Args;
 use evenkeel_client::limits::RANGE_BYTES_MAX;
 use evenkeel_client::{Client, Consistency, ItemPage, RangeRequest};
@@ -102,7 +102,7 @@ async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(
         page.rows().try_for_each(|(_, item)| export.add(item))?;
         match page.last_key().filter(|_| page.more && !export.is_closed) {
             Some(last) => rest.lower = [last, &[0]].concat(),
-            None => return export.finish(arguments.cluster.output),
+            None => return export.finish(arguments.cluster.output, None),
         }
     }
 }
@@ -123,10 +123,13 @@ async fn export_offline(arguments: &ExportArguments) -> Result<(), DataError> {
     let mut export = Export::begin(arguments, &table.row, table.counts().bytes)?;
     for range in &table.ranges {
         if !export.is_closed {
-            plan.scanner.items(range, async |_, item| export.add(item)).await?;
+            let subject = Subject::Table(&table.row.name);
+            plan.scanner.items(subject, range, async |_, item| export.add(item)).await?;
         }
     }
-    export.finish(arguments.cluster.output)
+    let mut losses = plan.unread.clone();
+    losses.append(plan.scanner.take_losses());
+    export.finish(arguments.cluster.output, Some(&losses))
 }
 
 impl ExportArguments {
@@ -172,7 +175,8 @@ impl Export {
         Ok(())
     }
 
-    fn finish(mut self, output: Output) -> Result<(), DataError> {
+    /// Only an offline export has `losses`.
+    fn finish(mut self, output: Output, losses: Option<&Losses>) -> Result<(), DataError> {
         self.flush()?;
         let (items, bytes) = (self.items, self.bar.position());
         self.bar.finish_and_clear();
@@ -183,8 +187,17 @@ impl Export {
         }
         let seconds = self.began.elapsed().as_secs_f64();
         match output {
-            Output::Table => print(&format!("exported {items} items, {bytes} bytes, {seconds:.1} s\n"))?,
-            Output::Json => print_json(&json!({ "items": items, "bytes": bytes, "seconds": seconds }))?,
+            Output::Table => {
+                let lost = losses.map(Losses::suffix).unwrap_or_default();
+                print(&format!("exported {items} items, {bytes} bytes, {seconds:.1} s{lost}\n"))?;
+            }
+            Output::Json => {
+                let mut result = json!({ "items": items, "bytes": bytes, "seconds": seconds });
+                if let Some(losses) = losses {
+                    losses.add_to(&mut result);
+                }
+                print_json(&result)?;
+            }
         }
         Ok(())
     }

@@ -3,6 +3,8 @@
 //! Reads are blocking, which suffices offline.
 
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::future::Future;
 use std::io;
@@ -18,12 +20,22 @@ const SEGMENTS: &str = "wal";
 #[derive(Clone)]
 pub struct ReadOnlyDisk {
     directory: Rc<Path>,
+    /// By offset in the page file.
+    replaced: Rc<RefCell<BTreeMap<u64, Replacement>>>,
 }
+
+/// What is read instead of a page: these bytes, or an error.
+type Replacement = Option<Vec<u8>>;
 
 impl ReadOnlyDisk {
     /// The shard of this directory.
     pub fn new(directory: &Path) -> ReadOnlyDisk {
-        ReadOnlyDisk { directory: directory.into() }
+        ReadOnlyDisk { directory: directory.into(), replaced: Rc::default() }
+    }
+
+    /// Makes later reads of the page at this offset return these bytes, or fail, without using the device.
+    pub fn replace_page(&self, offset: u64, bytes: Replacement) {
+        self.replaced.borrow_mut().insert(offset, bytes);
     }
 
     /// Where a file is.
@@ -82,6 +94,10 @@ impl Disk for ReadOnlyDisk {
 
     async fn read(&self, file: FileId, offset: u64, mut buffer: Vec<u8>) -> Result<Vec<u8>, DiskError> {
         let failed = |error: io::Error| DiskError::new("read", Some(file), offset, &error);
+        if let Some(page) = self.replaced.borrow().get(&offset).filter(|_| file == FileId::Pages) {
+            let page = page.clone().filter(|page| page.len() == buffer.len());
+            return page.ok_or_else(|| failed(io::ErrorKind::InvalidData.into()));
+        }
         let opened = File::open(self.path(file)).map_err(failed)?;
         opened.read_exact_at(&mut buffer, offset).map_err(failed)?;
         Ok(buffer)

@@ -8,6 +8,7 @@ use super::plan::{Plan, TablePlan};
 use super::progress::{ProgressFile, TableProgress};
 use super::ranges::KeyRange;
 use super::report::item_name;
+use super::scan::Subject;
 use crate::output::eprint;
 use crate::restore::{definition, kept_features, missing_features, without_unknown_zone};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, RecoveryChange, TableChange};
@@ -47,7 +48,7 @@ impl Loader<'_> {
             progress => progress?,
         };
         if progress.is_done {
-            return Ok("already recovered".to_owned());
+            return Ok(format!("already recovered{}", progress.losses.suffix()));
         }
         let target = Arc::new(self.wait_until_active(name).await?);
         progress.id = Some(target.id.0);
@@ -60,10 +61,9 @@ impl Loader<'_> {
         while progress.batches < batches {
             // Distant ranges go to different partitions of the new table.
             let ranges = table.ranges.iter().skip(progress.batches).step_by(batches);
-            all(ranges.map(|range| self.copy(range, &target, &bar)))
-                .await
-                .into_iter()
-                .collect::<Result<(), _>>()?;
+            let copied = all(ranges.map(|range| self.copy(range, &target, &bar))).await;
+            progress.losses.append(self.plan.scanner.take_losses());
+            copied.into_iter().collect::<Result<(), _>>()?;
             (progress.batches, progress.items) = (progress.batches + 1, bar.position());
             self.progress.save(name, &progress)?;
         }
@@ -72,7 +72,7 @@ impl Loader<'_> {
         retry(|| self.configure(&table.row)).await?;
         progress.is_done = true;
         self.progress.save(name, &progress)?;
-        Ok(format!("{} items recovered", progress.items))
+        Ok(format!("{} items recovered{}", progress.items, progress.losses.suffix()))
     }
 
     async fn create_or_resume(&mut self, table: &TablePlan) -> Result<TableProgress, RecoverError> {
@@ -122,7 +122,7 @@ impl Loader<'_> {
             writes.spawn(put(self.client.clone(), Arc::clone(target), key.to_vec(), image.to_vec()));
             if writes.len() < WRITES_MAX { Ok(()) } else { writes.join_next().await.map_or(Ok(()), check) }
         };
-        self.plan.scanner.items(range, write).await?;
+        self.plan.scanner.items(Subject::Table(&target.name), range, write).await?;
         while let Some(joined) = writes.join_next().await {
             check(joined)?;
         }

@@ -2,8 +2,9 @@
 
 use super::archived::{RecoveryCut, archived_sources};
 use super::error::RecoverError;
+use super::losses::Losses;
 use super::ranges::{KeyRange, Overlay, Source, choose};
-use super::scan::Scanner;
+use super::scan::{Scanner, Subject};
 use super::survivors::Survivors;
 use super::transactions::{History, ItemKey, Transaction, transaction_of};
 use crate::archive::{Archive, Catalogue};
@@ -33,6 +34,8 @@ pub struct Plan {
     pub transactions: Vec<Transaction>,
     /// What the archive has beyond the consistent cut, and what became of it.
     pub notes: Vec<String>,
+    /// What unreadable pages have taken from the catalogue, the ledger and open transactions.
+    pub unread: Losses,
 }
 
 /// A table and the sources of its items.
@@ -51,7 +54,7 @@ impl Plan {
         salvages: bool,
     ) -> Result<Plan, RecoverError> {
         let Survivors { cluster, shards, mut replicas, mut history } = survivors;
-        let scanner = Scanner::new(shards, archive, accepts_loss);
+        let scanner = Scanner::new(shards, archive, accepts_loss, salvages);
         let survived = replicas
             .values()
             .flatten()
@@ -104,7 +107,7 @@ impl Plan {
                 history.add_ledger_row(image);
                 Ok::<_, RecoverError>(())
             };
-            scanner.items(range, add).await?;
+            scanner.items(Subject::Ledger, range, add).await?;
         }
         if let Some(cut) = cut {
             history.forget_commits_after(cut.time);
@@ -114,7 +117,19 @@ impl Plan {
             table.resolve_prepared(&scanner, &history, &mut prepared).await?;
         }
         let transactions = history.list(prepared, &tables, ledger.as_ref());
-        Ok(Plan { cluster, scanner, catalogue, catalogue_range, nodes, tables, unnamed, transactions, notes })
+        let unread = scanner.take_losses();
+        Ok(Plan {
+            cluster,
+            scanner,
+            catalogue,
+            catalogue_range,
+            nodes,
+            tables,
+            unnamed,
+            transactions,
+            notes,
+            unread,
+        })
     }
 
     /// The table of this name.
@@ -136,7 +151,8 @@ impl Plan {
             let name = &table.row.name;
             format!("table {name} is not in the surviving catalogue; `evenkeel export --data DIR --table '{name}'` reads it")
         });
-        catalogue.chain(self.tables.iter().flat_map(TablePlan::losses)).chain(unnamed).collect()
+        let tables = self.tables.iter().flat_map(TablePlan::losses).chain(unnamed);
+        catalogue.chain(tables).chain(self.unread.reasons.iter().cloned()).collect()
     }
 }
 
@@ -193,9 +209,8 @@ impl TablePlan {
                 }
                 Ok::<_, RecoverError>(())
             };
-            scanner
-                .rows(&range.sources[..usable], (&lower, Some(&upper)), &Overlay::new(), &mut resolve)
-                .await?;
+            let (subject, sources) = (Subject::Prepared(&self.row.name), &range.sources[..usable]);
+            scanner.rows(subject, sources, (&lower, Some(&upper)), &Overlay::new(), &mut resolve).await?;
             range.committed = committed;
         }
         Ok(())
@@ -213,7 +228,7 @@ async fn read_catalogue(
         }
         Ok::<_, RecoverError>(catalogue.add(&Item { key: key.into(), image: image.into() })?)
     };
-    scanner.items(range, add).await?;
+    scanner.items(Subject::Catalogue, range, add).await?;
     catalogue.tables.sort_by(|one, other| one.name.cmp(&other.name));
     nodes.sort_by_key(|node| node.id);
     Ok((catalogue, nodes))

@@ -1,6 +1,7 @@
 //! The file from which an interrupted recovery resumes. It also keeps a repeated one from overwriting newer writes.
 
 use super::error::RecoverError;
+use super::losses::Losses;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -17,6 +18,9 @@ pub struct TableProgress {
     pub batches: usize,
     pub items: u64,
     pub is_done: bool,
+    /// What those batches have lost, so that a resumed recovery reports it too.
+    #[serde(default)]
+    pub losses: Losses,
 }
 
 /// The progress of all tables, by name.

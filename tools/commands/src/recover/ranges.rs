@@ -21,7 +21,7 @@ pub type Overlay = BTreeMap<Rc<[u8]>, Option<Rc<[u8]>>>;
 pub struct KeyRange {
     pub lower: Vec<u8>,
     pub upper: Option<Vec<u8>>,
-    /// The best first. The others replace its corrupt pages.
+    /// The best first. The others may replace its unreadable pages.
     pub sources: Vec<Source>,
     /// Why the best source is known to be incomplete.
     pub loss: Option<String>,

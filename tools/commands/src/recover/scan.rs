@@ -1,15 +1,23 @@
 //! Streams the rows of a key range from its sources, each once and in no particular order.
 
+mod gaps;
+#[cfg(test)]
+mod tests;
+
 use super::error::RecoverError;
+use super::losses::Losses;
 use super::ranges::{KeyRange, Overlay, Source, apply};
 use super::survivors::Shard;
 use crate::archive::Archive;
-use crate::output::eprint;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest, rebuild};
 use evenkeel_model::item::packed::unpacked;
 use evenkeel_model::system_rows::is_item;
+use evenkeel_storage::engine::offline::{Chunk, DamagedRange};
+use gaps::Gaps;
+use std::cell::RefCell;
+use std::fmt;
 use std::ops::{Bound, ControlFlow};
 use tokio::sync::Mutex;
 
@@ -21,86 +29,113 @@ pub struct Scanner {
     pub shards: Vec<Shard>,
     pub archive: Option<Archive>,
     accepts_loss: bool,
+    /// Whether older values may stand in for lost items.
+    salvages: bool,
+    losses: RefCell<Losses>,
     /// Rebuilds share the archive's scratch directory, so one runs at a time.
     rebuilding: Mutex<()>,
 }
 
+/// What a scan reads.
+#[derive(Clone, Copy)]
+pub enum Subject<'a> {
+    Catalogue,
+    Ledger,
+    /// The prepared items of this table.
+    Prepared(&'a str),
+    /// The items of this table.
+    Table(&'a str),
+}
+
+/// A part of a key range in one replica.
+struct Window {
+    start: Vec<u8>,
+    chunk: Chunk,
+    /// The writes after the replica's tree.
+    newer: Overlay,
+}
+
 impl Scanner {
-    pub fn new(shards: Vec<Shard>, archive: Option<Archive>, accepts_loss: bool) -> Scanner {
-        Scanner { shards, archive, accepts_loss, rebuilding: Mutex::new(()) }
+    pub fn new(shards: Vec<Shard>, archive: Option<Archive>, accepts_loss: bool, salvages: bool) -> Scanner {
+        let (losses, rebuilding) = Default::default();
+        Scanner { shards, archive, accepts_loss, salvages, losses, rebuilding }
     }
 
-    /// Prints a loss if the operator has accepted losses, and fails otherwise.
+    /// Prints and records a loss if the operator has accepted losses, and fails otherwise.
     pub fn report_loss(&self, loss: String) -> Result<(), RecoverError> {
         if !self.accepts_loss {
             return Err(RecoverError::Loss(loss));
         }
-        eprint(format_args!("lost: {loss}"));
+        self.losses.borrow_mut().report(loss);
         Ok(())
+    }
+
+    /// The losses that were reported since the last call.
+    pub fn take_losses(&self) -> Losses {
+        self.losses.take()
     }
 
     /// Passes the key and the image of each item to `take`.
     pub async fn items<E: From<RecoverError>>(
         &self,
+        subject: Subject<'_>,
         range: &KeyRange,
         mut take: impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut take_item =
             async |key: &[u8], image: &[u8]| if is_item(key) { take(key, image).await } else { Ok(()) };
-        self.rows(&range.sources, (&range.lower, range.upper.as_deref()), &range.committed, &mut take_item)
-            .await
+        let bounds = (&range.lower[..], range.upper.as_deref());
+        self.rows(subject, &range.sources, bounds, &range.committed, &mut take_item).await
     }
 
     /// The same for all rows, including system rows. `overlay` must lie within the bounds.
     pub async fn rows<E: From<RecoverError>>(
         &self,
+        subject: Subject<'_>,
         sources: &[Source],
-        (lower, upper): Bounds<'_>,
+        bounds: Bounds<'_>,
         overlay: &Overlay,
         take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some((source, fallbacks)) = sources.split_first() else { return emit(overlay, take).await };
-        let Some(replica) = &source.replica else {
-            return Box::pin(self.archived_rows(source, (lower, upper), overlay, take)).await;
-        };
-        let (shard, id) = (&self.shards[replica.shard], replica.row.id);
-        let mut next = Some(lower.to_vec());
-        while let Some(start) = next {
-            let chunk = shard.files.read(id, &start, upper).await;
-            let end = chunk.next.as_deref().or(upper);
-            let keys = (Bound::Included(&start[..]), end.map_or(Bound::Unbounded, Bound::Excluded));
-            let mut newer = Overlay::new();
-            apply(&mut newer, &chunk.unflushed);
-            for layer in [&source.tail, overlay] {
-                newer.extend(layer.range::<[u8], _>(keys).map(|(key, image)| (key.clone(), image.clone())));
-            }
-            match chunk.flushed {
-                Ok(rows) => {
-                    for (key, image) in rows.iter().filter(|(key, _)| !newer.contains_key(key)) {
-                        take(key, &unpacked(image)).await?;
-                    }
-                    emit(&newer, take).await?;
-                }
-                Err(error) => {
-                    if !fallbacks.first().is_some_and(|other| other.includes(replica.log.applied)) {
-                        let path = shard.path.display();
-                        self.report_loss(format!(
-                            "a page of partition {id} in {path} is unreadable: {error}"
-                        ))?;
-                    }
-                    Box::pin(self.rows(fallbacks, (&start, end), &newer, take)).await?;
-                }
-            }
-            next = chunk.next;
+        let mut take = async |key: &[u8], image: &[u8]| take(key, &unpacked(image)).await;
+        let Some((best, others)) = sources.split_first() else { return emit(overlay, &mut take).await };
+        if best.replica.is_none() {
+            let mut take_older = async |key: &[u8], image: &[u8]| match overlay.contains_key(key) {
+                true => Ok(()),
+                false => take(key, image).await,
+            };
+            Box::pin(self.archived_rows(best, bounds, &mut take_older)).await?;
+            return emit(overlay, &mut take).await;
         }
-        Ok(())
+        let (mut gaps, mut next) = (Gaps::new(self, best, overlay, bounds.1), Some(bounds.0.to_vec()));
+        while let Some(start) = next {
+            let window = self.window(best, (&start, bounds.1), overlay).await;
+            gaps.observe(&window);
+            window.emit(&mut take).await?;
+            next = window.chunk.next;
+        }
+        Box::pin(gaps.fill(subject, others, &mut take)).await
     }
 
+    /// Reads the start of a range from a source that is a replica.
+    async fn window(&self, source: &Source, (start, upper): Bounds<'_>, overlay: &Overlay) -> Window {
+        let replica = source.replica.as_ref().expect("the archive has no windows");
+        let chunk = self.shards[replica.shard].read(replica.row.id, start, upper, self.accepts_loss).await;
+        let end = chunk.next.as_deref().or(upper);
+        let keys = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut newer = Overlay::new();
+        apply(&mut newer, &chunk.unflushed);
+        for layer in [&source.tail, overlay] {
+            newer.extend(layer.range::<[u8], _>(keys).map(|(key, image)| (key.clone(), image.clone())));
+        }
+        Window { start: start.to_vec(), chunk, newer }
+    }
+
+    /// Passes rows to `take` as they are stored. This reads a whole log, however small the range.
     async fn archived_rows<E: From<RecoverError>>(
         &self,
         source: &Source,
         (lower, upper): Bounds<'_>,
-        overlay: &Overlay,
         take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let archive = self.archive.as_ref().expect("the source was found in the archive");
@@ -113,8 +148,8 @@ impl Scanner {
         };
         let mut taken = Ok(());
         let take_page = async |items: Vec<Item>| {
-            for item in items.iter().filter(|item| !overlay.contains_key(&item.key[..])) {
-                taken = take(&item.key, &unpacked(&item.image)).await;
+            for item in &items {
+                taken = take(&item.key, &item.image).await;
                 if taken.is_err() {
                     return ControlFlow::Break(());
                 }
@@ -125,7 +160,25 @@ impl Scanner {
         let rebuilt = rebuild(&archive.store, &archive.scratch, &wanted, REBUILD_BYTES_MAX, take_page).await;
         taken?;
         rebuilt.map_err(RecoverError::from)?;
-        emit(overlay, take).await
+        Ok(())
+    }
+}
+
+impl Window {
+    fn damage(&self) -> Option<&DamagedRange> {
+        self.chunk.flushed.as_ref().err()
+    }
+
+    fn contains(&self, key: &[u8]) -> bool {
+        self.start.as_slice() <= key && self.chunk.next.as_deref().is_none_or(|end| key < end)
+    }
+
+    /// Passes the rows that are known to be current to `take`, as they are stored.
+    async fn emit<E>(&self, take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
+        for (key, image) in self.chunk.rows().iter().filter(|(key, _)| !self.newer.contains_key(key)) {
+            take(key, image).await?;
+        }
+        emit(&self.newer, take).await
     }
 }
 
@@ -135,8 +188,19 @@ async fn emit<E>(
 ) -> Result<(), E> {
     for (key, image) in overlay {
         if let Some(image) = image {
-            take(key, &unpacked(image)).await?;
+            take(key, image).await?;
         }
     }
     Ok(())
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Catalogue => f.write_str("catalogue"),
+            Subject::Ledger => f.write_str("transaction ledger"),
+            Subject::Prepared(table) => write!(f, "open transactions of table {table}"),
+            Subject::Table(table) => write!(f, "table {table}"),
+        }
+    }
 }

@@ -4,12 +4,15 @@ use super::error::RecoverError;
 use super::transactions::History;
 use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, all_shards, keys_of, lock};
 use crate::output::eprint;
+use evenkeel_host::{Disk, FileId};
 use evenkeel_keys::RootKey;
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{ClusterId, ShardAddr, TableId};
+use evenkeel_model::{ClusterId, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::row_of;
-use evenkeel_storage::engine::offline::OfflineShard;
-use evenkeel_storage::{Counts, OpenError, RecoveredPartition};
+use evenkeel_storage::engine::offline::{Chunk, OfflineShard, PageCorrector, UnreadablePage};
+use evenkeel_storage::space::PageError;
+use evenkeel_storage::{Counts, DataKeys, OpenError, RecoveredPartition, Recovery, TreeError};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -28,6 +31,10 @@ pub struct Survivors {
 pub struct Shard {
     pub path: PathBuf,
     pub files: OfflineShard<ReadOnlyDisk, LocalRuntime>,
+    disk: ReadOnlyDisk,
+    corrector: RefCell<PageCorrector>,
+    /// The first error of each page that has failed, by offset.
+    errors: RefCell<BTreeMap<u64, TreeError>>,
     _lock: File,
 }
 
@@ -53,18 +60,14 @@ impl Survivors {
         let (mut shards, mut history) = (Vec::<Shard>::new(), History::default());
         let mut replicas = BTreeMap::<_, Vec<_>>::new();
         for ((lock, path), keys) in locked.into_iter().zip(keys_of(&paths, root)?) {
-            let (disk, runtime) = (ReadOnlyDisk::new(&path), LocalRuntime(Instant::now()));
-            let opened = OfflineShard::open(disk, runtime, keys, &mut |header, payload| {
-                history.observe(header, payload)
-            })
-            .await;
-            let (files, recovery) = match opened {
+            let (shard, recovery) = match Shard::open(&path, lock, keys, &mut history).await {
                 Err(error @ OpenError::Corrupt { .. }) => {
                     eprint(format_args!("warning: skipping {}: {error}", path.display()));
                     continue;
                 }
                 opened => opened.map_err(|source| InspectError::Device { shard: path.clone(), source })?,
             };
+            let files = &shard.files;
             let expected = shards.first().map_or(files.cluster, |first| first.files.cluster);
             if files.cluster != expected {
                 return Err(RecoverError::MixedClusters { path, expected, found: files.cluster });
@@ -87,10 +90,61 @@ impl Survivors {
                 };
                 replicas.entry(replica.row.table).or_default().push(Rc::new(replica));
             }
-            shards.push(Shard { path, files, _lock: lock });
+            shards.push(shard);
         }
         let cluster = shards.first().ok_or(RecoverError::NoShard)?.files.cluster;
         Ok(Survivors { cluster, shards, replicas, history })
+    }
+}
+
+impl Shard {
+    /// Replays its WAL, and adds the transactions in it to `history`.
+    pub(super) async fn open(
+        path: &Path,
+        lock: File,
+        keys: Option<DataKeys>,
+        history: &mut History,
+    ) -> Result<(Shard, Recovery), OpenError> {
+        let (disk, runtime) = (ReadOnlyDisk::new(path), LocalRuntime(Instant::now()));
+        let (files, recovery) = OfflineShard::open(disk.clone(), runtime, keys, &mut |header, payload| {
+            history.observe(header, payload)
+        })
+        .await?;
+        let (corrector, errors) = Default::default();
+        Ok((Shard { path: path.to_owned(), files, disk, corrector, errors, _lock: lock }, recovery))
+    }
+
+    /// Reads the start of a key range. With `corrects`, pages in which only one byte has changed are corrected in memory.
+    ///
+    /// A page that has failed is never read from the device again. So a failing device is slow only once, and a later read
+    /// cannot claim to have rows that an earlier one has skipped.
+    pub async fn read(&self, id: PartitionId, lower: &[u8], upper: Option<&[u8]>, corrects: bool) -> Chunk {
+        loop {
+            let known = self.errors.borrow().len();
+            let mut chunk = self.files.read(id, lower, upper).await;
+            for page in chunk.flushed.as_mut().err().into_iter().flat_map(|damage| &mut damage.pages) {
+                let offset = page.extent.offset();
+                if !self.errors.borrow().contains_key(&offset) {
+                    self.disk.replace_page(offset, if corrects { self.corrected(page).await } else { None });
+                }
+                page.error = self.errors.borrow_mut().entry(offset).or_insert(page.error.clone()).clone();
+            }
+            // This read or a concurrent one may have corrected a page.
+            if self.errors.borrow().len() == known {
+                return chunk;
+            }
+        }
+    }
+
+    async fn corrected(&self, page: &UnreadablePage) -> Option<Vec<u8>> {
+        let TreeError::Page(PageError::Corrupt { expected, .. }) = page.error else { return None };
+        let buffer = self.disk.page_buffer(page.extent.bytes());
+        let mut bytes = self.disk.read(FileId::Pages, page.extent.offset(), buffer).await.ok()?;
+        self.corrector.borrow_mut().correct(&mut bytes, expected).then(|| {
+            let (path, error) = (self.path.display(), &page.error);
+            eprint(format_args!("warning: a page in {path} was corrected by its checksum: {error}"));
+            bytes
+        })
     }
 }
 

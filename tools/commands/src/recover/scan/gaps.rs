@@ -1,0 +1,295 @@
+//! Replaces the rows that the best source's unreadable pages may hold, and reports those that no source can replace.
+//!
+//! A source that has every entry of the damaged tree has the current rows. An older source may have outdated ones, so its
+//! rows are taken only if they complete the tree's content hash. Each source is read for all gaps at once, because every
+//! read of the archive replays a whole log.
+//!
+//! A damaged inner page can cover millions of keys, so they are not kept in memory. The damaged replicas are asked again
+//! about each row instead.
+
+use super::{Bounds, Scanner, Subject, Window};
+use crate::output::eprint;
+use crate::recover::error::RecoverError;
+use crate::recover::ranges::{Overlay, Source};
+use crate::recover::report::item_name;
+use evenkeel_model::hex::Hex;
+use evenkeel_model::system_rows::is_item;
+use evenkeel_storage::engine::offline::UnreadablePage;
+use evenkeel_storage::item_hash;
+use std::collections::BTreeMap;
+
+/// Key ranges, in order and without overlap.
+#[derive(Default)]
+struct Ranges(Vec<(Vec<u8>, Option<Vec<u8>>)>);
+
+/// What is still missing of a key range.
+pub struct Gaps<'a> {
+    scanner: &'a Scanner,
+    best: &'a Source,
+    overlay: &'a Overlay,
+    /// The end of the key range.
+    upper: Option<&'a [u8]>,
+    /// The unreadable pages of `best`, by their first block.
+    pages: BTreeMap<u64, UnreadablePage>,
+    /// Where every source that was read has unreadable pages.
+    ranges: Ranges,
+    /// The sum of the hashes of the tree's rows that are not found yet, including any outside the key range.
+    hash: u128,
+    /// The window of `best` that was last asked about.
+    window: Option<Window>,
+    /// The other replicas that were read, each with such a window.
+    others: Vec<(&'a Source, Option<Window>)>,
+}
+
+/// What the sources that were read have of a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyState {
+    /// Its row in the tree, or that there is none.
+    Known,
+    /// Only a write after the tree, which makes the row unnecessary.
+    Overwritten,
+    /// Only an entry that an unreadable page may replace. The number is that of the first replica with one.
+    Uncertain(usize),
+    /// Nothing.
+    Unknown,
+}
+
+impl<'a> Gaps<'a> {
+    /// `best` must be a replica.
+    pub fn new(
+        scanner: &'a Scanner,
+        best: &'a Source,
+        overlay: &'a Overlay,
+        upper: Option<&'a [u8]>,
+    ) -> Self {
+        let replica = best.replica.as_ref().expect("only replicas have pages");
+        let hash = scanner.shards[replica.shard].files.flushed_hash(replica.row.id);
+        let (pages, ranges, window, others) = Default::default();
+        Gaps { scanner, best, overlay, upper, pages, ranges, hash, window, others }
+    }
+
+    /// Accounts for the next window of the best source.
+    pub fn observe(&mut self, window: &Window) {
+        for (key, image) in window.chunk.rows() {
+            self.hash = self.hash.wrapping_sub(item_hash(key, image));
+        }
+        for page in window.damage().into_iter().flat_map(|damage| &damage.pages) {
+            self.pages.entry(page.extent.first_block).or_insert_with(|| page.clone());
+        }
+        self.ranges.add_if_damaged(window, self.upper);
+    }
+
+    /// Passes the missing rows that other sources have to `take`, and reports the rest as lost.
+    pub async fn fill<E: From<RecoverError>>(
+        mut self,
+        subject: Subject<'_>,
+        sources: &'a [Source],
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let replica = self.best.replica.as_ref().expect("only replicas have pages");
+        let (shard, id) = (&self.scanner.shards[replica.shard], replica.row.id);
+        let flushed = shard.files.flushed_position(id).unwrap_or(replica.log.applied);
+        let (current, older): (Vec<_>, Vec<_>) = sources.iter().partition(|source| source.includes(flushed));
+        for source in current {
+            if !self.is_filled() {
+                let (hash, damaged) = self.read(source, &mut taking_missing(take)).await?;
+                (self.hash, self.ranges) = (self.hash.wrapping_sub(hash), damaged);
+                self.others.extend(source.replica.is_some().then_some((source, None)));
+            }
+        }
+        for source in &older {
+            let mut skip = async |_: &[u8], _: &[u8], _: KeyState| Ok::<_, RecoverError>(());
+            if !self.is_filled() && self.read(source, &mut skip).await?.0 == self.hash {
+                // If a page fails only now, the hash shows it.
+                let (hash, _) = self.read(source, &mut taking_missing(take)).await?;
+                self.hash = self.hash.wrapping_sub(hash);
+            }
+        }
+        let place = format!("a page of partition {id} in {}", shard.path.display());
+        if !self.is_filled() {
+            return self.report(subject, &place, older.first().copied(), take).await;
+        }
+        for UnreadablePage { error, .. } in self.pages.values() {
+            eprint(format_args!("warning: {subject}: {place} is corrupt, but nothing is lost: {error}"));
+        }
+        Ok(())
+    }
+
+    fn is_filled(&self) -> bool {
+        self.ranges.0.is_empty() || self.hash == 0
+    }
+
+    /// Reports the pages, and names each missing item that a damaged source or an older one knows of.
+    async fn report<E: From<RecoverError>>(
+        &mut self,
+        subject: Subject<'_>,
+        place: &str,
+        older: Option<&Source>,
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let scanner = self.scanner;
+        // Without its catalogue row a whole table is lost, and a ledger's older rows remain true.
+        let takes_older = older.is_some()
+            && match subject {
+                Subject::Catalogue | Subject::Ledger => true,
+                Subject::Prepared(_) => false,
+                Subject::Table(_) => scanner.salvages,
+            };
+        let note = if takes_older { ", which are taken from an older source" } else { "" };
+        for page in self.pages.values().filter(|page| self.ranges.overlap(&page.lower, page.upper.as_deref()))
+        {
+            let (error, keys) = (&page.error, describe_keys(page));
+            scanner.report_loss(format!(
+                "{subject}: {place} is unreadable: {error}; it may hold {keys}{note}"
+            ))?;
+        }
+        let name = |key: &[u8]| match subject {
+            Subject::Table(table) if is_item(key) => {
+                scanner.losses.borrow_mut().report_item(item_name(&(table.to_owned(), key.to_vec())));
+            }
+            _ => {}
+        };
+        let others = self.others.iter().map(|(source, _)| *source);
+        for (index, source) in Vec::from_iter([self.best].into_iter().chain(others)).into_iter().enumerate() {
+            for (lower, upper) in self.ranges.0.clone() {
+                let mut next = Some(lower);
+                while let Some(start) = next {
+                    let window = scanner.window(source, (&start, upper.as_deref()), self.overlay).await;
+                    for key in window.damage().into_iter().flat_map(|damage| &damage.uncertain) {
+                        if self.state(key).await == KeyState::Uncertain(index) {
+                            name(key);
+                        }
+                    }
+                    next = window.chunk.next;
+                }
+            }
+        }
+        let Some(older) = older else { return Ok(()) };
+        let mut visit = async |key: &[u8], image: &[u8], state: KeyState| {
+            if state == KeyState::Unknown {
+                name(key);
+            }
+            if takes_older && state != KeyState::Overwritten { take(key, image).await } else { Ok(()) }
+        };
+        self.read(older, &mut visit).await.map(drop)
+    }
+
+    /// Visits a source's rows whose keys are not known. Returns the sum of their hashes, and the parts of the gaps in which
+    /// this source is damaged too.
+    async fn read<E: From<RecoverError>>(
+        &mut self,
+        source: &Source,
+        visit: &mut impl AsyncFnMut(&[u8], &[u8], KeyState) -> Result<(), E>,
+    ) -> Result<(u128, Ranges), E> {
+        let (scanner, ranges) = (self.scanner, self.ranges.0.clone());
+        let (mut hash, mut damaged) = (0u128, Ranges::default());
+        let mut take = async |key: &[u8], image: &[u8]| match self.state(key).await {
+            KeyState::Known => Ok(()),
+            state => {
+                hash = hash.wrapping_add(item_hash(key, image));
+                visit(key, image, state).await
+            }
+        };
+        if source.replica.is_some() {
+            for (lower, upper) in ranges {
+                let mut next = Some(lower);
+                while let Some(start) = next {
+                    let window = scanner.window(source, (&start, upper.as_deref()), &Overlay::new()).await;
+                    damaged.add_if_damaged(&window, upper.as_deref());
+                    window.emit(&mut take).await?;
+                    next = window.chunk.next;
+                }
+            }
+        } else if let (Some((lower, _)), Some((_, upper))) = (ranges.first(), ranges.last()) {
+            Box::pin(scanner.archived_rows(source, (lower, upper.as_deref()), &mut take)).await?;
+        }
+        Ok((hash, damaged))
+    }
+
+    async fn state(&mut self, key: &[u8]) -> KeyState {
+        if !self.ranges.contain(key) {
+            return KeyState::Known;
+        }
+        let (scanner, bounds) = (self.scanner, (key, self.upper));
+        let mut state = state_in(scanner, self.best, &mut self.window, bounds, self.overlay).await;
+        for (index, (source, window)) in self.others.iter_mut().enumerate() {
+            match state_in(scanner, source, window, bounds, &Overlay::new()).await {
+                KeyState::Known | KeyState::Overwritten => return KeyState::Known,
+                KeyState::Uncertain(_) if state == KeyState::Unknown => {
+                    state = KeyState::Uncertain(index + 1)
+                }
+                KeyState::Uncertain(_) | KeyState::Unknown => {}
+            }
+        }
+        state
+    }
+}
+
+/// What one replica has of the first key of `bounds`. Keys mostly ascend, so `cached` usually has the answer.
+async fn state_in(
+    scanner: &Scanner,
+    source: &Source,
+    cached: &mut Option<Window>,
+    bounds @ (key, _): Bounds<'_>,
+    overlay: &Overlay,
+) -> KeyState {
+    let window = match cached.take().filter(|window| window.contains(key)) {
+        Some(window) => cached.insert(window),
+        None => cached.insert(scanner.window(source, bounds, overlay).await),
+    };
+    match window.damage().filter(|damage| damage.lacks(key)) {
+        None => KeyState::Known,
+        Some(_) if window.newer.contains_key(key) => KeyState::Overwritten,
+        Some(damage) if damage.uncertain.binary_search_by(|other| other[..].cmp(key)).is_ok() => {
+            KeyState::Uncertain(0)
+        }
+        Some(_) => KeyState::Unknown,
+    }
+}
+
+/// A visitor that passes on the rows which no newer write replaces.
+fn taking_missing<E>(
+    take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
+) -> impl AsyncFnMut(&[u8], &[u8], KeyState) -> Result<(), E> {
+    async move |key: &[u8], image: &[u8], state: KeyState| match state {
+        KeyState::Overwritten => Ok(()),
+        _ => take(key, image).await,
+    }
+}
+
+fn describe_keys(page: &UnreadablePage) -> String {
+    match (&page.lower[..], &page.upper) {
+        ([], None) => "keys from anywhere in the partition".to_owned(),
+        ([], Some(upper)) => format!("encoded keys before {}", Hex(upper)),
+        (lower, None) => format!("encoded keys from {} on", Hex(lower)),
+        (lower, Some(upper)) => format!("encoded keys from {} to {}", Hex(lower), Hex(upper)),
+    }
+}
+
+impl Ranges {
+    /// Appends a window of a range that ends at `upper`, if it has unreadable pages.
+    fn add_if_damaged(&mut self, window: &Window, upper: Option<&[u8]>) {
+        if window.chunk.flushed.is_ok() {
+            return;
+        }
+        let end = window.chunk.next.as_deref().or(upper).map(<[u8]>::to_vec);
+        match self.0.last_mut() {
+            Some((_, last)) if last.as_ref() == Some(&window.start) => *last = end,
+            _ => self.0.push((window.start.clone(), end)),
+        }
+    }
+
+    /// The start of the first range that ends after a key.
+    fn first_start(&self, key: &[u8]) -> Option<&[u8]> {
+        let before = self.0.partition_point(|(_, end)| end.as_deref().is_some_and(|end| end <= key));
+        self.0.get(before).map(|(start, _)| &start[..])
+    }
+
+    fn contain(&self, key: &[u8]) -> bool {
+        self.first_start(key).is_some_and(|start| start <= key)
+    }
+
+    fn overlap(&self, lower: &[u8], upper: Option<&[u8]>) -> bool {
+        self.first_start(lower).is_some_and(|start| upper.is_none_or(|upper| start < upper))
+    }
+}
