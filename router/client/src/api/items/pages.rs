@@ -88,7 +88,7 @@ struct Segment {
 type KeyRange = (Vec<u8>, Option<Vec<u8>>, bool);
 
 enum ReadKind {
-    Query(Query, Vec<SortCondition>),
+    Query(Box<Query>, Vec<SortCondition>),
     Scan(Segment),
 }
 
@@ -187,7 +187,7 @@ impl QueryItems {
     }
 
     fn pages(self) -> Pages {
-        Pages { many: self.many, kind: ReadKind::Query(self.query, self.narrowed) }
+        Pages { many: self.many, kind: ReadKind::Query(Box::new(self.query), self.narrowed) }
     }
 }
 
@@ -238,7 +238,7 @@ impl ReadKind {
                     |query: &Query| check_query(schema, query).map(|()| query_bounds_in(query, place));
                 let (mut lower, mut upper) = bounds(query)?;
                 for sort in narrowed {
-                    let (from, to) = bounds(&Query { sort: sort.clone(), ..query.clone() })?;
+                    let (from, to) = bounds(&Query { sort: sort.clone(), ..Query::clone(query) })?;
                     lower = lower.max(from);
                     upper = upper.into_iter().chain(to).min();
                 }
