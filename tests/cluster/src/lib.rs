@@ -8,6 +8,7 @@ pub mod archive;
 pub mod aws_proxy;
 pub mod binary;
 pub mod bit_rot;
+pub mod cases;
 pub mod chaos;
 pub mod cluster;
 pub mod data;

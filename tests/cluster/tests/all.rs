@@ -14,6 +14,7 @@ mod commands;
 mod configuration;
 mod consistent_cut;
 mod console;
+mod damage;
 mod damaged_log;
 mod diagnostics;
 mod disaster_recovery;

@@ -4,7 +4,6 @@
 
 mod archive;
 mod authentication;
-mod damage;
 mod http_cases;
 mod native;
 mod pages;

@@ -6,8 +6,8 @@
 //! last one.
 
 use super::{assert_same, expected, items_of, opens_intact, stored, unpack};
-use crate::http_cases::run_step;
 use evenkeel_cluster_tests::archive::{poll_until, restore_backup};
+use evenkeel_cluster_tests::cases::run_step;
 use evenkeel_cluster_tests::{Dev, Http, data_directory};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
