@@ -78,6 +78,9 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
             measure(directory.path(), ClientLayer::of_cluster(cluster, &arguments.access).into(), arguments)
         })?,
     };
+    let about = |address| crate::target::about(address, &arguments.access);
+    let descriptions: Vec<String> = arguments.target.iter().flat_map(about).collect();
+    crate::unoptimised::warn(&descriptions);
     print!("\n{puts}\n{gets}\n");
     println!("double echo: the two requests of a get whose core serves no metadata: item and route lookup");
     println!("own p99: what a layer adds to the p99 of the layers below it");

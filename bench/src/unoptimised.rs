@@ -13,10 +13,7 @@ pub fn warning<'a>(descriptions: impl IntoIterator<Item = &'a String>) -> Option
     named.sort_unstable();
     named.dedup();
     (!named.is_empty()).then(|| {
-        format!(
-            "UNOPTIMISED: these timings are up to ten times those of a release ({})",
-            printable(&named.join("; "))
-        )
+        format!("UNOPTIMISED: these timings say nothing about a release ({})", printable(&named.join("; ")))
     })
 }
 
