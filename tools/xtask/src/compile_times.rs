@@ -7,10 +7,10 @@ use crate::workspace::Workspace;
 /// Units below this are reported as one sum.
 const LISTED_S_MIN: f64 = 2.0;
 
-/// Runs a cargo command, and prints what its units cost. The wrapper is not part of cargo's fingerprints.
+/// Runs a cargo command, and prints what its units cost. With the user's own rustc wrapper, no unit is recorded.
 pub fn measure(workspace: &Workspace, cargo: Call) -> Result<(), Failure> {
     let log = tempfile::NamedTempFile::new().map_err(Failure::file(std::env::temp_dir()))?;
-    let cargo = cargo.with("RUSTC_WRAPPER", workspace.root.join("tools/xtask/rustc-wrapper").display());
+    let cargo = crate::test::with_wrapper(workspace, cargo);
     cargo.with("EVENKEEL_COMPILE_TIMES", log.path().display()).run(&workspace.root)?;
     print!("{}", report(&std::fs::read_to_string(&log).map_err(Failure::file(log.path()))?));
     Ok(())

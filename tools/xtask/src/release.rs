@@ -46,6 +46,8 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
         image("base").path(&base_root).run(&workspace.root)?;
     }
     let packages = package::build(workspace, &arguments.package)?;
+    // A prebuilt binary may have another version than the workspace.
+    check_tag(arguments.tag.as_deref(), &packages.release)?;
     fs::create_dir_all(&draft).map_err(Failure::file(&draft))?;
     for file in [&packages.tarball, &packages.debian, &workspace.root.join(SECCOMP_PROFILE)] {
         let name = file.file_name().expect("these are files");
@@ -66,10 +68,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> Result<(), Failure> 
 
 fn check_tag(tag: Option<&str>, version: &str) -> Result<(), Failure> {
     match tag {
-        Some(tag) if tag.strip_prefix('v') != Some(version) => Err(Failure::not_run(
-            "release",
-            format!("the tag is {tag}, but Cargo.toml has version {version}"),
-        )),
+        Some(tag) if tag.strip_prefix('v') != Some(version) => {
+            Err(Failure::not_run("release", format!("the tag is {tag}, but the version is {version}")))
+        }
         _ => Ok(()),
     }
 }

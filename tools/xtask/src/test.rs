@@ -9,6 +9,7 @@ mod wrapper;
 
 pub use build::{Selection, TEST_FEATURES};
 pub use plan::{PROFILE_VARIABLE, Profile, Tier};
+pub use wrapper::with_wrapper;
 
 use crate::failure::Failure;
 use crate::run::TestCounts;
