@@ -32,12 +32,23 @@ fi
 python3 -m venv "$work/python"
 "$work/python/bin/pip" install --quiet --disable-pip-version-check boto3
 
-# blocks LANGUAGE: the lines of the README's code blocks in that language.
+# blocks LANGUAGE INSTALL: the lines of the README's code blocks in that language, inside (1) or outside (0) "Install".
 blocks() {
-    awk -v fence="\`\`\`$1" -v skipped="${EVENKEEL_QUICK:+## Install}" '
+    awk -v fence="\`\`\`$1" -v install="$2" '
         /^## / { section = $0 }
         /^```/ { inside = $0 == fence; next }
-        inside && (skipped == "" || section != skipped)' README.md
+        inside && (section == "## Install") == install' README.md
+}
+
+stop_server() {
+    kill "$server"
+    wait "$server"
+    server=
+}
+
+# A benchmark exits with status 0 even if its operations fail.
+run_benchmark() {
+    eval "$1" | tee "$work/report" && ! grep -E '^([0-9]+ (failed|throttled|skipped)|OVERLOADED)' "$work/report"
 }
 
 start_server() {
@@ -69,17 +80,26 @@ step() {
     tr , . <"$work/time" | TITLE=${title%% #*} awk '{ printf "%9.1f %9.1f  %s\n", $1, $2 + $3, ENVIRON["TITLE"] }' >>"$work/times"
 }
 
-mapfile -t commands < <(blocks sh)
-for command in "${commands[@]}"; do
-    if [ "$command" = "evenkeel dev" ]; then
-        step "$command" start_server "$command"
-    else
-        step "$command" eval "$command"
-    fi
-done
-step "the Python example" "$work/python/bin/python" -c "$(blocks python)"
-# "Use it" ran on the first command's binary, because the installed one is not on the PATH.
-[ -n "${EVENKEEL_QUICK:-}" ] || step "the installed binary's demo" "$CARGO_INSTALL_ROOT/bin/evenkeel" dev --demo
+run_commands() {
+    local command commands
+    mapfile -t commands < <(blocks sh "$1")
+    for command in "${commands[@]}"; do
+        case $command in
+            "evenkeel dev") step "$command" start_server "$command" ;;
+            "evenkeel bench "*) step "$command" run_benchmark "$command" ;;
+            *) step "$command" eval "$command" ;;
+        esac
+    done
+}
+
+run_commands 0
+step "the Python example" "$work/python/bin/python" -c "$(blocks python 0)"
+stop_server
+# Last, because the full suite replaces the first command's binary, on which everything else must work.
+if [ -z "${EVENKEEL_QUICK:-}" ]; then
+    run_commands 1
+    step "the installed binary's demo" "$CARGO_INSTALL_ROOT/bin/evenkeel" dev --demo
+fi
 
 printf '\n%9s %9s\n' "elapsed s" "CPU s"
 cat "$work/times"
