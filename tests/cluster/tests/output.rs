@@ -48,5 +48,7 @@ async fn dev_goes_on_serving_when_only_its_first_line_is_read() {
     assert_eq!(http.count("voyages").await, 0);
     signal("TERM", dev.id());
     let logged = std::io::read_to_string(dev.stderr.take().expect("piped")).expect("text");
-    assert_eq!((dev.wait().expect("it is our child").code(), logged.trim()), (Some(0), "stopping"));
+    let lines: Vec<&str> =
+        logged.lines().filter(|line| !line.starts_with("warning: build: unoptimised")).collect();
+    assert_eq!((dev.wait().expect("it is our child").code(), lines), (Some(0), vec!["stopping"]));
 }
