@@ -80,10 +80,10 @@ impl Response {
         if let Some((id, checksum)) = &self.id_and_checksum {
             visit("x-amzn-requestid", id);
             visit("x-amz-crc32", decimal((*checksum).into(), &mut [0; _]));
-        }
-        // Benchmarks print this header, so that their report explains the latencies.
-        if evenkeel_process::build::IS_UNOPTIMISED {
-            visit("server", b"Evenkeel (unoptimised build)");
+            // Benchmarks print this header, so that their report explains the latencies.
+            if evenkeel_process::build::IS_UNOPTIMISED {
+                visit("server", b"Evenkeel (unoptimised build)");
+            }
         }
         if let Some(content_type) = self.content_type {
             visit("content-type", content_type.as_bytes());
