@@ -8,12 +8,11 @@
 //! Values are encoded as in [`crate::key`]. Partitions, routers and the simulator share these functions, so they agree
 //! on keys.
 
-use crate::item::{ItemView, encode_item};
+use crate::compact::{Decoded, Format, Item};
+use crate::item::ItemView;
 use crate::key::{INDEX_TABLE, KeyAttribute, KeyType, KeyValue, skip_value};
 use crate::limits::{LOCAL_INDEXES_MAX, PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
-use crate::number::Number;
 use crate::system_rows::collection_of;
-use crate::value::{ArchivedAttributeValue, Attributes};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -127,17 +126,20 @@ impl KeyAttribute {
     /// # Errors
     /// It has another type, or is empty.
     pub fn value_for(&self, index: &str, item: &ItemView<'_>) -> Result<Option<KeyValue>, IndexFault> {
+        self.indexed_value(index, &item.into())
+    }
+
+    /// The same for a compact item.
+    #[doc(hidden)]
+    pub fn indexed_value(&self, index: &str, item: &Item<'_>) -> Result<Option<KeyValue>, IndexFault> {
         let Some(found) = item.get(&self.name) else { return Ok(None) };
-        let value = match (&found.value, self.key_type) {
-            (ArchivedAttributeValue::S(text), KeyType::S) => KeyValue::S(text.as_str().to_owned()),
-            (ArchivedAttributeValue::B(bytes), KeyType::B) => KeyValue::B(bytes.to_vec()),
-            // Items are validated on arrival, so it is normalised.
-            (ArchivedAttributeValue::N(number), KeyType::N) => {
-                KeyValue::N(Number::from_archived(number).unwrap_or(Number::ZERO))
-            }
-            (other, expected) => {
+        let value = match (found.decode(), self.key_type) {
+            (Decoded::S(text), KeyType::S) => KeyValue::S(String::from_utf8_lossy(text).into_owned()),
+            (Decoded::B(bytes), KeyType::B) => KeyValue::B(bytes.to_vec()),
+            (Decoded::N(number), KeyType::N) => KeyValue::N(number),
+            (_, expected) => {
                 let (index, attribute) = (index.to_owned(), self.name.clone());
-                let actual = other.to_value().type_name();
+                let actual = found.kind().name();
                 return Err(IndexFault::Type { index, attribute, expected, actual });
             }
         };
@@ -156,6 +158,12 @@ impl IndexKey {
     /// # Errors
     /// See [`IndexFault`]. An invalid value is an error even if others are absent.
     pub fn values(&self, index: &str, item: &ItemView<'_>) -> Result<Option<Vec<KeyValue>>, IndexFault> {
+        self.indexed_values(index, &item.into())
+    }
+
+    /// The same for a compact item.
+    #[doc(hidden)]
+    pub fn indexed_values(&self, index: &str, item: &Item<'_>) -> Result<Option<Vec<KeyValue>>, IndexFault> {
         let mut values = Vec::with_capacity(self.partition.len() + self.sort.len());
         let mut is_whole = true;
         for (attributes, bytes_max, is_sort) in
@@ -163,7 +171,7 @@ impl IndexKey {
         {
             let mut bytes = 0;
             for attribute in attributes {
-                match attribute.value_for(index, item)? {
+                match attribute.indexed_value(index, item)? {
                     Some(value) => {
                         bytes += value.size_bytes();
                         values.push(value);
@@ -283,10 +291,9 @@ pub fn projected<'a>(
 
 /// An item with these attributes only, encoded.
 pub fn project(item: &ItemView<'_>, kept: Option<&BTreeSet<&str>>) -> Vec<u8> {
-    let is_kept = |name: &str| kept.is_none_or(|kept| kept.contains(name));
-    let attributes = item.attributes().iter().filter(|attribute| is_kept(attribute.name.as_str()));
-    let pairs = attributes.map(|attribute| (attribute.name.as_str(), attribute.value.to_value()));
-    encode_item(&pairs.collect::<Attributes>())
+    // Naming all attributes has them measured. The header of an item that a projection has reduced tells its full size.
+    let all = || item.attributes().iter().map(|attribute| attribute.name.as_str()).collect();
+    Format::Archive.convert_owned(Item::from(item).project(Some(&kept.cloned().unwrap_or_else(all))))
 }
 
 #[cfg(test)]
@@ -295,6 +302,7 @@ mod tests {
     use crate::hex::Hex;
     use crate::key::{collection_prefix, encode_key, sort_prefix};
     use crate::value::AttributeValue;
+    use crate::{Attributes, Number, encode_item};
 
     fn text(value: &str) -> KeyValue {
         KeyValue::S(value.to_owned())

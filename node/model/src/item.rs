@@ -1,14 +1,16 @@
-//! Stored items: a fixed header, then the attributes as an rkyv archive that is read in place.
+//! The header of every stored item, and format version 1, whose attributes are an rkyv archive.
+//!
+//! Version 1 is the format of the released API and of catalogue rows. Tables store the [compact](crate::compact) version 2.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
-//! | 0 | 2 | format version, 1 |
+//! | 0 | 2 | format version, 1 or 2 |
 //! | 2 | 2 | flags: bit 0 for a row that is not a table item, bit 1 for a packed row (`item/packed.rs`); all others 0 |
 //! | 4 | 4 | item size by DynamoDB's rules |
 //! | 8 | 8 | write timestamp |
 //! | 16 | 8 | slot |
 //! | 24 | 8 | origin of a write to a global table (`global.rs`), or 0 |
-//! | 32 | … | rkyv archive of the attributes, its root at the end |
+//! | 32 | … | the attributes; in version 1 an rkyv archive with its root at the end |
 //!
 //! All integers are little-endian. The client encodes the item once and leaves timestamp and slot zero; the partition
 //! that orders the write stamps them. The bytes never change after that.
@@ -19,6 +21,7 @@ mod builder;
 #[doc(hidden)]
 pub mod packed;
 
+use crate::compact::{self, Format};
 use crate::ids::Slot;
 use crate::limits;
 use crate::time::Timestamp;
@@ -33,7 +36,7 @@ pub use builder::{Container, ItemBuilder};
 
 /// Bytes of the header of a stored item.
 pub const HEADER_BYTES: usize = 32;
-const VERSION: u16 = 1;
+pub(crate) const VERSION: u16 = 1;
 /// The origin field of the header.
 pub(crate) const ORIGIN: std::ops::Range<usize> = 24..HEADER_BYTES;
 /// Flag for rows that are not table items.
@@ -42,7 +45,7 @@ const FLAG_SYSTEM_ROW: u8 = 1;
 const ATTRIBUTE_RESERVE_BYTES: usize = 40;
 
 /// How deep the archive of an item may nest: two sub-objects a level, and the root.
-const ARCHIVE_DEPTH_MAX: usize = 2 * limits::NESTING_LEVELS_READ_MAX + 4;
+pub(crate) const ARCHIVE_DEPTH_MAX: usize = 2 * limits::NESTING_LEVELS_READ_MAX + 4;
 
 /// The fields of a stored item's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,13 +63,14 @@ impl StoredHeader {
     ///
     /// # Errors
     /// The bytes are too short, or in an unknown format.
+    #[inline]
     pub fn read(bytes: &[u8]) -> Result<StoredHeader, ItemError> {
         if bytes.len() < HEADER_BYTES {
             return Err(ItemError::Short(bytes.len()));
         }
         let u64_at = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
         let version = u16::from_le_bytes([bytes[0], bytes[1]]);
-        if version != VERSION {
+        if !is_known(version) {
             return Err(ItemError::Version(version));
         }
         Ok(StoredHeader {
@@ -77,6 +81,11 @@ impl StoredHeader {
     }
 }
 
+#[inline]
+fn is_known(version: u16) -> bool {
+    version == VERSION || version == compact::VERSION
+}
+
 /// Why bytes are not a stored item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
@@ -84,7 +93,7 @@ pub enum ItemError {
     #[error("a stored item has at least {HEADER_BYTES} bytes, not {0}")]
     Short(usize),
     /// A format this program does not know.
-    #[error("stored item of unknown format version {0}; this program reads version {VERSION}")]
+    #[error("stored item of unknown format version {0}; this program reads versions 1 and 2")]
     Version(u16),
     /// The archive does not hold attributes.
     #[error("malformed attributes: {0}")]
@@ -166,8 +175,9 @@ pub fn set_aside(image: &mut [u8]) {
 
 /// Whether a stored image is such a row.
 pub fn is_system_row(image: &[u8]) -> bool {
-    let version = VERSION.to_le_bytes();
-    image.len() >= HEADER_BYTES && image[..2] == version && image[2] & FLAG_SYSTEM_ROW != 0
+    image.len() >= HEADER_BYTES
+        && image[2] & FLAG_SYSTEM_ROW != 0
+        && is_known(u16::from_le_bytes([image[0], image[1]]))
 }
 
 /// The image of a system row, which does not count as data.
@@ -185,7 +195,7 @@ pub fn stamp_item(bytes: &mut [u8], header: StoredHeader) {
     bytes[ORIGIN].fill(0);
 }
 
-/// A stored item, checked, read in place.
+/// An item of version 1, checked and read in place.
 #[derive(Clone, Copy)]
 pub struct ItemView<'a> {
     header: StoredHeader,
@@ -214,6 +224,9 @@ impl<'a> ItemView<'a> {
     /// Anything that is not a header and an archive of attributes.
     pub fn parse(bytes: &'a [u8]) -> Result<ItemView<'a>, ItemError> {
         let header = StoredHeader::read(bytes)?;
+        if Format::of(bytes) != Format::Archive {
+            return Err(ItemError::Malformed("an `ItemView` needs format version 1, not 2".to_owned()));
+        }
         let archive = &bytes[HEADER_BYTES..];
         let depth = std::num::NonZeroUsize::new(ARCHIVE_DEPTH_MAX);
         let mut validator =
@@ -249,13 +262,13 @@ impl<'a> ItemView<'a> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::number::Number;
     use crate::value::{Attribute, AttributeValue};
     use proptest::prelude::*;
 
-    pub(super) fn everything() -> Attributes {
+    pub(crate) fn everything() -> Attributes {
         let number = |text: &str| Number::parse(text).unwrap();
         let nested =
             vec![Attribute { name: "k".into(), value: AttributeValue::L(vec![AttributeValue::Null]) }];

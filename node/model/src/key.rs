@@ -12,10 +12,11 @@
 //! Strings and binaries are their bytes with 0x00 written as 0x00 0xFF, ended by 0x00 0x01; numbers
 //! are encoded by [`Number::encode_key`]. The whole encoding is part of the disk format and frozen.
 
+use crate::compact::{Decoded, Item};
 use crate::item::ItemView;
 use crate::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use crate::number::Number;
-use crate::value::{ArchivedAttributeValue, AttributeValue, Attributes};
+use crate::value::{AttributeValue, Attributes};
 use rkyv::{Archive, Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -116,12 +117,13 @@ impl KeyAttribute {
     }
 
     /// Appends the encoding of this attribute's value; `None` if it is no valid key value.
-    fn write_value(&self, item: &ItemView<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Option<()> {
-        let (tag, bytes) = match (&item.get(&self.name)?.value, self.key_type) {
-            (ArchivedAttributeValue::S(text), KeyType::S) => (b'S', text.as_bytes()),
-            (ArchivedAttributeValue::B(bytes), KeyType::B) => (b'B', bytes.as_slice()),
-            (ArchivedAttributeValue::N(number), KeyType::N) => {
-                return Number::from_archived(number).map(|number| KeyValue::N(number).encode(out));
+    fn write_value(&self, item: &Item<'_>, bytes_max: usize, out: &mut Vec<u8>) -> Option<()> {
+        let (tag, bytes) = match (item.get(&self.name)?.decode(), self.key_type) {
+            (Decoded::S(text), KeyType::S) => (b'S', text),
+            (Decoded::B(bytes), KeyType::B) => (b'B', bytes),
+            (Decoded::N(number), KeyType::N) => {
+                KeyValue::N(number).encode(out);
+                return Some(());
             }
             _ => return None,
         };
@@ -157,6 +159,12 @@ impl KeySchema {
 
     /// Replaces `key` with the encoded key of an encoded item; `None` where [`KeySchema::key_of`] fails.
     pub fn write_key(&self, item: &ItemView<'_>, key: &mut Vec<u8>) -> Option<()> {
+        self.write_item_key(&item.into(), key)
+    }
+
+    /// The same for a compact item.
+    #[doc(hidden)]
+    pub fn write_item_key(&self, item: &Item<'_>, key: &mut Vec<u8>) -> Option<()> {
         key.clear();
         key.reserve(KEY_RESERVE_BYTES);
         key.resize(8, 0);

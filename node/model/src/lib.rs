@@ -1,13 +1,14 @@
 //! The vocabulary of Evenkeel: ids, keys, attribute values, items, numbers, time and limits.
 //!
 //! Every other crate speaks in these types, so they are defined once, below everything, and do no
-//! IO. What is persisted or sent is an encoding defined here ([`key`], [`number`], [`item`], [`system_rows`], [`changes`],
-//! [`index`], [`log`]) and is frozen by golden-bytes tests: changing one is a format change and needs a new version.
+//! IO. What is persisted or sent is an encoding defined here ([`key`], [`number`], [`item`], [`compact`], [`system_rows`],
+//! [`changes`], [`index`], [`log`]) and is frozen by golden-bytes tests: changing one is a format change and needs a new version.
 //!
 //! This crate knows nothing of files, replication, sockets or JSON.
 
 pub mod catalogue;
 pub mod changes;
+pub mod compact;
 mod from_archived;
 #[doc(hidden)]
 pub mod global;

@@ -31,6 +31,15 @@ pub const EXPONENT_MAX: i32 = 125;
 /// A number's maximum contribution to item size.
 const SIZE_BYTES_MAX: usize = 21;
 
+static POWERS_OF_TEN: [u128; DIGITS_MAX + 1] = {
+    let (mut powers, mut exponent) = ([1; DIGITS_MAX + 1], 1);
+    while exponent <= DIGITS_MAX {
+        powers[exponent] = 10 * powers[exponent - 1];
+        exponent += 1;
+    }
+    powers
+};
+
 const _: () =
     assert!(EXPONENT_MAX - EXPONENT_MIN == u8::MAX as i32, "the exponent fits one byte of the encoding");
 
@@ -112,12 +121,19 @@ impl Number {
 
     /// Decodes and validates a number: untrusted input may hold any bits.
     pub fn from_archived(archived: &ArchivedNumber) -> Option<Number> {
-        let number = Number {
-            coefficient: archived.coefficient.into(),
-            exponent: archived.exponent.into(),
-            negative: archived.negative,
-        };
-        number.is_normal().then_some(number)
+        Number::from_parts(archived.negative, archived.coefficient.into(), archived.exponent.into())
+    }
+
+    /// `None` unless the parts are normalised and in range.
+    #[inline]
+    pub(crate) fn from_parts(negative: bool, coefficient: u128, exponent: i16) -> Option<Number> {
+        Some(Number { coefficient, exponent, negative }).filter(Number::is_normal)
+    }
+
+    /// The sign, the coefficient and the exponent.
+    #[inline]
+    pub(crate) fn parts(&self) -> (bool, u128, i16) {
+        (self.negative, self.coefficient, self.exponent)
     }
 
     /// Appends the bytes of an [`ArchivedNumber`].
@@ -127,24 +143,31 @@ impl Number {
         out.push(self.negative.into());
     }
 
+    #[inline]
     fn is_normal(&self) -> bool {
         if self.coefficient == 0 {
             return *self == Number::ZERO;
         }
         let digits = self.digit_count();
         let magnitude = i32::from(self.exponent) + digits as i32 - 1;
-        !self.coefficient.is_multiple_of(10)
-            && digits <= DIGITS_MAX
-            && (EXPONENT_MIN..=EXPONENT_MAX).contains(&magnitude)
+        let ends_with_zero = match u64::try_from(self.coefficient) {
+            Ok(short) => short.is_multiple_of(10),
+            Err(_) => self.coefficient.is_multiple_of(10),
+        };
+        !ends_with_zero && digits <= DIGITS_MAX && (EXPONENT_MIN..=EXPONENT_MAX).contains(&magnitude)
     }
 
+    #[inline]
     fn digit_count(&self) -> usize {
-        self.coefficient.checked_ilog10().map_or(0, |log| log as usize + 1)
+        // 1233 / 4096 approximates log10(2), so the number of bits gives the digits or one less, without a division.
+        let estimate = ((u128::BITS - self.coefficient.leading_zeros()) as usize * 1233) >> 12;
+        estimate + usize::from(self.coefficient >= POWERS_OF_TEN[estimate])
     }
 
     /// DynamoDB's size of a number: a byte for the exponent, one for each pair of digits, and one for a
     /// minus. Pairs are counted from the decimal point (`1.5` and `120` have two, `15` and `1200` one), and
     /// those of zeros at either end count nothing.
+    #[inline]
     pub fn size_bytes(&self) -> usize {
         let digits = self.digit_count() as i32;
         if digits == 0 {
@@ -247,7 +270,7 @@ impl PartialOrd for Number {
 
 fn compare_magnitude(a: &Number, b: &Number) -> Ordering {
     let first = |n: &Number| i32::from(n.exponent) + n.digit_count() as i32;
-    let aligned = |n: &Number| n.coefficient * 10u128.pow((DIGITS_MAX - n.digit_count()) as u32);
+    let aligned = |n: &Number| n.coefficient * POWERS_OF_TEN[DIGITS_MAX - n.digit_count()];
     first(a).cmp(&first(b)).then_with(|| aligned(a).cmp(&aligned(b)))
 }
 
@@ -432,6 +455,15 @@ mod tests {
         for pair in ordered.windows(2) {
             assert!(encoded(pair[0]) < encoded(pair[1]), "{pair:?}");
             assert!(number(pair[0]) < number(pair[1]), "{pair:?}");
+        }
+    }
+
+    #[test]
+    fn digits_are_counted_exactly_at_every_power_of_two_and_ten() {
+        let powers = POWERS_OF_TEN.into_iter().chain((0..128).map(|bits| 1 << bits)).chain([u128::MAX]);
+        for coefficient in powers.flat_map(|power| [power - 1, power]) {
+            let expected = coefficient.checked_ilog10().map_or(0, |log| log as usize + 1);
+            assert_eq!(Number { coefficient, ..Number::ZERO }.digit_count(), expected, "{coefficient}");
         }
     }
 

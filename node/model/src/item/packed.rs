@@ -1,4 +1,7 @@
-//! A compact form for rows that would not fit into a log entry.
+//! A smaller form of version 1 rows that would not fit into a log entry.
+//!
+//! [Compact items](crate::compact) need no packing. A leader packs only while its group is on WAL version 7, so that a
+//! rolling upgrade rejects no item that the previous release accepts.
 //!
 //! An archive takes up to 17 times an item's size by DynamoDB's rules, and this form up to 3. A row is an item, or a
 //! system row that ends with one or two items. Unpacking restores its exact bytes, so clients never see this form.
@@ -22,7 +25,7 @@ use std::rc::Rc;
 /// Largest packed item.
 pub const PACKED_ITEM_BYTES_MAX: usize = 3 * ITEM_BYTES_MAX + 1024;
 
-const FLAG_PACKED: u8 = 2;
+pub(crate) const FLAG_PACKED: u8 = 2;
 const ROW_BYTES_MAX: usize = 3 * ENCODED_ITEM_BYTES_MAX;
 const FIELD_BYTES: usize = 8;
 const NUMBER_BYTES: usize = 19;
@@ -49,6 +52,9 @@ pub fn is_packed(row: &[u8]) -> bool {
 
 /// The packed row, if it is smaller. Only archives that [`encode_item`](super::encode_item) would produce shrink.
 pub fn pack(row: &[u8]) -> Option<Vec<u8>> {
+    if !row.starts_with(&VERSION.to_le_bytes()) {
+        return None;
+    }
     let mut packer = Packer { row, end: row.len(), out: row.get(..HEADER_BYTES)?.to_vec() };
     packer.out[2] |= FLAG_PACKED;
     packer.length(row.len());
