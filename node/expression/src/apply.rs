@@ -4,14 +4,21 @@
 //! run last and in reverse, so that every index refers to the old item.
 
 use crate::codec::UpdateView;
-use crate::path::{Path, Step};
+use crate::draft::Draft;
+use crate::path::ArchivedPath;
 use crate::update::{ArchivedAction, ArchivedSetOperand};
-use evenkeel_model::limits::ITEM_BYTES_MAX;
+use evenkeel_model::compact::{Decoded, Elements, Item, Kind, List, Value, Writer};
+use evenkeel_model::limits::{ITEM_BYTES_MAX, NESTING_LEVELS_MAX};
 use evenkeel_model::number::NumberError;
-use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView};
+use evenkeel_model::{Attributes, ItemView, Number};
+use smallvec::SmallVec;
+use std::borrow::Cow;
+use std::cmp::Ordering;
 
 /// Maximum total operand size of one update: a few times the item limit. More could only produce an oversized item.
 const OPERAND_BYTES_MAX: usize = 8 * ITEM_BYTES_MAX;
+/// Enough for `list_append(if_not_exists(list, :empty), :more)`.
+const UNMEASURED_OPERANDS_MAX: usize = 4;
 
 /// Why an update failed. The messages are DynamoDB's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,17 +45,8 @@ pub enum UpdateError {
     Number(#[from] NumberError),
 }
 
-enum Write {
-    Set(AttributeValue),
-    Add(AttributeValue),
-    Delete(AttributeValue),
-}
-
-/// A map or list in which something is written.
-enum Container<'a> {
-    Map(&'a mut Vec<Attribute>),
-    List(&'a mut Vec<AttributeValue>),
-}
+/// An encoded value, or why there is none.
+type Operand<'a> = Result<Cow<'a, [u8]>, UpdateError>;
 
 impl UpdateView<'_> {
     /// Returns the updated item. A missing item is created from the key attributes in `key`, unless the update only
@@ -61,92 +59,104 @@ impl UpdateView<'_> {
         item: Option<&ItemView<'_>>,
         key: &ItemView<'_>,
     ) -> Result<Option<Attributes>, UpdateError> {
-        let before = item.unwrap_or(key);
+        let updated = self.updated(item.map(Item::from).as_ref(), &key.into())?;
+        Ok(updated.map(|item| Item::read(&item).expect("it was just encoded").to_attributes()))
+    }
+
+    /// The same for compact items. The result is valid and measured, but not stamped.
+    #[doc(hidden)]
+    pub fn updated(&self, item: Option<&Item<'_>>, key: &Item<'_>) -> Result<Option<Vec<u8>>, UpdateError> {
+        let before = item.unwrap_or(key).root();
         let mut operands = self.operands(before)?;
-        let mut writes = Vec::with_capacity(self.0.actions.len());
-        let mut removed = Vec::new();
-        for action in self.0.actions.iter() {
-            let path = action.path().to_path();
-            let found = action.path().find(Some(before)).map(|value| value.to_value());
+        let (mut writes, mut removed) = (Vec::with_capacity(self.update.actions.len()), Vec::new());
+        for action in self.update.actions.iter() {
             match action {
                 ArchivedAction::Set(_, operand) => {
-                    let value = operands[usize::from(u16::from(*operand))].take();
-                    writes.push((path, Write::Set(value.expect("checked: taken once")?)));
+                    writes.push((action, take(&mut operands, (*operand).into())?))
                 }
                 // If there is no item, there is nothing to remove, however long the path.
                 ArchivedAction::Remove(_) | ArchivedAction::Delete(..) if item.is_none() => {}
-                ArchivedAction::Remove(_) => removed.push(path),
-                ArchivedAction::Add(_, value) => {
-                    let value = value.to_value();
-                    check_add(found.as_ref(), &value)?;
-                    writes.push((path, Write::Add(value)));
-                }
-                ArchivedAction::Delete(_, value) => {
-                    let value = value.to_value();
-                    check_delete(found.as_ref(), &value)?;
-                    writes.push((path, Write::Delete(value)));
+                ArchivedAction::Remove(path) => removed.push(path.steps()),
+                ArchivedAction::Add(path, constant) | ArchivedAction::Delete(path, constant) => {
+                    let operand = encoded(|writer| writer.archived(constant));
+                    check_type(action, path.find(before), value_of(&operand).kind())?;
+                    writes.push((action, operand.into()));
                 }
             }
         }
-        let only_takes = writes.is_empty() && !self.0.actions.is_empty();
-        if item.is_none() && only_takes {
+        if item.is_none() && writes.is_empty() && !self.update.actions.is_empty() {
             return Ok(None);
         }
-        let mut attributes = before.to_attributes().into_vec();
-        writes.sort_by(|(a, _), (b, _)| a.cmp(b));
-        for (path, write) in writes {
-            if execute(&mut attributes, &path, write)? == WrittenValue::Nothing {
+        writes.sort_by_key(|(action, _)| action.path().steps());
+        let (mut draft, mut merged_bytes) = (Draft::Borrowed(before), 0);
+        for (action, operand) in &writes {
+            let path = action.path().steps();
+            // A native client's program may name one large set any number of times.
+            if merged_bytes > OPERAND_BYTES_MAX {
+                return Err(UpdateError::TooLarge);
+            }
+            let place = draft.at(path).ok_or(UpdateError::Path)?;
+            // It may also write below what it has written. Rejecting that depth here bounds the draft's recursion.
+            if path.len() > NESTING_LEVELS_MAX + 1 && !matches!(action, ArchivedAction::Delete(..)) {
+                return Err(UpdateError::Nesting);
+            }
+            merged_bytes += place.value().and_then(Value::members).map_or(0, |set| set.encoded().len());
+            if write(place, action, value_of(operand))? == WrittenValue::Nothing {
                 removed.push(path);
             }
         }
-        removed.sort();
-        for path in removed.iter().rev() {
-            remove(&mut attributes, path)?;
+        removed.sort_unstable();
+        for path in removed.into_iter().rev() {
+            *draft.at(path).ok_or(UpdateError::Path)? = Draft::Absent;
         }
-        self.checked(Attributes::new(attributes)).map(Some)
+        let added_bytes = writes.iter().map(|(action, operand)| action.path().root().len() + operand.len());
+        self.checked(draft.to_item(before.encoded().len() + added_bytes.sum::<usize>())).map(Some)
     }
 
     /// The item, if it may be stored. An attribute that the update did not write may nest one level deeper than a
     /// written one, because older items do.
-    fn checked(&self, attributes: Attributes) -> Result<Attributes, UpdateError> {
-        if attributes.size_bytes() > ITEM_BYTES_MAX {
+    fn checked(&self, updated: Vec<u8>) -> Result<Vec<u8>, UpdateError> {
+        let item = Item::read(&updated).expect("it was just encoded");
+        if item.header().item_bytes as usize > ITEM_BYTES_MAX {
             return Err(UpdateError::TooLarge);
         }
-        let written = |action: &ArchivedAction| attributes.get(action.path().root());
-        match self.0.actions.iter().filter_map(written).all(AttributeValue::nesting_is_allowed) {
-            true => Ok(attributes),
-            false => Err(UpdateError::Nesting),
+        // Hundreds of actions may write to one large attribute, which must be visited only once.
+        let mut written: SmallVec<[&str; 8]> =
+            self.update.actions.iter().map(|action| action.path().root()).collect();
+        written.sort_unstable();
+        written.dedup();
+        if written
+            .iter()
+            .filter_map(|name| item.get(name))
+            .any(|value| !value.nests_at_most(NESTING_LEVELS_MAX))
+        {
+            return Err(UpdateError::Nesting);
         }
+        Ok(updated)
     }
 
     /// The values of the operands, in order. An operand without a value is an error only where it is used.
-    fn operands(
-        &self,
-        before: &ItemView<'_>,
-    ) -> Result<Vec<Option<Result<AttributeValue, UpdateError>>>, UpdateError> {
-        type Values = Vec<Option<Result<AttributeValue, UpdateError>>>;
-        let mut values: Values = Vec::with_capacity(self.0.operands.len());
-        let mut bytes = 0;
-        for operand in self.0.operands.iter() {
-            let mut take = |number: u16| -> Result<AttributeValue, UpdateError> {
-                values[usize::from(number)].take().expect("checked: stands before, and is taken once")
-            };
+    fn operands<'a>(&self, before: Value<'a>) -> Result<Vec<Option<Operand<'a>>>, UpdateError> {
+        let mut values = Vec::with_capacity(self.update.operands.len());
+        // Measuring visits every element. A few operands cannot multiply the item enough to be worth that.
+        let (is_measured, mut bytes) = (self.update.operands.len() > UNMEASURED_OPERANDS_MAX, 0);
+        for operand in self.update.operands.iter() {
+            let found = |path: &ArchivedPath| path.find(before).map(|value| Cow::Borrowed(value.encoded()));
+            let mut take = |number: &rkyv::Archived<u16>| take(&mut values, (*number).into());
             let value = match operand {
-                ArchivedSetOperand::Path(path) => {
-                    path.find(Some(before)).map(|value| value.to_value()).ok_or(UpdateError::Missing)
+                ArchivedSetOperand::Path(path) => found(path).ok_or(UpdateError::Missing),
+                ArchivedSetOperand::Value(value) => Ok(encoded(|writer| writer.archived(value)).into()),
+                ArchivedSetOperand::IfNotExists(path, other) => found(path).map_or(take(other), Ok),
+                ArchivedSetOperand::ListAppend(a, b) => combine(take(a), take(b), append),
+                ArchivedSetOperand::Plus(a, b) => {
+                    combine(take(a), take(b), |a, b| compute(a, b, Number::checked_add))
                 }
-                ArchivedSetOperand::Value(value) => Ok(value.to_value()),
-                ArchivedSetOperand::IfNotExists(path, other) => {
-                    let other = take((*other).into());
-                    path.find(Some(before)).map_or(other, |value| Ok(value.to_value()))
+                ArchivedSetOperand::Minus(a, b) => {
+                    combine(take(a), take(b), |a, b| compute(a, b, Number::checked_sub))
                 }
-                ArchivedSetOperand::ListAppend(a, b) => append(take((*a).into()), take((*b).into())),
-                ArchivedSetOperand::Plus(a, b) => numbers(take((*a).into()), take((*b).into()))
-                    .and_then(|(a, b)| Ok(AttributeValue::N(a.checked_add(&b)?))),
-                ArchivedSetOperand::Minus(a, b) => numbers(take((*a).into()), take((*b).into()))
-                    .and_then(|(a, b)| Ok(AttributeValue::N(a.checked_sub(&b)?))),
             };
-            bytes += value.as_ref().map_or(0, AttributeValue::size_bytes);
+            bytes +=
+                value.as_ref().ok().filter(|_| is_measured).map_or(0, |value| value_of(value).size_bytes());
             if bytes > OPERAND_BYTES_MAX {
                 return Err(UpdateError::TooLarge);
             }
@@ -156,45 +166,53 @@ impl UpdateView<'_> {
     }
 }
 
-type Operand = Result<AttributeValue, UpdateError>;
-
-fn append(a: Operand, b: Operand) -> Operand {
-    match (a?, b?) {
-        (AttributeValue::L(mut a), AttributeValue::L(b)) => {
-            a.extend(b);
-            Ok(AttributeValue::L(a))
-        }
-        _ => Err(UpdateError::OperandType),
-    }
+fn take<'a>(operands: &mut [Option<Operand<'a>>], number: u16) -> Operand<'a> {
+    operands[usize::from(number)].take().expect("checked: stands before, and is taken once")
 }
 
-fn numbers(a: Operand, b: Operand) -> Result<(evenkeel_model::Number, evenkeel_model::Number), UpdateError> {
-    match (a?, b?) {
-        (AttributeValue::N(a), AttributeValue::N(b)) => Ok((a, b)),
-        _ => Err(UpdateError::OperandType),
-    }
+fn encoded(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
+    let mut writer = Writer::default();
+    write(&mut writer);
+    writer.into_values()
 }
 
-fn is_set(value: &AttributeValue) -> bool {
-    matches!(value, AttributeValue::Ss(_) | AttributeValue::Ns(_) | AttributeValue::Bs(_))
+fn value_of(encoded: &[u8]) -> Value<'_> {
+    Elements(encoded).next().expect("an operand is one value")
 }
 
-fn same_type(a: &AttributeValue, b: &AttributeValue) -> bool {
-    std::mem::discriminant(a) == std::mem::discriminant(b)
+fn combine<'a>(
+    a: Operand<'_>,
+    b: Operand<'_>,
+    operation: impl FnOnce(Value<'_>, Value<'_>) -> Result<Vec<u8>, UpdateError>,
+) -> Operand<'a> {
+    operation(value_of(&a?), value_of(&b?)).map(Cow::Owned)
 }
 
-fn check_add(found: Option<&AttributeValue>, value: &AttributeValue) -> Result<(), UpdateError> {
-    let addable = is_set(value) || matches!(value, AttributeValue::N(_));
-    match addable && found.is_none_or(|found| same_type(found, value)) {
-        true => Ok(()),
-        false => Err(UpdateError::OperandType),
-    }
+fn append(a: Value<'_>, b: Value<'_>) -> Result<Vec<u8>, UpdateError> {
+    let (Decoded::L(a), Decoded::L(b)) = (a.decode(), b.decode()) else {
+        return Err(UpdateError::OperandType);
+    };
+    Ok(encoded(|writer| writer.container(Kind::List, [a.encoded(), b.encoded()], Writer::copy)))
 }
 
-fn check_delete(found: Option<&AttributeValue>, value: &AttributeValue) -> Result<(), UpdateError> {
-    match is_set(value) && found.is_none_or(|found| same_type(found, value)) {
-        true => Ok(()),
-        false => Err(UpdateError::OperandType),
+fn compute(
+    a: Value<'_>,
+    b: Value<'_>,
+    operation: fn(&Number, &Number) -> Result<Number, NumberError>,
+) -> Result<Vec<u8>, UpdateError> {
+    let (a, b) = a.number().zip(b.number()).ok_or(UpdateError::OperandType)?;
+    let result = operation(&a, &b)?;
+    Ok(encoded(|writer| writer.number(&result)))
+}
+
+/// `ADD` takes a number or a set, and `DELETE` a set, of the type of the value at the path.
+fn check_type(action: &ArchivedAction, found: Option<Value<'_>>, operand: Kind) -> Result<(), UpdateError> {
+    let is_allowed =
+        operand.member().is_some() || operand == Kind::Number && matches!(action, ArchivedAction::Add(..));
+    if is_allowed && found.is_none_or(|found| found.kind() == operand) {
+        Ok(())
+    } else {
+        Err(UpdateError::OperandType)
     }
 }
 
@@ -202,133 +220,55 @@ fn check_delete(found: Option<&AttributeValue>, value: &AttributeValue) -> Resul
 #[derive(PartialEq)]
 enum WrittenValue {
     Something,
-    /// An emptied set, which no longer exists.
+    /// An emptied set, which is still to be removed.
     Nothing,
 }
 
-fn execute(root: &mut Vec<Attribute>, path: &Path, write: Write) -> Result<WrittenValue, UpdateError> {
-    let (container, last) = container(root, path).ok_or(UpdateError::Path)?;
-    match write {
-        Write::Set(value) => put(container, last, value)?,
-        Write::Add(value) => match entry(container, last)? {
-            Entry::There(found) => add(found, value)?,
-            Entry::Absent(container) => put(container, last, value)?,
-        },
-        Write::Delete(value) => {
-            if let Entry::There(found) = entry(container, last)? {
-                return delete(found, &value);
-            }
+fn write<'a>(
+    place: &mut Draft<'a>,
+    action: &ArchivedAction,
+    operand: Value<'a>,
+) -> Result<WrittenValue, UpdateError> {
+    let deletes = matches!(action, ArchivedAction::Delete(..));
+    if matches!(action, ArchivedAction::Set(..)) || !place.exists() {
+        if !deletes {
+            *place = Draft::Borrowed(operand);
         }
+        return Ok(WrittenValue::Something);
     }
+    let found =
+        place.value().filter(|found| found.kind() == operand.kind()).ok_or(UpdateError::OperandType)?;
+    let result = match found.members().zip(operand.members()) {
+        Some((set, others)) => merge(found.kind(), set, others, deletes),
+        None => Some(compute(found, operand, Number::checked_add)?),
+    };
+    let Some(result) = result else { return Ok(WrittenValue::Nothing) };
+    *place = Draft::Computed(result);
     Ok(WrittenValue::Something)
 }
 
-/// The map or list that a path ends in, and its last step.
-fn container<'a, 'p>(root: &'a mut Vec<Attribute>, path: &'p Path) -> Option<(Container<'a>, &'p Step)> {
-    let (last, before) = path.steps().split_last()?;
-    let mut container = Container::Map(root);
-    for step in before {
-        let value = match (container, step) {
-            (Container::Map(entries), Step::Name(name)) => {
-                let at = position(entries, name).ok()?;
-                &mut entries[at].value
+/// The union or the difference of two sets, in one pass over both; `None` if it is empty.
+fn merge(kind: Kind, set: List<'_>, others: List<'_>, deletes: bool) -> Option<Vec<u8>> {
+    let (mut writer, mut rest, mut is_empty) = (Writer::default(), set.iter(), true);
+    let open = writer.open_for(set.encoded().len());
+    let mut keep = |members: &[u8]| {
+        is_empty &= members.is_empty();
+        writer.copy(members);
+    };
+    for other in others.iter() {
+        while let Some((member, after)) = Value::split(rest.0) {
+            match member.order(other) {
+                Some(Ordering::Less) => keep(member.encoded()),
+                Some(Ordering::Equal) => {}
+                _ => break,
             }
-            (Container::List(elements), Step::Index(index)) => elements.get_mut(*index as usize)?,
-            _ => return None,
-        };
-        container = match value {
-            AttributeValue::M(entries) => Container::Map(entries),
-            AttributeValue::L(elements) => Container::List(elements),
-            _ => return None,
-        };
-    }
-    Some((container, last))
-}
-
-fn position(entries: &[Attribute], name: &str) -> Result<usize, usize> {
-    entries.binary_search_by(|entry| entry.name.as_str().cmp(name))
-}
-
-enum Entry<'a> {
-    There(&'a mut AttributeValue),
-    Absent(Container<'a>),
-}
-
-fn entry<'a>(container: Container<'a>, step: &Step) -> Result<Entry<'a>, UpdateError> {
-    match (container, step) {
-        (Container::Map(entries), Step::Name(name)) => Ok(match position(entries, name) {
-            Ok(at) => Entry::There(&mut entries[at].value),
-            Err(_) => Entry::Absent(Container::Map(entries)),
-        }),
-        (Container::List(elements), Step::Index(index)) => {
-            let at = *index as usize;
-            Ok(match at < elements.len() {
-                true => Entry::There(&mut elements[at]),
-                false => Entry::Absent(Container::List(elements)),
-            })
+            rest = Elements(after);
         }
-        _ => Err(UpdateError::Path),
-    }
-}
-
-/// Inserts or replaces the value at a step. An index past the end of a list appends.
-fn put(container: Container<'_>, step: &Step, value: AttributeValue) -> Result<(), UpdateError> {
-    match (entry(container, step)?, step) {
-        (Entry::There(found), _) => *found = value,
-        (Entry::Absent(Container::Map(entries)), Step::Name(name)) => {
-            let at = position(entries, name).unwrap_or_else(|at| at);
-            entries.insert(at, Attribute { name: name.clone(), value });
+        if !deletes {
+            keep(other.encoded());
         }
-        (Entry::Absent(Container::List(elements)), _) => elements.push(value),
-        (Entry::Absent(Container::Map(_)), Step::Index(_)) => return Err(UpdateError::Path),
     }
-    Ok(())
-}
-
-fn union<T: Ord>(found: &mut Vec<T>, more: Vec<T>) {
-    found.extend(more);
-    found.sort_unstable();
-    found.dedup();
-}
-
-fn add(found: &mut AttributeValue, value: AttributeValue) -> Result<(), UpdateError> {
-    match (found, value) {
-        (AttributeValue::N(found), AttributeValue::N(value)) => *found = found.checked_add(&value)?,
-        (AttributeValue::Ss(found), AttributeValue::Ss(value)) => union(found, value),
-        (AttributeValue::Ns(found), AttributeValue::Ns(value)) => union(found, value),
-        (AttributeValue::Bs(found), AttributeValue::Bs(value)) => union(found, value),
-        _ => return Err(UpdateError::OperandType),
-    }
-    Ok(())
-}
-
-fn delete(found: &mut AttributeValue, value: &AttributeValue) -> Result<WrittenValue, UpdateError> {
-    fn without<T: Ord>(found: &mut Vec<T>, taken: &[T]) -> WrittenValue {
-        found.retain(|member| taken.binary_search(member).is_err());
-        if found.is_empty() { WrittenValue::Nothing } else { WrittenValue::Something }
-    }
-    match (found, value) {
-        (AttributeValue::Ss(found), AttributeValue::Ss(value)) => Ok(without(found, value)),
-        (AttributeValue::Ns(found), AttributeValue::Ns(value)) => Ok(without(found, value)),
-        (AttributeValue::Bs(found), AttributeValue::Bs(value)) => Ok(without(found, value)),
-        _ => Err(UpdateError::OperandType),
-    }
-}
-
-/// Removes the value at a path. The value may be missing, but its map or list must be there.
-fn remove(root: &mut Vec<Attribute>, path: &Path) -> Result<(), UpdateError> {
-    match container(root, path).ok_or(UpdateError::Path)? {
-        (Container::Map(entries), Step::Name(name)) => {
-            if let Ok(at) = position(entries, name) {
-                entries.remove(at);
-            }
-        }
-        (Container::List(elements), Step::Index(index)) => {
-            if (*index as usize) < elements.len() {
-                elements.remove(*index as usize);
-            }
-        }
-        _ => return Err(UpdateError::Path),
-    }
-    Ok(())
+    keep(rest.0);
+    writer.close(open, kind);
+    (!is_empty).then(|| writer.into_values())
 }

@@ -1,8 +1,10 @@
 //! Program serialization: the sender encodes with rkyv, and the executing node validates.
 
 use crate::condition::{ArchivedCondition, Condition};
+use crate::evaluate::Evaluator;
 use crate::update::{ArchivedUpdate, Update};
 use evenkeel_model::ItemView;
+use evenkeel_model::compact::Item;
 use evenkeel_model::limits::NESTING_LEVELS_READ_MAX;
 use rkyv::api::high::{HighSerializer, HighValidator};
 use rkyv::bytecheck::CheckBytes;
@@ -70,7 +72,10 @@ impl Update {
 
 /// A checked condition, which is run in place.
 #[derive(Clone, Copy)]
-pub struct ConditionView<'a>(&'a ArchivedCondition);
+pub struct ConditionView<'a> {
+    condition: &'a ArchivedCondition,
+    encoded_bytes: usize,
+}
 
 impl<'a> ConditionView<'a> {
     /// Validates untrusted bytes.
@@ -79,18 +84,43 @@ impl<'a> ConditionView<'a> {
     /// Anything that is not a condition which can be run.
     pub fn check(bytes: &'a [u8]) -> Result<ConditionView<'a>, ProgramError> {
         let condition: &ArchivedCondition = access(bytes)?;
-        if condition.is_valid() { Ok(ConditionView(condition)) } else { Err(ProgramError::Invalid) }
+        if condition.is_valid() {
+            Ok(ConditionView { condition, encoded_bytes: bytes.len() })
+        } else {
+            Err(ProgramError::Invalid)
+        }
     }
 
     /// Whether the condition holds for an item, or for no item.
     pub fn holds(&self, item: Option<&ItemView<'_>>) -> bool {
-        self.0.holds(item)
+        self.matches(item.map(Item::from).as_ref())
+    }
+
+    /// The same for a compact item.
+    #[doc(hidden)]
+    pub fn matches(&self, item: Option<&Item<'_>>) -> bool {
+        self.evaluator().matches(item)
+    }
+
+    /// Prepares the condition for many items, or for evaluation in steps.
+    #[doc(hidden)]
+    pub fn evaluator(&self) -> Evaluator<'a> {
+        Evaluator::new(self.condition)
+    }
+
+    /// The program's length, which bounds the work on its constants.
+    #[doc(hidden)]
+    pub fn encoded_bytes(&self) -> usize {
+        self.encoded_bytes
     }
 }
 
 /// A checked update.
 #[derive(Clone, Copy)]
-pub struct UpdateView<'a>(pub(crate) &'a ArchivedUpdate);
+pub struct UpdateView<'a> {
+    pub(crate) update: &'a ArchivedUpdate,
+    encoded_bytes: usize,
+}
 
 impl<'a> UpdateView<'a> {
     /// Validates untrusted bytes.
@@ -99,6 +129,16 @@ impl<'a> UpdateView<'a> {
     /// Anything that is not an update which can be run.
     pub fn check(bytes: &'a [u8]) -> Result<UpdateView<'a>, ProgramError> {
         let update: &ArchivedUpdate = access(bytes)?;
-        if update.is_valid() { Ok(UpdateView(update)) } else { Err(ProgramError::Invalid) }
+        if update.is_valid() {
+            Ok(UpdateView { update, encoded_bytes: bytes.len() })
+        } else {
+            Err(ProgramError::Invalid)
+        }
+    }
+
+    /// The program's length, which bounds the work on its constants.
+    #[doc(hidden)]
+    pub fn encoded_bytes(&self) -> usize {
+        self.encoded_bytes
     }
 }

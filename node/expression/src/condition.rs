@@ -4,11 +4,9 @@
 //! running it needs recursion. Every test is made, whatever the results of the others, so the work depends on the
 //! condition and not on the item.
 
-use crate::path::{ArchivedPath, Path};
-use crate::value;
-use evenkeel_model::{ArchivedAttributeValue, AttributeValue, ItemView, Number};
+use crate::path::Path;
+use evenkeel_model::AttributeValue;
 use rkyv::{Archive, Serialize};
-use std::cmp::Ordering;
 
 /// Maximum operators and functions per expression, as DynamoDB counts them.
 pub const OPERATORS_MAX: usize = 300;
@@ -138,52 +136,7 @@ impl Condition {
     }
 }
 
-/// An operand resolved against an item.
-enum ResolvedOperand<'a> {
-    Value(&'a ArchivedAttributeValue),
-    Size(Number),
-}
-
-impl ResolvedOperand<'_> {
-    fn equals(&self, other: &ResolvedOperand<'_>) -> bool {
-        match (self, other) {
-            (ResolvedOperand::Value(a), ResolvedOperand::Value(b)) => value::equal(a, b),
-            _ => self.order(other) == Some(Ordering::Equal),
-        }
-    }
-
-    fn order(&self, other: &ResolvedOperand<'_>) -> Option<Ordering> {
-        match (self, other) {
-            (ResolvedOperand::Value(a), ResolvedOperand::Value(b)) => value::order(a, b),
-            _ => Some(self.number()?.cmp(&other.number()?)),
-        }
-    }
-
-    fn number(&self) -> Option<Number> {
-        match self {
-            ResolvedOperand::Size(size) => Some(*size),
-            ResolvedOperand::Value(ArchivedAttributeValue::N(number)) => Some(value::number(number)),
-            ResolvedOperand::Value(_) => None,
-        }
-    }
-
-    fn value(&self) -> Option<&ArchivedAttributeValue> {
-        match self {
-            ResolvedOperand::Value(value) => Some(value),
-            ResolvedOperand::Size(_) => None,
-        }
-    }
-}
-
 impl ArchivedOperand {
-    fn find<'a>(&'a self, item: Option<&ItemView<'a>>) -> Option<ResolvedOperand<'a>> {
-        match self {
-            ArchivedOperand::Path(path) => path.find(item).map(ResolvedOperand::Value),
-            ArchivedOperand::Value(value) => Some(ResolvedOperand::Value(value)),
-            ArchivedOperand::Size(path) => value::size(path.find(item)?).map(ResolvedOperand::Size),
-        }
-    }
-
     fn is_valid(&self) -> bool {
         match self {
             ArchivedOperand::Path(path) | ArchivedOperand::Size(path) => path.is_valid(),
@@ -193,71 +146,28 @@ impl ArchivedOperand {
 }
 
 impl ArchivedTest {
-    fn is_valid(&self) -> bool {
-        match self {
+    /// The operands from left to right.
+    pub(crate) fn operands(&self) -> impl Iterator<Item = &ArchivedOperand> {
+        let (first, more): ([Option<&ArchivedOperand>; 3], &[ArchivedOperand]) = match self {
             ArchivedTest::Compare(_, a, b)
             | ArchivedTest::BeginsWith(a, b)
-            | ArchivedTest::Contains(a, b) => a.is_valid() && b.is_valid(),
-            ArchivedTest::Between(a, b, c) => a.is_valid() && b.is_valid() && c.is_valid(),
-            ArchivedTest::In(a, list) => a.is_valid() && list.iter().all(ArchivedOperand::is_valid),
-            ArchivedTest::Exists(path) | ArchivedTest::NotExists(path) => path.is_valid(),
-            ArchivedTest::Type(path, name) => path.is_valid() && name.is_valid(),
-        }
+            | ArchivedTest::Contains(a, b) => ([Some(a), Some(b), None], &[]),
+            ArchivedTest::Between(a, b, c) => ([Some(a), Some(b), Some(c)], &[]),
+            ArchivedTest::In(a, list) => ([Some(a), None, None], list),
+            ArchivedTest::Type(_, name) => ([Some(name), None, None], &[]),
+            ArchivedTest::Exists(_) | ArchivedTest::NotExists(_) => ([None; 3], &[]),
+        };
+        first.into_iter().flatten().chain(more)
     }
 
-    fn holds(&self, item: Option<&ItemView<'_>>) -> bool {
-        let exists = |path: &ArchivedPath| path.find(item).is_some();
-        match self {
-            ArchivedTest::Compare(comparator, a, b) => match (a.find(item), b.find(item)) {
-                (Some(a), Some(b)) => comparator.holds(&a, &b),
-                // A missing value equals nothing, and is neither less nor greater.
-                _ => matches!(comparator, ArchivedComparator::NotEqual),
-            },
-            ArchivedTest::Between(a, low, high) => match (a.find(item), low.find(item), high.find(item)) {
-                (Some(a), Some(low), Some(high)) => {
-                    a.order(&low).is_some_and(Ordering::is_ge) && a.order(&high).is_some_and(Ordering::is_le)
-                }
-                _ => false,
-            },
-            ArchivedTest::In(a, list) => a.find(item).is_some_and(|a| {
-                list.iter()
-                    .any(|candidate| candidate.find(item).is_some_and(|candidate| a.equals(&candidate)))
-            }),
-            ArchivedTest::Exists(path) => exists(path),
-            ArchivedTest::NotExists(path) => !exists(path),
-            ArchivedTest::Type(path, name) => match (path.find(item), name.find(item)) {
-                (Some(value), Some(ResolvedOperand::Value(ArchivedAttributeValue::S(name)))) => {
-                    value::type_name(value) == name.as_str()
-                }
-                _ => false,
-            },
-            ArchivedTest::BeginsWith(a, b) => both(a, b, item, value::begins_with),
-            ArchivedTest::Contains(a, b) => both(a, b, item, value::contains),
-        }
-    }
-}
-
-fn both(
-    a: &ArchivedOperand,
-    b: &ArchivedOperand,
-    item: Option<&ItemView<'_>>,
-    test: impl Fn(&ArchivedAttributeValue, &ArchivedAttributeValue) -> bool,
-) -> bool {
-    let (Some(a), Some(b)) = (a.find(item), b.find(item)) else { return false };
-    a.value().zip(b.value()).is_some_and(|(a, b)| test(a, b))
-}
-
-impl ArchivedComparator {
-    fn holds(&self, a: &ResolvedOperand<'_>, b: &ResolvedOperand<'_>) -> bool {
-        let order = |test: fn(Ordering) -> bool| a.order(b).is_some_and(test);
-        match self {
-            ArchivedComparator::Equal => a.equals(b),
-            ArchivedComparator::NotEqual => !a.equals(b),
-            ArchivedComparator::Less => order(Ordering::is_lt),
-            ArchivedComparator::LessOrEqual => order(Ordering::is_le),
-            ArchivedComparator::Greater => order(Ordering::is_gt),
-            ArchivedComparator::GreaterOrEqual => order(Ordering::is_ge),
-        }
+    fn is_valid(&self) -> bool {
+        let is_path_valid = match self {
+            ArchivedTest::Exists(path) | ArchivedTest::NotExists(path) | ArchivedTest::Type(path, _) => {
+                path.is_valid()
+            }
+            _ => true,
+        };
+        is_path_valid && self.operands().all(ArchivedOperand::is_valid)
     }
 }
 
@@ -280,14 +190,14 @@ impl ArchivedCondition {
         waiting == 1 && self.tests.iter().all(ArchivedTest::is_valid)
     }
 
-    /// Whether the condition holds for an item, or for no item.
-    pub(crate) fn holds(&self, item: Option<&ItemView<'_>>) -> bool {
+    /// Whether the condition holds, given the result of each test.
+    pub(crate) fn combine(&self, tests: &[bool]) -> bool {
         let mut results = [false; STACK_MAX + 1];
         let mut waiting = 0;
         for logic in self.logic.iter() {
             match logic {
                 ArchivedLogic::Test(number) => {
-                    results[waiting] = self.tests[usize::from(u16::from(*number))].holds(item);
+                    results[waiting] = tests[usize::from(u16::from(*number))];
                     waiting += 1;
                 }
                 ArchivedLogic::And => {
@@ -309,7 +219,7 @@ impl ArchivedCondition {
 mod tests {
     use super::*;
     use crate::{ConditionView, Update, UpdateView};
-    use evenkeel_model::{Attributes, encode_item};
+    use evenkeel_model::{Attributes, ItemView, encode_item};
 
     #[test]
     fn one_attribute_is_tested_and_set() {

@@ -4,9 +4,9 @@
 //! are serialized with rkyv, validated on arrival ([`ConditionView::check`], [`UpdateView::check`]) and run under the
 //! key's latch.
 //!
-//! - A condition runs on the stored item in place, without decoding it.
-//! - A validated program cannot panic, loop or overflow the stack, and runs in time proportional to the program and the
-//!   item.
+//! - A condition runs on the compact item in place, and an update copies what it does not change.
+//! - A validated program cannot panic, loop or overflow the stack, and each of its tests and actions runs in linear
+//!   time.
 //! - An update reads all its operands from the old item before it writes.
 //!
 //! The messages of [`UpdateError`] are DynamoDB's. This crate knows neither the expression language nor where items are
@@ -15,6 +15,8 @@
 mod apply;
 mod codec;
 mod condition;
+mod draft;
+mod evaluate;
 mod path;
 mod selection;
 mod update;
@@ -23,6 +25,8 @@ mod value;
 pub use apply::UpdateError;
 pub use codec::{ConditionView, ProgramError, UpdateView};
 pub use condition::{Comparator, Condition, Logic, OPERATORS_MAX, Operand, Test};
+#[doc(hidden)]
+pub use evaluate::Evaluator;
 pub use path::{Path, Step};
 #[doc(hidden)]
 pub use selection::{Selection, SelectionView};

@@ -1,12 +1,12 @@
 //! Document paths.
 
-use evenkeel_model::{ArchivedAttributeValue, ItemView};
+use evenkeel_model::compact::{Decoded, Value};
 use rkyv::{Archive, Serialize};
 use std::fmt;
 
 /// One step into a document.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[rkyv(derive(PartialEq, PartialOrd))]
+#[rkyv(derive(PartialEq, Eq, PartialOrd, Ord))]
 pub enum Step {
     /// The attribute of an item, or the entry of a map, of this name.
     Name(String),
@@ -77,32 +77,12 @@ impl ArchivedPath {
         }
     }
 
-    /// The value at the path, if there is one.
-    pub(crate) fn find<'a>(&self, item: Option<&ItemView<'a>>) -> Option<&'a ArchivedAttributeValue> {
-        let (first, rest) = self.0.split_first()?;
-        let ArchivedStep::Name(name) = first else { return None };
-        let mut value = &item?.get(name)?.value;
-        for step in rest {
-            value = match (step, value) {
-                (ArchivedStep::Name(name), ArchivedAttributeValue::M(entries)) => {
-                    let at = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).ok()?;
-                    &entries[at].value
-                }
-                (ArchivedStep::Index(index), ArchivedAttributeValue::L(elements)) => {
-                    elements.get(u32::from(*index) as usize)?
-                }
-                _ => return None,
-            };
-        }
-        Some(value)
-    }
-
-    /// An owned copy; not for the read path.
-    pub(crate) fn to_path(&self) -> Path {
-        let step = |step: &ArchivedStep| match step {
-            ArchivedStep::Name(name) => Step::Name(name.as_str().to_owned()),
-            ArchivedStep::Index(index) => Step::Index((*index).into()),
-        };
-        Path(self.0.iter().map(step).collect())
+    /// The value at the path from an item's root, if there is one.
+    pub(crate) fn find<'a>(&self, root: Value<'a>) -> Option<Value<'a>> {
+        self.0.iter().try_fold(root, |value, step| match (step, value.decode()) {
+            (ArchivedStep::Name(name), Decoded::M(entries)) => entries.get(name),
+            (ArchivedStep::Index(index), Decoded::L(elements)) => elements.get(u32::from(*index) as usize),
+            _ => None,
+        })
     }
 }

@@ -2,11 +2,13 @@
 
 use crate::codec::{ProgramError, access, encode};
 use crate::path::{ArchivedPath, ArchivedStep, Path};
+use evenkeel_model::compact::{Decoded, Item, Kind, Map, Value, Writer};
 use evenkeel_model::item::{HEADER_BYTES, ItemError, stored_item_bytes};
-use evenkeel_model::value::{ArchivedAttribute, ArchivedAttributeValue};
-use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
 use rkyv::{Archive, Serialize};
 use std::borrow::Cow;
+
+/// The space that is reserved for each selected value.
+const VALUE_RESERVE_BYTES: usize = 64;
 
 /// The needed parts of items. The default is everything, which is also what nodes of earlier releases return.
 ///
@@ -71,7 +73,8 @@ impl<'a> SelectionView<'a> {
         limit.is_some_and(|limit| stored_item_bytes(item) > u64::from(*limit))
     }
 
-    /// The needed part of a stored item. What is not a valid item is left for the reader to report.
+    /// The needed part of a stored item, which is compact if it was reduced. What is not a valid item is left for the
+    /// reader to report.
     #[inline]
     pub fn apply(self, item: &[u8]) -> Cow<'_, [u8]> {
         if self.omits(item) {
@@ -86,9 +89,9 @@ impl<'a> SelectionView<'a> {
 }
 
 fn reduce_item(item: &[u8], paths: &[ArchivedPath]) -> Result<Vec<u8>, ItemError> {
-    let mut reduced = encode_item(&reduce_map(ItemView::parse(item)?.attributes(), paths, 0));
-    reduced[..HEADER_BYTES].copy_from_slice(&item[..HEADER_BYTES]);
-    Ok(reduced)
+    let mut writer = Writer::item(item.len().min(VALUE_RESERVE_BYTES * paths.len()));
+    reduce_entries(&mut writer, Item::read(item)?.attributes(), paths, 0);
+    Ok(writer.into_item_with(item))
 }
 
 /// Groups paths by their step at a depth.
@@ -97,32 +100,39 @@ fn branches(paths: &[ArchivedPath], depth: usize) -> impl Iterator<Item = (&Arch
     groups.filter_map(move |group| Some((group[0].steps().get(depth)?, group)))
 }
 
-fn reduce_map(entries: &[ArchivedAttribute], paths: &[ArchivedPath], depth: usize) -> Attributes {
-    let found = branches(paths, depth).filter_map(|(step, paths)| {
-        let ArchivedStep::Name(name) = step else { return None };
-        let at = entries.binary_search_by(|entry| entry.name.cmp(name)).ok()?;
-        Some((name.as_str(), reduce(&entries[at].value, paths, depth + 1)))
-    });
-    found.collect()
+fn reduce_entries(writer: &mut Writer, entries: Map<'_>, paths: &[ArchivedPath], depth: usize) {
+    for (step, paths) in branches(paths, depth) {
+        if let ArchivedStep::Name(name) = step
+            && let Some(value) = entries.get(name)
+        {
+            writer.string(name);
+            reduce(writer, value, paths, depth + 1);
+        }
+    }
 }
 
 /// All paths lead to `value` in `depth` steps. The recursion is at most as deep as the item.
-fn reduce(value: &ArchivedAttributeValue, paths: &[ArchivedPath], depth: usize) -> AttributeValue {
-    match value {
-        _ if paths[0].steps().len() == depth => value.to_value(),
-        ArchivedAttributeValue::M(entries) => AttributeValue::M(reduce_map(entries, paths, depth).into_vec()),
-        ArchivedAttributeValue::L(elements) => {
-            let mut kept = Vec::new();
+fn reduce(writer: &mut Writer, value: Value<'_>, paths: &[ArchivedPath], depth: usize) {
+    match value.decode() {
+        _ if paths[0].steps().len() == depth => writer.copy(value.encoded()),
+        Decoded::M(entries) => {
+            let map = writer.open();
+            reduce_entries(writer, entries, paths, depth);
+            writer.close(map, Kind::Map);
+        }
+        Decoded::L(elements) => {
+            let (list, mut written) = (writer.open(), 0);
             for (step, paths) in branches(paths, depth) {
                 let ArchivedStep::Index(index) = step else { continue };
                 let index = u32::from(*index) as usize;
                 let Some(element) = elements.get(index) else { break };
-                kept.resize(index, AttributeValue::Null);
-                kept.push(reduce(element, paths, depth + 1));
+                writer.nulls(index - written);
+                reduce(writer, element, paths, depth + 1);
+                written = index + 1;
             }
-            AttributeValue::L(kept)
+            writer.close(list, Kind::List);
         }
-        _ => AttributeValue::Null,
+        _ => writer.null(),
     }
 }
 
@@ -131,6 +141,7 @@ mod tests {
     use super::*;
     use crate::Step;
     use AttributeValue::{L, M, Null};
+    use evenkeel_model::{AttributeValue, Attributes, encode_item};
 
     fn text(text: &str) -> AttributeValue {
         AttributeValue::S(text.to_owned())
@@ -161,7 +172,7 @@ mod tests {
         ] {
             let selection = Selection::paths(paths.split(' ').map(path).collect()).encode();
             let reduced = SelectionView::check(&selection).unwrap().apply(&item);
-            assert_eq!(M(ItemView::check(&reduced).unwrap().to_attributes().into_vec()), expected, "{paths}");
+            assert_eq!(M(Item::check(&reduced).unwrap().to_attributes().into_vec()), expected, "{paths}");
             assert_eq!(stored_item_bytes(&reduced), stored_item_bytes(&item));
         }
         for (excess, expected) in [(0, &item[..]), (1, &item[..HEADER_BYTES])] {

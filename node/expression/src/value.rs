@@ -1,80 +1,42 @@
-//! Predicates on values, evaluated in place on their rkyv form.
+//! Functions of conditions, evaluated in place on compact values.
 
-use evenkeel_model::number::ArchivedNumber;
-use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, AttributeValue, Number};
-use std::cmp::Ordering;
-
-type Value = ArchivedAttributeValue;
-
-/// Whether two values are of one type and equal; sets and maps are sorted, so order does not matter.
-pub fn equal(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::S(a), Value::S(b)) => a == b,
-        (Value::N(a), Value::N(b)) => number(a) == number(b),
-        (Value::B(a), Value::B(b)) => a == b,
-        (Value::Bool(a), Value::Bool(b)) => a == b,
-        (Value::Null, Value::Null) => true,
-        (Value::M(a), Value::M(b)) => {
-            let same = |(a, b): (&ArchivedAttribute, &ArchivedAttribute)| {
-                a.name == b.name && equal(&a.value, &b.value)
-            };
-            a.len() == b.len() && a.iter().zip(b.iter()).all(same)
-        }
-        (Value::L(a), Value::L(b)) => a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| equal(a, b)),
-        (Value::Ss(a), Value::Ss(b)) => a == b,
-        (Value::Ns(a), Value::Ns(b)) => {
-            a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| number(a) == number(b))
-        }
-        (Value::Bs(a), Value::Bs(b)) => a == b,
-        _ => false,
-    }
-}
-
-/// Compares two strings, numbers or binaries; `None` for other or mismatched types.
-pub fn order(a: &Value, b: &Value) -> Option<Ordering> {
-    match (a, b) {
-        (Value::S(a), Value::S(b)) => Some(a.as_str().cmp(b.as_str())),
-        (Value::N(a), Value::N(b)) => Some(number(a).cmp(&number(b))),
-        (Value::B(a), Value::B(b)) => Some(a.as_slice().cmp(b.as_slice())),
-        _ => None,
-    }
-}
+use evenkeel_model::compact::{Decoded, Value};
+use evenkeel_model::{AttributeValue, Number};
 
 /// Whether a string or binary begins with another.
-pub fn begins_with(value: &Value, prefix: &Value) -> bool {
-    match (value, prefix) {
-        (Value::S(value), Value::S(prefix)) => value.starts_with(prefix.as_str()),
-        (Value::B(value), Value::B(prefix)) => value.starts_with(prefix),
+pub fn begins_with(value: Value<'_>, prefix: Value<'_>) -> bool {
+    match value.decode() {
+        Decoded::S(bytes) | Decoded::B(bytes) => {
+            value.kind() == prefix.kind() && bytes.starts_with(prefix.payload())
+        }
         _ => false,
     }
 }
 
-/// Whether a string or binary holds another, or a set or list an element.
-pub fn contains(value: &Value, element: &Value) -> bool {
-    match (value, element) {
-        (Value::S(value), Value::S(part)) => value.contains(part.as_str()),
-        (Value::B(value), Value::B(part)) => {
-            part.is_empty() || value.windows(part.len()).any(|window| window == part.as_slice())
+/// Whether a string or binary holds another, or a set or list an element. It takes linear time on any input.
+pub fn contains(value: Value<'_>, element: Value<'_>) -> bool {
+    match value.decode() {
+        Decoded::S(bytes) | Decoded::B(bytes) => {
+            let part = element.payload();
+            // The search prepares its needle first, however short the haystack.
+            value.kind() == element.kind()
+                && part.len() <= bytes.len()
+                && memchr::memmem::find(bytes, part).is_some()
         }
-        (Value::Ss(set), Value::S(text)) => set.iter().any(|member| member == text),
-        (Value::Ns(set), Value::N(wanted)) => set.iter().any(|member| number(member) == number(wanted)),
-        (Value::Bs(set), Value::B(bytes)) => set.iter().any(|member| member == bytes),
-        (Value::L(list), element) => list.iter().any(|member| equal(member, element)),
+        Decoded::Ss(set) | Decoded::Ns(set) | Decoded::Bs(set) => set.has_member(element),
+        Decoded::L(list) => list.iter().any(|member| member == element),
         _ => false,
     }
 }
 
 /// The `size` function: UTF-16 units of a string, bytes of a binary, members of a collection; `None` for other types.
-pub fn size(value: &Value) -> Option<Number> {
-    let size = match value {
-        Value::S(text) => utf16_units(text),
-        Value::B(bytes) => bytes.len(),
-        Value::M(entries) => entries.len(),
-        Value::L(elements) => elements.len(),
-        Value::Ss(set) => set.len(),
-        Value::Ns(set) => set.len(),
-        Value::Bs(set) => set.len(),
-        Value::N(_) | Value::Bool(_) | Value::Null => return None,
+pub fn size(value: Value<'_>) -> Option<Number> {
+    let size = match value.decode() {
+        Decoded::S(text) => utf16_units(text),
+        Decoded::B(bytes) => bytes.len(),
+        Decoded::M(entries) => entries.len(),
+        Decoded::L(values) | Decoded::Ss(values) | Decoded::Ns(values) | Decoded::Bs(values) => values.len(),
+        Decoded::N(_) | Decoded::Bool(_) | Decoded::Null => return None,
     };
     Some(Number::from(size as u64))
 }
@@ -82,7 +44,7 @@ pub fn size(value: &Value) -> Option<Number> {
 /// The `size` function for a constant; the same as for a stored value.
 pub fn size_of_constant(value: &AttributeValue) -> Option<Number> {
     let size = match value {
-        AttributeValue::S(text) => utf16_units(text),
+        AttributeValue::S(text) => utf16_units(text.as_bytes()),
         AttributeValue::B(bytes) => bytes.len(),
         AttributeValue::M(entries) => entries.len(),
         AttributeValue::L(elements) => elements.len(),
@@ -94,27 +56,9 @@ pub fn size_of_constant(value: &AttributeValue) -> Option<Number> {
     Some(Number::from(size as u64))
 }
 
-fn utf16_units(text: &str) -> usize {
-    text.chars().map(char::len_utf16).sum()
-}
-
-/// The type's name in DynamoDB's JSON.
-pub fn type_name(value: &Value) -> &'static str {
-    match value {
-        Value::S(_) => "S",
-        Value::N(_) => "N",
-        Value::B(_) => "B",
-        Value::Bool(_) => "BOOL",
-        Value::Null => "NULL",
-        Value::M(_) => "M",
-        Value::L(_) => "L",
-        Value::Ss(_) => "SS",
-        Value::Ns(_) => "NS",
-        Value::Bs(_) => "BS",
-    }
-}
-
-/// Decodes a number. Items and programs are validated on arrival, so it is normalised.
-pub fn number(archived: &ArchivedNumber) -> Number {
-    Number::from_archived(archived).unwrap_or(Number::ZERO)
+/// Every character has one byte that is not a continuation, and those of four bytes take two units.
+fn utf16_units(utf8: &[u8]) -> usize {
+    let units = |&byte: &u8| u32::from(byte & 0xC0 != 0x80) + u32::from(byte >= 0xF0);
+    // An overflow check would keep the loop from being vectorized.
+    utf8.iter().map(units).fold(0, u32::wrapping_add) as usize
 }
