@@ -8,6 +8,7 @@ mod attempt;
 mod claim;
 mod finality;
 mod groups;
+mod hash;
 mod ledger;
 mod parts;
 mod snapshot;
@@ -16,20 +17,21 @@ mod spare_rows;
 pub use ledger::delete_ledger_row;
 pub use spare_rows::{SpareRows, open_spare_row};
 
+use crate::item::size::{MEASURED_VALUES_MAX, measured_bytes};
 use crate::join::alongside;
-use crate::{Caller, Error, Options, Step, StoredItem, Transaction, Transport, Verdict};
+use crate::{Caller, Destination, Error, Options, Step, StoredItem, Transaction, Transport, Verdict};
 use attempt::Attempt;
 use claim::Claim;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_ITEMS_MAX};
-use evenkeel_wire::message::{ReasonCode, RequestName, TransactAction};
+use evenkeel_wire::message::{ReasonCode, RequestName};
 use groups::Part;
+use hash::{ActionHashes, hash_actions};
 use std::collections::HashSet;
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
-use xxhash_rust::xxh3::Xxh3;
 
 /// Maximum retries after a rejected timestamp or stale grouping.
 const STALE_RETRIES_MAX: u32 = 5;
@@ -89,10 +91,7 @@ pub struct TransactName {
 impl TransactName {
     /// Identifies a request with these actions. `token` must be unique to the request and the same on every retry.
     pub fn new(token: u128, actions: &[Transact]) -> TransactName {
-        TransactName {
-            token,
-            hash: hash_actions(actions, |hash, table| hash.update(&table.id.0.to_le_bytes())),
-        }
+        TransactCall::default().name(token, actions)
     }
 }
 
@@ -109,6 +108,8 @@ pub struct TransactCall {
     pub rejection: Option<Error>,
     /// Extends the timeout if the stored items turn out to be large, which the actions do not show.
     pub large_items_grace: Duration,
+    /// Set by [`TransactCall::name`].
+    hash_by_name: Option<u64>,
 }
 
 impl TransactCall {
@@ -116,21 +117,14 @@ impl TransactCall {
     pub fn attempt(id: u64, is_retry: bool) -> TransactCall {
         TransactCall { id: Some(id), is_retry, ..TransactCall::default() }
     }
-}
 
-/// A hash of actions in their order. It is stored, so it must be the same in all versions.
-fn hash_actions(actions: &[Transact], hash_table: impl Fn(&mut Xxh3, &TableRow)) -> u64 {
-    let mut hash = Xxh3::new();
-    for action in actions {
-        hash_table(&mut hash, &action.table);
-        let TransactAction { kind, key, item, program, condition, .. } = action.to_message();
-        hash.update(&[kind as u8]);
-        for part in [Some(key), item, program, condition].map(Option::unwrap_or_default) {
-            hash.update(&part.len().to_le_bytes());
-            hash.update(part);
-        }
+    /// Like [`TransactName::new`], and saves the coordinator its own pass over the items. A router does this on its pool.
+    #[doc(hidden)]
+    pub fn name(&mut self, token: u128, actions: &[Transact]) -> TransactName {
+        let ActionHashes { by_id, by_name } = hash_actions(actions);
+        self.hash_by_name = Some(by_name);
+        TransactName { token, hash: by_id }
     }
-    hash.digest()
 }
 
 /// The outcome of a transaction.
@@ -285,7 +279,8 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
                 }
             };
             let name = TransactName { token: self.request.token, hash: self.request.hash };
-            match alongside(preparing, Claim::acquire(self.host, self.options, name, self.actions)).await {
+            let hash_by_name = self.call.hash_by_name.unwrap_or_else(|| hash_actions(self.actions).by_name);
+            match alongside(preparing, Claim::acquire(self.host, self.options, name, hash_by_name)).await {
                 Ok(Some(acquired)) => *claim = Some(acquired),
                 // The cluster cannot create the ledger while it does not know every node's version. No claims exist
                 // then, and the first item's partition checks the token, as in a cluster of mixed versions.
@@ -355,7 +350,8 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
 
     /// Starts an attempt with a fresh ID, so that late messages of earlier attempts cannot affect it.
     async fn begin(&self) -> Result<Attempt<'a, H>, Error> {
-        let parts: Vec<Part<'_>> = self.actions.iter().map(Transact::part).collect();
+        let mut values_left = MEASURED_VALUES_MAX;
+        let parts: Vec<Part<'_>> = self.actions.iter().map(|action| action.part(&mut values_left)).collect();
         let groups = self.host.caller().grouped(&parts, self.items_max, self.options, self.was_split).await?;
         let mut attempt = Attempt::new(
             self.host,
@@ -382,11 +378,17 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
 }
 
 impl Transact {
-    fn part(&self) -> Part<'_> {
+    fn destination(&self) -> Destination<'_> {
+        Destination::owner(&self.table, &self.key)
+    }
+
+    fn part(&self, values_left: &mut usize) -> Part<'_> {
         let changed = match &self.kind {
             TransactKind::Check | TransactKind::Delete => 0,
-            TransactKind::Put(item) => item.len(),
-            TransactKind::Update { program, key_item } => program.len() + key_item.len(),
+            TransactKind::Put(item) => measured_bytes(item, values_left),
+            TransactKind::Update { program, key_item } => {
+                program.len() + measured_bytes(key_item, values_left)
+            }
         };
         let bytes = self.key.len() + changed + self.condition.as_ref().map_or(0, Vec::len);
         Part { table: &self.table, key: &self.key, bytes }

@@ -1,5 +1,6 @@
 //! Reads and writes of single items.
 
+use crate::item::size::bytes_max;
 use crate::mutants::RESENT_AS_NEW;
 use crate::{
     Caller, Destination, Effect, Error, Options, Request, RequestWriter, Route, StoredItem, Transport, stored,
@@ -154,6 +155,18 @@ pub struct WriteItem<'a> {
     pub terms: WriteOptions<'a>,
 }
 
+impl WriteItem<'_> {
+    /// The size of the key, the expressions and the item, which counts as `item_bytes` says.
+    pub(crate) fn bytes(&self, item_bytes: impl FnOnce(&[u8]) -> usize) -> usize {
+        let change = match self.change {
+            Change::Put(item) => item_bytes(item),
+            Change::Delete => 0,
+            Change::Update { program, key_item } => program.len() + item_bytes(key_item),
+        };
+        self.key.len() + change + self.terms.condition.map_or(0, <[u8]>::len)
+    }
+}
+
 impl Request for WriteItem<'_> {
     /// A failed condition is a reply, and does not count as a failed request.
     type Answer = Result<Written, Error>;
@@ -163,12 +176,7 @@ impl Request for WriteItem<'_> {
     }
 
     fn payload_bytes(&self) -> usize {
-        let change = match self.change {
-            Change::Put(item) => item.len(),
-            Change::Delete => 0,
-            Change::Update { program, key_item } => program.len() + key_item.len(),
-        };
-        self.key.len() + change + self.terms.condition.map_or(0, <[u8]>::len)
+        self.bytes(bytes_max)
     }
 
     fn destination(&self) -> Destination<'_> {
@@ -180,10 +188,12 @@ impl Request for WriteItem<'_> {
         let WriteItem { key, terms, .. } = *self;
         match self.change {
             Change::Put(item) => {
+                let item = &out.readable(item);
                 out.write(&Put { partition, generation, terms, key, item });
             }
             Change::Delete => out.write(&Delete { partition, generation, terms, key }),
             Change::Update { program, key_item } => {
+                let key_item = &out.readable(key_item);
                 let update = Update { partition, generation, terms, key, key_item, program };
                 out.write(&update);
             }

@@ -1,5 +1,6 @@
 //! The retry loop: resolves the route of a request, sends attempts, and does what [`Call`] decides after each failure.
 
+use crate::item::size::credit_bytes;
 use crate::mutants::LOST_WRITE_REPORTED_FAILED;
 use crate::pacing::WRITE_OVERHEAD_BYTES;
 use crate::request::check_payload;
@@ -88,7 +89,7 @@ impl<'t, T: Transport> Caller<'t, T> {
             [now.unwrap_or_else(|| self.0.now()), deadline].map(|at| self.0.microseconds(at));
         let credit = route.replicas.credit();
         let mut permit =
-            credit.request(WRITE_OVERHEAD_BYTES + write.payload_bytes() as u64, now_us, deadline_us);
+            credit.request(WRITE_OVERHEAD_BYTES + write.bytes(credit_bytes) as u64, now_us, deadline_us);
         if !permit.is_granted() {
             let granted = Box::pin(self.wait_for_credit(credit, &mut permit, deadline)).await;
             progress.options.now = Some(self.end_stage(&mut progress.timer, Stage::Credit));

@@ -6,7 +6,7 @@
 use crate::mutants::FEED_ROUTE_UNCHECKED;
 use crate::{
     Caller, Destination, Effect, Error, LaneChoice, Options, Request, RequestWriter, Route, StoredItem,
-    Transport, stored,
+    Transport,
 };
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::FeedPosition;
@@ -219,7 +219,9 @@ impl Request for ReadShard<'_> {
             return Ok(None);
         }
         let page = decode::<Changes>(frame)?;
-        let change = |row: &ArchivedRow<'_>| Some((position_of(&row.key)?, stored(frame, Some(&*row.item))?));
+        let change = |row: &ArchivedRow<'_>| {
+            Some((position_of(&row.key)?, StoredItem::change(frame.body.slice_ref(&row.item))))
+        };
         let changes: Option<Vec<_>> = page.rows.iter().map(change).collect();
         Ok(Some(FeedPage {
             next: page.next.as_ref().map(FeedPosition::from),

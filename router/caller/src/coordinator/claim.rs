@@ -4,14 +4,15 @@
 //! reuses the token for other items. So the coordinator first claims the token in a ledger row whose key depends on the
 //! token alone. The row counts the requests that may have committed under it; at zero the token is free again.
 
+use super::TransactName;
 use super::ledger::Write;
-use super::{Transact, TransactName, hash_actions};
 use crate::{Change, Error, Options, TransactionHost, Transport};
 use evenkeel_expression::{Action, Comparator, Condition, Logic, Operand, Path, Test, Update};
 use evenkeel_model::catalogue::features::ledger::{GONE_AT, ID};
+use evenkeel_model::compact;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
-use evenkeel_model::{AttributeValue, Attributes, KeyValue, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, KeyValue};
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -50,9 +51,8 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
         host: &'a H,
         options: Options<'a, H::Transport>,
         name: TransactName,
-        actions: &[Transact],
+        hash_by_name: u64,
     ) -> Result<Option<Claim<'a, H>>, Error> {
-        let hash_by_name = hash_actions(actions, |hash, table| hash.update(table.name.as_bytes()));
         let own = Row { nonce: host.caller().0.random(), hash: name.hash, hash_by_name };
         let id = [&[ID_PREFIX][..], &name.token.to_be_bytes()].concat();
         let mut claim = Claim { host, options, id, nonce: own.nonce };
@@ -103,7 +103,7 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
             (GONE_AT, now_s + TOKENS_KEPT_MS / 1000),
         ];
         let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
-        let item = encode_item(&numbers.into_iter().chain([self.id_attribute()]).collect());
+        let item = compact::encode(&numbers.into_iter().chain([self.id_attribute()]).collect());
         let mut is_free = Condition::absent(ID);
         for (name, comparator, number) in
             [(HOLDERS, Comparator::Equal, 0), (GONE_AT, Comparator::Less, now_s)]
@@ -121,7 +121,7 @@ impl<'a, H: TransactionHost> Claim<'a, H> {
             AttributeValue::N(count.to_string().parse().map_err(Error::internal)?),
         );
         let program = Update { operands: Vec::new(), actions: vec![add] }.encode();
-        let key_item = encode_item(&Attributes::from_iter([self.id_attribute()]));
+        let key_item = compact::encode(&Attributes::from_iter([self.id_attribute()]));
         let change = Change::Update { program: &program, key_item: &key_item };
         self.write(change, Condition::equals(NONCE, AttributeValue::N(nonce.into())).encode()).await
     }

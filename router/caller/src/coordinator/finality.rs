@@ -71,7 +71,7 @@ impl Request for CancelCall<'_> {
     }
 
     fn destination(&self) -> Destination<'_> {
-        self.first.part().destination()
+        self.first.destination()
     }
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {

@@ -9,9 +9,10 @@ use crate::{
 };
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
+use evenkeel_model::compact;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::ITEM_BYTES_MAX;
-use evenkeel_model::{Attribute, AttributeValue, Attributes, Number, encode_item};
+use evenkeel_model::{Attribute, AttributeValue, Attributes, Number};
 use evenkeel_wire::message::WriteOptions;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<
 }
 
 fn encode_pending(row: &LedgerRow) -> Result<Vec<u8>, Error> {
-    let item = encode_item(&row.to_attributes());
+    let item = compact::encode(&row.to_attributes());
     let row_bytes = stored_item_bytes(&item);
     if row_bytes > PENDING_ROW_BYTES_MAX {
         return Err(Error::invalid(format!(
@@ -76,7 +77,7 @@ pub(super) async fn decide(
     let mut update = Update::set(ledger::STATE, State::Committed.value());
     let time = update.operand(SetOperand::Value(AttributeValue::N(Number::from(decided))));
     update.actions.push(Action::Set(Path::attribute(ledger::DECIDED), time));
-    let (program, key_item) = (update.encode(), encode_item(&ledger::key_attributes(attempt.number)));
+    let (program, key_item) = (update.encode(), compact::encode(&ledger::key_attributes(attempt.number)));
     // A spare row lacks the participants, so it is replaced whole.
     let whole = (attempt.has_spare_row && !attempt.host.caller().0.mutant_enabled(PARTICIPANTS_NOT_RECORDED))
         .then(|| {
@@ -85,7 +86,7 @@ pub(super) async fn decide(
                 name: ledger::DECIDED.to_owned(),
                 value: AttributeValue::N(decided.into()),
             });
-            encode_item(&Attributes::new(row))
+            compact::encode(&Attributes::new(row))
         });
     let (mut may_be_done, mut backoff) = (false, Backoff::default());
     loop {
@@ -128,7 +129,7 @@ async fn state(attempt: &Attempt<'_, impl TransactionHost>) -> Result<Option<Sta
     let (table, key) = (host.ledger(options).await?, ledger::key(number));
     let get = GetItem { table: &table, key: &key, consistency: Consistency::Strong, selection: &[] };
     let Some(found) = host.caller().call(&get, options).await? else { return Ok(None) };
-    let row = found.view().map_err(Error::internal)?.to_attributes();
+    let row = found.attributes().map_err(Error::internal)?;
     LedgerRow::from_attributes(&row).map(|row| Some(row.state)).map_err(Error::internal)
 }
 

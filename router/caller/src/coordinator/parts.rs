@@ -69,11 +69,15 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
     }
 
     fn destination(&self) -> Destination<'_> {
-        self.attempt.actions[self.indexes[0]].part().destination()
+        self.attempt.actions[self.indexes[0]].destination()
     }
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
+        let actions = || self.actions().map(Transact::to_message);
+        let items: Vec<_> = actions().map(|action| action.item.map(|item| out.readable(item))).collect();
+        let actions =
+            actions().zip(&items).map(|(action, item)| TransactAction { item: item.as_deref(), ..action });
         let prepare = Prepare {
             partition,
             generation,
@@ -82,7 +86,7 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
             is_alone: self.attempt.groups.len() == 1,
             request: self.attempt.request,
             has_first: self.indexes[0] == 0,
-            actions: self.actions().map(Transact::to_message).collect(),
+            actions: actions.collect(),
         };
         match prepare.has_first {
             true => out.write_with_hint(&CallHint::new(self.attempt.call, false).to_bytes(), &prepare),
@@ -128,7 +132,7 @@ impl Request for FinishPart<'_> {
     }
 
     fn destination(&self) -> Destination<'_> {
-        self.action.part().destination()
+        self.action.destination()
     }
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {

@@ -57,7 +57,8 @@ impl<T: Transport> Caller<'_, T> {
                 }
                 Round::Found { is_steady, items } => {
                     let (versions, items): (Vec<u64>, Vec<_>) = items.into_iter().unzip();
-                    let bytes: u64 = items.iter().flatten().map(|item| stored_item_bytes(item)).sum();
+                    let bytes: u64 =
+                        items.iter().flatten().map(|item| stored_item_bytes(item.received())).sum();
                     if let Some(error) = size_error.take_if(|_| bytes > TRANSACTION_BYTES_MAX as u64) {
                         return Err(error);
                     }

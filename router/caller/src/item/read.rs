@@ -2,13 +2,14 @@
 
 use super::fault::ItemFault;
 use super::{NUMBER, StoredItem, floats};
-use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, Attributes, Number};
+use evenkeel_model::compact::{self, Decoded, Format, Item, List, Map};
+use evenkeel_model::item::HEADER_BYTES;
+use evenkeel_model::{Attributes, Number};
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde::forward_to_deserialize_any;
-use std::slice::Iter;
 
 impl StoredItem {
     /// Deserializes the item. Strings and bytes can be borrowed (`&str`, `&[u8]`).
@@ -19,7 +20,12 @@ impl StoredItem {
     /// [`ItemFault`] names the attribute that is missing, or does not fit.
     pub fn to<'a, T: Deserialize<'a>>(&'a self) -> Result<T, ItemFault> {
         let _scope = floats::Scope::enter();
-        T::deserialize(Value::Map(self.view().map_err(ItemFault::new)?.attributes()))
+        let bytes = self.in_format(Format::Compact);
+        Item::read(bytes).map_err(ItemFault::new)?;
+        // The values of an `Item` could not outlive this call.
+        let (root, _) =
+            compact::Value::split(&bytes[HEADER_BYTES..]).ok_or_else(|| ItemFault::new("not an item"))?;
+        T::deserialize(Value::read(root)?)
     }
 
     /// The attributes as owned values.
@@ -27,7 +33,7 @@ impl StoredItem {
     /// # Errors
     /// If the bytes are not a stored item, which is a fault of the cluster.
     pub fn attributes(&self) -> Result<Attributes, ItemFault> {
-        Ok(self.view().map_err(ItemFault::new)?.to_attributes())
+        Ok(Item::read(self.received()).map_err(ItemFault::new)?.to_attributes())
     }
 }
 
@@ -38,37 +44,32 @@ enum Value<'de> {
     Bytes(&'de [u8]),
     Bool(bool),
     Null,
-    Map(&'de [ArchivedAttribute]),
-    List(&'de [ArchivedAttributeValue]),
-    Set(Vec<Value<'de>>),
+    Map(Map<'de>),
+    /// A list or a set.
+    List(List<'de>),
 }
 
 type Read<'de> = Result<Value<'de>, ItemFault>;
 
+/// A name and its value.
+type Entry<'de> = (&'de str, compact::Value<'de>);
+
 impl<'de> Value<'de> {
-    fn read(value: &'de ArchivedAttributeValue) -> Read<'de> {
-        let number = |number: Option<Number>| {
-            number.map(Value::Number).ok_or_else(|| ItemFault::new("the stored number is malformed"))
-        };
-        Ok(match value {
-            ArchivedAttributeValue::S(text) => Value::Text(text.as_str()),
-            ArchivedAttributeValue::N(found) => number(Number::from_archived(found))?,
-            ArchivedAttributeValue::B(bytes) => Value::Bytes(bytes.as_slice()),
-            ArchivedAttributeValue::Bool(value) => Value::Bool(*value),
-            ArchivedAttributeValue::Null => Value::Null,
-            ArchivedAttributeValue::M(entries) => Value::Map(entries.as_slice()),
-            ArchivedAttributeValue::L(elements) => Value::List(elements.as_slice()),
-            ArchivedAttributeValue::Ss(set) => {
-                Value::Set(set.iter().map(|text| Value::Text(text.as_str())).collect())
-            }
-            ArchivedAttributeValue::Ns(set) => Value::Set(
-                set.iter().map(|found| number(Number::from_archived(found))).collect::<Result<_, _>>()?,
-            ),
-            ArchivedAttributeValue::Bs(set) => {
-                Value::Set(set.iter().map(|bytes| Value::Bytes(bytes.as_slice())).collect())
-            }
+    fn read(value: compact::Value<'de>) -> Read<'de> {
+        Ok(match value.decode() {
+            Decoded::S(bytes) => Value::Text(text(bytes)?),
+            Decoded::N(number) => Value::Number(number),
+            Decoded::B(bytes) => Value::Bytes(bytes),
+            Decoded::Bool(value) => Value::Bool(value),
+            Decoded::Null => Value::Null,
+            Decoded::M(entries) => Value::Map(entries),
+            Decoded::L(list) | Decoded::Ss(list) | Decoded::Ns(list) | Decoded::Bs(list) => Value::List(list),
         })
     }
+}
+
+fn text(bytes: &[u8]) -> Result<&str, ItemFault> {
+    str::from_utf8(bytes).map_err(ItemFault::new)
 }
 
 fn visit_number<'de, V: Visitor<'de>>(number: Number, visitor: V) -> Result<V::Value, ItemFault> {
@@ -87,17 +88,13 @@ fn visit_number<'de, V: Visitor<'de>>(number: Number, visitor: V) -> Result<V::V
 }
 
 /// Visits the elements of a list or set. The visitor must consume all of them.
-fn visit_elements<'de, V, E>(elements: E, visitor: V) -> Result<V::Value, ItemFault>
-where
-    V: Visitor<'de>,
-    E: ExactSizeIterator<Item = Read<'de>>,
-{
-    let length = elements.len();
-    let mut elements = Elements { elements, index: 0 };
+fn visit_elements<'de, V: Visitor<'de>>(list: List<'de>, visitor: V) -> Result<V::Value, ItemFault> {
+    let length = list.len();
+    let mut elements = Elements { elements: list.iter(), length, index: 0 };
     let value = visitor.visit_seq(&mut elements)?;
-    match elements.elements.len() {
-        0 => Ok(value),
-        _ => Err(ItemFault::new(format!("{length} elements, where {} are expected", elements.index))),
+    match elements.elements.next() {
+        None => Ok(value),
+        Some(_) => Err(ItemFault::new(format!("{length} elements, where {} are expected", elements.index))),
     }
 }
 
@@ -125,9 +122,10 @@ impl<'de> Deserializer<'de> for Value<'de> {
             Value::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
             Value::Bool(value) => visitor.visit_bool(value),
             Value::Null => visitor.visit_unit(),
-            Value::Map(entries) => visitor.visit_map(Entries { rest: entries.iter(), entry: None }),
-            Value::List(elements) => visit_elements(elements.iter().map(Value::read), visitor),
-            Value::Set(members) => visit_elements(members.into_iter().map(Ok), visitor),
+            Value::Map(entries) => {
+                visitor.visit_map(Entries { rest: entries.iter(), left: entries.len(), entry: None })
+            }
+            Value::List(elements) => visit_elements(elements, visitor),
         }
     }
 
@@ -172,7 +170,9 @@ impl<'de> Deserializer<'de> for Value<'de> {
     ) -> Result<V::Value, ItemFault> {
         match self {
             Value::Text(variant) => visitor.visit_enum(BorrowedStrDeserializer::new(variant)),
-            Value::Map([entry]) => visitor.visit_enum(Variant(entry)),
+            Value::Map(map) if let (1, Some((name, value))) = (map.len(), map.iter().next()) => {
+                visitor.visit_enum(Variant((text(name)?, value)))
+            }
             _ => Err(ItemFault::new(
                 "an enum variant must be a string, or a map with its name as the only key",
             )),
@@ -189,40 +189,45 @@ impl<'de> Deserializer<'de> for Value<'de> {
     }
 }
 
-struct Elements<E> {
-    elements: E,
+struct Elements<'de> {
+    elements: compact::Elements<'de>,
+    length: usize,
     /// Elements consumed so far.
     index: usize,
 }
 
-impl<'de, E: ExactSizeIterator<Item = Read<'de>>> SeqAccess<'de> for Elements<E> {
+impl<'de> SeqAccess<'de> for Elements<'de> {
     type Error = ItemFault;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, ItemFault> {
         let Some(element) = self.elements.next() else { return Ok(None) };
         let index = self.index;
         self.index += 1;
-        element.and_then(|value| seed.deserialize(value)).map(Some).map_err(|fault| fault.at(index))
+        Value::read(element)
+            .and_then(|value| seed.deserialize(value))
+            .map(Some)
+            .map_err(|fault| fault.at(index))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.elements.len())
+        self.length.checked_sub(self.index)
     }
 }
 
 struct Entries<'de> {
-    rest: Iter<'de, ArchivedAttribute>,
+    rest: compact::Entries<'de>,
+    left: usize,
     /// The entry whose key was just read.
-    entry: Option<&'de ArchivedAttribute>,
+    entry: Option<Entry<'de>>,
 }
 
 impl<'de> MapAccess<'de> for Entries<'de> {
     type Error = ItemFault;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, ItemFault> {
-        self.entry = self.rest.next();
-        let Some(entry) = self.entry else { return Ok(None) };
-        let name = entry.name.as_str();
+        let Some((name, value)) = self.rest.next() else { return Ok(None) };
+        let name = text(name)?;
+        (self.entry, self.left) = (Some((name, value)), self.left.saturating_sub(1));
         seed.deserialize(Name(name)).map(Some).map_err(|fault| fault.under(name))
     }
 
@@ -233,16 +238,16 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.rest.len())
+        Some(self.left)
     }
 }
 
 /// Reads the value of an entry.
 fn read_value<'de, T>(
-    entry: &'de ArchivedAttribute,
+    (name, value): Entry<'de>,
     read: impl FnOnce(Value<'de>) -> Result<T, ItemFault>,
 ) -> Result<T, ItemFault> {
-    Value::read(&entry.value).and_then(read).map_err(|fault| fault.under(entry.name.as_str()))
+    Value::read(value).and_then(read).map_err(|fault| fault.under(name))
 }
 
 /// A map key, which may represent a number.
@@ -299,14 +304,14 @@ impl<'de> Deserializer<'de> for Name<'de> {
 }
 
 /// An enum variant with data, stored as an entry named after it.
-struct Variant<'de>(&'de ArchivedAttribute);
+struct Variant<'de>(Entry<'de>);
 
 impl<'de> EnumAccess<'de> for Variant<'de> {
     type Error = ItemFault;
     type Variant = Self;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self), ItemFault> {
-        Ok((seed.deserialize(Name(self.0.name.as_str()))?, self))
+        Ok((seed.deserialize(Name(self.0.0))?, self))
     }
 }
 

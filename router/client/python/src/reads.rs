@@ -15,7 +15,7 @@ use evenkeel_dynamodb::expression::{
 };
 use evenkeel_dynamodb::key::{KeyRange, Source, query_range, scan_range};
 use evenkeel_dynamodb::request::{Capacity, Query, ReadPage, Scan, Segment};
-use evenkeel_model::ItemView;
+use evenkeel_model::compact::Item;
 use evenkeel_model::key::decode_key;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
 use pyo3::prelude::*;
@@ -195,8 +195,8 @@ fn read<'py>(
     let answer = PyDict::new(py);
     if !page.count_only {
         let items = PyList::empty(py);
-        for (_, item) in found.rows() {
-            let view = ItemView::parse(item).map_err(|error| refused(error.to_string()))?;
+        for (_, item) in found.received_rows() {
+            let view = Item::read(item).map_err(|error| refused(error.to_string()))?;
             let item = projected(view.to_attributes().into_vec(), page.projection.as_ref());
             items.append(values::dictionary(py, &item)?)?;
         }

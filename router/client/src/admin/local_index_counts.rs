@@ -8,9 +8,10 @@ use crate::client::Client;
 use crate::erased::BoxFuture;
 use crate::limits::HEARD_LATELY;
 use evenkeel_caller::{Consistency, Error};
+use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::projected;
-use evenkeel_model::{Attributes, ItemView};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -106,8 +107,8 @@ impl Client {
             };
             while sample.bytes < SAMPLE_BYTES_MAX && !sample.is_complete {
                 let page = self.range_encoded(table, &rest).await?;
-                for (_, item) in page.rows() {
-                    sample.add(table, &ItemView::parse(item).map_err(Error::internal)?.to_attributes());
+                for (_, item) in page.received_rows() {
+                    sample.add(table, &Item::read(item).map_err(Error::internal)?.to_attributes());
                 }
                 match page.last_key().filter(|_| page.more) {
                     Some(last) => rest.lower = [last, &[0]].concat(),

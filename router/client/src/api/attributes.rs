@@ -8,13 +8,12 @@ use crate::client::Client;
 use crate::limits::{PAGE_ITEMS_MAX, RANGE_BYTES_MAX};
 use evenkeel_caller::{Consistency, Error, StoredItem};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact;
 use evenkeel_model::key::{collection_prefix, encode_key, sort_prefix, successor};
 use evenkeel_model::limits::{
     ATTRIBUTE_NAME_BYTES_MAX, ITEM_BYTES_MAX, NESTING_LEVELS_MAX, PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX,
 };
-use evenkeel_model::{
-    Attributes, ItemView, KeyAttribute, KeyFault, KeySchema, KeyType, KeyValue, encode_item,
-};
+use evenkeel_model::{Attributes, KeyAttribute, KeyFault, KeySchema, KeyType, KeyValue};
 use std::convert::identity;
 
 /// A query's sort key condition.
@@ -173,17 +172,17 @@ pub(crate) fn begin_after(range: &mut RangeRequest, after: &[u8]) {
 }
 
 fn result_page(page: &ItemPage) -> Result<ResultPage, Error> {
-    let items = page.rows().map(|(_, item)| read_attributes(item)).collect::<Result<_, _>>()?;
+    let items = page.received_rows().map(|(_, item)| read_attributes(item)).collect::<Result<_, _>>()?;
     let after = page.last_key().filter(|_| page.more).map(|key| PageKey(key.to_vec()));
     Ok(ResultPage { items, after })
 }
 
 fn attributes(item: &StoredItem) -> Result<Attributes, Error> {
-    read_attributes(item)
+    read_attributes(item.received())
 }
 
 fn read_attributes(item: &[u8]) -> Result<Attributes, Error> {
-    Ok(ItemView::parse(item).map_err(Error::internal)?.to_attributes())
+    Ok(compact::Item::read(item).map_err(Error::internal)?.to_attributes())
 }
 
 /// Checks the name of an attribute of an item.
@@ -210,11 +209,11 @@ pub(crate) fn encode_checked(item: &Attributes) -> Result<Vec<u8>, Error> {
             return Err(Error::invalid(message));
         }
     }
-    let encoded = encode_item(item);
+    let encoded = compact::encode(item);
     // Hand-built sets and maps may be empty or unsorted, which the node would reject.
-    match ItemView::check(&encoded) {
+    match compact::Item::check(&encoded) {
         Ok(_) => Ok(encoded),
-        Err(error) => Err(Error::invalid(error.to_string())),
+        Err(_) => Err(Error::invalid("malformed attributes: a name, set or number out of order")),
     }
 }
 

@@ -13,6 +13,8 @@ use tokio::time::timeout;
 
 /// Maximum attribute bytes in a look-up. Larger items are routed once their table is known.
 const ATTRIBUTES_BYTES_MAX: usize = 8 * 1024;
+/// This many attributes exceed that size whatever they hold, so further ones need not be copied.
+const ATTRIBUTES_MAX: usize = ATTRIBUTES_BYTES_MAX / 16;
 
 /// Runs a request on a named table, with `$hint` as the key hint. If it is rejected because the table was recreated
 /// since it was cached, it restarts on the new table. One operation timeout covers everything.
@@ -62,7 +64,7 @@ impl Client {
 impl KeyHint {
     /// A hint from attributes that include the key.
     pub fn among(item: &Attributes) -> KeyHint {
-        let keys = item.iter().filter(|attribute| may_be_key(attribute)).cloned();
+        let keys = item.iter().filter(|attribute| may_be_key(attribute)).take(ATTRIBUTES_MAX).cloned();
         let encoded = encode_item(&Attributes::new(keys.collect()));
         if encoded.len() <= ATTRIBUTES_BYTES_MAX { KeyHint::Item(encoded) } else { KeyHint::Nothing }
     }

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use evenkeel_caller::StoredItem;
+use evenkeel_model::compact::Format;
 use evenkeel_wire::message::{CountedPage, Kind, Page};
 use evenkeel_wire::{DecodeError, Frame, decode};
 use std::ops::Range;
+use std::sync::OnceLock;
 
 /// Consecutive items of a range.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +22,12 @@ pub struct ItemPage {
 impl ItemPage {
     /// Encoded key and stored item of each row, in the order asked for.
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.parts.iter().flat_map(Part::archived_rows)
+    }
+
+    /// Like [`ItemPage::rows`], but each item is in the format that the node sent, and is never converted.
+    #[doc(hidden)]
+    pub fn received_rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.parts.iter().flat_map(Part::rows)
     }
 
@@ -70,6 +78,8 @@ impl ItemPage {
 pub(crate) struct Part {
     body: Bytes,
     rows: Vec<Row>,
+    /// For each row, version 1 of a compact item. The released API fills it on first use.
+    archives: OnceLock<Vec<Option<Vec<u8>>>>,
     /// The number of items, even if only that was requested.
     count: usize,
     last: Option<Range<usize>>,
@@ -102,6 +112,7 @@ impl Part {
             body: frame.body.clone(),
             count,
             rows,
+            archives: OnceLock::new(),
             last: page.last.as_ref().map(|last| range_in(&frame.body, last)),
             scanned: page.scanned.into(),
             scanned_bytes: page.scanned_bytes.into(),
@@ -111,6 +122,13 @@ impl Part {
 
     pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> {
         self.rows.iter().map(|row| (&self.body[row.key.clone()], &self.body[row.item.clone()]))
+    }
+
+    fn archived_rows(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let convert =
+            |item| (Format::of(item) == Format::Compact).then(|| Format::Archive.convert(item).into_owned());
+        let archives = self.archives.get_or_init(|| self.rows().map(|(_, item)| convert(item)).collect());
+        self.rows().zip(archives).map(|((key, item), archive)| (key, archive.as_deref().unwrap_or(item)))
     }
 
     /// The key of the item examined last.

@@ -6,6 +6,7 @@ use crate::erased::BoxFuture;
 use crate::limits::CONFIRM_TIMEOUT;
 use evenkeel_caller::{Error, LookupMode, lock};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Format;
 use evenkeel_wire::message::{Lookup, LookupTarget};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,12 +59,13 @@ impl Client {
         hint: KeyHint,
     ) -> BoxFuture<'a, Result<(Client, Arc<TableRow>), Error>> {
         Box::pin(async move {
-            let (sought, key) = match &hint {
-                KeyHint::Nothing => (LookupTarget::Nothing, b"".as_slice()),
-                KeyHint::Encoded(key) => (LookupTarget::Owner, key.as_slice()),
-                KeyHint::Item(item) => (LookupTarget::Item, item.as_slice()),
+            let (sought, key) = match hint {
+                KeyHint::Nothing => (LookupTarget::Nothing, Vec::new()),
+                KeyHint::Encoded(key) => (LookupTarget::Owner, key),
+                // Metadata servers of every release read version 1.
+                KeyHint::Item(item) => (LookupTarget::Item, Format::Archive.convert_owned(item)),
             };
-            let look_up = Lookup { table: name, sought, key };
+            let look_up = Lookup { table: name, sought, key: &key };
             let (table, route) = self.caller().find_table(look_up, self.is_strong, self.deadline()).await?;
             let mut client = self.clone();
             client.prefetched = route.map(Arc::new);

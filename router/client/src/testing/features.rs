@@ -9,6 +9,7 @@ use evenkeel_model::catalogue::features::{
 };
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
+use evenkeel_model::compact::Format;
 use evenkeel_model::index::{IndexFault, local_key, project, projected};
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::system_rows::{SystemRange, SystemRow, collection_of};
@@ -77,7 +78,11 @@ impl IncomingRequest {
         let request = decode::<RangeOfIndex>(self.frame()).map_err(invalid)?;
         let named = ((&request.range.partition).into(), (&request.range.generation).into());
         self.on_partition(named, request.range.consistent, |partition| {
-            self.page(&request.range, &partition.rows_of_index(request.index, request.whole)?)
+            self.page(
+                &request.range,
+                &partition.rows_of_index(request.index, request.whole)?,
+                Format::Archive,
+            )
         })
     }
 

@@ -1,4 +1,6 @@
 //! The in-memory cluster's handlers for handshakes and item requests.
+//!
+//! It stores items in version 1, which tests inspect. Gets and ranges return compact items, so that clients meet both.
 
 use super::data::{CLUSTER, Data, Partition, WriteResult};
 use super::nodes::IncomingRequest;
@@ -7,11 +9,10 @@ use bytes::Bytes;
 use evenkeel_caller::{Change, lock};
 use evenkeel_expression::{ConditionView, UpdateView};
 use evenkeel_model::catalogue::{SettingsChange, TableFeatures};
+use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::{ReturnContent, outline, stored_item_bytes};
-use evenkeel_model::{
-    Generation, ItemView, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, encode_item,
-};
-use evenkeel_wire::frame::OWNERS_SINCE_VERSION;
+use evenkeel_model::{Generation, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot};
+use evenkeel_wire::frame::{COMPACT_ITEMS_SINCE_VERSION, OWNERS_SINCE_VERSION};
 use evenkeel_wire::message::{
     ArchivedAttempt, ArchivedRange, ArchivedWriteOptions, Changed, ConditionFailed, CreateTable,
     CreateTableWith, Delete, DeleteTable, Get, GetResponse, Hello, LookupResponse, LookupResult, Members,
@@ -154,11 +155,19 @@ impl IncomingRequest {
         self.reply(&Redirect { leader: Some(member), members })
     }
 
+    /// The format in which a partition's items are read.
+    fn read_format(&self, (partition, _): PartitionRef) -> Format {
+        let is_current = lock(&self.state().data).version >= COMPACT_ITEMS_SINCE_VERSION;
+        if is_current && partition != PartitionId::CATALOGUE { Format::Compact } else { Format::Archive }
+    }
+
     fn get(&self) -> Answer {
         let get = decode::<Get>(self.frame()).map_err(invalid)?;
         let named = ((&get.partition).into(), (&get.generation).into());
+        let format = self.read_format(named);
         self.on_partition(named, get.consistent, |partition| {
-            Ok(self.reply(&GetResponse { item: partition.items.get(&*get.key).map(Vec::as_slice) }))
+            let item = partition.items.get(&*get.key).map(|item| format.convert(item));
+            Ok(self.reply(&GetResponse { item: item.as_deref() }))
         })
     }
 
@@ -203,8 +212,8 @@ impl IncomingRequest {
                 return Err(Refusal::new(RefusalCode::Conflict, message));
             }
             let before = partition.items.get(key);
-            let view = before.map(|item| ItemView::parse(item)).transpose().map_err(invalid)?;
-            if condition.is_some_and(|condition| !condition.holds(view.as_ref())) {
+            let view = before.map(|item| Item::read(item)).transpose().map_err(invalid)?;
+            if condition.is_some_and(|condition| !condition.matches(view.as_ref())) {
                 let old = returned(before.map(Vec::as_slice), terms.return_old_on_failure.into(), true);
                 return Ok(self.reply(&ConditionFailed { old: old.as_deref() }));
             }
@@ -230,11 +239,17 @@ impl IncomingRequest {
     fn range(&self) -> Answer {
         let range = decode::<Range>(self.frame()).map_err(invalid)?;
         let named = ((&range.partition).into(), (&range.generation).into());
-        self.on_partition(named, range.consistent, |partition| self.page(range, &partition.items))
+        let format = self.read_format(named);
+        self.on_partition(named, range.consistent, |partition| self.page(range, &partition.items, format))
     }
 
     /// The requested page of these rows.
-    pub(super) fn page(&self, range: &ArchivedRange<'_>, rows: &BTreeMap<Vec<u8>, Vec<u8>>) -> Answer {
+    pub(super) fn page(
+        &self,
+        range: &ArchivedRange<'_>,
+        rows: &BTreeMap<Vec<u8>, Vec<u8>>,
+        format: Format,
+    ) -> Answer {
         let filter = range.filter.as_ref().map(|filter| ConditionView::check(filter));
         let filter = filter.transpose().map_err(invalid)?;
         let applied = Slot(*self.state().applied.borrow());
@@ -253,9 +268,9 @@ impl IncomingRequest {
             }
             scanned += 1;
             scanned_bytes += stored_item_bytes(item);
-            let view = ItemView::parse(item).map_err(invalid)?;
-            if filter.is_none_or(|filter| filter.holds(Some(&view))) {
-                rows.push(Row { key, item });
+            let view = Item::read(item).map_err(invalid)?;
+            if filter.is_none_or(|filter| filter.matches(Some(&view))) {
+                rows.push((key, format.convert(item)));
             }
         }
         Ok(self.reply(&Page {
@@ -264,7 +279,7 @@ impl IncomingRequest {
             scanned: scanned as u32,
             scanned_bytes,
             last: all[..scanned].last().map(|(key, _)| key.as_slice()),
-            rows,
+            rows: rows.iter().map(|(key, item)| Row { key, item }).collect(),
         }))
     }
 
@@ -289,14 +304,16 @@ impl IncomingRequest {
 }
 
 /// The item that a write leaves, if any.
-pub(super) fn changed(change: Change<'_>, before: Option<&ItemView<'_>>) -> Result<Option<Vec<u8>>, Refusal> {
+pub(super) fn changed(change: Change<'_>, before: Option<&Item<'_>>) -> Result<Option<Vec<u8>>, Refusal> {
     match change {
         Change::Delete => Ok(None),
-        Change::Put(item) => ItemView::check(item).map(|_| Some(item.to_vec())).map_err(invalid),
+        Change::Put(item) => {
+            Item::check(item).map(|_| Some(Format::Archive.convert(item).into_owned())).map_err(invalid)
+        }
         Change::Update { program, key_item } => {
-            let (program, key) = (UpdateView::check(program), ItemView::check(key_item));
-            let made = program.map_err(invalid)?.apply(before, &key.map_err(invalid)?);
-            Ok(made.map_err(invalid)?.map(|attributes| encode_item(&attributes)))
+            let (program, key) = (UpdateView::check(program), Item::check(key_item));
+            let made = program.map_err(invalid)?.updated(before, &key.map_err(invalid)?);
+            Ok(made.map_err(invalid)?.map(|item| Format::Archive.convert_owned(item)))
         }
     }
 }

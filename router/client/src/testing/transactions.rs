@@ -6,7 +6,7 @@ use super::items::{Answer, changed, invalid};
 use super::nodes::IncomingRequest;
 use evenkeel_caller::Change;
 use evenkeel_expression::ConditionView;
-use evenkeel_model::ItemView;
+use evenkeel_model::compact::Item;
 use evenkeel_wire::message::{
     ActionKind, ArchivedTransactAction, Done, Finish, GetTogether, Prepare, Prepared, PreparedState, Reason,
     ReasonCode, RequestName, TransactGetResponse, Versioned,
@@ -124,10 +124,10 @@ impl Partition {
         }
         let before = self.items.get(&*action.key);
         let view =
-            before.map(|item| ItemView::parse(item)).transpose().map_err(|error| refused(invalid(error)))?;
+            before.map(|item| Item::read(item)).transpose().map_err(|error| refused(invalid(error)))?;
         let condition = action.condition.as_ref().map(|condition| ConditionView::check(condition));
         let condition = condition.transpose().map_err(|error| refused(invalid(error)))?;
-        if condition.is_some_and(|condition| !condition.holds(view.as_ref())) {
+        if condition.is_some_and(|condition| !condition.matches(view.as_ref())) {
             return Err((ReasonCode::ConditionFailed, String::new()));
         }
         let (item, program) = (action.item.as_deref(), action.program.as_deref());

@@ -16,8 +16,10 @@ use crate::transport::race::first;
 use bytes::Bytes;
 use evenkeel_caller::{Counters, LaneChoice, RequestWriter, Target, lock};
 use evenkeel_congestion::DnsCache;
+use evenkeel_model::compact::Format;
 use evenkeel_model::{ClusterId, ShardAddr};
 use evenkeel_trust::Trust;
+use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
 use evenkeel_wire::message::{ArchivedWelcome, Hello, NodeAddress, Ping, Welcome};
 use evenkeel_wire::{Frame, Kind, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
 use quinn::crypto::rustls::QuicClientConfig;
@@ -82,6 +84,7 @@ pub(crate) struct Connection {
 pub(crate) struct OpenRequest<'a> {
     line: &'a Arc<SharedConnection>,
     lane: Lane,
+    item_format: Format,
     waiter: Waiter<'a>,
     /// A large frame that has to wait for the bulk lane.
     unsent: Option<Bytes>,
@@ -401,9 +404,11 @@ impl Connection {
         permit: SemaphorePermit<'a>,
     ) -> Result<OpenRequest<'a>, ConnectionLost> {
         let lane = if choice == LaneChoice::Bulk { Lane::Bulk } else { Lane::Small };
+        let reads_compact = self.handshake.version >= COMPACT_ITEMS_SINCE_VERSION;
         Ok(OpenRequest {
             line: &self.line,
             lane,
+            item_format: if reads_compact { Format::Compact } else { Format::Archive },
             waiter: self.line.pending.wait()?,
             unsent: None,
             _permit: permit,
@@ -414,9 +419,10 @@ impl Connection {
 impl OpenRequest<'_> {
     /// Encodes the frame, and sends it unless it is large.
     pub(crate) fn write(&mut self, encode: impl FnOnce(RequestWriter<'_>), timeout_us: u64) {
-        let request_id = self.waiter.id();
-        self.unsent =
-            self.line.append(self.lane, |buffer| encode(RequestWriter { buffer, request_id, timeout_us }));
+        let (request_id, item_format) = (self.waiter.id(), self.item_format);
+        self.unsent = self.line.append(self.lane, |buffer| {
+            encode(RequestWriter { buffer, request_id, timeout_us, item_format })
+        });
     }
 
     /// Whether the written frame may reach the node.

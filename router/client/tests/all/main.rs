@@ -10,6 +10,7 @@ mod fake;
 mod fan_out;
 mod first_request;
 mod in_memory;
+mod item_formats;
 mod items;
 mod leaders;
 mod lifecycle;

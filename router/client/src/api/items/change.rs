@@ -9,8 +9,9 @@ use crate::api::encoded::WriteOptions;
 use crate::api::named_table::with_table;
 use crate::api::table_lookup::KeyHint;
 use evenkeel_caller::{Change, Error, ItemFault, Written};
+use evenkeel_model::compact;
 use evenkeel_model::item::ReturnContent;
-use evenkeel_model::{Attributes, KeySchema, encode_item};
+use evenkeel_model::{Attributes, KeySchema};
 
 /// Puts or deletes an item.
 #[must_use = "nothing is written until this is awaited"]
@@ -90,7 +91,7 @@ impl WriteAction {
         let held = match self {
             WriteAction::Put(item) => encode_checked(item)?,
             WriteAction::Delete(_) => Vec::new(),
-            WriteAction::Update(key, _) => encode_item(&key.attributes(schema)),
+            WriteAction::Update(key, _) => compact::encode(&key.attributes(schema)),
         };
         Ok((key, held))
     }

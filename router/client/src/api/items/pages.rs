@@ -301,7 +301,7 @@ impl Pages {
         })?;
         let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
         let last = match page.len() > limit {
-            true => page.rows().nth(limit - 1).map(|(key, _)| key),
+            true => page.received_rows().nth(limit - 1).map(|(key, _)| key),
             false => page.last_key().filter(|_| page.more),
         };
         let after = last.map(|key| PageKey(key.to_vec()));

@@ -10,7 +10,7 @@ use crate::api::table_lookup::{KeyHint, name_of};
 use crate::api::transactions::conflict_error;
 use crate::client::Client;
 use evenkeel_caller::{
-    Error, ItemFault, Transact, TransactKind, TransactName, TransactOutcome, TransactReason,
+    Error, ItemFault, Transact, TransactCall, TransactKind, TransactOutcome, TransactReason,
 };
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_wire::message::ReasonCode;
@@ -224,8 +224,9 @@ impl Transaction {
             let return_old_on_failure = self.return_old || requires.return_old;
             actions.push(Transact { table, key, kind, condition, return_old_on_failure });
         }
-        let name = self.name.map(|token| TransactName::new(token, &actions));
-        client.transact(&actions, name).await
+        let mut call = TransactCall::default();
+        let name = self.name.map(|token| call.name(token, &actions));
+        client.transact_attempt(&actions, name, call).await
     }
 }
 
