@@ -8,9 +8,8 @@ use crate::request::{
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use evenkeel_model::{
-    ArchivedAttribute, ArchivedAttributeValue, Attributes, ItemError, ItemView, Number, encode_item,
-};
+use evenkeel_model::compact::{self, Decoded, Item, Map, Value};
+use evenkeel_model::{Attributes, ItemError, Number};
 use std::io::Write as _;
 
 mod backups;
@@ -41,8 +40,12 @@ const BLOCK_BYTES: usize = 32;
 
 /// Writes a JSON string.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
+    write_utf8(out, text.as_bytes());
+}
+
+/// The same for a string of an item, which was validated when it was written.
+fn write_utf8(out: &mut Vec<u8>, mut rest: &[u8]) {
     out.push(b'"');
-    let mut rest = text.as_bytes();
     loop {
         let (literal, escaped) = rest.split_at(literal_bytes(rest));
         out.extend_from_slice(literal);
@@ -93,19 +96,15 @@ fn write_list<T>(
 }
 
 /// Writes attributes as a JSON object.
-pub fn write_attributes(out: &mut Vec<u8>, attributes: &[ArchivedAttribute]) {
-    write_list(out, *b"{}", attributes, write_attribute);
+pub fn write_attributes(out: &mut Vec<u8>, attributes: Map<'_>) {
+    write_list(out, *b"{}", attributes.iter(), |out, (name, value)| {
+        write_utf8(out, name);
+        out.push(b':');
+        write_value(out, value);
+    });
 }
 
-fn write_attribute(out: &mut Vec<u8>, attribute: &ArchivedAttribute) {
-    write_string(out, &attribute.name);
-    out.push(b':');
-    write_value(out, &attribute.value);
-}
-
-fn write_number(out: &mut Vec<u8>, number: &evenkeel_model::number::ArchivedNumber) {
-    // Checked when the item was written.
-    let number = Number::from_archived(number).unwrap_or(Number::ZERO);
+fn write_number(out: &mut Vec<u8>, number: Number) {
     push(out, format_args!("\"{number}\""));
 }
 
@@ -117,41 +116,41 @@ fn write_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
 }
 
-fn write_value(out: &mut Vec<u8>, value: &ArchivedAttributeValue) {
-    match value {
-        ArchivedAttributeValue::S(text) => {
+fn write_value(out: &mut Vec<u8>, value: Value<'_>) {
+    match value.decode() {
+        Decoded::S(text) => {
             out.extend_from_slice(b"{\"S\":");
-            write_string(out, text);
+            write_utf8(out, text);
         }
-        ArchivedAttributeValue::N(number) => {
+        Decoded::N(number) => {
             out.extend_from_slice(b"{\"N\":");
             write_number(out, number);
         }
-        ArchivedAttributeValue::B(bytes) => {
+        Decoded::B(bytes) => {
             out.extend_from_slice(b"{\"B\":");
             write_binary(out, bytes);
         }
-        ArchivedAttributeValue::Bool(flag) => push(out, format_args!("{{\"BOOL\":{flag}")),
-        ArchivedAttributeValue::Null => out.extend_from_slice(b"{\"NULL\":true"),
-        ArchivedAttributeValue::M(entries) => {
+        Decoded::Bool(flag) => push(out, format_args!("{{\"BOOL\":{flag}")),
+        Decoded::Null => out.extend_from_slice(b"{\"NULL\":true"),
+        Decoded::M(entries) => {
             out.extend_from_slice(b"{\"M\":");
             write_attributes(out, entries);
         }
-        ArchivedAttributeValue::L(elements) => {
+        Decoded::L(elements) => {
             out.extend_from_slice(b"{\"L\":");
             write_list(out, *b"[]", elements.iter(), write_value);
         }
-        ArchivedAttributeValue::Ss(texts) => {
+        Decoded::Ss(texts) => {
             out.extend_from_slice(b"{\"SS\":");
-            write_list(out, *b"[]", texts.iter(), |out, text| write_string(out, text));
+            write_list(out, *b"[]", texts.iter(), |out, text| write_utf8(out, text.payload()));
         }
-        ArchivedAttributeValue::Ns(numbers) => {
+        Decoded::Ns(numbers) => {
             out.extend_from_slice(b"{\"NS\":");
-            write_list(out, *b"[]", numbers.iter(), write_number);
+            write_list(out, *b"[]", numbers.iter().filter_map(Value::number), write_number);
         }
-        ArchivedAttributeValue::Bs(blobs) => {
+        Decoded::Bs(blobs) => {
             out.extend_from_slice(b"{\"BS\":");
-            write_list(out, *b"[]", blobs.iter(), |out, bytes| write_binary(out, bytes));
+            write_list(out, *b"[]", blobs.iter(), |out, bytes| write_binary(out, bytes.payload()));
         }
     }
     out.push(b'}');
@@ -168,7 +167,7 @@ fn member(out: &mut Vec<u8>, name: &str) {
 }
 
 /// Writes the projected parts of an item.
-fn write_item(out: &mut Vec<u8>, item: &ItemView<'_>, projection: Option<&Projection>) {
+fn write_item(out: &mut Vec<u8>, item: &Item<'_>, projection: Option<&Projection>) {
     match projection {
         None => write_attributes(out, item.attributes()),
         Some(projection) => projection::write_entries(out, item.attributes(), projection),
@@ -212,7 +211,7 @@ fn write_found(
     out.push(b'{');
     if let Some(stored) = stored {
         member(out, "Item");
-        write_item(out, &ItemView::parse(stored)?, projection);
+        write_item(out, &Item::read(stored)?, projection);
     }
     consumed(out, table, capacity, used);
     out.push(b'}');
@@ -251,7 +250,7 @@ pub fn write_mutation(
         ReturnValues::UpdatedNew => (written.new, written.named),
     };
     if let Some(stored) = returned {
-        let view = ItemView::parse(stored)?;
+        let view = Item::read(stored)?;
         if projection.is_none_or(|projection| projection::any(view.attributes(), projection)) {
             member(out, "Attributes");
             write_item(out, &view, projection);
@@ -274,7 +273,7 @@ pub fn condition_failed(stored: Option<&[u8]>) -> Result<ApiError, ItemError> {
     let mut error = ApiError::new(ErrorKind::ConditionalCheckFailed, "The conditional request failed");
     if let Some(stored) = stored {
         let mut json = Vec::new();
-        write_attributes(&mut json, ItemView::parse(stored)?.attributes());
+        write_attributes(&mut json, Item::read(stored)?.attributes());
         error.item = Some(String::from_utf8(json).expect("JSON is UTF-8"));
     }
     Ok(error)
@@ -311,7 +310,7 @@ pub fn write_page<'a>(
             if index > 0 {
                 out.push(b',');
             }
-            write_item(out, &ItemView::parse(stored)?, request.projection.as_ref());
+            write_item(out, &Item::read(stored)?, request.projection.as_ref());
         }
         out.push(b']');
     }
@@ -362,7 +361,7 @@ pub struct BatchGetResult<I> {
 ///
 /// # Errors
 /// A stored item that is malformed.
-pub fn write_batch_get<I: std::ops::Deref<Target = [u8]>>(
+pub fn write_batch_get<I: AsRef<[u8]>>(
     out: &mut Vec<u8>,
     capacity: Capacity,
     input: &[BatchKeys],
@@ -380,7 +379,7 @@ pub fn write_batch_get<I: std::ops::Deref<Target = [u8]>>(
             if index > 0 {
                 out.push(b',');
             }
-            write_item(out, &ItemView::parse(stored)?, input.projection.as_ref());
+            write_item(out, &Item::read(stored.as_ref())?, input.projection.as_ref());
         }
         out.push(b']');
     }
@@ -426,8 +425,8 @@ fn echo_projection(out: &mut Vec<u8>, input: &RequestedProjection) {
 
 /// Writes decoded attributes.
 fn write_model(out: &mut Vec<u8>, attributes: &Attributes) {
-    let stored = encode_item(attributes);
-    let view = ItemView::parse(&stored).expect("encoded on the line above");
+    let stored = compact::encode(attributes);
+    let view = Item::read(&stored).expect("encoded on the line above");
     write_attributes(out, view.attributes());
 }
 

@@ -28,7 +28,7 @@ pub use forwarding::{FORWARDABLE, run_forwarded};
 use crate::archive::{Archive, unavailable};
 use crate::availability::RequestTarget;
 use crate::invocation::{Invocation, Writes};
-use crate::offload::{INLINE_BYTES_MAX, parsed};
+use crate::offload::{INLINE_BYTES_MAX, Shared, parsed, request_bytes};
 use crate::permissions::Caller;
 use crate::response::{ApiResponse, api_error};
 use crate::scratch::Scratch;
@@ -87,6 +87,11 @@ impl Call<'_> {
         let request = parsed(self.body, parse).await?;
         self.authorize(self.operation, &request).await?;
         Ok(request)
+    }
+
+    /// Shares the request, or a part of it, with the worker's pool.
+    fn share<T: Send + Sync>(&self, request: T) -> Shared<T> {
+        Shared::new(request, request_bytes(self.body))
     }
 
     /// The archive.
@@ -194,7 +199,7 @@ async fn dispatch(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse,
     call.authorize_account()?;
     let is_simple = |table: &str| call.caller.policies(table).is_none() && !call.audits_keys(table);
     match call.operation {
-        _ if call.body.len() > INLINE_BYTES_MAX => general(call).await,
+        _ if request_bytes(call.body) > INLINE_BYTES_MAX => general(call).await,
         Operation::GetItem
             if let Some(request) = parser.get_item(call.body).filter(|one| is_simple(one.table)) =>
         {

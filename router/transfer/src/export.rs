@@ -14,7 +14,7 @@ mod lines;
 mod manifest;
 
 use evenkeel_dynamodb::request::ExportFormat;
-use evenkeel_model::ItemView;
+use evenkeel_model::compact::Item;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::io::Write;
@@ -72,7 +72,7 @@ impl<R: FnMut() -> u64> Export<R> {
     }
 
     /// Adds an item; returns a data file if that is full.
-    pub fn add_item(&mut self, item: &ItemView<'_>) -> Option<File> {
+    pub fn add_item(&mut self, item: &Item<'_>) -> Option<File> {
         self.line.clear();
         lines::write_item(&mut self.line, self.format, item.attributes());
         self.add_line(item.header().item_bytes.into())

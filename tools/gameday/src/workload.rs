@@ -13,8 +13,9 @@ use evenkeel_client::{Client, ClientConfig, Consistency as Reads, Error, Partiti
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_load::history::{Chooser, Failure, Mix, NUMBER, Recorder};
 use evenkeel_model::catalogue::{PartitionRow, TableRow};
+use evenkeel_model::compact;
 use evenkeel_model::key::encode_key;
-use evenkeel_model::{AttributeValue, Attributes, KeyValue, Number, TableId, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, KeyValue, Number, TableId};
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
@@ -288,7 +289,7 @@ impl Transport for Native {
         let done = |result: Result<(), Error>| native_outcome(request, result.map(|()| None));
         match request {
             Request::Put { value } => {
-                let item = encode_item(&item(key, value));
+                let item = compact::encode(&item(key, value));
                 done(self.client.put_encoded(&self.table, &encoded, &item, false).await.map(|_| ()))
             }
             Request::Delete => {
@@ -302,8 +303,8 @@ impl Transport for Native {
                 let found = self.client.get_encoded(&self.table, &encoded, reads).await;
                 match found {
                     Ok(Some(item)) => {
-                        let item = item.view().map_err(|error| Failure::Wrong(error.to_string()))?;
-                        let value = number(&item.to_attributes()).map_err(Failure::Wrong)?;
+                        let item = item.attributes().map_err(|error| Failure::Wrong(error.to_string()))?;
+                        let value = number(&item).map_err(Failure::Wrong)?;
                         Ok(Outcome::Ok { returned: Some(Image::Value(value)) })
                     }
                     Ok(None) => Ok(Outcome::Ok { returned: Some(Image::Absent) }),

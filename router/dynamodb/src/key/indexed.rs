@@ -4,10 +4,11 @@
 use crate::error::ApiError;
 use evenkeel_expression::{Action, SetOperand, Update};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::IndexFault;
-use evenkeel_model::{AttributeValue, ItemView, KeyAttribute};
+use evenkeel_model::{AttributeValue, KeyAttribute};
 
-/// Validates the index keys of an item encoded by `encode_item`.
+/// Validates the index keys of an encoded item.
 ///
 /// # Errors
 /// DynamoDB's message for the first index, by name, with an invalid key value.
@@ -16,13 +17,13 @@ pub fn check_index_keys(table: &TableRow, item: &[u8]) -> Result<(), ApiError> {
     if features.local.is_empty() && features.global.is_empty() {
         return Ok(());
     }
-    let item = ItemView::parse(item).map_err(|error| ApiError::validation(error.to_string()))?;
+    let item = Item::read(item).map_err(|error| ApiError::validation(error.to_string()))?;
     let local = features.local.iter().filter_map(|index| {
-        let fault = index.sort.value_for(&index.name, &item).err()?;
+        let fault = index.sort.indexed_value(&index.name, &item).err()?;
         Some((index.name.as_str(), fault))
     });
     let global = features.followed().filter_map(|index| {
-        let fault = index.key.values(&index.name, &item).err()?;
+        let fault = index.key.indexed_values(&index.name, &item).err()?;
         Some((index.name.as_str(), fault))
     });
     match local.chain(global).min_by_key(|(index, _)| *index) {

@@ -7,9 +7,10 @@ use crate::request::ReadPage;
 use evenkeel_expression::{Condition, Path, Step};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, LocalIndex};
-use evenkeel_model::index::{in_local_index, local_key, project, projected, row_values};
+use evenkeel_model::compact::Item;
+use evenkeel_model::index::{in_local_index, local_key, projected, row_values};
 use evenkeel_model::key::{encode_key, sort_prefix};
-use evenkeel_model::{Attributes, ItemView, KeyAttribute, KeyValue};
+use evenkeel_model::{Attributes, KeyAttribute, KeyValue};
 use std::collections::BTreeSet;
 use std::slice;
 
@@ -199,12 +200,12 @@ impl<'a> Source<'a> {
     }
 
     /// The row of an item; `None` if it has none in the index.
-    pub(crate) fn row_of(&self, item: &ItemView<'_>) -> Option<IndexRow> {
+    pub(crate) fn row_of(&self, item: &Item<'_>) -> Option<IndexRow> {
         let values = match self.index? {
-            Index::Local(index) => vec![index.sort.value_for(&index.name, item).ok()??],
-            Index::Global(index) => index.key.values(&index.name, item).ok()??,
+            Index::Local(index) => vec![index.sort.indexed_value(&index.name, item).ok()??],
+            Index::Global(index) => index.key.indexed_values(&index.name, item).ok()??,
         };
-        Some((values, project(item, self.projected().as_ref())))
+        Some((values, item.project(self.projected().as_ref())))
     }
 
     /// Whether a request needs base table items, beyond the index's projection.

@@ -7,7 +7,7 @@
 //! | 2 | index of the read, little-endian |
 //! | … | the exclusive start key, as an item; empty if the read has not started |
 //!
-//! The token is base64-encoded.
+//! The token is base64-encoded. Routers of all releases read it, so the key and the hash use item version 1.
 
 use crate::error::ApiError;
 use base64::Engine as _;

@@ -14,8 +14,8 @@ use crate::request::{
 };
 use evenkeel_expression::{Condition, ConditionView, Path, Test};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::{Attributes, ItemError, ItemView, KeyAttribute, KeySchema};
-use std::ops::Deref;
+use evenkeel_model::compact::Item;
+use evenkeel_model::{Attributes, ItemError, KeyAttribute, KeySchema};
 
 /// A statement's execution and response options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,8 @@ pub struct Selection {
     pub by_range: bool,
     /// The encoded filter for the items read.
     condition: Option<Vec<u8>>,
+    /// The references to non-key attributes in that filter.
+    path_count: usize,
 }
 
 /// One read of a SELECT.
@@ -51,16 +53,21 @@ pub enum Read {
 }
 
 impl Selection {
+    /// How often an item may be traversed: once for each reference in the filter, and once for the response.
+    pub fn passes(&self) -> usize {
+        self.path_count + 1
+    }
+
     /// Leaves out the items for which the condition does not hold.
     ///
     /// # Errors
     /// A stored item that is malformed.
-    pub fn keep<I: Deref<Target = [u8]>>(&self, mut items: Vec<I>) -> Result<Vec<I>, ItemError> {
+    pub fn keep<I: AsRef<[u8]>>(&self, mut items: Vec<I>) -> Result<Vec<I>, ItemError> {
         let Some(program) = &self.condition else { return Ok(items) };
-        let condition = ConditionView::check(program).expect("checked when it was made");
+        let mut condition = ConditionView::check(program).expect("checked when it was made").evaluator();
         let mut fault = None;
-        items.retain(|item| match ItemView::parse(item) {
-            Ok(item) => condition.holds(Some(&item)),
+        items.retain(|item| match Item::read(item.as_ref()) {
+            Ok(item) => condition.matches(Some(&item)),
             Err(error) => {
                 fault = Some(error);
                 false
@@ -118,8 +125,16 @@ impl Statement {
         let page = |filter| self.page(terms, filter);
         let Some(ranges) = item_ranges else {
             let scan = Scan { page: page(condition), segment: None };
-            return Ok(Selection { reads: vec![Read::Scan(scan)], by_range: false, condition: None });
+            return Ok(Selection {
+                reads: vec![Read::Scan(scan)],
+                by_range: false,
+                condition: None,
+                path_count: 0,
+            });
         };
+        // Keys are short.
+        let path_count =
+            condition.iter().flat_map(Condition::paths).filter(|path| !is_key(&keys, path.root())).count();
         let condition = condition.map(|condition| condition.encode());
         if let Some(program) = &condition {
             ConditionView::check(program).map_err(|error| ApiError::validation(error.to_string()))?;
@@ -129,7 +144,7 @@ impl Statement {
         item_ranges.sort_by(|one, other| order(one, other, from_end));
         let page = page(self.filter(&keys));
         let reads = item_ranges.into_iter().map(|range| read(range, &keys, &page, from_end[1])).collect();
-        Ok(Selection { reads, by_range, condition })
+        Ok(Selection { reads, by_range, condition, path_count })
     }
 
     /// Plans a SELECT in a batch or transaction, where it must read a single item.

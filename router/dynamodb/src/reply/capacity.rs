@@ -3,8 +3,8 @@
 use super::{member, push, write_list, write_string};
 use crate::key::{Index, IndexRow, Source};
 use crate::request::Capacity;
-use evenkeel_model::ItemView;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::stored_item_bytes;
 
 /// Bytes of one read capacity unit.
@@ -59,8 +59,8 @@ impl CapacityParts {
         for index in Index::written(table) {
             let source = Source::of_index(table, index);
             let half_units = replaced(
-                old.and_then(|item| source.row_of(&item)),
-                new.and_then(|item| source.row_of(&item)),
+                old.as_ref().and_then(|item| source.row_of(item)),
+                new.as_ref().and_then(|item| source.row_of(item)),
             );
             let list = match index {
                 Index::Local(_) => &mut parts.local,
@@ -87,8 +87,8 @@ impl CapacityParts {
 }
 
 /// The stored item, if it is complete.
-fn known(stored: Option<&[u8]>) -> Option<ItemView<'_>> {
-    ItemView::parse(stored?).ok()
+fn known(stored: Option<&[u8]>) -> Option<Item<'_>> {
+    Item::read(stored?).ok()
 }
 
 fn add_to(list: &mut Vec<(String, u64)>, index: &str, half_units: u64) {

@@ -4,42 +4,42 @@
 use super::{write_string, write_value};
 use crate::expression::{Part, Projection};
 use evenkeel_expression::Step;
-use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue as Value};
+use evenkeel_model::compact::{Decoded, List, Map, Value};
 
 /// Whether any projected part exists.
-pub fn any(entries: &[ArchivedAttribute], wanted: &Projection) -> bool {
+pub fn any(entries: Map<'_>, wanted: &Projection) -> bool {
     parts_of_entries(entries, wanted).next().is_some()
 }
 
 /// Writes the projected entries of an item or map as a JSON object.
-pub fn write_entries(out: &mut Vec<u8>, entries: &[ArchivedAttribute], wanted: &Projection) {
+pub fn write_entries(out: &mut Vec<u8>, entries: Map<'_>, wanted: &Projection) {
     out.push(b'{');
-    for (index, (entry, part)) in parts_of_entries(entries, wanted).enumerate() {
+    for (index, (name, value, part)) in parts_of_entries(entries, wanted).enumerate() {
         if index > 0 {
             out.push(b',');
         }
-        write_string(out, &entry.name);
+        write_string(out, name);
         out.push(b':');
-        write_part(out, &entry.value, part);
+        write_part(out, value, part);
     }
     out.push(b'}');
 }
 
 fn parts_of_entries<'a>(
-    entries: &'a [ArchivedAttribute],
+    entries: Map<'a>,
     wanted: &'a Projection,
-) -> impl Iterator<Item = (&'a ArchivedAttribute, &'a Part)> {
+) -> impl Iterator<Item = (&'a str, Value<'a>, &'a Part)> {
     wanted.parts.iter().filter_map(|(step, part)| {
         let Step::Name(name) = step else { return None };
-        let at = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).ok()?;
-        holds(&entries[at].value, part).then_some((&entries[at], part))
+        let value = entries.get(name)?;
+        holds(value, part).then_some((name.as_str(), value, part))
     })
 }
 
 fn parts_of_elements<'a>(
-    elements: &'a [Value],
+    elements: List<'a>,
     wanted: &'a Projection,
-) -> impl Iterator<Item = (&'a Value, &'a Part)> {
+) -> impl Iterator<Item = (Value<'a>, &'a Part)> {
     wanted.parts.iter().filter_map(|(step, part)| {
         let Step::Index(index) = step else { return None };
         let element = elements.get(*index as usize)?;
@@ -48,23 +48,23 @@ fn parts_of_elements<'a>(
 }
 
 /// Whether anything of a part exists. The recursion is at most as deep as items nest.
-fn holds(value: &Value, part: &Part) -> bool {
-    match (part, value) {
+fn holds(value: Value<'_>, part: &Part) -> bool {
+    match (part, value.decode()) {
         (Part::Whole, _) => true,
-        (Part::Parts(wanted), Value::M(entries)) => any(entries, wanted),
-        (Part::Parts(wanted), Value::L(elements)) => parts_of_elements(elements, wanted).next().is_some(),
+        (Part::Parts(wanted), Decoded::M(entries)) => any(entries, wanted),
+        (Part::Parts(wanted), Decoded::L(elements)) => parts_of_elements(elements, wanted).next().is_some(),
         (Part::Parts(_), _) => false,
     }
 }
 
-fn write_part(out: &mut Vec<u8>, value: &Value, part: &Part) {
-    match (part, value) {
-        (Part::Parts(wanted), Value::M(entries)) => {
+fn write_part(out: &mut Vec<u8>, value: Value<'_>, part: &Part) {
+    match (part, value.decode()) {
+        (Part::Parts(wanted), Decoded::M(entries)) => {
             out.extend_from_slice(b"{\"M\":");
             write_entries(out, entries, wanted);
             out.push(b'}');
         }
-        (Part::Parts(wanted), Value::L(elements)) => {
+        (Part::Parts(wanted), Decoded::L(elements)) => {
             out.extend_from_slice(b"{\"L\":[");
             for (index, (element, part)) in parts_of_elements(elements, wanted).enumerate() {
                 if index > 0 {

@@ -8,8 +8,8 @@ use crate::error::{ApiError, ErrorKind};
 use crate::expression::Projection;
 use crate::request::Capacity;
 use evenkeel_expression::{Path, Step};
-use evenkeel_model::{ArchivedAttributeValue as Value, Attributes, ItemError, ItemView};
-use std::ops::Deref;
+use evenkeel_model::compact::{Decoded, Item, Value};
+use evenkeel_model::{Attributes, ItemError};
 
 /// The message for an INSERT of an existing item.
 pub(super) const DUPLICATE_ITEM: &str = "Duplicate primary key exists in table";
@@ -45,14 +45,14 @@ pub struct StatementResult<I> {
 
 impl ItemFormat {
     /// Whether the item appears in the response under this projection.
-    pub(super) fn has_any(&self, item: &ItemView<'_>) -> bool {
+    pub(super) fn has_any(&self, item: &Item<'_>) -> bool {
         match self {
             ItemFormat::Parts(parts) => projection::any(item.attributes(), parts),
             ItemFormat::Whole | ItemFormat::Leaves(_) => true,
         }
     }
 
-    pub(super) fn write(&self, out: &mut Vec<u8>, item: &ItemView<'_>) {
+    pub(super) fn write(&self, out: &mut Vec<u8>, item: &Item<'_>) {
         match self {
             ItemFormat::Whole => write_attributes(out, item.attributes()),
             ItemFormat::Parts(parts) => write_item(out, item, Some(parts)),
@@ -68,15 +68,12 @@ impl ItemFormat {
     }
 }
 
-fn value_at<'a>(item: &ItemView<'a>, path: &Path) -> Option<&'a Value> {
-    let mut value = &item.get(path.root())?.value;
+fn value_at<'a>(item: &'a Item<'_>, path: &Path) -> Option<Value<'a>> {
+    let mut value = item.get(path.root())?;
     for step in &path.steps()[1..] {
-        value = match (step, value) {
-            (Step::Name(name), Value::M(entries)) => {
-                let at = entries.binary_search_by(|entry| entry.name.as_str().cmp(name)).ok()?;
-                &entries[at].value
-            }
-            (Step::Index(index), Value::L(elements)) => elements.get(*index as usize)?,
+        value = match (step, value.decode()) {
+            (Step::Name(name), Decoded::M(entries)) => entries.get(name)?,
+            (Step::Index(index), Decoded::L(elements)) => elements.get(*index as usize)?,
             _ => return None,
         };
     }
@@ -87,14 +84,14 @@ fn value_at<'a>(item: &ItemView<'a>, path: &Path) -> Option<&'a Value> {
 ///
 /// # Errors
 /// A stored item that is malformed.
-pub fn write_statement<I: Deref<Target = [u8]>>(
+pub fn write_statement<I: AsRef<[u8]>>(
     out: &mut Vec<u8>,
     items: &[I],
     shown: &ItemFormat,
     next: Option<(&str, Option<&Attributes>)>,
     used: &StatementCapacity<'_>,
 ) -> Result<(), ItemError> {
-    let items = items.iter().map(|item| ItemView::parse(item)).collect::<Result<Vec<_>, _>>()?;
+    let items = items.iter().map(|item| Item::read(item.as_ref())).collect::<Result<Vec<_>, _>>()?;
     out.extend_from_slice(b"{\"Items\":");
     let items = items.iter().filter(|item| shown.has_any(item));
     write_list(out, *b"[]", items, |out, item| shown.write(out, item));
@@ -117,7 +114,7 @@ pub fn write_statement<I: Deref<Target = [u8]>>(
 ///
 /// # Errors
 /// A stored item that is malformed.
-pub fn write_statements<I: Deref<Target = [u8]>>(
+pub fn write_statements<I: AsRef<[u8]>>(
     out: &mut Vec<u8>,
     statements: &[StatementResult<I>],
     used: &StatementCapacity<'_>,
@@ -127,7 +124,7 @@ pub fn write_statements<I: Deref<Target = [u8]>>(
         out.extend_from_slice(if number > 0 { b",{" } else { b"{" });
         match &done.outcome {
             Ok(item) => {
-                let item = item.as_ref().map(|item| ItemView::parse(item)).transpose()?;
+                let item = item.as_ref().map(|item| Item::read(item.as_ref())).transpose()?;
                 if let Some(item) = item.filter(|item| done.shown.has_any(item)) {
                     member(out, "Item");
                     done.shown.write(out, &item);

@@ -7,10 +7,10 @@ use crate::request::sequence_number;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{Stream, StreamView};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::decode_key;
-use evenkeel_model::{Attributes, ItemError, ItemView, KeySchema, PartitionId, Slot};
-use std::ops::Deref;
+use evenkeel_model::{Attributes, ItemError, KeySchema, PartitionId, Slot};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// A stream shard's description.
@@ -130,7 +130,7 @@ fn write_shard(out: &mut Vec<u8>, ShardDescription { id, parent, begins, ends }:
 ///
 /// # Errors
 /// A stored record that is malformed.
-pub fn write_records<I: Deref<Target = [u8]>>(
+pub fn write_records<I: AsRef<[u8]>>(
     out: &mut Vec<u8>,
     page: &StreamRecords<'_, I>,
 ) -> Result<(), ItemError> {
@@ -139,7 +139,7 @@ pub fn write_records<I: Deref<Target = [u8]>>(
         if number > 0 {
             out.push(b',');
         }
-        write_record(out, page, *turn, image)?;
+        write_record(out, page, *turn, image.as_ref())?;
     }
     out.push(b']');
     if let Some(next) = page.next {
@@ -189,7 +189,7 @@ fn write_record<I>(
     for (name, image) in images {
         let Some(image) = image else { continue };
         member(out, name);
-        write_attributes(out, ItemView::parse(image)?.attributes());
+        write_attributes(out, Item::read(image)?.attributes());
         bytes += stored_item_bytes(image);
     }
     push(out, format_args!(",\"SequenceNumber\":\"{}\"", sequence_number(turn)));

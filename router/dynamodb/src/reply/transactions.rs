@@ -6,8 +6,8 @@ use super::{
 };
 use crate::error::{ApiError, ErrorKind};
 use crate::request::Capacity;
-use evenkeel_model::{ItemError, ItemView};
-use std::ops::Deref;
+use evenkeel_model::ItemError;
+use evenkeel_model::compact::Item;
 
 /// The code of an action that did not cause the cancellation.
 const CODE_NONE: &str = "None";
@@ -99,7 +99,7 @@ fn write_reason(out: &mut Vec<u8>, reason: &Cancellation<'_>) -> Result<(), Item
     begin_error(out, reason.as_error());
     if let Cancellation::ConditionFailed(Some(stored)) | Cancellation::Duplicate(Some(stored)) = reason {
         member(out, "Item");
-        write_attributes(out, ItemView::parse(stored)?.attributes());
+        write_attributes(out, Item::read(stored)?.attributes());
     }
     out.push(b'}');
     Ok(())
@@ -163,7 +163,7 @@ fn write_used(out: &mut Vec<u8>, capacity: Capacity, units: &str, used: &[(Strin
 ///
 /// # Errors
 /// A stored item that is malformed.
-pub fn write_transact_get<I: Deref<Target = [u8]>>(
+pub fn write_transact_get<I: AsRef<[u8]>>(
     out: &mut Vec<u8>,
     capacity: Capacity,
     shown: &[ItemFormat],
@@ -177,7 +177,7 @@ pub fn write_transact_get<I: Deref<Target = [u8]>>(
         }
         out.push(b'{');
         if let Some(stored) = stored {
-            let view = ItemView::parse(stored)?;
+            let view = Item::read(stored.as_ref())?;
             if shown.has_any(&view) {
                 member(out, "Item");
                 shown.write(out, &view);

@@ -15,20 +15,19 @@ use crate::key::{exact_key, item_key};
 use crate::table_name::is_name;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use evenkeel_model::item::ItemBuilder;
+use evenkeel_model::compact::{Item, Kind, Writer};
 use evenkeel_model::limits::{
     ITEM_BYTES_MAX, NESTING_LEVELS_MAX, TABLE_NAME_BYTES_MAX, TABLE_NAME_BYTES_MIN,
 };
-use evenkeel_model::{Attributes, ItemView, KeySchema, Number};
+use evenkeel_model::{Attributes, KeySchema, Number};
 use scanner::Scanner;
 
 /// A reusable parser.
 #[derive(Debug, Default)]
 pub struct SimpleParser {
-    item: ItemBuilder,
+    item: Writer,
     unescaped: String,
     binary: Vec<u8>,
-    numbers: Vec<Number>,
 }
 
 /// A GetItem or PutItem request with no other parameters than these.
@@ -37,7 +36,7 @@ pub struct SimpleParser {
 pub struct SimpleRequest<'a> {
     /// The table's name.
     pub table: &'a str,
-    /// The `Key` or `Item`, as [`encode_item`](evenkeel_model::encode_item) encodes it.
+    /// The `Key` or `Item`, as [`compact::encode`](evenkeel_model::compact::encode) encodes it.
     pub item: &'a [u8],
     /// Whether a read is strongly consistent.
     pub consistent: bool,
@@ -61,10 +60,7 @@ impl SimpleParser {
 
     /// The heap memory that the parser retains.
     pub fn capacity_bytes(&self) -> usize {
-        self.item.capacity_bytes()
-            + self.unescaped.capacity()
-            + self.binary.capacity()
-            + self.numbers.capacity() * size_of::<Number>()
+        self.item.capacity_bytes() + self.unescaped.capacity() + self.binary.capacity()
     }
 
     fn request<'a>(&'a mut self, body: &'a [u8], is_get: bool) -> Option<SimpleRequest<'a>> {
@@ -111,7 +107,7 @@ impl SimpleParser {
         json.sequence(*b"{}", |json| {
             let name = json.string(&mut self.unescaped)?;
             check_name(name).ok()?;
-            self.item.name(name);
+            self.item.string(name);
             json.token(b':')?;
             self.value(json, levels)
         })
@@ -121,56 +117,54 @@ impl SimpleParser {
     fn value(&mut self, json: &mut Scanner<'_>, levels: usize) -> Option<()> {
         json.token(b'{')?;
         match json.member()? {
-            "S" => self.item.string(json.string(&mut self.unescaped)?),
-            "N" => self.item.number(&number(json)?),
-            "B" => self.item.binary(base64(json.string(&mut self.unescaped)?, &mut self.binary)?),
-            kind @ ("SS" | "BS") => self.set(json, kind == "BS")?,
-            "NS" => {
-                self.numbers.clear();
-                json.sequence(*b"[]", |json| number(json).map(|member| self.numbers.push(member)))?;
-                self.item.number_set(&mut self.numbers)?;
-            }
+            "S" => self.string(json)?,
+            "N" => self.number(json)?,
+            "B" => self.binary(json)?,
+            "SS" => self.set(json, Kind::StringSet, Self::string)?,
+            "NS" => self.set(json, Kind::NumberSet, Self::number)?,
+            "BS" => self.set(json, Kind::BinarySet, Self::binary)?,
             "BOOL" => self.item.boolean(json.boolean()?),
             "NULL" => json.boolean()?.then(|| self.item.null())?,
             "M" => {
                 let map = self.item.open();
                 self.entries(json, levels.checked_sub(1)?)?;
-                self.item.close_map(map)?;
+                self.item.close_sorted(map, Kind::Map)?;
             }
             "L" => {
                 let (list, levels) = (self.item.open(), levels.checked_sub(1)?);
-                json.sequence(*b"[]", |json| {
-                    self.item.element();
-                    self.value(json, levels)
-                })?;
-                self.item.close_list(list);
+                json.sequence(*b"[]", |json| self.value(json, levels))?;
+                self.item.close(list, Kind::List);
             }
             _ => return None,
         }
         json.token(b'}')
     }
 
-    fn set(&mut self, json: &mut Scanner<'_>, is_binary: bool) -> Option<()> {
+    fn set(
+        &mut self,
+        json: &mut Scanner<'_>,
+        kind: Kind,
+        member: fn(&mut Self, &mut Scanner<'_>) -> Option<()>,
+    ) -> Option<()> {
         let set = self.item.open();
-        json.sequence(*b"[]", |json| {
-            let member = json.string(&mut self.unescaped)?;
-            match is_binary {
-                true => self.item.binary_member(base64(member, &mut self.binary)?),
-                false => self.item.name(member),
-            }
-            Some(())
-        })?;
-        self.item.close_set(set)
+        json.sequence(*b"[]", |json| member(self, json))?;
+        self.item.close_sorted(set, kind)
     }
-}
 
-fn number(json: &mut Scanner<'_>) -> Option<Number> {
-    Number::parse(json.literal_string()?).ok()
-}
+    fn string(&mut self, json: &mut Scanner<'_>) -> Option<()> {
+        json.string(&mut self.unescaped).map(|text| self.item.string(text))
+    }
 
-fn base64<'b>(text: &str, buffer: &'b mut Vec<u8>) -> Option<&'b [u8]> {
-    buffer.clear();
-    STANDARD.decode_vec(text, buffer).ok().map(|()| &buffer[..])
+    fn number(&mut self, json: &mut Scanner<'_>) -> Option<()> {
+        Number::parse(json.literal_string()?).ok().map(|number| self.item.number(&number))
+    }
+
+    fn binary(&mut self, json: &mut Scanner<'_>) -> Option<()> {
+        self.binary.clear();
+        STANDARD.decode_vec(json.string(&mut self.unescaped)?, &mut self.binary).ok()?;
+        self.item.binary(&self.binary);
+        Some(())
+    }
 }
 
 fn set_once<T>(member: &mut Option<T>, value: T) -> Option<()> {
@@ -185,15 +179,15 @@ impl SimpleRequest<'_> {
     pub fn encode_key(&self, schema: &KeySchema, key: &mut Vec<u8>) -> Result<(), ApiError> {
         let view = self.view();
         let has_extra = self.is_get && view.attributes().len() > 1 + usize::from(schema.sort.is_some());
-        if has_extra || schema.write_key(&view, key).is_none() {
+        if has_extra || schema.write_item_key(&view, key).is_none() {
             let general = if self.is_get { exact_key } else { item_key };
             *key = general(schema, &view.to_attributes())?;
         }
         Ok(())
     }
 
-    fn view(&self) -> ItemView<'_> {
-        ItemView::parse(self.item).expect("the builder encodes valid items")
+    fn view(&self) -> Item<'_> {
+        Item::read(self.item).expect("the writer encodes valid items")
     }
 
     /// An owned copy of the `Key` or `Item`.

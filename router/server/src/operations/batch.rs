@@ -1,8 +1,8 @@
 //! Batch operations. Items are processed independently and concurrently.
 
-use super::items::{collection_size, selection, wanted_for};
+use super::items::{collection_size, item_bytes, selection, wanted_for, write_capacity};
 use super::{Call, OpenTable, RESPONSE_BYTES, consistency, respond};
-use crate::offload::sized;
+use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, error_text, malformed};
 use evenkeel_client::model::item::HEADER_BYTES;
 use evenkeel_client::{Change, Client, Error, KeyHint, StoredItem, WriteOptions};
@@ -10,11 +10,12 @@ use evenkeel_dynamodb::key::{batch_item_key, check_index_keys, exact_key};
 use evenkeel_dynamodb::reply::{self, BatchGetResult, CapacityParts, CollectionSize};
 use evenkeel_dynamodb::request::{BatchGetItem, BatchKeys, BatchWrite, BatchWriteItem};
 use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::BATCH_GET_BYTES_MAX;
 use evenkeel_model::system_rows::collection_of;
-use evenkeel_model::{Attributes, encode_item};
 use std::collections::HashSet;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -93,15 +94,14 @@ impl<'a> Progress<'a> {
 
 /// BatchWriteItem.
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(BatchWriteItem::parse).await?;
+    let request = call.share(call.read(BatchWriteItem::parse).await?);
     let writes = call.writes();
     let input =
         request.writes.iter().map(|(name, writes)| (&**name, writes.first().map(BatchWrite::attributes)));
     let opened = open_all(call, input).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (clients, tables): (Vec<Client>, Vec<_>) =
         opened.into_iter().map(|one| (one.client, one.table)).unzip();
-    let ReadyBatch { request, tables, encoded } =
-        sized(call.body.len(), move || encode_all(request, tables)).await?;
+    let ReadyBatch { tables, encoded } = request.with(move |request| encode_all(request, tables)).await?;
     let capacity = request.capacity;
     let of_tables = clients.iter().zip(&tables).zip(&encoded);
     let sent = of_tables.flat_map(|(at, writes)| writes.iter().map(move |write| (at, write)));
@@ -115,41 +115,60 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     });
     let mut outcomes = all(sent).await.into_iter();
     let mut progress = Progress { is_idempotent: writes.has_tokens(), ..Progress::default() };
-    let mut unprocessed = Vec::new();
-    let mut units = Vec::new();
-    for ((name, writes), table) in request.writes.iter().zip(&tables) {
-        let mut left = Vec::new();
-        let mut used = CapacityParts::default();
-        for write in writes {
-            let outcome = outcomes.next().expect("one outcome a write");
+    let mut results = Vec::with_capacity(tables.len());
+    for (writes, table) in encoded.iter().zip(&tables) {
+        let mut result = TableResult::default();
+        for (index, outcome) in outcomes.by_ref().take(writes.len()).enumerate() {
             match progress.take(table, outcome)? {
-                Some(more) => used.add(&more),
-                None => left.push(write),
+                Some(more) => result.used.add(&more),
+                None => result.unprocessed.push(index),
             }
         }
-        units.push((name.as_given(), used));
-        if !left.is_empty() {
-            unprocessed.push((name.as_given(), left));
-        }
+        results.push(result);
     }
     progress.check(|table, error| call.item_error(table, error))?;
-    let collections = match request.metrics {
-        true => Box::pin(collections(&request, &clients, &tables, &encoded)).await,
-        false => Vec::new(),
-    };
-    Ok(respond(|out| reply::write_batch(out, &unprocessed, &collections, capacity, &units)))
+    if request.metrics {
+        for (at, sizes) in Box::pin(collections(&request, &clients, &tables, &encoded)).await {
+            results[at].collections = Some(sizes);
+        }
+    }
+    // The response repeats the unprocessed items.
+    let bytes = if results.iter().all(|result| result.unprocessed.is_empty()) { 0 } else { call.body.len() };
+    Ok(request.sized(bytes, move |request| answer_writes(request, results)).await)
 }
 
-/// The sizes of the collections that a batch writes to, by table, for those tables that have local indexes.
-async fn collections<'a>(
-    request: &'a BatchWriteItem,
+/// The result of a batch's writes to one table.
+#[derive(Default)]
+struct TableResult {
+    /// Indexes into the table's writes.
+    unprocessed: Vec<usize>,
+    used: CapacityParts,
+    collections: Option<Vec<CollectionSize>>,
+}
+
+fn answer_writes(request: &BatchWriteItem, results: Vec<TableResult>) -> ApiResponse {
+    let (mut unprocessed, mut collections, mut units) = (Vec::new(), Vec::new(), Vec::new());
+    for ((name, writes), result) in request.writes.iter().zip(results) {
+        let name = name.as_given();
+        if !result.unprocessed.is_empty() {
+            unprocessed.push((name, result.unprocessed.iter().map(|index| &writes[*index]).collect()));
+        }
+        collections.extend(result.collections.map(|sizes| (name, sizes)));
+        units.push((name, result.used));
+    }
+    respond(|out| reply::write_batch(out, &unprocessed, &collections, request.capacity, &units))
+}
+
+/// The sizes of the collections that a batch writes to, by the position of each table that has local indexes.
+async fn collections(
+    request: &BatchWriteItem,
     clients: &[Client],
     tables: &[Arc<TableRow>],
     encoded: &[Vec<EncodedWrite>],
-) -> Vec<(&'a str, Vec<CollectionSize>)> {
+) -> Vec<(usize, Vec<CollectionSize>)> {
     let mut found = Vec::new();
-    let opened = clients.iter().zip(tables);
-    for (((name, writes), encoded), (client, table)) in request.writes.iter().zip(encoded).zip(opened) {
+    let opened = clients.iter().zip(tables).enumerate();
+    for (((_, writes), encoded), (at, (client, table))) in request.writes.iter().zip(encoded).zip(opened) {
         if table.duties.local.is_empty() {
             continue;
         }
@@ -158,7 +177,7 @@ async fn collections<'a>(
         let first =
             writes.iter().zip(encoded).filter(|(_, encoded)| seen.insert(collection_of(&encoded.key)));
         let sizes = all(first.map(|(write, _)| collection_size(&opened, write.attributes()))).await;
-        found.push((name.as_given(), sizes.into_iter().flatten().collect()));
+        found.push((at, sizes.into_iter().flatten().collect()));
     }
     found
 }
@@ -176,20 +195,19 @@ pub(super) async fn open_all<'a>(
 
 /// A batch's encoded writes, by table.
 struct ReadyBatch {
-    request: BatchWriteItem,
     tables: Vec<Arc<TableRow>>,
     encoded: Vec<Vec<EncodedWrite>>,
 }
 
 /// Encodes the writes of all tables.
-fn encode_all(request: BatchWriteItem, tables: Vec<Arc<TableRow>>) -> Result<ReadyBatch, ApiError> {
+fn encode_all(request: &BatchWriteItem, tables: Vec<Arc<TableRow>>) -> Result<ReadyBatch, ApiError> {
     let mut encoded = Vec::with_capacity(tables.len());
     for ((_, writes), table) in request.writes.iter().zip(&tables) {
         encoded.push(encode_writes(table, writes)?);
     }
     let keys = tables.iter().zip(&encoded);
     check_distinct(keys.map(|(table, writes)| (table, writes.iter().map(|write| &write.key))))?;
-    Ok(ReadyBatch { request, tables, encoded })
+    Ok(ReadyBatch { tables, encoded })
 }
 
 /// Whether no item occurs twice. A batch may name one table by its name and by its ARN.
@@ -208,7 +226,7 @@ fn encode_writes(table: &TableRow, writes: &[BatchWrite]) -> Result<Vec<EncodedW
     let mut encoded = Vec::with_capacity(writes.len());
     for write in writes {
         let (key, item) = match write {
-            BatchWrite::Put(item) => (batch_item_key(&table.schema, item)?, Some(encode_item(item))),
+            BatchWrite::Put(item) => (batch_item_key(&table.schema, item)?, Some(compact::encode(item))),
             BatchWrite::Delete(key) => (exact_key(&table.schema, key)?, None),
         };
         item.iter().try_for_each(|item| check_index_keys(table, item))?;
@@ -228,8 +246,9 @@ async fn write_one(
     let new_bytes = write.item.as_deref().map_or(0, stored_item_bytes);
     let writing = client.write_encoded(table, &write.key, change, terms);
     let old = call.throughput.write(table, call.began, new_bytes, terms.attempt, writing).await?.old;
-    let bytes = new_bytes.max(old.as_deref().map_or(0, stored_item_bytes));
-    Ok(CapacityParts::of_write(table, bytes, old.as_deref(), write.item.as_deref()))
+    let bytes = new_bytes.max(item_bytes(&old));
+    let items = [old.as_ref().map(StoredItem::received), write.item.as_deref()];
+    Ok(write_capacity(table, terms.return_old, bytes, items).await)
 }
 
 /// BatchGetItem.
@@ -260,27 +279,24 @@ pub async fn get(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
             };
             bytes += item_bytes(&item);
             got.half_units += reply::read_half_units(item_bytes(&item), input.consistent);
-            got.items.extend(item);
+            got.items.extend(item.map(StoredItem::into_received));
         }
         found.push(got);
     }
     progress.check(|table, error| call.item_error(table, error))?;
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+    let work_bytes = json_bytes(found.iter().flat_map(|got| &got.items));
     let answer = move || {
         let mut out = Vec::with_capacity(RESPONSE_BYTES + bytes);
         reply::write_batch_get(&mut out, request.capacity, &request.tables, &found).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };
-    sized(bytes, answer).await
-}
-
-fn item_bytes(item: &Option<StoredItem>) -> u64 {
-    item.as_deref().map_or(0, stored_item_bytes)
+    sized(work_bytes, answer).await
 }
 
 /// Whether a node has returned only the size of an item.
 fn is_omitted(item: &Option<StoredItem>) -> bool {
-    item.as_deref().is_some_and(|item| item.len() == HEADER_BYTES)
+    item.as_ref().is_some_and(|item| item.received().len() == HEADER_BYTES)
 }
 
 /// Reads all keys at once, and returns their outcomes in order. To bound memory, nodes omit the items that exceed an

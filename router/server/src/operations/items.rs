@@ -4,11 +4,11 @@ mod pages;
 pub mod simple;
 
 use super::{Call, OpenTable, consistency};
-use crate::offload::sized;
+use crate::offload::{Shared, json_bytes, sized};
 use crate::response::{ApiResponse, malformed};
+use bytes::Bytes;
 use evenkeel_client::expression::{Path, Selection, Step};
 use evenkeel_client::{Change, Error, ItemPage, KeyHint, StoredItem, WriteOptions};
-use evenkeel_dynamodb::ApiError;
 use evenkeel_dynamodb::expression::Projection;
 use evenkeel_dynamodb::key::{
     Source, check_index_keys, check_updated_types, check_updated_values, exact_key, item_key, query_range,
@@ -16,27 +16,51 @@ use evenkeel_dynamodb::key::{
 };
 use evenkeel_dynamodb::reply::{self, CapacityParts, CollectionSize, WriteResult};
 use evenkeel_dynamodb::request::{self, Capacity, ReturnValues, WriteRequest};
+use evenkeel_dynamodb::{ApiError, Condition};
+use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::key::encode_item_key;
-use evenkeel_model::{Attributes, encode_item};
 use std::pin::pin;
+use std::sync::Arc;
 
 /// A longer projection is not worth sending with every request to a node.
 const SELECTION_BYTES_MAX: usize = 8 * 1024;
 
 pub struct GetResult {
-    pub item: Option<StoredItem>,
+    pub item: Option<Bytes>,
     pub used: CapacityParts,
 }
 
 pub struct Written {
     /// The old item. It may lack attributes unless the request returns them.
-    pub old: Option<StoredItem>,
+    pub old: Option<Bytes>,
     /// The new item. It may lack attributes unless the request returns them.
-    pub new: Option<StoredItem>,
+    pub new: Option<Bytes>,
     /// The consumed capacity, if requested.
     pub used: CapacityParts,
+}
+
+/// The encoded parts of a put.
+pub struct EncodedPut {
+    item: Vec<u8>,
+    condition: Option<Vec<u8>>,
+}
+
+impl EncodedPut {
+    pub fn new(request: &request::PutItem) -> EncodedPut {
+        EncodedPut { item: compact::encode(&request.item), condition: encode_condition(&request.write) }
+    }
+}
+
+fn encode_condition(request: &WriteRequest) -> Option<Vec<u8>> {
+    request.condition.as_ref().map(Condition::encode)
+}
+
+/// An item's size by DynamoDB's rules; 0 if there is none.
+pub fn item_bytes(item: &Option<StoredItem>) -> u64 {
+    item.as_ref().map_or(0, |item| stored_item_bytes(item.received()))
 }
 
 pub struct PageResult {
@@ -57,13 +81,13 @@ async fn respond_get(
     request: request::GetItem,
     GetResult { item, used }: GetResult,
 ) -> Result<ApiResponse, ApiError> {
-    let stored_bytes = item.as_ref().map_or(0, |stored| stored.len());
+    let (stored_bytes, work_bytes) = (item.as_ref().map_or(0, Bytes::len), json_bytes(&item));
     let answer = move || {
         let mut out = Vec::with_capacity(2 * stored_bytes + 64);
         reply::write_get(&mut out, &request, item.as_deref(), &used).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };
-    sized(stored_bytes, answer).await
+    sized(work_bytes, answer).await
 }
 
 pub async fn run_get(call: &Call<'_>, request: &request::GetItem) -> Result<GetResult, ApiError> {
@@ -92,90 +116,94 @@ async fn read(
     selection: &[u8],
 ) -> Result<GetResult, ApiError> {
     let reading = pin!(client.get_selected(table, key, consistency(consistent), selection));
-    let size = |stored: &Option<StoredItem>| stored.as_deref().map_or(0, stored_item_bytes);
-    let item = call.throughput.read(table, call.began, consistent, reading, size).await;
+    let item = call.throughput.read(table, call.began, consistent, reading, item_bytes).await;
     let item = item.map_err(|error| call.item_error(table, error))?;
-    let half_units = reply::read_half_units(size(&item), consistent);
-    Ok(GetResult { item, used: CapacityParts::of_table(half_units) })
+    let half_units = reply::read_half_units(item_bytes(&item), consistent);
+    Ok(GetResult { item: item.map(StoredItem::into_received), used: CapacityParts::of_table(half_units) })
 }
 
 /// PutItem.
 pub async fn put(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let read = |body: &[u8]| {
         let request = request::PutItem::parse(body)?;
-        let item = encode_item(&request.item);
-        Ok((request, item))
+        let encoded = EncodedPut::new(&request);
+        Ok((request, encoded))
     };
-    let (request, item) = call.read(read).await?;
-    let done = run_put(call, &request, &item).await?;
-    answer(call, &request.write, &request.item, &done, None).await
+    let (request, encoded) = call.read(read).await?;
+    let request = call.share(request);
+    let done = run_put(call, &request, &encoded).await?;
+    answer(call, &request.write, &request.item, done, None).await
 }
 
-/// Puts `item`, the request's item encoded by [`encode_item`].
-pub async fn run_put(call: &Call<'_>, request: &request::PutItem, item: &[u8]) -> Result<Written, ApiError> {
+pub async fn run_put(
+    call: &Call<'_>,
+    request: &request::PutItem,
+    EncodedPut { item, condition }: &EncodedPut,
+) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.item)).await?;
     let key = item_key(&opened.table.schema, &request.item)?;
     check_index_keys(&opened.table, item)?;
-    write(call, &opened, &request.write, (&key, Change::Put(item)), stored_item_bytes(item)).await
+    write(call, &opened, &request.write, (&key, Change::Put(item)), condition.as_deref()).await
 }
 
 /// DeleteItem.
 pub async fn delete(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::DeleteItem::parse).await?;
+    let request = call.share(call.read(request::DeleteItem::parse).await?);
     let done = run_delete(call, &request).await?;
-    answer(call, &request.write, &request.key, &done, None).await
+    answer(call, &request.write, &request.key, done, None).await
 }
 
-pub async fn run_delete(call: &Call<'_>, request: &request::DeleteItem) -> Result<Written, ApiError> {
+pub async fn run_delete(call: &Call<'_>, request: &Shared<request::DeleteItem>) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;
-    write(call, &opened, &request.write, (&key, Change::Delete), 0).await
+    let condition = request.with(|request| encode_condition(&request.write)).await;
+    write(call, &opened, &request.write, (&key, Change::Delete), condition.as_deref()).await
 }
 
 /// UpdateItem.
 pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::UpdateItem::parse).await?;
+    let request = call.share(call.read(request::UpdateItem::parse).await?);
     let done = run_update(call, &request).await?;
-    answer(call, &request.write, &request.key, &done, Some(&request.named())).await
+    answer(call, &request.write, &request.key, done, Some(request.with(request::UpdateItem::named).await))
+        .await
 }
 
 /// Updates or creates an item.
-pub async fn run_update(call: &Call<'_>, request: &request::UpdateItem) -> Result<Written, ApiError> {
+pub async fn run_update(call: &Call<'_>, request: &Shared<request::UpdateItem>) -> Result<Written, ApiError> {
     let opened = call.open(&request.write.table, || KeyHint::among(&request.key)).await?;
     let key = exact_key(&opened.table.schema, &request.key)?;
     request.check_key(&opened.table.schema)?;
     check_updated_types(&opened.table, &request.update)?;
     check_updated_values(&opened.table, &request.update)?;
-    let (program, key_item) = (request.update.encode(), encode_item(&request.key));
+    let (program, condition) =
+        request.with(|request| (request.update.encode(), encode_condition(&request.write))).await;
+    let key_item = compact::encode(&request.key);
     let change = Change::Update { program: &program, key_item: &key_item };
-    write(call, &opened, &request.write, (&key, change), 0).await
+    write(call, &opened, &request.write, (&key, change), condition.as_deref()).await
 }
 
 /// What the node must return of the old or new item to compute capacity: its size, or all of it if the table has
 /// indexes.
 pub(super) fn wanted_for(capacity: Capacity, table: &TableRow) -> ReturnContent {
-    let features = &table.duties;
     match capacity {
         Capacity::None => ReturnContent::Nothing,
-        Capacity::Total | Capacity::Indexes if features.local.is_empty() && features.global.is_empty() => {
-            ReturnContent::Size
-        }
+        Capacity::Total | Capacity::Indexes if index_count(table) == 0 => ReturnContent::Size,
         Capacity::Total | Capacity::Indexes => ReturnContent::Item,
     }
 }
 
-/// Executes a write. `new_bytes` is the new item's size, if known in advance.
+/// Executes a write. `condition` is that of the request, encoded.
 async fn write(
     call: &Call<'_>,
     OpenTable { client, table }: &OpenTable,
     request: &WriteRequest,
     (key, change): (&[u8], Change<'_>),
-    new_bytes: u64,
+    condition: Option<&[u8]>,
 ) -> Result<Written, ApiError> {
     let charged = wanted_for(request.capacity, table);
     let values = request.return_values;
     let is_update = matches!(change, Change::Update { .. });
-    let condition = request.condition.as_ref().map(evenkeel_dynamodb::Condition::encode);
+    let new_bytes = if let Change::Put(item) = change { stored_item_bytes(item) } else { 0 };
     let terms = WriteOptions {
         return_old: match values {
             ReturnValues::AllOld | ReturnValues::UpdatedOld => ReturnContent::Item,
@@ -187,30 +215,52 @@ async fn write(
             _ => ReturnContent::Nothing,
         },
         return_old_on_failure: request.return_old_on_failure,
-        condition: condition.as_deref(),
+        condition,
         attempt: call.writes().attempt(0),
     };
     let writing = pin!(client.write_encoded(table, key, change, terms));
     let done = match call.throughput.write(table, call.began, new_bytes, terms.attempt, writing).await {
         Ok(done) => done,
         Err(Error::ConditionFailed { old, .. }) => {
-            return Err(reply::condition_failed(old.as_deref()).map_err(malformed)?);
+            let old = old.map(StoredItem::into_received);
+            let error = sized(json_bytes(&old), move || reply::condition_failed(old.as_deref()));
+            return Err(error.await.map_err(malformed)?);
         }
         Err(error) => return Err(call.item_error(table, error)),
     };
-    let size = |item: &Option<StoredItem>| item.as_deref().map_or(0, stored_item_bytes);
-    let bytes = new_bytes.max(size(&done.old)).max(size(&done.new));
-    let new = match change {
+    let bytes = new_bytes.max(item_bytes(&done.old)).max(item_bytes(&done.new));
+    let [old, new] = [done.old, done.new].map(|item| item.map(StoredItem::into_received));
+    let written = match change {
         Change::Put(item) => Some(item),
-        Change::Delete | Change::Update { .. } => done.new.as_deref(),
+        Change::Delete | Change::Update { .. } => new.as_deref(),
     };
-    let used = match request.capacity {
-        Capacity::None => CapacityParts::default(),
-        Capacity::Total | Capacity::Indexes => {
-            CapacityParts::of_write(table, bytes, done.old.as_deref(), new)
+    let used = write_capacity(table, charged, bytes, [old.as_deref(), written]).await;
+    Ok(Written { old, new, used })
+}
+
+/// The capacity to report for a write of this size, from its old and new item. `charged` comes from [`wanted_for`].
+pub(super) async fn write_capacity(
+    table: &Arc<TableRow>,
+    charged: ReturnContent,
+    bytes: u64,
+    items: [Option<&[u8]>; 2],
+) -> CapacityParts {
+    match charged {
+        ReturnContent::Nothing => CapacityParts::default(),
+        ReturnContent::Size => CapacityParts::of_table(reply::write_half_units(bytes)),
+        ReturnContent::Item => {
+            // Each index has its own projection of both items.
+            let work_bytes =
+                index_count(table) * items.iter().flatten().map(|item| item.len()).sum::<usize>();
+            let (table, [old, new]) = (table.clone(), items.map(|item| item.map(<[u8]>::to_vec)));
+            sized(work_bytes, move || CapacityParts::of_write(&table, bytes, old.as_deref(), new.as_deref()))
+                .await
         }
-    };
-    Ok(Written { old: done.old, new: done.new, used })
+    }
+}
+
+pub(super) fn index_count(table: &TableRow) -> usize {
+    table.duties.local.len() + table.duties.global.len()
 }
 
 /// The size of an item's collection, if its table has local indexes. `attributes` include the key. It is only an
@@ -234,8 +284,8 @@ async fn answer(
     call: &Call<'_>,
     request: &WriteRequest,
     attributes: &Attributes,
-    Written { old, new, used }: &Written,
-    named: Option<&Projection>,
+    Written { old, new, used }: Written,
+    named: Option<Projection>,
 ) -> Result<ApiResponse, ApiError> {
     let collection = match request.metrics {
         // The table is known by now.
@@ -245,42 +295,52 @@ async fn answer(
         },
         false => None,
     };
-    let (old, new, collection) = (old.as_deref(), new.as_deref(), collection.as_ref());
-    let mut out = Vec::with_capacity(64);
-    let written = WriteResult { old, new, named, used, collection };
-    reply::write_mutation(&mut out, request, &written).map_err(malformed)?;
-    Ok(ApiResponse::done(out))
+    let work_bytes = match request.return_values {
+        ReturnValues::None => 0,
+        ReturnValues::AllOld | ReturnValues::UpdatedOld => json_bytes(&old),
+        ReturnValues::AllNew | ReturnValues::UpdatedNew => json_bytes(&new),
+    };
+    let request = WriteRequest { table: request.table.clone(), condition: None, ..*request };
+    let answer = move || {
+        let (old, new, collection) = (old.as_deref(), new.as_deref(), collection.as_ref());
+        let mut out = Vec::with_capacity(64);
+        let written = WriteResult { old, new, named: named.as_ref(), used: &used, collection };
+        reply::write_mutation(&mut out, &request, &written).map_err(malformed)?;
+        Ok(ApiResponse::done(out))
+    };
+    sized(work_bytes, answer).await
 }
 
 /// Query.
 pub async fn query(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::Query::parse).await?;
+    let request = call.share(call.read(request::Query::parse).await?);
     let found = run_query(call, &request, request.page.projection.as_ref()).await?;
-    pages::answer(request.page, found).await
+    request.sized(pages::work_bytes(&found), move |request| pages::answer(&request.page, &found)).await
 }
 
 /// Reads consecutive items of one partition key. Nodes may reduce them to `needed`.
 pub async fn run_query(
     call: &Call<'_>,
-    request: &request::Query,
+    request: &Shared<request::Query>,
     needed: Option<&Projection>,
 ) -> Result<PageResult, ApiError> {
     let opened = call.open(&request.page.table, || KeyHint::among(&request.known_key())).await?;
     let source = Source::of(&opened.table, &request.page)?;
     let range = query_range(&source, request)?;
     request.check_filter(&source)?;
-    pages::read_page(call, &opened, &source, &request.page, range, needed).await
+    let filter = request.with(|request| request.page.filter.as_ref().map(Condition::encode)).await;
+    pages::read_page(call, &opened, &source, &request.page, (range, filter), needed).await
 }
 
 /// Scan.
 pub async fn scan(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(request::Scan::parse).await?;
+    let request = call.share(call.read(request::Scan::parse).await?);
     let found = run_scan(call, &request).await?;
-    pages::answer(request.page, found).await
+    request.sized(pages::work_bytes(&found), move |request| pages::answer(&request.page, &found)).await
 }
 
 /// Reads items in the order of their encoded keys.
-pub async fn run_scan(call: &Call<'_>, request: &request::Scan) -> Result<PageResult, ApiError> {
+pub async fn run_scan(call: &Call<'_>, request: &Shared<request::Scan>) -> Result<PageResult, ApiError> {
     let hint = || match &request.page.start {
         Some(start) => KeyHint::among(start),
         None => KeyHint::at(request.segment.map_or_else(Vec::new, |segment| segment.bounds().0)),
@@ -289,5 +349,7 @@ pub async fn run_scan(call: &Call<'_>, request: &request::Scan) -> Result<PageRe
     let source = Source::of(&opened.table, &request.page)?;
     let range = scan_range(&source, request)?;
     request.check_filter(&source)?;
-    pages::read_page(call, &opened, &source, &request.page, range, request.page.projection.as_ref()).await
+    let filter = request.with(|request| request.page.filter.as_ref().map(Condition::encode)).await;
+    pages::read_page(call, &opened, &source, &request.page, (range, filter), request.page.projection.as_ref())
+        .await
 }

@@ -1,10 +1,10 @@
 //! PartiQL operations. A statement is authorized, its table is opened, and it is then planned into ordinary requests.
 
 use super::batch::all;
-use super::items::{self, GetResult, PageResult, Written};
+use super::items::{self, EncodedPut, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
 use super::{Call, OpenTable, RESPONSE_BYTES, is_schema_error, may_be_stale, respond};
-use crate::offload::{parsed, sized};
+use crate::offload::{Shared, json_bytes, parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
 use evenkeel_client::{Client, KeyHint, StoredItem};
@@ -17,29 +17,39 @@ use evenkeel_dynamodb::request::{
     GetItem, ReturnValues, TransactGetItems, TransactWrite, TransactWriteItems,
 };
 use evenkeel_dynamodb::{ApiError, ErrorKind};
+use evenkeel_model::Attributes;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{Attributes, encode_item};
 use std::collections::HashSet;
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
+/// The plan of a SELECT has a copy of the filter for each of up to 100 key ranges. Copying is faster than parsing.
+const PLAN_BYTES_PER_BODY_BYTE: usize = 32;
+
 /// ExecuteStatement.
 pub async fn execute(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = parsed(call.body, ExecuteStatement::parse).await?;
+    let request = call.share(parsed(call.body, ExecuteStatement::parse).await?);
     let OpenTable { client, table } = open(call, &request.subject).await?;
     let call = &with_client(call, &client);
     if request.subject.statement.is_select() {
-        return select(call, &table, request).await;
+        return select(call, table, &request).await;
     }
-    let RequestedStatement { statement, terms } = &request.subject;
-    let (item, used) = write(call, statement.write(&table, *terms)?).await?;
-    let used = StatementCapacity { capacity: terms.capacity, tables: &[(statement.table.to_string(), used)] };
-    let items: Vec<StoredItem> = item.into_iter().collect();
-    let mut out = Vec::with_capacity(RESPONSE_BYTES);
-    reply::write_statement(&mut out, &items, &statement.shown(), None, &used).map_err(malformed)?;
-    Ok(ApiResponse::done(out))
+    let planned = request.with(move |request| request.subject.statement.write(&table, request.subject.terms));
+    let (item, used) = write(call, planned.await?, call.body.len()).await?;
+    let bytes = json_bytes(&item);
+    let answer = move |request: &ExecuteStatement| {
+        let RequestedStatement { statement, terms } = &request.subject;
+        let used =
+            StatementCapacity { capacity: terms.capacity, tables: &[(statement.table.to_string(), used)] };
+        let mut out = Vec::with_capacity(RESPONSE_BYTES);
+        reply::write_statement(&mut out, item.as_slice(), &statement.shown(), None, &used)
+            .map_err(malformed)?;
+        Ok(ApiResponse::done(out))
+    };
+    request.sized(bytes, answer).await
 }
 
 /// Checks permissions and opens a statement's table.
@@ -59,16 +69,22 @@ fn with_client<'a>(call: &Call<'a>, client: &'a Client) -> Call<'a> {
 
 async fn select(
     call: &Call<'_>,
-    table: &TableRow,
-    request: ExecuteStatement,
+    table: Arc<TableRow>,
+    request: &Shared<ExecuteStatement>,
 ) -> Result<ApiResponse, ApiError> {
     let RequestedStatement { statement, terms } = &request.subject;
-    let selection = statement.selection_from(table, *terms, &request.from)?;
-    let Selected { items, next, used, bytes } = read(call, &selection, &request).await?;
+    let plan = move |ExecuteStatement { subject, from, .. }: &ExecuteStatement| {
+        subject.statement.selection_from(&table, subject.terms, from)
+    };
+    let selection = request.sized(PLAN_BYTES_PER_BODY_BYTE * call.body.len(), plan).await?;
+    let plan_bytes = selection.reads.len() * call.body.len();
+    let selection = Shared::new(selection, plan_bytes);
+    let Selected { items, next, used, .. } = read(call, &selection, request).await?;
+    let bytes = call.body.len() + selection.passes() * json_bytes(&items);
     let next = next.map(|position| (request.next_token(&position), position));
     let (shown, capacity) = (statement.shown(), terms.capacity);
     let tables = [(statement.table.to_string(), used)];
-    let answer = move || {
+    let answer = move |selection: &Selection| {
         let items = selection.keep(items).map_err(malformed)?;
         let next = next.as_ref().map(|(token, position)| (token.as_str(), selection.last_key(position)));
         let mut out = Vec::with_capacity(RESPONSE_BYTES);
@@ -76,14 +92,14 @@ async fn select(
         reply::write_statement(&mut out, &items, &shown, next, &used).map_err(malformed)?;
         Ok(ApiResponse::done(out))
     };
-    sized(bytes, answer).await
+    selection.sized(bytes, answer).await
 }
 
 /// A page of what a SELECT reads.
 #[derive(Default)]
 struct Selected {
     /// The items that were found; the condition may not hold for all of them.
-    items: Vec<StoredItem>,
+    items: Vec<Bytes>,
     /// Where the next page begins, if there may be one.
     next: Option<Position>,
     used: CapacityParts,
@@ -94,31 +110,30 @@ struct Selected {
 /// Runs a SELECT's reads in order until the page is full.
 async fn read(
     call: &Call<'_>,
-    selection: &Selection,
+    selection: &Shared<Selection>,
     request: &ExecuteStatement,
 ) -> Result<Selected, ApiError> {
     let mut selected = Selected::default();
     let (mut left, mut start) = (request.limit, request.from.start.clone());
-    for (number, read) in selection.reads.iter().enumerate().skip(request.from.read) {
+    for number in request.from.read..selection.reads.len() {
+        let read = selection.sized(call.body.len(), move |selection| selection.reads[number].clone()).await;
         let (examined, next) = match read {
             Read::Get(get) => {
-                let GetResult { item, used } = items::run_get(call, get).await?;
+                let GetResult { item, used } = items::run_get(call, &get).await?;
                 selected.used.add(&used);
-                selected.bytes += item.as_deref().map_or(0, <[u8]>::len);
+                selected.bytes += item.as_deref().map_or(0, stored_item_bytes) as usize;
                 let examined = u64::from(item.is_some());
                 selected.items.extend(item);
                 (examined, None)
             }
-            Read::Query(query) => {
-                let mut query = query.clone();
+            Read::Query(mut query) => {
                 (query.page.limit, query.page.start) = (left, start.take());
                 // The WHERE clause is evaluated again here, so it needs whole items.
-                selected.take(items::run_query(call, &query, None).await?)
+                selected.take(items::run_query(call, &Shared::new(query, call.body.len()), None).await?)
             }
-            Read::Scan(scan) => {
-                let mut scan = scan.clone();
+            Read::Scan(mut scan) => {
                 (scan.page.limit, scan.page.start) = (left, start.take());
-                selected.take(items::run_scan(call, &scan).await?)
+                selected.take(items::run_scan(call, &Shared::new(scan, call.body.len())).await?)
             }
         };
         let examined = u32::try_from(examined).unwrap_or(u32::MAX);
@@ -142,31 +157,32 @@ impl Selected {
         let examined = page.scanned();
         self.used.add(&used);
         self.bytes += usize::try_from(page.scanned_bytes()).unwrap_or(usize::MAX);
-        self.items.extend(page.into_items());
+        self.items.extend(page.into_items().map(StoredItem::into_received));
         (examined, next)
     }
 }
 
-/// Executes a write, and returns its item and consumed capacity.
+/// Executes a write from a body of `body_bytes`, and returns its item and consumed capacity.
 async fn write(
     call: &Call<'_>,
     request: TransactWrite,
-) -> Result<(Option<StoredItem>, CapacityParts), ApiError> {
+    body_bytes: usize,
+) -> Result<(Option<Bytes>, CapacityParts), ApiError> {
     let (returned, Written { old, new, used }) = match request {
         TransactWrite::Put(put) => {
-            let bytes = put.item.size_bytes();
-            let (item, put) = sized(bytes, move || (encode_item(&put.item), put)).await;
-            let done = items::run_put(call, &put, &item).await.map_err(|error| match error.kind {
+            let put = Shared::new(put, body_bytes);
+            let encoded = put.with(EncodedPut::new).await;
+            let done = items::run_put(call, &put, &encoded).await.map_err(|error| match error.kind {
                 ErrorKind::ConditionalCheckFailed => reply::duplicate_item(),
                 _ => error,
             })?;
             (ReturnValues::None, done)
         }
         TransactWrite::Update(update) => {
-            (update.write.return_values, items::run_update(call, &update).await?)
+            (update.write.return_values, items::run_update(call, &Shared::new(update, body_bytes)).await?)
         }
         TransactWrite::Delete(delete) => {
-            (delete.write.return_values, items::run_delete(call, &delete).await?)
+            (delete.write.return_values, items::run_delete(call, &Shared::new(delete, body_bytes)).await?)
         }
         TransactWrite::Check(_) => {
             let text = "EXISTS can only be used in ExecuteTransaction write requests.";
@@ -207,21 +223,24 @@ impl Planned {
     }
 }
 
-async fn plan(call: &Call<'_>, subject: Result<&RequestedStatement, &ApiError>) -> Result<Planned, ApiError> {
+async fn plan(
+    call: &Call<'_>,
+    subject: Result<&Shared<RequestedStatement>, &ApiError>,
+) -> Result<Planned, ApiError> {
     let subject = subject.map_err(ApiError::clone)?;
     let OpenTable { client, table } = open(call, subject).await?;
-    let RequestedStatement { statement, terms } = subject;
-    let action = match statement.is_select() {
-        true => Action::Get(statement.get(&table, *terms, call.operation)?),
-        false => Action::Write(statement.write(&table, *terms)?),
-    };
-    Ok(Planned { client, table, action })
+    let (row, operation) = (table.clone(), call.operation);
+    let action = subject.with(move |RequestedStatement { statement, terms }| match statement.is_select() {
+        true => statement.get(&row, *terms, operation).map(Action::Get),
+        false => statement.write(&row, *terms).map(Action::Write),
+    });
+    Ok(Planned { client, table, action: action.await? })
 }
 
 /// Plans statements concurrently. On a schema mismatch, the table is looked up again.
 async fn plan_all(
     call: &Call<'_>,
-    statements: &[Result<&RequestedStatement, &ApiError>],
+    statements: &[Result<&Shared<RequestedStatement>, &ApiError>],
 ) -> Vec<Result<Planned, ApiError>> {
     let planned = all(statements.iter().map(|subject| plan(call, *subject))).await;
     let is_unsuited = planned.iter().any(|planned| planned.as_ref().is_err_and(may_be_stale));
@@ -236,7 +255,9 @@ async fn plan_all(
 /// BatchExecuteStatement.
 pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, BatchExecuteStatement::parse).await?;
-    let statements: Vec<_> = request.statements.iter().map(Result::as_ref).collect();
+    let share = |statement| Shared::new(statement, call.body.len());
+    let shared: Vec<_> = request.statements.into_iter().map(|statement| statement.map(share)).collect();
+    let statements: Vec<_> = shared.iter().map(Result::as_ref).collect();
     let planned = plan_all(call, &statements).await;
     let errors = planned.iter().filter_map(|planned| planned.as_ref().err());
     call.subject
@@ -254,7 +275,7 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         done.push(one);
     }
     let items = done.iter().filter_map(|one| one.outcome.as_ref().ok()?.as_deref());
-    let bytes: usize = items.map(<[u8]>::len).sum();
+    let bytes = json_bytes(items);
     let capacity = request.capacity;
     let answer = move || {
         let mut out = Vec::with_capacity(RESPONSE_BYTES);
@@ -291,19 +312,20 @@ fn check_batch<'a>(planned: impl Iterator<Item = &'a Planned>) -> Result<(), Api
 async fn run_one(
     call: &Call<'_>,
     planned: Result<Planned, ApiError>,
-    subject: Result<&RequestedStatement, &ApiError>,
+    subject: Result<&Shared<RequestedStatement>, &ApiError>,
     (request, number): (u128, usize),
-) -> (StatementResult<StoredItem>, Option<CapacityParts>) {
+) -> (StatementResult<Bytes>, Option<CapacityParts>) {
     let shown = subject.map_or(reply::ItemFormat::Whole, |subject| subject.statement.shown());
     let Planned { client, table, action } = match planned {
         Ok(planned) => planned,
         Err(error) => return (StatementResult { table: None, outcome: Err(error), shown }, None),
     };
+    let body_bytes = call.body.len();
     let body = Bytes::from([&request.to_le_bytes()[..], &number.to_le_bytes()[..]].concat());
     let call = &Call { body: &body, ..with_client(call, &client) };
     let outcome = match action {
         Action::Get(get) => items::run_get(call, &get).await.map(|GetResult { item, used }| (item, used)),
-        Action::Write(request) => write(call, request).await,
+        Action::Write(request) => write(call, request, body_bytes).await,
     };
     let (outcome, used) = match outcome {
         Ok((item, used)) => (Ok(item), Some(used)),
@@ -322,10 +344,13 @@ fn add(used: &mut Vec<(String, CapacityParts)>, table: &str, parts: CapacityPart
 /// ExecuteTransaction.
 pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = parsed(call.body, ExecuteTransaction::parse).await?;
-    let statements: Vec<_> = request.statements.iter().map(Ok).collect();
+    let is_read = request.is_read();
+    let shared: Vec<_> =
+        request.statements.into_iter().map(|statement| Shared::new(statement, call.body.len())).collect();
+    let statements: Vec<_> = shared.iter().map(Ok).collect();
     let planned = plan_all(call, &statements).await;
     let (mut gets, mut actions, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
-    for (number, (planned, subject)) in planned.into_iter().zip(&request.statements).enumerate() {
+    for (number, (planned, subject)) in planned.into_iter().zip(&shared).enumerate() {
         let reason = match planned.map(|planned| planned.action) {
             Ok(Action::Get(get)) => {
                 gets.push(get);
@@ -347,8 +372,8 @@ pub async fn execute_transaction(call: &Call<'_>) -> Result<ApiResponse, ApiErro
         return Err(transactions::cancelled(reasons));
     }
     let capacity = request.capacity;
-    if request.is_read() {
-        let shown = request.statements.iter().map(|subject| subject.statement.shown()).collect();
+    if is_read {
+        let shown = shared.iter().map(|subject| subject.statement.shown()).collect();
         return transactions::run_reads(call, TransactGetItems { gets, capacity }, shown).await;
     }
     let writes = TransactWriteItems { actions, token: request.token, capacity, metrics: false };

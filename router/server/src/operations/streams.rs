@@ -5,7 +5,7 @@
 
 use super::stream_lookup::OpenStream;
 use super::{Call, RESPONSE_BYTES, respond};
-use crate::offload::sized;
+use crate::offload::{json_bytes, sized};
 use crate::response::{ApiResponse, api_error, malformed};
 use evenkeel_client::{Error, FeedShard};
 use evenkeel_dynamodb::reply::{
@@ -19,12 +19,16 @@ use evenkeel_model::Slot;
 use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::catalogue::streams::{RETIRED_PREFIX, retired_prefix};
 use evenkeel_model::catalogue::{TableRow, TableStatus, is_hidden};
+use evenkeel_model::changes::Change;
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::limits::STREAM_KEPT_MS;
 use evenkeel_policy::stream_time;
 use evenkeel_process::system::now_ms;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// The JSON of a stream record without its key and images.
+const RECORD_BYTES: usize = 256;
 
 /// The tolerated difference between the clocks of two machines.
 const CLOCK_SKEW_MS: u64 = 1000;
@@ -240,8 +244,11 @@ async fn records_at(call: &Call<'_>, iterator: ShardIterator, limit: u32) -> Res
     let (region, partition, made_ms) = (call.region.to_owned(), iterator.partition, now_ms());
     // From here on, a reader that falls behind the trim point must get an error.
     let next = page.next.map(|from| ShardIterator { from, is_exact: true, made_ms, ..iterator }.encode());
-    let records = page.changes;
-    let bytes = records.iter().map(|(_, image)| image.len()).sum();
+    let records: Vec<_> = page.changes.into_iter().map(|(at, row)| (at, row.into_received())).collect();
+    let changes = records.iter().filter_map(|(_, row)| Change::parse(row));
+    let bytes = changes
+        .map(|(_, change)| RECORD_BYTES + change.key.len() + json_bytes(change.old) + json_bytes(change.new))
+        .sum();
     let answer = move || {
         let (region, next) = (region.as_str(), next.as_deref());
         let mut out = Vec::with_capacity(RESPONSE_BYTES);

@@ -356,3 +356,27 @@ async fn a_committed_update_succeeds_although_its_items_cannot_be_counted() {
     let (status, body) = answer(&client, Operation::UpdateTable, update).await;
     assert!(status == 200 && body.contains(r#""DeletionProtectionEnabled":true"#), "{body}");
 }
+
+#[tokio::test]
+async fn an_item_with_many_values_passes_through_the_pool_unchanged() {
+    let cluster = Cluster::start().await;
+    let client = cluster.client().await;
+    create_table(&client, "ships", "name").await;
+    let list = format!(r#"{{"L":[{}]}}"#, [r#"{"N":"1"},{"SS":[""]},{"M":{}}"#].repeat(10_000).join(","));
+    let put = format!(r#""TableName":"ships","Item":{{"name":{{"S":"a"}},"log":{list}}}"#);
+    let key = r#""TableName":"ships","Key":{"name":{"S":"a"}}"#;
+    let fails =
+        r#""ConditionExpression":"attribute_exists(x)","ReturnValuesOnConditionCheckFailure":"ALL_OLD""#;
+    assert_eq!(answer(&client, Operation::PutItem, &format!("{{{put}}}")).await, (200, "{}".to_owned()));
+    for (operation, members, expected) in [
+        (Operation::GetItem, key.to_owned(), 200),
+        (Operation::Scan, r#""TableName":"ships""#.to_owned(), 200),
+        (Operation::ExecuteStatement, r#""Statement":"SELECT * FROM ships""#.to_owned(), 200),
+        (Operation::PutItem, format!("{put},{fails}"), 400),
+        (Operation::TransactWriteItems, format!(r#""TransactItems":[{{"Put":{{{put},{fails}}}}}]"#), 400),
+        (Operation::DeleteItem, format!(r#"{key},"ReturnValues":"ALL_OLD""#), 200),
+    ] {
+        let (status, text) = answer(&client, operation, &format!("{{{members}}}")).await;
+        assert!(status == expected && text.contains(&list), "{operation:?}: {status} {text:.300}");
+    }
+}

@@ -5,8 +5,9 @@ mod indexes;
 use super::batch::{all, open_all};
 use super::items::collection_size;
 use super::{Call, OpenTable, RESPONSE_BYTES};
-use crate::offload::sized;
+use crate::offload::{Shared, json_bytes, request_bytes, sized};
 use crate::response::{ApiResponse, api_error, malformed};
+use bytes::Bytes;
 use evenkeel_admission::AccessKind;
 use evenkeel_client::{
     Attempt, Client, Error, ReasonCode, StoredItem, Transact, TransactCall, TransactGetOutcome, TransactKind,
@@ -24,10 +25,11 @@ use evenkeel_dynamodb::request::{
 };
 use evenkeel_dynamodb::{ApiError, ErrorKind, Operation, TableName};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::limits::TRANSACTION_BYTES_MAX;
 use evenkeel_model::system_rows::collection_of;
-use evenkeel_model::{Attributes, TableId, Units, encode_item};
+use evenkeel_model::{Attributes, TableId, Units};
 use indexes::{index_capacity, needs_old};
 use std::collections::HashSet;
 use std::iter::repeat;
@@ -59,9 +61,9 @@ pub struct TransactResult {
 
 /// TransactWriteItems.
 pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
-    let request = call.read(TransactWriteItems::parse).await?;
+    let request = call.share(call.read(TransactWriteItems::parse).await?);
     let tables = Tables::of_writes(call, &request).await?;
-    let (request, actions) = encoded(call, request, &tables).await?;
+    let actions = encoded(&request, &tables).await?;
     let TransactResult { is_replay, used } = pin!(transact(call, &tables, &request, &actions)).await?;
     let collections = match request.metrics {
         true => Box::pin(tables.collections(&request, &actions)).await,
@@ -74,19 +76,16 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
 
 /// Executes the writes of several statements atomically.
 pub async fn run_writes(call: &Call<'_>, request: TransactWriteItems) -> Result<TransactResult, ApiError> {
+    let request = call.share(request);
     let tables = Tables::of_writes(call, &request).await?;
-    let (request, actions) = encoded(call, request, &tables).await?;
+    let actions = encoded(&request, &tables).await?;
     transact(call, &tables, &request, &actions).await
 }
 
 /// Encodes a request's actions.
-async fn encoded(
-    call: &Call<'_>,
-    request: TransactWriteItems,
-    tables: &Tables,
-) -> Result<(TransactWriteItems, Arc<[Transact]>), ApiError> {
+async fn encoded(request: &Shared<TransactWriteItems>, tables: &Tables) -> Result<Arc<[Transact]>, ApiError> {
     let per_item = tables.per_item();
-    let encode_all = move || {
+    let encode_all = move |request: &TransactWriteItems| {
         let each = request.actions.iter().zip(&per_item).enumerate();
         let encoded = each.map(|(index, (action, table))| {
             encode(action, table, request.capacity).map_err(|error| mismatch(error, index, per_item.len()))
@@ -99,9 +98,9 @@ async fn encoded(
             }
         }
         check_distinct(actions.iter().map(|action| (action.table.id, action.key.as_slice())))?;
-        Ok((request, actions))
+        Ok(actions)
     };
-    sized(call.body.len(), encode_all).await
+    request.with(encode_all).await
 }
 
 fn encode(action: &TransactWrite, table: &Arc<TableRow>, capacity: Capacity) -> Result<Transact, ApiError> {
@@ -109,7 +108,7 @@ fn encode(action: &TransactWrite, table: &Arc<TableRow>, capacity: Capacity) -> 
     let (key, kind) = match action {
         TransactWrite::Check(ConditionCheck { key, .. }) => (exact_key(schema, key)?, TransactKind::Check),
         TransactWrite::Put(PutItem { item, .. }) => {
-            let (key, item) = (item_key(schema, item)?, encode_item(item));
+            let (key, item) = (item_key(schema, item)?, compact::encode(item));
             check_index_keys(table, &item)?;
             (key, TransactKind::Put(item))
         }
@@ -117,7 +116,7 @@ fn encode(action: &TransactWrite, table: &Arc<TableRow>, capacity: Capacity) -> 
             let key = exact_key(schema, &update.key)?;
             update.check_key(schema)?;
             check_updated_types(table, &update.update)?;
-            let (program, key_item) = (update.update.encode(), encode_item(&update.key));
+            let (program, key_item) = (update.update.encode(), compact::encode(&update.key));
             (key, TransactKind::Update { program, key_item })
         }
         TransactWrite::Delete(DeleteItem { key, .. }) => (exact_key(schema, key)?, TransactKind::Delete),
@@ -159,7 +158,7 @@ fn check_distinct<'a>(mut items: impl Iterator<Item = (TableId, &'a [u8])>) -> R
 async fn transact(
     call: &Call<'_>,
     tables: &Tables,
-    request: &TransactWriteItems,
+    request: &Shared<TransactWriteItems>,
     actions: &Arc<[Transact]>,
 ) -> Result<TransactResult, ApiError> {
     let new_bytes = |action: &Transact| match &action.kind {
@@ -168,7 +167,7 @@ async fn transact(
     };
     let least = tables.units(actions.iter().map(|action| write_half_units(new_bytes(action))));
     let uses = tables.uses(least);
-    let (name, mut attempt) = identity_of(call, request.token.as_deref(), actions);
+    let (name, mut attempt) = identity_of(call, request.token.as_deref(), actions).await;
     let (mut charges, mut throttled) = (None, None);
     match call.throughput.take_each(AccessKind::Write, call.began, &uses).await {
         Ok(taken) => charges = Some(taken),
@@ -197,7 +196,7 @@ async fn transact(
     match done {
         Ok(TransactOutcome::Done { old, .. }) => {
             let mut used = tables.used(units);
-            let of_indexes = index_capacity(request.capacity, actions, old, call.body.len()).await;
+            let of_indexes = index_capacity(request.capacity, actions, old, request_bytes(call.body)).await;
             for (index, more) in tables.item_tables.iter().zip(&of_indexes) {
                 used[*index].1.add(more);
             }
@@ -216,19 +215,16 @@ async fn transact(
             ErrorKind::TransactionInProgress,
             "Transaction from previous request is still in progress",
         )),
-        Ok(TransactOutcome::Cancelled(reasons)) => {
-            let reasons = request.actions.iter().zip(&reasons);
-            Err(cancelled(reasons.map(|(action, reason)| cancellation(call, action, reason)).collect()))
-        }
+        Ok(TransactOutcome::Cancelled(reasons)) => Err(cancelled_by(call.operation, request, reasons).await),
         Err(error) => Err(tables.map_error(call, throttled, error)),
     }
 }
 
 /// The transaction's identity in retries by the application or its SDK, and which attempt of the SDK's call this is.
-fn identity_of(
+async fn identity_of(
     call: &Call<'_>,
     token: Option<&str>,
-    actions: &[Transact],
+    actions: &Arc<[Transact]>,
 ) -> (Option<TransactName>, TransactCall) {
     let invocation = match call.writes().attempt(0) {
         Attempt::First(write) => Some((write.session, false)),
@@ -236,19 +232,37 @@ fn identity_of(
         Attempt::Unnamed => None,
     };
     let token = token.map(|token| xxh3_128(token.as_bytes())).or(invocation.map(|(id, _)| id));
-    (
-        token.map(|token| TransactName::new(token, actions)),
-        invocation.map(|(id, is_retry)| TransactCall::attempt(id as u64, is_retry)).unwrap_or_default(),
-    )
+    let mut attempt =
+        invocation.map(|(id, is_retry)| TransactCall::attempt(id as u64, is_retry)).unwrap_or_default();
+    let Some(token) = token else { return (None, attempt) };
+    let actions = actions.clone();
+    sized(request_bytes(call.body), move || (Some(attempt.name(token, &actions)), attempt)).await
+}
+
+/// The error for the reasons that partitions have given, which may include items.
+async fn cancelled_by(
+    operation: Operation,
+    request: &Shared<TransactWriteItems>,
+    reasons: Vec<TransactReason>,
+) -> ApiError {
+    let bytes = json_bytes(reasons.iter().flat_map(|reason| &reason.old).map(StoredItem::received));
+    let error = move |request: &TransactWriteItems| {
+        let each = request.actions.iter().zip(&reasons);
+        cancelled(each.map(|(action, reason)| cancellation(operation, action, reason)).collect())
+    };
+    request.sized(bytes, error).await
 }
 
 /// An action's cancellation reason. A put from a statement is always an INSERT.
-fn cancellation<'r>(call: &Call<'_>, action: &TransactWrite, reason: &'r TransactReason) -> Cancellation<'r> {
+fn cancellation<'r>(
+    operation: Operation,
+    action: &TransactWrite,
+    reason: &'r TransactReason,
+) -> Cancellation<'r> {
     let text = || reason.message.clone();
-    let is_insert =
-        call.operation == Operation::ExecuteTransaction && matches!(action, TransactWrite::Put(_));
+    let is_insert = operation == Operation::ExecuteTransaction && matches!(action, TransactWrite::Put(_));
     let (_, is_old_asked_for) = action.condition();
-    let old = reason.old.as_deref().filter(|_| is_old_asked_for);
+    let old = reason.old.as_ref().map(StoredItem::received).filter(|_| is_old_asked_for);
     match reason.code {
         ReasonCode::None => Cancellation::None,
         ReasonCode::ConditionFailed if is_insert => Cancellation::Duplicate(old),
@@ -275,7 +289,7 @@ pub async fn run_reads(
     shown: Vec<ItemFormat>,
 ) -> Result<ApiResponse, ApiError> {
     let (items, used) = pin!(read_snapshot(call, &request)).await?;
-    let found_bytes = items.iter().flatten().map(|item| item.len()).sum::<usize>();
+    let found_bytes = json_bytes(items.iter().flatten());
     let answer = move || {
         let mut out = Vec::with_capacity(RESPONSE_BYTES);
         reply::write_transact_get(&mut out, request.capacity, &shown, &items, &used).map_err(malformed)?;
@@ -288,7 +302,7 @@ pub async fn run_reads(
 async fn read_snapshot(
     call: &Call<'_>,
     request: &TransactGetItems,
-) -> Result<(Vec<Option<StoredItem>>, UsedCapacity), ApiError> {
+) -> Result<(Vec<Option<Bytes>>, UsedCapacity), ApiError> {
     let gets = &request.gets;
     let tables = Tables::open(call, gets.iter().map(|get| (&get.table, &get.key))).await?;
     let key = |(index, (GetItem { key, .. }, table)): (usize, (&GetItem, Arc<TableRow>))| {
@@ -301,8 +315,10 @@ async fn read_snapshot(
     let uses = tables.uses(tables.units(gets.iter().map(|_| read_half_units(0, true))));
     let charges = call.throughput.take_each(AccessKind::Read, call.began, &uses).await;
     let charges = charges.map_err(|(table, error)| tables.map_error(call, Some(table), error))?;
-    let items = match tables.client().get_together(&keys).await {
-        Ok(TransactGetOutcome::Items(items)) => items,
+    let items: Vec<_> = match tables.client().get_together(&keys).await {
+        Ok(TransactGetOutcome::Items(items)) => {
+            items.into_iter().map(|item| item.map(StoredItem::into_received)).collect()
+        }
         Ok(TransactGetOutcome::Conflict(which)) => {
             charges.settle(repeat(Units::ZERO));
             let reason = |is_busy| if is_busy { Cancellation::Conflict } else { Cancellation::None };

@@ -1,7 +1,7 @@
 //! Computes item changes between two points in time.
 
 use evenkeel_archive_format::Item;
-use evenkeel_model::item::{HEADER_BYTES, packed::unpacked};
+use evenkeel_model::compact;
 use evenkeel_model::system_rows::is_item;
 use std::cmp::Ordering;
 use std::mem::replace;
@@ -65,16 +65,20 @@ pub async fn merge<E>(
         let before = if order.is_le() { replace(&mut next_old, old.next().await) } else { None };
         let after = if order.is_ge() { replace(&mut next_new, new.next().await) } else { None };
         let is_same = match (&before, &after) {
-            // Item headers hold the write time.
-            (Some(before), Some(after)) => {
-                unpacked(&before.image).get(HEADER_BYTES..) == unpacked(&after.image).get(HEADER_BYTES..)
-            }
+            (Some(before), Some(after)) => has_same_attributes(&before.image, &after.image),
             _ => false,
         };
         if !is_same {
             take(before, after).await?;
         }
     }
+}
+
+/// Ignores the headers, which hold the write time, and the formats.
+fn has_same_attributes(one: &[u8], other: &[u8]) -> bool {
+    // Most items were not written in between, and need no conversion.
+    one == other
+        || matches!([one, other].map(compact::Item::read), [Ok(one), Ok(other)] if one.body() == other.body())
 }
 
 #[cfg(test)]
@@ -89,6 +93,13 @@ mod tests {
         let mut image = encode_item(&[("value", AttributeValue::S(value.to_owned()))].into_iter().collect());
         image[8] = time;
         Item { key: key.into(), image: image.into() }
+    }
+
+    #[test]
+    fn another_format_is_no_change() {
+        let compact = |value| compact::Format::Compact.convert(&item("a", value, 2).image).into_owned();
+        assert!(has_same_attributes(&item("a", "old", 1).image, &compact("old")));
+        assert!(!has_same_attributes(&item("a", "old", 1).image, &compact("new")));
     }
 
     /// The old and new image of each changed item.

@@ -10,9 +10,8 @@ use evenkeel_dynamodb::reply::{EpochMillis, ExportState, Failure};
 use evenkeel_dynamodb::request::ExportFormat;
 use evenkeel_host::join::at_most;
 use evenkeel_host::{ObjectError, Objects};
-use evenkeel_model::item::packed::unpacked;
 use evenkeel_model::system_rows::is_item;
-use evenkeel_model::{ItemView, KeySchema, Part, Source, TableId, Timestamp};
+use evenkeel_model::{KeySchema, Part, Source, TableId, Timestamp, compact};
 use evenkeel_objects::Store;
 use evenkeel_process::system::{now_ms, random};
 use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File, ItemChange};
@@ -226,7 +225,7 @@ impl Attempt<'_> {
 
     async fn add_items(&self, page: &[Item]) -> Result<(), Fault> {
         for item in page.iter().filter(|item| is_item(&item.key)) {
-            let full = self.export.borrow_mut().add_item(&view(&unpacked(&item.image))?);
+            let full = self.export.borrow_mut().add_item(&view(&item.image)?);
             self.keep(full).await?;
         }
         Ok(())
@@ -244,9 +243,9 @@ impl Attempt<'_> {
     }
 
     async fn add_change(&self, old: Option<Item>, new: Option<Item>) -> Result<(), Fault> {
-        let [old, new] = [&old, &new].map(|item| item.as_ref().map(|item| unpacked(&item.image)));
-        let old = old.as_deref().map(view).transpose()?;
-        let new = new.as_deref().map(view).transpose()?;
+        let [old, new] = [&old, &new].map(|item| item.as_ref().map(|item| &*item.image));
+        let old = old.map(view).transpose()?;
+        let new = new.map(view).transpose()?;
         let Some(keyed) = new.as_ref().or(old.as_ref()) else { return Ok(()) };
         // A deletion leaves no timestamp.
         let written = new.as_ref().map_or(self.time, |item| item.header().timestamp);
@@ -281,6 +280,6 @@ impl Attempt<'_> {
     }
 }
 
-fn view(image: &[u8]) -> Result<ItemView<'_>, Fault> {
-    ItemView::parse(image).map_err(|error| Fault::Failed(failure("ArchiveFailed", error)))
+fn view(image: &[u8]) -> Result<compact::Item<'_>, Fault> {
+    compact::Item::read(image).map_err(|error| Fault::Failed(failure("ArchiveFailed", error)))
 }

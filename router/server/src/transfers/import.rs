@@ -11,7 +11,7 @@ use evenkeel_client::{Client, Error, Lanes, TableRow, TableStatus};
 use evenkeel_dynamodb::reply::{Failure, ImportState};
 use evenkeel_dynamodb::request::ImportFormat;
 use evenkeel_host::ObjectError;
-use evenkeel_model::encode_item;
+use evenkeel_model::compact;
 use evenkeel_objects::Store;
 use evenkeel_transfer::convert::{Change, Format};
 use evenkeel_transfer::input::selection::File;
@@ -177,7 +177,9 @@ impl Sink for Reader {
         self.records += 1;
         let is_taken = match change {
             _ if self.shared.is_stopped.load(Ordering::Relaxed) => false,
-            Ok(Change { key, item }) => self.lanes.deal(origin, key, item.as_ref().map(encode_item)).is_ok(),
+            Ok(Change { key, item }) => {
+                self.lanes.deal(origin, key, item.as_ref().map(compact::encode)).is_ok()
+            }
             Err(reason) => self.send(Event::Bad(origin, reason)),
         };
         if is_taken { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

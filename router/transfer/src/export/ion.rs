@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use evenkeel_model::number::ArchivedNumber;
-use evenkeel_model::{ArchivedAttribute, ArchivedAttributeValue, Number};
+use evenkeel_model::Number;
+use evenkeel_model::compact::{Decoded, Map, Value};
 use std::io::Write;
 
 /// A number with more zeros than this after the decimal point uses an exponent.
@@ -12,17 +12,22 @@ const ZEROS_MAX: usize = 5;
 const WORDS: [&str; 4] = ["null", "true", "false", "nan"];
 
 /// Writes attributes as a struct.
-pub fn write_struct(out: &mut Vec<u8>, attributes: &[ArchivedAttribute]) {
-    write_list(out, *b"{}", attributes, |out, attribute| {
-        write_name(out, &attribute.name);
+pub fn write_struct(out: &mut Vec<u8>, attributes: Map<'_>) {
+    write_list(out, *b"{}", attributes.iter(), |out, (name, value)| {
+        write_name(out, &String::from_utf8_lossy(name));
         out.push(b':');
-        write_value(out, &attribute.value);
+        write_value(out, value);
     });
 }
 
-fn write_list<T>(out: &mut Vec<u8>, [open, close]: [u8; 2], members: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
+fn write_list<T>(
+    out: &mut Vec<u8>,
+    [open, close]: [u8; 2],
+    members: impl Iterator<Item = T>,
+    write: impl Fn(&mut Vec<u8>, T),
+) {
     out.push(open);
-    for (at, member) in members.iter().enumerate() {
+    for (at, member) in members.enumerate() {
         if at > 0 {
             out.push(b',');
         }
@@ -31,26 +36,26 @@ fn write_list<T>(out: &mut Vec<u8>, [open, close]: [u8; 2], members: &[T], write
     out.push(close);
 }
 
-fn write_value(out: &mut Vec<u8>, value: &ArchivedAttributeValue) {
-    match value {
-        ArchivedAttributeValue::S(text) => write_quoted(out, text, '"'),
-        ArchivedAttributeValue::N(number) => write_decimal(out, number),
-        ArchivedAttributeValue::B(bytes) => write_binary(out, bytes),
-        ArchivedAttributeValue::Bool(flag) => push(out, format_args!("{flag}")),
-        ArchivedAttributeValue::Null => out.extend_from_slice(b"null"),
-        ArchivedAttributeValue::M(entries) => write_struct(out, entries),
-        ArchivedAttributeValue::L(elements) => write_list(out, *b"[]", elements, write_value),
-        ArchivedAttributeValue::Ss(texts) => {
+fn write_value(out: &mut Vec<u8>, value: Value<'_>) {
+    match value.decode() {
+        Decoded::S(text) => write_quoted(out, &String::from_utf8_lossy(text), '"'),
+        Decoded::N(number) => write_decimal(out, number),
+        Decoded::B(bytes) => write_binary(out, bytes),
+        Decoded::Bool(flag) => push(out, format_args!("{flag}")),
+        Decoded::Null => out.extend_from_slice(b"null"),
+        Decoded::M(entries) => write_struct(out, entries),
+        Decoded::L(elements) => write_list(out, *b"[]", elements.iter(), write_value),
+        Decoded::Ss(texts) => {
             out.extend_from_slice(b"$dynamodb_SS::");
-            write_list(out, *b"[]", texts, |out, text| write_quoted(out, text, '"'));
+            write_list(out, *b"[]", texts.iter(), write_value);
         }
-        ArchivedAttributeValue::Ns(numbers) => {
+        Decoded::Ns(numbers) => {
             out.extend_from_slice(b"$dynamodb_NS::");
-            write_list(out, *b"[]", numbers, write_decimal);
+            write_list(out, *b"[]", numbers.iter(), write_value);
         }
-        ArchivedAttributeValue::Bs(blobs) => {
+        Decoded::Bs(blobs) => {
             out.extend_from_slice(b"$dynamodb_BS::");
-            write_list(out, *b"[]", blobs, |out, bytes| write_binary(out, bytes));
+            write_list(out, *b"[]", blobs.iter(), write_value);
         }
     }
 }
@@ -103,9 +108,8 @@ fn write_quoted(out: &mut Vec<u8>, text: &str, quote: char) {
     push(out, format_args!("{quote}"));
 }
 
-fn write_decimal(out: &mut Vec<u8>, number: &ArchivedNumber) {
-    // Checked when the item was written.
-    let number = Number::from_archived(number).unwrap_or(Number::ZERO).to_string();
+fn write_decimal(out: &mut Vec<u8>, number: Number) {
+    let number = number.to_string();
     let (sign, text) = match number.strip_prefix('-') {
         Some(text) => ("-", text),
         None => ("", number.as_str()),

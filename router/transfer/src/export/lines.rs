@@ -4,9 +4,8 @@ use super::ion;
 use crate::convert::ion::MARKER;
 use evenkeel_dynamodb::reply::write_attributes;
 use evenkeel_dynamodb::request::ExportFormat;
-use evenkeel_model::{
-    ArchivedAttribute, AttributeValue, Attributes, ItemView, KeySchema, Number, encode_item,
-};
+use evenkeel_model::compact::{self, Item, Map};
+use evenkeel_model::{AttributeValue, KeySchema, Number};
 
 /// A change of an item, with at least one image.
 #[derive(Clone, Copy)]
@@ -16,15 +15,15 @@ pub struct ItemChange<'a> {
     /// When it was written last, in microseconds since the Unix epoch.
     pub written_us: u64,
     /// The old image, if present and requested.
-    pub old: Option<&'a ItemView<'a>>,
+    pub old: Option<&'a Item<'a>>,
     /// The new image, if present.
-    pub new: Option<&'a ItemView<'a>>,
+    pub new: Option<&'a Item<'a>>,
     /// The image that supplies the key.
-    pub keyed: &'a ItemView<'a>,
+    pub keyed: &'a Item<'a>,
 }
 
 /// Writes an item.
-pub fn write_item(out: &mut Vec<u8>, format: ExportFormat, attributes: &[ArchivedAttribute]) {
+pub fn write_item(out: &mut Vec<u8>, format: ExportFormat, attributes: Map<'_>) {
     match format {
         ExportFormat::Json => {
             out.extend_from_slice(b"{\"Item\":");
@@ -42,13 +41,11 @@ pub fn write_item(out: &mut Vec<u8>, format: ExportFormat, attributes: &[Archive
 /// Writes a change.
 pub fn write_change(out: &mut Vec<u8>, format: ExportFormat, change: &ItemChange<'_>) {
     let written = AttributeValue::N(Number::from(change.written_us));
-    let metadata = encode_item(&[("WriteTimestampMicros", written)].into_iter().collect());
+    let metadata = compact::encode(&[("WriteTimestampMicros", written)].into_iter().collect());
     let names = std::iter::once(&change.schema.partition).chain(&change.schema.sort);
-    let key = names.filter_map(|key| change.keyed.get(&key.name));
-    let key: Attributes = key.map(|one| (one.name.as_str(), one.value.to_value())).collect();
-    let key = encode_item(&key);
-    let [metadata, key] =
-        [&metadata, &key].map(|stored| ItemView::parse(stored).expect("encoded above").attributes());
+    let key = change.keyed.project(Some(&names.map(|key| key.name.as_str()).collect()));
+    let items = [&metadata, &key].map(|stored| Item::read(stored).expect("encoded above"));
+    let [metadata, key] = items.each_ref().map(Item::attributes);
     let images = [("OldImage", change.old), ("NewImage", change.new)];
     let images = images.into_iter().filter_map(|(name, image)| Some((name, image?.attributes())));
     match format {

@@ -114,7 +114,7 @@ fn exported_files_read_back_equal_the_items_of_every_type() {
         let (mut export, started) = begin(format, false);
         for item in &items {
             let stored = stored(item, 1);
-            assert_eq!(export.add_item(&ItemView::parse(&stored).unwrap()), None);
+            assert_eq!(export.add_item(&Item::read(&stored).unwrap()), None);
         }
         let root = tempfile::tempdir().unwrap();
         write_all(root.path(), &[started]);
@@ -128,7 +128,7 @@ fn exported_files_read_back_equal_the_items_of_every_type() {
 /// Exports a change with this item as both images, and checks that it is imported.
 fn check_change_loads(format: ExportFormat, item: &Attributes) {
     let stored = stored(item, 1);
-    let (view, schema) = (ItemView::parse(&stored).unwrap(), schema());
+    let (view, schema) = (Item::read(&stored).unwrap(), schema());
     let change =
         ItemChange { schema: &schema, written_us: 1, old: Some(&view), new: Some(&view), keyed: &view };
     let mut line = Vec::new();
@@ -164,7 +164,7 @@ fn names_that_resemble_syntax_are_imported_again() {
             let schema = KeySchema { partition: key, sort: None };
             let item: Attributes = [(name, Value::S("a".to_owned()))].into_iter().collect();
             let (stored, mut line) = (stored(&item, 1), Vec::new());
-            lines::write_item(&mut line, format, ItemView::parse(&stored).unwrap().attributes());
+            lines::write_item(&mut line, format, Item::read(&stored).unwrap().attributes());
             let mut records = Records::new(Text::in_chunks(line), None, &schema, &[], &[]).unwrap();
             let change = records.next_record(&schema).unwrap().unwrap().change;
             assert_eq!(change.map(|change| change.item), Ok(Some(item)), "{format:?}");
@@ -176,7 +176,7 @@ fn names_that_resemble_syntax_are_imported_again() {
 fn manifests_count_what_is_there_and_have_its_checksums() {
     let (mut export, started) = begin(ExportFormat::Json, false);
     let stored = stored(&everything("a"), 1);
-    export.add_item(&ItemView::parse(&stored).unwrap());
+    export.add_item(&Item::read(&stored).unwrap());
     let about = ExportInfo { table_id: "id".to_owned(), time_ms: 1_604_474_914_028, ..ExportInfo::default() };
     let files = export.finish(&about);
     let folder = "some/prefix/AWSDynamoDB/01489602797149-73d8d5bc";
@@ -216,7 +216,7 @@ fn changes_are_written_as_dynamodb_writes_them() {
         [("pk", Value::S("a".to_owned())), ("v", Value::S(v.to_owned()))].into_iter().collect()
     };
     let (old, new) = (stored(&item("1"), 5), stored(&item("2"), 1_680_109_764_000_001));
-    let [old, new] = [&old, &new].map(|stored| ItemView::parse(stored).unwrap());
+    let [old, new] = [&old, &new].map(|stored| Item::read(stored).unwrap());
     let schema = schema();
     let put = ItemChange {
         schema: &schema,
@@ -260,7 +260,7 @@ fn changes_are_written_as_dynamodb_writes_them() {
 fn ion_output_is_exact() {
     let stored = encode_item(&everything("types"));
     let mut line = Vec::new();
-    lines::write_item(&mut line, ExportFormat::Ion, ItemView::parse(&stored).unwrap().attributes());
+    lines::write_item(&mut line, ExportFormat::Ion, Item::read(&stored).unwrap().attributes());
     let expected = "$ion_1_0 {Item:{'$10':\"he said \\\"hi\\\"\\n\\t\\\\ 'so' \\x01\\x7f é 😀\",b:{{AAEC/w==}},\
                     bs:$dynamodb_BS::[{{}},{{eA==}}],l:[{'a-b':1.},[],{}],\
                     ns:$dynamodb_NS::[-0.001,0.,1d-7,0.5,1d1,123.45,2d3,1d125],'null':null,pk:\"types\",\

@@ -5,7 +5,8 @@ use crate::output::{Output, columns, lines, print_part};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use evenkeel_dynamodb::reply::write_attributes;
-use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView, KeySchema, encode_item};
+use evenkeel_model::compact;
+use evenkeel_model::{Attribute, AttributeValue, Attributes, KeySchema};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ const CELL_CHARACTERS_MAX: usize = 48;
 /// # Errors
 /// It is malformed.
 pub fn write_json(out: &mut Vec<u8>, stored: &[u8]) -> Result<(), DataError> {
-    write_attributes(out, ItemView::parse(stored)?.attributes());
+    write_attributes(out, compact::Item::read(stored)?.attributes());
     Ok(())
 }
 
@@ -143,7 +144,7 @@ impl<'a> ItemPrinter<'a> {
         let mut text = String::new();
         for (at, item) in items.iter().enumerate() {
             text.push_str(if at == 0 && !self.any { "[" } else { "," });
-            text.push_str(&json(&encode_item(item))?);
+            text.push_str(&json(&compact::encode(item))?);
             text.push('\n');
         }
         Ok(text)

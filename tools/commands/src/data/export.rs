@@ -99,7 +99,7 @@ async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(
     };
     loop {
         let page = read_page(client, &table, &rest).await?;
-        page.rows().try_for_each(|(_, item)| export.add(item))?;
+        page.received_rows().try_for_each(|(_, item)| export.add(item))?;
         match page.last_key().filter(|_| page.more && !export.is_closed) {
             Some(last) => rest.lower = [last, &[0]].concat(),
             None => return export.finish(arguments.cluster.output, None),

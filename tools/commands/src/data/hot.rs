@@ -4,10 +4,11 @@ use super::{DataError, display};
 use crate::output::columns;
 use evenkeel_client::{Heat, HotKey, PartitionHeat, Remedy};
 use evenkeel_model::catalogue::{Rates, TableRow};
+use evenkeel_model::compact;
 use evenkeel_model::hex::Hex;
 use evenkeel_model::key::decode_beginning;
 use evenkeel_model::units::Usage;
-use evenkeel_model::{Attributes, KeySchema, KeyValue, Units, encode_item};
+use evenkeel_model::{Attributes, KeySchema, KeyValue, Units};
 use serde_json::{Value, json};
 
 /// Maximum keys in text output.
@@ -167,7 +168,7 @@ fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, DataError> {
     let values = [partition, sort.flatten()].into_iter().flatten();
     let attributes: Attributes =
         names.zip(values).map(|(of, value)| (of.name.clone(), value.to_attribute())).collect();
-    let json = display::json(&encode_item(&attributes))?;
+    let json = display::json(&compact::encode(&attributes))?;
     let item = evenkeel_http::json::parse(json).expect("it was written as JSON");
     Ok(json!({ "key": item, "is_whole": key.is_whole, "part": f64::from(key.permille) / 1000.0 }))
 }

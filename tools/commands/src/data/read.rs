@@ -8,6 +8,7 @@ use crate::output::{Output, print};
 use clap::Args;
 use evenkeel_client::{Consistency, Error, PageKey, Query, ResultPage, SortCondition};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Item;
 
 /// Arguments of `evenkeel get`.
 #[derive(Args, Clone, Debug)]
@@ -93,8 +94,8 @@ pub fn get(arguments: &GetArguments) -> Result<(), DataError> {
         let found = client.get_encoded(&table, &key, Consistency::Strong).await?;
         let stored = found.ok_or_else(|| DataError::NoItem(table.name.clone()))?;
         let text = match arguments.cluster.output {
-            Output::Table => describe(&stored.view()?.to_attributes(), &table.schema),
-            Output::Json => json(&stored)? + "\n",
+            Output::Table => describe(&Item::read(stored.received())?.to_attributes(), &table.schema),
+            Output::Json => json(stored.received())? + "\n",
         };
         Ok(print(&text)?)
     })

@@ -7,7 +7,7 @@ use crate::cluster::ClusterArguments;
 use crate::output::{Output, print};
 use clap::Args;
 use evenkeel_client::StoredItem;
-use evenkeel_model::encode_item;
+use evenkeel_model::compact;
 use evenkeel_transfer::convert::{self, Change, Format};
 use std::io;
 use std::path::PathBuf;
@@ -50,7 +50,7 @@ pub fn put(arguments: &PutArguments) -> Result<(), DataError> {
         let change = convert::change(&text, format, &table.schema);
         let Change { key, item } =
             change.map_err(|reason| DataError::Item { table: table.name.clone(), reason })?;
-        let item = encode_item(&item.ok_or(DataError::Deletion)?);
+        let item = compact::encode(&item.ok_or(DataError::Deletion)?);
         let old = client.put_encoded(&table, &key, &item, true).await?;
         print_old(arguments.cluster.output, old.as_ref(), ["created a new item", "replaced an existing item"])
     })
@@ -73,7 +73,7 @@ fn print_old(output: Output, old: Option<&StoredItem>, words: [&str; 2]) -> Resu
     let text = match (output, old) {
         (Output::Table, old) => format!("{}\n", words[usize::from(old.is_some())]),
         (Output::Json, None) => "{\"old\":null}\n".to_owned(),
-        (Output::Json, Some(old)) => format!("{{\"old\":{}}}\n", json(old)?),
+        (Output::Json, Some(old)) => format!("{{\"old\":{}}}\n", json(old.received())?),
     };
     Ok(print(&text)?)
 }

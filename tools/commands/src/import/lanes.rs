@@ -2,7 +2,7 @@
 
 use evenkeel_client::{Client, Error, Lanes};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::encode_item;
+use evenkeel_model::compact;
 use evenkeel_transfer::convert::Change;
 use evenkeel_transfer::{Feed, Origin, READER_STACK_BYTES, ReadFault, Sink, WorkerDied};
 use indicatif::ProgressBar;
@@ -122,7 +122,7 @@ impl Sink for Dispatcher {
         let is_taken = match change {
             Ok(Change { key, item }) => {
                 let item_bytes = item.as_ref().map(|item| item.size_bytes() as u64);
-                self.lanes.deal((origin, item_bytes), key, item.as_ref().map(encode_item)).is_ok()
+                self.lanes.deal((origin, item_bytes), key, item.as_ref().map(compact::encode)).is_ok()
             }
             Err(reason) => self.send(Event::Bad { origin, reason }),
         };

@@ -8,8 +8,9 @@
 
 use super::plan::TablePlan;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State};
+use evenkeel_model::compact::Item;
 use evenkeel_model::system_rows::{SystemRow, is_item, kind_of};
-use evenkeel_model::{ItemView, PartitionId, Slot, Timestamp};
+use evenkeel_model::{PartitionId, Slot, Timestamp};
 use evenkeel_storage::PayloadView;
 use evenkeel_storage::entry_metadata::decided_in;
 use evenkeel_storage::wal::record::RecordHeader;
@@ -110,8 +111,7 @@ impl History {
     }
 
     fn add_ledger_version(&mut self, partition: PartitionId, slot: Slot, image: &[u8]) {
-        let Some(item) = ItemView::parse(image).ok().filter(|item| item.get(ledger::GONE_AT).is_some())
-        else {
+        let Some(item) = Item::read(image).ok().filter(|item| item.get(ledger::GONE_AT).is_some()) else {
             return;
         };
         let attributes = item.to_attributes();

@@ -5,8 +5,9 @@ use crate::cluster::ClusterArguments;
 use crate::data::display;
 use crate::output::{Output, print, print_json};
 use clap::Args;
-use evenkeel_client::{Client, KeyDifference, RegionComparison, VerifyOptions, encode_item};
+use evenkeel_client::{Client, KeyDifference, RegionComparison, VerifyOptions};
 use evenkeel_model::Timestamp;
+use evenkeel_model::compact;
 use evenkeel_model::text::{date, duration};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -117,7 +118,7 @@ fn as_text(table: &str, comparison: &RegionComparison) -> Result<String, Command
         time.map_or_else(|| "no item".to_owned(), |time| format!("written {}", date::exact(time)))
     };
     for KeyDifference { key, local, remote, .. } in keys {
-        let key = display::json(&encode_item(key))?;
+        let key = display::json(&compact::encode(key))?;
         lines.push(format!("  {}  here: {}; {region}: {}", key.trim_end(), version(local), version(remote)));
     }
     let unlisted = differences.saturating_sub(keys.len() as u64);
@@ -128,7 +129,7 @@ fn as_text(table: &str, comparison: &RegionComparison) -> Result<String, Command
 fn as_json(table: &str, comparison: &RegionComparison) -> Result<Value, CommandError> {
     let mut keys = Vec::new();
     for KeyDifference { key, local, remote, .. } in &comparison.keys {
-        let key = evenkeel_http::json::parse(display::json(&encode_item(key))?)?;
+        let key = evenkeel_http::json::parse(display::json(&compact::encode(key))?)?;
         keys.push(json!({ "key": key, "local": local.map(date::exact), "remote": remote.map(date::exact) }));
     }
     Ok(json!({

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::request::GetItem;
-use evenkeel_model::{KeyAttribute, KeyType, encode_item};
+use evenkeel_model::compact;
+use evenkeel_model::{KeyAttribute, KeyType};
 use proptest::collection::{btree_map, hash_set, vec};
 use proptest::prelude::*;
 use serde_json::json;
@@ -11,7 +12,7 @@ use serde_json::json;
 fn check(parser: &mut SimpleParser, body: &[u8]) -> bool {
     let shown = String::from_utf8_lossy(body);
     let check_item = |simple: &SimpleRequest<'_>, attributes: &Attributes| {
-        assert_eq!(simple.item, encode_item(attributes), "{shown}");
+        assert_eq!(simple.item, compact::encode(attributes), "{shown}");
         let general = if simple.is_get { exact_key } else { item_key };
         for key_type in [KeyType::S, KeyType::N, KeyType::B] {
             let attribute = |name: &str| KeyAttribute { name: name.into(), key_type };

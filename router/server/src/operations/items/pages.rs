@@ -2,7 +2,7 @@
 //!
 //! A local index is stored in its table's partitions. A global index is a hidden table, opened and read like any other.
 
-use crate::offload::sized;
+use crate::offload::json_bytes;
 use crate::operations::items::PageResult;
 use crate::operations::{Call, OpenTable, RESPONSE_BYTES, consistency};
 use crate::response::{ApiResponse, malformed};
@@ -20,13 +20,13 @@ use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::units::READ_UNIT_BYTES;
 use std::pin::pin;
 
-/// Reads a page of a range.
+/// Reads a page of a range, with the encoded filter of `spec`.
 pub async fn read_page(
     call: &Call<'_>,
     opened: &OpenTable,
     source: &Source<'_>,
     spec: &ReadPage,
-    range: KeyRange,
+    (range, filter): (KeyRange, Option<Vec<u8>>),
     needed: Option<&Projection>,
 ) -> Result<PageResult, ApiError> {
     let needs_fetch = source.needs_fetch(spec)?;
@@ -37,7 +37,7 @@ pub async fn read_page(
         reverse: range.reverse,
         items_max: spec.limit.unwrap_or(u32::MAX),
         bytes_max: PAGE_BYTES_MAX as u32,
-        filter: spec.filter.as_ref().map(evenkeel_dynamodb::Condition::encode),
+        filter,
     };
     let selection = match spec.count_only {
         // Each fetched item is charged by its size.
@@ -99,7 +99,7 @@ async fn charged(
 
 /// The sizes of the items of a page.
 fn item_sizes(page: &ItemPage) -> impl Iterator<Item = u64> {
-    page.rows().map(|(_, item)| stored_item_bytes(item))
+    items(page).map(stored_item_bytes)
 }
 
 /// The local index bytes read for a page of full items, including filtered-out ones.
@@ -141,21 +141,22 @@ async fn read_global(
     charged(call, &table, spec, reading, ItemPage::scanned_bytes).await
 }
 
+fn items(page: &ItemPage) -> impl Iterator<Item = &[u8]> {
+    page.received_rows().map(|(_, item)| item)
+}
+
+/// The size of the work of [`answer`].
+pub fn work_bytes(found: &PageResult) -> usize {
+    json_bytes(items(&found.page))
+}
+
 /// The response to Query and Scan.
-pub async fn answer(spec: ReadPage, found: PageResult) -> Result<ApiResponse, ApiError> {
-    let found_bytes = found.page.rows().map(|(_, item)| item.len()).sum();
-    let answer = move || {
-        let PageResult { page, next, used } = &found;
-        let reply = PageReply {
-            request: &spec,
-            count: page.len(),
-            scanned: page.scanned(),
-            next: next.as_ref(),
-            used,
-        };
-        let mut out = Vec::with_capacity(RESPONSE_BYTES + found_bytes);
-        reply::write_page(&mut out, &reply, page.rows().map(|(_, item)| item)).map_err(malformed)?;
-        Ok(ApiResponse::done(out))
-    };
-    sized(found_bytes, answer).await
+pub fn answer(
+    request: &ReadPage,
+    PageResult { page, next, used }: &PageResult,
+) -> Result<ApiResponse, ApiError> {
+    let reply = PageReply { request, count: page.len(), scanned: page.scanned(), next: next.as_ref(), used };
+    let mut out = Vec::with_capacity(RESPONSE_BYTES + 2 * items(page).map(<[u8]>::len).sum::<usize>());
+    reply::write_page(&mut out, &reply, items(page)).map_err(malformed)?;
+    Ok(ApiResponse::done(out))
 }

@@ -1,6 +1,6 @@
 //! GetItem and PutItem for a [`SimpleRequest`], using only the connection's buffers.
 
-use super::{read, respond_get, write};
+use super::{encode_condition, read, respond_get, write};
 use crate::operations::Call;
 use crate::response::{ApiResponse, malformed};
 use crate::scratch::SendBuffer;
@@ -10,10 +10,12 @@ use evenkeel_dynamodb::reply::{CapacityParts, write_simple};
 use evenkeel_dynamodb::request::{GetItem, ReturnValues, SimpleRequest, WriteRequest};
 use evenkeel_dynamodb::{ApiError, TableName};
 use evenkeel_model::Attributes;
-use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::compact::structure_bytes;
 
 /// The JSON of a larger item may need the thread pool, or the memory budget of large responses.
 const BUFFERED_ITEM_BYTES_MAX: usize = 10 * 1024;
+/// The same for an item with more values. One byte can become `{"NULL":true},`.
+const BUFFERED_VALUES_MAX: usize = 4 * 1024;
 
 pub async fn get(
     call: &Call<'_>,
@@ -25,7 +27,9 @@ pub async fn get(
     let opened = call.open(request.table, || KeyHint::among(&request.to_attributes())).await?;
     request.encode_key(&opened.table.schema, key)?;
     let found = read(call, &opened, key, request.consistent, &[]).await?;
-    if found.item.as_ref().is_some_and(|item| item.len() > BUFFERED_ITEM_BYTES_MAX) {
+    let is_large =
+        |item: &[u8]| item.len() > BUFFERED_ITEM_BYTES_MAX || structure_bytes(item) > BUFFERED_VALUES_MAX;
+    if found.item.as_deref().is_some_and(is_large) {
         return respond_get(GetItem::parse(call.body)?, found).await;
     }
     answer(request, found.item.as_deref(), &found.used, send)
@@ -51,13 +55,13 @@ pub async fn put(
         metrics: false,
     };
     let options = request.write.as_ref().unwrap_or(&defaults);
+    let condition = encode_condition(options);
     let written =
-        write(call, &opened, options, (key, Change::Put(request.item)), stored_item_bytes(request.item))
-            .await?;
+        write(call, &opened, options, (key, Change::Put(request.item)), condition.as_deref()).await?;
     if options.return_values == ReturnValues::None {
         return answer(request, None, &written.used, send);
     }
-    super::answer(call, options, &Attributes::default(), &written, None).await
+    super::answer(call, options, &Attributes::default(), written, None).await
 }
 
 fn answer(

@@ -1,15 +1,15 @@
 //! Index capacity consumed by transactional writes. It equals that of single writes, and is computed from the old and
 //! new items.
 
-use crate::offload::sized;
-use crate::operations::items::wanted_for;
+use crate::offload::{json_bytes, sized};
+use crate::operations::items::{index_count, wanted_for};
 use evenkeel_client::expression::UpdateView;
 use evenkeel_client::{StoredItem, Transact, TransactKind};
 use evenkeel_dynamodb::reply::CapacityParts;
 use evenkeel_dynamodb::request::Capacity;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
-use evenkeel_model::{ItemView, encode_item};
 use std::sync::Arc;
 
 /// Whether the old items are needed to report a table's consumed capacity.
@@ -28,13 +28,14 @@ pub(super) async fn index_capacity(
     if !actions.iter().any(|action| needs_old(capacity, &action.table)) {
         return Vec::new();
     }
-    let old_bytes = old.iter().flatten().map(|item| item.len()).sum::<usize>();
+    let old_bytes = json_bytes(old.iter().flatten().map(StoredItem::received));
+    let indexes = actions.iter().map(|action| index_count(&action.table)).fold(1, usize::max);
     let actions = actions.clone();
     let of_each = move || {
         let each = actions.iter().zip(&old);
-        each.map(|(action, old)| used_by(capacity, action, old.as_deref())).collect()
+        each.map(|(action, old)| used_by(capacity, action, old.as_ref().map(StoredItem::received))).collect()
     };
-    sized(body_bytes + old_bytes, of_each).await
+    sized(indexes * (body_bytes + old_bytes), of_each).await
 }
 
 fn used_by(capacity: Capacity, action: &Transact, old: Option<&[u8]>) -> CapacityParts {
@@ -56,10 +57,9 @@ fn used_by(capacity: Capacity, action: &Transact, old: Option<&[u8]>) -> Capacit
 
 /// Recomputes an update's result, as the partition did.
 fn apply_update(program: &[u8], key_item: &[u8], old: Option<&[u8]>) -> Option<Vec<u8>> {
-    let old = old.map(ItemView::parse).transpose().ok()?;
-    let key_item = ItemView::parse(key_item).ok()?;
-    let made = UpdateView::check(program).ok()?.apply(old.as_ref(), &key_item).ok()?;
-    made.map(|attributes| encode_item(&attributes))
+    let old = old.map(Item::read).transpose().ok()?;
+    let key_item = Item::read(key_item).ok()?;
+    UpdateView::check(program).ok()?.updated(old.as_ref(), &key_item).ok()?
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
     use evenkeel_client::expression::Update;
     use evenkeel_model::catalogue::features::LocalIndex;
     use evenkeel_model::index::Projection;
-    use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeyType};
+    use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeyType, encode_item};
 
     #[test]
     fn index_capacity_depends_on_the_old_and_new_item() {

@@ -4,8 +4,9 @@ use crate::data::DataError;
 use evenkeel_dynamodb::ArnKind;
 use evenkeel_dynamodb::reply::{table_arn, table_uuid};
 use evenkeel_dynamodb::request::ExportFormat;
+use evenkeel_model::JobId;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::{ItemView, JobId};
+use evenkeel_model::compact::Item;
 use evenkeel_process::system::{now_ms, random};
 use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File};
 use std::fs;
@@ -52,7 +53,7 @@ impl Folder {
     /// # Errors
     /// It is malformed, or a file cannot be written.
     pub fn add(&mut self, item: &[u8]) -> Result<(), DataError> {
-        match self.export.add_item(&ItemView::parse(item)?) {
+        match self.export.add_item(&Item::read(item)?) {
             Some(full) => write(&self.root, &full),
             None => Ok(()),
         }
