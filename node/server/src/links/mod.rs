@@ -32,7 +32,7 @@ use evenkeel_model::ShardAddr;
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_quic::{ANY_NODE, CloseCode, Connection, ConnectionId, Lane, Role};
-use evenkeel_storage::{FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM};
+use evenkeel_storage::{COMPACT_ITEMS_FROM, FEATURES_FROM, LOG_VERSION_MIN, PACKED_ROWS_FROM, SPLITS_FROM};
 use evenkeel_wire::message::NodeAddress;
 use evenkeel_wire::{Frame, Kind, Refusal, RefusalCode, decode};
 use limits::{
@@ -340,6 +340,12 @@ impl Links {
     fn reads(&self, to: ShardAddr, log_version: u16) -> bool {
         self.links.borrow().get(&to).is_some_and(|link| link.log_version.get() >= log_version)
     }
+
+    /// The same for any core of its node. They all run one binary, and this core may never have linked to that one.
+    fn node_reads(&self, to: ShardAddr, log_version: u16) -> bool {
+        let reads = |link: &Rc<Link>| link.to.node == to.node && link.log_version.get() >= log_version;
+        self.reads(to, log_version) || self.links.borrow().values().any(reads)
+    }
 }
 
 impl Link {
@@ -377,9 +383,16 @@ impl Outbox for Links {
     }
 
     fn reads_features(&self, to: ShardAddr) -> bool {
-        // All cores of a node run the same binary, and this core may never have linked to the target core.
-        let links = self.links.borrow();
-        links.values().any(|link| link.to.node == to.node && link.log_version.get() >= FEATURES_FROM)
+        self.node_reads(to, FEATURES_FROM)
+    }
+
+    fn reads_compact_items(&self, to: ShardAddr) -> bool {
+        self.log_version.get() >= COMPACT_ITEMS_FROM
+            && (to.node == self.own.node || self.node_reads(to, COMPACT_ITEMS_FROM))
+    }
+
+    fn lacks_compact_items(&self, to: ShardAddr) -> bool {
+        !self.reads_compact_items(to) && self.node_reads(to, LOG_VERSION_MIN)
     }
 
     fn repeat(&self, to: ShardAddr, outline: &GroupMessage) -> bool {

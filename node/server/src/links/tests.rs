@@ -529,6 +529,8 @@ fn joins_with_a_wrong_target_or_log_version_are_rejected() {
             let link = two.links.link(one.place);
             assert_eq!(link.log_version.get(), common);
             assert_eq!(two.links.reads_features(one.place), common >= FEATURES_FROM);
+            assert_eq!(two.links.reads_compact_items(one.place), common >= COMPACT_ITEMS_FROM);
+            assert_eq!(two.links.lacks_compact_items(one.place), common < COMPACT_ITEMS_FROM);
         }
         two.links.link(one.place).up.replace(None);
         assert!(
@@ -538,6 +540,8 @@ fn joins_with_a_wrong_target_or_log_version_are_rejected() {
         let neighbour = ShardAddr { shard: ShardId(one.place.shard.0 + 1), ..one.place };
         assert!(two.links.reads_features(neighbour), "it runs the same program");
         assert!(!two.links.reads_splits(neighbour), "but its log may be in an earlier version");
+        assert!(two.links.reads_compact_items(neighbour) && two.links.reads_compact_items(two.place));
+        assert!(!two.links.reads_compact_items(place(5)) && !two.links.lacks_compact_items(place(5)));
     });
 }
 
@@ -564,6 +568,7 @@ fn peers_learn_of_a_log_version_upgrade() {
             joined(&core, &one, &two).await;
             let known = [one.links.reads_splits(two.place), two.links.reads_splits(one.place)];
             assert_eq!(known, [expected; 2], "both logs must be in that version");
+            assert_eq!(one.links.reads_compact_items(two.place), expected);
         }
     });
 }

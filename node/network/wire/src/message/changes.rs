@@ -30,7 +30,7 @@ pub struct IndexRow<'a> {
     /// Its encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The row, encoded by `model::encode_item`; `None` deletes it.
+    /// The row, in an item format that the receiver reads; `None` deletes it.
     #[rkyv(with = Map<InlineAsBox>)]
     pub item: Option<&'a [u8]>,
 }

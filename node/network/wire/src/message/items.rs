@@ -89,7 +89,7 @@ pub struct Put<'a> {
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The item, encoded by `model::encode_item`.
+    /// The item, in an item format that the receiver reads.
     #[rkyv(with = InlineAsBox)]
     pub item: &'a [u8],
 }
@@ -120,7 +120,7 @@ pub struct Update<'a> {
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// The key attributes, encoded by `model::encode_item`. A missing item is created from them.
+    /// The key attributes, in an item format that the receiver reads. A missing item is created from them.
     #[rkyv(with = InlineAsBox)]
     pub key_item: &'a [u8],
     /// The update, encoded by `expression::Update::encode`.

@@ -46,7 +46,7 @@ pub struct TransactAction<'a> {
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// A put's item or an update's key attributes, encoded by `model::encode_item`.
+    /// A put's item or an update's key attributes, in an item format that the receiver reads.
     #[rkyv(with = Map<InlineAsBox>)]
     pub item: Option<&'a [u8]>,
     /// An update's program, encoded by `expression::Update::encode`.
