@@ -9,13 +9,15 @@
 //! | `AskSlowest` | a time in Unix microseconds, in 8 little-endian bytes | only requests since then |
 //! | `LookUps` | the [`RouteDigest`] of the sender's cached results | `RoutesUnchanged` |
 //!
-//! A `Prepare` uses the same place for a [`CallHint`], which earlier releases may ignore too.
+//! A `Prepare` uses the same place for a [`CallHint`], which earlier releases may ignore too. A `RowsMerged` uses it
+//! to report that its region stores compact items.
 
-use crate::Frame;
 use crate::message::{
-    ArchivedAskSlowest, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange, LookupResponse,
-    NodeAddress, RouteVersion,
+    ArchivedAskSlowest, ArchivedGet, ArchivedLookUps, ArchivedPrepare, ArchivedRange, ArchivedRowsMerged,
+    LookupResponse, NodeAddress, RouteVersion, RowsMerged,
 };
+use crate::{Frame, FrameHeader, encode_with, encode_with_hint};
+use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 fn before<'a>(frame: &'a Frame, first_field: &[u8]) -> &'a [u8] {
@@ -65,6 +67,23 @@ impl ArchivedPrepare<'_> {
     pub fn hint(&self, frame: &Frame) -> Option<CallHint> {
         let (id, flag) = before(frame, &self.actions.first()?.key).split_first_chunk()?;
         matches!(flag, [0 | 1]).then(|| CallHint::new(u64::from_le_bytes(*id), flag == [1]))
+    }
+}
+
+impl RowsMerged {
+    /// Encodes the response, with a one-byte hint if the next rows may be compact.
+    #[doc(hidden)]
+    pub fn reply(&self, request: &FrameHeader, accepts_compact: bool) -> Bytes {
+        let hint: &[u8] = if accepts_compact { &[1] } else { &[] };
+        encode_with(&|buffer| encode_with_hint(buffer, hint, self, request.request_id, 0))
+    }
+}
+
+impl ArchivedRowsMerged {
+    /// Whether this response's frame has that hint.
+    #[doc(hidden)]
+    pub fn accepts_compact(&self, frame: &Frame) -> bool {
+        frame.body.len() > size_of::<Self>() && frame.body[0] == 1
     }
 }
 
@@ -171,6 +190,20 @@ mod tests {
             assert_eq!((read.hint(&frame), &*read.actions[0].key), (hint, &b"key"[..]));
         }
         assert_eq!(CallHint::new(0x0201, true).to_bytes(), [1, 2, 0, 0, 0, 0, 0, 0, 1]);
+    }
+
+    #[test]
+    fn a_region_accepts_compact_rows_only_with_a_hint() {
+        use crate::message::RowsMerged;
+        use evenkeel_model::Timestamp;
+        let merged = RowsMerged { floor: Timestamp(1) };
+        let plain = framed(&[], &merged);
+        for accepts in [false, true] {
+            let frame = frame::open(merged.reply(&plain.header, accepts)).unwrap();
+            let read = decode::<RowsMerged>(&frame).unwrap();
+            assert_eq!((read.accepts_compact(&frame), Timestamp::from(&read.floor)), (accepts, merged.floor));
+            assert_eq!(frame.body == plain.body, !accepts);
+        }
     }
 
     #[test]

@@ -3,10 +3,11 @@
 //! Both have every version up to the horizon. Keys that neither has written since must be equal, and only the sum of
 //! their hashes is exchanged. The other keys are listed; where they differ, a write is in flight.
 
-use evenkeel_host::Runtime;
+use crate::rows::to_version_1;
+use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Timestamp;
 use evenkeel_model::item::HEADER_BYTES;
-use evenkeel_partition::VersionedRow;
+use evenkeel_partition::{Partition, VersionedRow};
 use evenkeel_wire::message::{DifferingKey, DigestRange, RangeDigest, RowDigest};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
@@ -21,10 +22,16 @@ pub(crate) struct Comparison {
     pub differences: Vec<DifferingKey>,
 }
 
-pub(crate) async fn digest_rows(runtime: &impl Runtime, rows: Vec<VersionedRow>) -> Vec<RowDigest> {
+/// Hashes items in version 1, so that the digests depend on neither the stored format nor the release.
+pub(crate) async fn digest_rows<D: Disk, R: Runtime>(
+    partition: &Partition<D, R>,
+    runtime: &R,
+    rows: Vec<VersionedRow>,
+) -> Vec<RowDigest> {
     let mut digests = Vec::with_capacity(rows.len());
-    for row in rows {
+    for mut row in rows {
         runtime.yield_if_due().await;
+        to_version_1(partition, &mut row).await;
         digests.push(digest_row(&row));
     }
     digests
@@ -85,7 +92,10 @@ pub(crate) fn compare(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
     use evenkeel_model::global::{ReplicaId, Version};
+    use evenkeel_model::{AttributeValue, Attributes, compact, encode_item};
+    use evenkeel_partition::testing::{GENERATION, WHOLE, with_partition};
     use evenkeel_wire::message::ReplicaLink;
 
     const HORIZON: Timestamp = Timestamp(10);
@@ -133,6 +143,22 @@ mod tests {
             let summed = exchange(&local, &remote, Some(HORIZON), None);
             assert_eq!(summed, listed.differences.is_empty().then_some(listed), "{pair:?}");
         }
+    }
+
+    #[test]
+    fn both_item_formats_have_the_digest_of_version_1() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let shard = with_partition(&runtime, &disk);
+        let partition = shard.serving(WHOLE, GENERATION).unwrap();
+        let item =
+            Attributes::from_iter([("quantities", AttributeValue::Ns(vec![7u64.into(), 900u64.into()]))]);
+        let rows = [encode_item(&item), compact::encode(&item)].map(|item| VersionedRow {
+            key: [1].into(),
+            version: Version::default(),
+            item: Some(item.into()),
+        });
+        let expected = vec![digest_row(&rows[0]); 2];
+        assert_eq!(runtime.block_on(&disk, digest_rows(&partition, &runtime, rows.into())), expected);
     }
 
     #[test]

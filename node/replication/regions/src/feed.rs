@@ -80,7 +80,7 @@ impl<D: Disk, R: Runtime> Source for Feed<'_, D, R> {
             rows.dedup_by(|older, newest| older.key == newest.key);
         }
         self.slicer.yield_if_due().await;
-        Ok((self.follower.encode_rows(&rows, false), next))
+        Ok((self.follower.encode_rows(rows, false).await, next))
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {

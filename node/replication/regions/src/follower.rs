@@ -5,6 +5,7 @@
 use crate::add;
 use crate::notes::SavedState;
 use crate::remote::{CallError, RegionLimits};
+use crate::rows::{merge_requests, to_version_1};
 use crate::shared::Core;
 use crate::signal::Signal;
 use bytes::Bytes;
@@ -12,8 +13,8 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::global::Peer;
 use evenkeel_model::{Slot, Timestamp};
 use evenkeel_partition::{GlobalState, Job, Link, OutgoingPage, Partition, VersionedRow, WriteError};
-use evenkeel_wire::message::{MergeRows, PeerVerification, ReplicaLink, ReplicatedRow, RowsMerged};
-use evenkeel_wire::{Frame, decode, encode};
+use evenkeel_wire::message::{PeerVerification, ReplicaLink, RowsMerged};
+use evenkeel_wire::{Frame, decode};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -54,6 +55,8 @@ pub(crate) struct Follower<D: Disk, R: Runtime> {
     pub changed: Signal,
     /// The recent size of a change in the log.
     change_bytes: Cell<usize>,
+    /// Whether the last response reported that the other region stores compact items.
+    accepts_compact: Cell<bool>,
     pub is_stopped: Cell<bool>,
 }
 
@@ -96,6 +99,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
             applied: Signal::default(),
             changed: Signal::default(),
             change_bytes: Cell::new(CHANGE_BYTES_INITIAL),
+            accepts_compact: Cell::new(false),
             is_stopped: Cell::new(false),
         }
     }
@@ -118,24 +122,30 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         Ok(page)
     }
 
-    /// Encodes rows, unless there are none.
-    pub fn encode_rows(&self, rows: &[VersionedRow], is_resync: bool) -> Option<Bytes> {
-        let rows = rows.iter().map(|row| ReplicatedRow {
-            key: &row.key,
-            time: row.version.time,
-            replica: row.version.replica.0,
-            item: row.item.as_deref(),
-        });
-        let request = MergeRows { link: self.address, is_resync, rows: rows.collect() };
-        (!request.rows.is_empty()).then(|| encode(&request, 0, 0))
+    /// Encodes rows in a format that the other region reads.
+    pub async fn encode_rows(&self, mut rows: Vec<VersionedRow>, is_resync: bool) -> Vec<Bytes> {
+        if !self.accepts_compact.get() {
+            for row in &mut rows {
+                to_version_1(&self.partition, row).await;
+                self.core.runtime.yield_if_due().await;
+            }
+        }
+        merge_requests(self.address, &rows, is_resync)
     }
 
     /// Sends encoded rows. They are durable in the other region on success.
     pub async fn send_rows(&self, request: Bytes) -> Result<(), CallError> {
         let (counts, bytes) = (&self.core.counts, request.len() as u64);
-        let response = self.call(&self.region, request).await.inspect_err(|_| add(&counts.failures, 1))?;
+        let response = self.call(&self.region, request).await.inspect_err(|error| {
+            add(&counts.failures, 1);
+            if matches!(error, CallError::Failed(_)) {
+                // The rows may have reached a node that is not upgraded yet.
+                self.accepts_compact.set(false);
+            }
+        })?;
         let merged = decode::<RowsMerged>(&response).map_err(|error| CallError::Failed(error.to_string()))?;
         self.remote_floor.set(self.remote_floor.get().max((&merged.floor).into()));
+        self.accepts_compact.set(merged.accepts_compact(&response));
         add(&counts.sent_bytes, bytes);
         Ok(())
     }

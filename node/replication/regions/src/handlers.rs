@@ -70,7 +70,8 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
         let page = self.partition.global().scan(&request.lower, upper, rows_max, 2 * PAGE_BYTES).await?;
         let next = page.next.or_else(|| self.partition.row().upper.clone());
         let next = next.filter(|next| upper.is_none_or(|upper| next.as_slice() < upper));
-        let (sum, rows) = summarize(digest_rows(&self.core.runtime, page.rows).await, request);
+        let (sum, rows) =
+            summarize(digest_rows(&self.partition, &self.core.runtime, page.rows).await, request);
         Ok(RangeDigest { next, purged: page.purged, sum, rows })
     }
 

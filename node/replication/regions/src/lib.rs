@@ -26,6 +26,7 @@ mod purge;
 mod remote;
 mod report;
 mod resync;
+mod rows;
 mod shared;
 mod signal;
 mod verifier;

@@ -34,8 +34,8 @@ const BUSY_BACKOFFS: u32 = 5;
 /// The longest delay between those retries.
 const BUSY_DELAY_MAX: Duration = Duration::from_millis(250);
 
-/// An encoded request, if there are rows to send, and the position after them.
-pub(crate) type Batch<P> = (Option<Bytes>, P);
+/// The requests that carry some rows, usually one, and the position after those.
+pub(crate) type Batch<P> = (Vec<Bytes>, P);
 
 /// An ordered sequence of rows, and their receiver.
 pub(crate) trait Source {
@@ -124,7 +124,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
         loop {
             let mut permit = budget.acquire(bytes).await;
             let batch = Box::pin(self.source.read(&from, bytes_max)).await?;
-            bytes = batch.0.as_ref().map_or(0, |request| request.len() + OVERHEAD_BYTES);
+            bytes = batch.0.iter().map(|request| request.len() + OVERHEAD_BYTES).sum();
             if permit.resize(bytes) {
                 return Ok((batch, permit));
             }
@@ -134,11 +134,17 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
 
     async fn deliver(
         &self,
-        (request, next): Batch<S::Position>,
+        (requests, next): Batch<S::Position>,
         _permit: Permit<'_>,
         window: &Window,
     ) -> Result<S::Position, String> {
-        let Some(request) = request else { return Ok(next) };
+        for request in requests {
+            self.send_while_busy(request, window).await?;
+        }
+        Ok(next)
+    }
+
+    async fn send_while_busy(&self, request: Bytes, window: &Window) -> Result<(), String> {
         let (start_ns, mut backoff) = (self.runtime.now_ns(), BACKOFF_MIN);
         let elapsed = || Duration::from_nanos(self.runtime.now_ns() - start_ns);
         loop {
@@ -156,7 +162,7 @@ impl<S: Source, R: Runtime> Pipeline<'_, S, R> {
         if backoff == BACKOFF_MIN {
             window.observe(elapsed());
         }
-        Ok(next)
+        Ok(())
     }
 }
 

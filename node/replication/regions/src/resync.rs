@@ -60,7 +60,7 @@ impl<D: Disk, R: Runtime> Source for Resync<'_, D, R> {
             page.rows.retain(|row| row.item.is_some());
         }
         let next = ResyncCursor { next: page.next, read_bytes: page.bytes, rows: page.rows.len() as u64 };
-        Ok((self.0.encode_rows(&page.rows, true), next))
+        Ok((self.0.encode_rows(page.rows, true).await, next))
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {

@@ -253,7 +253,7 @@ impl<D: Disk, R: Runtime> Follower<D, R> {
         let rows_max = PAGE_BATCHES * core.settings().batch_rows_max;
         let page = partition.global().scan(from, None, rows_max, PAGE_BYTES).await?;
         *read_bytes += page.bytes;
-        let local = digest_rows(&core.runtime, page.rows).await;
+        let local = digest_rows(partition, &core.runtime, page.rows).await;
         let mut request = DigestRange {
             link: self.address,
             lower: from.to_vec(),

@@ -6,6 +6,7 @@ use crate::item_request::{KeyRequest, leader_timeout};
 use crate::response::{Rejection, Response, reply};
 use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::compact::Format;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::write_units;
 use evenkeel_partition::Partition;
@@ -89,7 +90,7 @@ impl<D: Disk, R: Runtime> RegionFeed<D, R> {
                         write_units(row.item.as_deref().map_or(0, stored_item_bytes)),
                     );
                 }
-                Ok(reply(header, &merged))
+                Ok(merged.reply(header, owner.item_format() == Format::Compact))
             }
             Some(Kind::DigestRange) => {
                 let request = DigestRange::from(decode::<DigestRange>(frame)?);

@@ -90,6 +90,7 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
         let mut rows: Vec<ReplicatedRow<'_>> = request.rows.iter().map(ReplicatedRow::from).collect();
         rows.sort_by_key(|row| row.key);
         let (mut pending, mut floor) = (vec![rows.as_slice()], Timestamp::default());
+        let mut accepts_compact = !rows.is_empty();
         for _ in 0..ATTEMPTS_MAX {
             let mut groups = Vec::new();
             for mut rest in pending.drain(..) {
@@ -108,13 +109,17 @@ impl<D: Disk, R: Runtime> RegionRouter<D, R> {
             });
             for (response, (_, rows)) in at_most(FAN_OUT_MAX, merges).await.into_iter().zip(&groups) {
                 match response? {
-                    // Any partition's floor is a horizon of the whole table.
-                    Some(merged) => floor = floor.max((&decode::<RowsMerged>(&merged)?.floor).into()),
+                    Some(response) => {
+                        let merged = decode::<RowsMerged>(&response)?;
+                        // Any partition's floor is a horizon of the whole table.
+                        floor = floor.max((&merged.floor).into());
+                        accepts_compact &= merged.accepts_compact(&response);
+                    }
                     None => pending.push(rows),
                 }
             }
             if pending.is_empty() {
-                return Ok(reply(&frame.header, &RowsMerged { floor }));
+                return Ok(RowsMerged { floor }.reply(&frame.header, accepts_compact));
             }
         }
         Err(no_leader(&origin.table))

@@ -7,6 +7,7 @@ use super::GlobalReplica;
 use super::versions::Versioning;
 use crate::changelog::derived_rows::index_update;
 use crate::error::WriteError;
+use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::encoding::checked;
 use crate::partition::entry_size::{BATCH_BYTES_MAX, WriteSize, check_item_key};
@@ -19,6 +20,7 @@ use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{ItemError, Timestamp};
 use evenkeel_storage::Refused;
 use evenkeel_storage::limits::FRAME_BYTES;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -62,7 +64,7 @@ pub struct RemoteRow<'a> {
     pub key: &'a [u8],
     /// Its version.
     pub version: Version,
-    /// The encoded item; `None` for a tombstone.
+    /// The item in either format; `None` for a tombstone.
     pub item: Option<&'a [u8]>,
 }
 
@@ -107,16 +109,25 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     pub async fn merge(self, batch: &RemoteBatch<'_>) -> Result<Merged, MergeError> {
         self.partition.count_request();
         let slicer = Slicer::new(&self.hub().runtime, Urgency::Low);
+        let mut items = Vec::with_capacity(batch.rows.len());
         for rows in batch.rows.chunks(LATCHED_MAX) {
             slicer.yield_if_due().await;
-            rows.iter().try_for_each(|row| self.check_row(row))?;
+            let mut spent = Cost::default();
+            for row in rows {
+                self.hub().take_turn_in_loop(&mut spent, Cost::of_all(row.item)).await;
+                items.push(self.checked_item(row)?);
+            }
         }
+        // Groups and entries are sized by the items as they will be stored.
+        let rows =
+            batch.rows.iter().zip(&items).map(|(row, item)| RemoteRow { item: item.as_deref(), ..*row });
+        let rows: Vec<RemoteRow<'_>> = rows.collect();
         self.partition.lead().await?;
         let (term, transactions) = (self.partition.lifecycle.term(), self.partition.transactions());
         self.floor_for(batch)?;
         transactions.load_locks().await.map_err(WriteError::from_read)?;
         let mut merge = Merge { batch, term, merged: Merged::default(), locked: Vec::new() };
-        self.merge_rows(&batch.rows, &mut merge).await?;
+        self.merge_rows(&rows, &mut merge).await?;
         for _ in 0..LOCK_WAITS_MAX {
             let Some(first) = merge.locked.first() else { break };
             // No latch is held here: the commit needs it.
@@ -131,7 +142,8 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         Ok(merge.merged)
     }
 
-    fn check_row(self, row: &RemoteRow<'_>) -> Result<(), WriteError> {
+    /// Validates a row, and returns its item in this partition's format.
+    fn checked_item<'r>(self, row: &RemoteRow<'r>) -> Result<Option<Cow<'r, [u8]>>, WriteError> {
         self.partition.check_key(row.key)?;
         check_item_key(row.key)?;
         if !is_item(row.key)
@@ -142,8 +154,10 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                 ItemError::Malformed("a replicated row has an invalid key or version".to_owned()).into()
             );
         }
-        row.item.map(checked).transpose()?;
-        self.partition.check_item(row.item.unwrap_or_default(), 0)
+        let Some(item) = row.item else { return Ok(None) };
+        let (item, _) = checked(item, self.partition.item_format())?;
+        self.partition.check_item(&item, 0)?;
+        Ok(Some(item))
     }
 
     /// The floor, if the batch is of the current membership. There is none before the first horizon.
@@ -225,6 +239,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let _latches = self.partition.latches.hold_all(&keys).await;
         let reads = keys.into_iter().zip(rows).map(|(key, row)| self.read_stored(key, *row));
         let stored = at_most(READ_CONCURRENCY, reads).await;
+        self.hub().take_turn(Cost::of_all(rows.iter().filter_map(|row| row.item))).await;
         // Nothing is awaited from here to the proposals.
         let floor = self.floor_for(merge.batch)?;
         let keeps_ties = self.mutant_enabled(mutants::VERSION_TIE_KEPT);
@@ -289,11 +304,13 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
     /// Sends global indexes an item whose own entry may have had no room for it in the change. A duplicate row does so too:
     /// a failover can lose this entry alone, and the sender then retries.
     fn complete_indexes(self, row: &RemoteRow<'_>, term: u64) -> Result<(), WriteError> {
-        let is_huge = !WriteSize::of(row.key, None, row.item).fits_any_table();
+        // The row may have been converted before this term began.
+        let item = row.item.map(|item| self.partition.item_format().convert(item));
+        let is_huge = !WriteSize::of(row.key, None, item.as_deref()).fits_any_table();
         let is_indexed =
             || self.partition.work.newest().is_some_and(|task| task.table.duties.followed().next().is_some());
         if is_huge && is_indexed() {
-            let changes = vec![index_update(row.key, row.item).encode()];
+            let changes = vec![index_update(row.key, item.as_deref()).encode()];
             self.partition.propose_many(&[], ExtraRows { changes, ..ExtraRows::default() }, term)?;
         }
         Ok(())

@@ -46,7 +46,7 @@ impl Source for &Numbers<'_> {
     }
 
     async fn read(&self, from: &u8, _: usize) -> Result<Batch<u8>, String> {
-        Ok((Some(vec![*from; self.bytes].into()), from + 1))
+        Ok((vec![vec![*from; self.bytes].into()], from + 1))
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {
@@ -154,7 +154,7 @@ impl Source for &SlowReceiver<'_> {
     async fn ready(&self, _: &usize) {}
 
     async fn read(&self, from: &usize, bytes_max: usize) -> Result<Batch<usize>, String> {
-        Ok((Some(vec![0; bytes_max].into()), from + bytes_max))
+        Ok((vec![vec![0; bytes_max].into()], from + bytes_max))
     }
 
     async fn send(&self, request: Bytes) -> Result<(), CallError> {
