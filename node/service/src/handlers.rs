@@ -30,6 +30,8 @@ use crate::context::{Dispatcher, ResponseFuture};
 use crate::detours::locate_node;
 use crate::enrollment::member;
 use crate::gateway::call::Origin;
+use crate::item_request::program_bytes;
+use crate::limits::{BATCH_NS_MAX, BATCH_PAUSE, INLINE_PROGRAM_BYTES_MAX};
 use crate::lookups;
 use crate::request_times::with_times;
 use crate::requests::{TIMED, timed_index};
@@ -45,6 +47,9 @@ use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode};
 use inline::Served;
 use std::cell::LazyCell;
 use std::rc::Rc;
+
+/// Most requests are too cheap to read the clock after each.
+const REQUESTS_PER_CLOCK_READING: usize = 16;
 
 impl<D: Disk, R: Runtime> Service<D, R> {
     /// The only handlers that another region can reach. Each must be idempotent and touch only the origin's table.
@@ -68,7 +73,14 @@ impl<D: Disk, R: Runtime> Service<D, R> {
     pub fn serve(self: &Rc<Self>, channel: &Rc<dyn Channel>, batch: &mut dyn Iterator<Item = Frame>) {
         let (session, began_ns) = (channel.session(), self.context.runtime.now_ns());
         let mut done = [0u32; TIMED.len()];
-        for frame in batch {
+        for number in 1usize.. {
+            let Some(frame) = batch.next() else { break };
+            if number.is_multiple_of(REQUESTS_PER_CLOCK_READING)
+                && self.context.runtime.now_ns().saturating_sub(began_ns) > BATCH_NS_MAX
+            {
+                self.serve_after_pause(Rc::clone(channel), std::iter::once(frame).chain(batch).collect());
+                break;
+            }
             let kind = Kind::from_number(frame.header.kind);
             self.context.counts.begin(kind);
             session.begin();
@@ -91,6 +103,19 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         for (histogram, count) in self.context.counts.latencies.iter().zip(done) {
             (0..count).for_each(|_| histogram.record(*latency_ns));
         }
+    }
+
+    /// Postpones the rest of a batch. A task per request would not help, because ready tasks run before timers.
+    #[cold]
+    fn serve_after_pause(self: &Rc<Self>, channel: Rc<dyn Channel>, frames: Vec<Frame>) {
+        // They count towards the connection's limit meanwhile, which bounds this backlog.
+        frames.iter().for_each(|_| channel.session().begin());
+        let service = Rc::clone(self);
+        self.context.runtime.spawn(async move {
+            service.context.runtime.sleep(BATCH_PAUSE).await;
+            frames.iter().for_each(|_| channel.session().end());
+            service.serve(&channel, &mut frames.into_iter());
+        });
     }
 
     fn spawn_request(self: &Rc<Self>, channel: Rc<dyn Channel>, frame: Frame, began_ns: u64) {
@@ -206,7 +231,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Kind::SeekStream => changes::seek_stream(context, frame).await,
             Kind::AskPartitionReport => self.region_feed.partition_report(frame).await,
             Kind::VerifyReplicas => self.region_router.route_verification(frame).await,
-            Kind::ReadChanges => changes::read_changes(context, frame).await,
+            Kind::ReadChanges => changes::read_changes(context, session, frame).await,
             Kind::RangeOfIndex => self.items.range_of_index(session, frame).await,
             Kind::WeighCollection => local_indexes::weigh_collection(context, frame).await,
             Kind::Prepare => self.items.prepare(session, frame).await,
@@ -272,7 +297,8 @@ impl<D: Disk, R: Runtime> Service<D, R> {
         }
         match kind? {
             kind @ (Kind::Get | Kind::Put | Kind::Delete | Kind::Update)
-                if !is_allowed(&self.context, channel.session(), kind, frame) =>
+                if program_bytes(frame) > INLINE_PROGRAM_BYTES_MAX
+                    || !is_allowed(&self.context, channel.session(), kind, frame) =>
             {
                 None
             }

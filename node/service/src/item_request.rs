@@ -1,6 +1,6 @@
 //! Item requests, read in place from their frames.
 
-use crate::limits::LEADER_TIMEOUT_MAX;
+use crate::limits::{INLINE_PROGRAM_BYTES_MAX, LEADER_TIMEOUT_MAX};
 use crate::response::{Rejection, bad_program, reply};
 use crate::session::Session;
 use bytes::Bytes;
@@ -21,6 +21,16 @@ use std::time::Duration;
 pub(crate) fn leader_timeout(header: &FrameHeader) -> Duration {
     let timeout = Duration::from_micros(header.timeout_us);
     if timeout.is_zero() { LEADER_TIMEOUT_MAX } else { (timeout / 2).min(LEADER_TIMEOUT_MAX) }
+}
+
+/// An upper bound for the size of the programs of a get or write, which is known before they are validated.
+#[inline]
+pub(crate) fn program_bytes(frame: &Frame) -> usize {
+    let bytes = frame.body.len();
+    if bytes > INLINE_PROGRAM_BYTES_MAX && frame.header.kind == Kind::Put as u16 {
+        return bytes - decode::<Put>(frame).map_or(0, |put| put.item.len());
+    }
+    bytes
 }
 
 /// A request for one key, or for several that are routed by the first.

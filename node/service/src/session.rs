@@ -4,7 +4,7 @@ use crate::limits::REQUESTS_IN_FLIGHT_MAX;
 use crate::response::Rejection;
 use bytes::{Bytes, BytesMut};
 use evenkeel_model::{ClusterId, NodeId};
-use evenkeel_wire::frame::{common_version, versions};
+use evenkeel_wire::frame::{COMPACT_ITEMS_SINCE_VERSION, common_version, versions};
 use evenkeel_wire::message::Hello;
 use evenkeel_wire::{
     Frame, FrameHeader, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RefusalCode, decode,
@@ -141,6 +141,12 @@ impl Session {
     #[inline]
     pub(crate) fn is_native(&self) -> bool {
         self.principal.is_client && !self.principal.is_router
+    }
+
+    /// Whether responses may carry items as they are stored. If not, [`crate::old_clients`] converts them.
+    #[inline]
+    pub(crate) fn reads_compact_items(&self) -> bool {
+        self.version.get() >= COMPACT_ITEMS_SINCE_VERSION
     }
 
     #[inline]

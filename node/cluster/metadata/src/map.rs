@@ -13,6 +13,7 @@ use evenkeel_model::catalogue::{
     NodeRow, PartitionRow, RowError, TableRow, TableStatus, nodes_prefix, partitions_prefix, security_prefix,
     tables_prefix, users_prefix,
 };
+use evenkeel_model::compact::Item;
 use evenkeel_model::key::{collection_prefix, decode_key, encode_item_key};
 use evenkeel_model::{
     AttributeValue, Attributes, Ballot, ItemError, ItemView, KeySchema, KeyValue, MemberKind, NodeId,
@@ -421,9 +422,9 @@ fn address_of(node: &NodeRow) -> NodeAddress {
 
 /// The encoded key of an untrusted item, or the smallest key with its partition key.
 fn key_in(schema: &KeySchema, item: &[u8]) -> Option<Vec<u8>> {
-    let item = ItemView::check(item).ok()?;
+    let item = Item::check(item).ok()?;
     let named = [Some(&schema.partition), schema.sort.as_ref()].into_iter().flatten();
-    let known = named.filter_map(|key| Some((key.name.as_str(), item.get(&key.name)?.value.to_value())));
+    let known = named.filter_map(|key| Some((key.name.as_str(), item.get(&key.name)?.to_value())));
     let known: Attributes = known.collect();
     let first = || schema.partition.value_in(&known).ok().map(|partition| collection_prefix(&partition));
     encode_item_key(schema, &known).or_else(first)

@@ -10,6 +10,7 @@ use evenkeel_model::catalogue::streams::{RetiredStream, remnant_of, retired_pref
 use evenkeel_model::catalogue::{
     PartitionRow, Permissions, SettingsChange, is_hidden, nodes_prefix, partitions_prefix, tables_prefix,
 };
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
 use evenkeel_model::key::{decode_key, successor};
 use evenkeel_model::system_rows::collection_of;
@@ -236,7 +237,7 @@ impl<'a> User<'a> {
     /// Nodes deliver a transaction's decision to the tables that its ledger row lists.
     fn open_transaction(&self, item: &[u8]) -> Decision {
         let row =
-            ItemView::check(item).ok().and_then(|row| LedgerRow::from_attributes(&row.to_attributes()).ok());
+            Item::check(item).ok().and_then(|row| LedgerRow::from_attributes(&row.to_attributes()).ok());
         row.iter().flat_map(|row| &row.groups).try_for_each(|(table, _)| self.any_write(table).map(drop))?;
         Ok(Grant::OwnRows)
     }

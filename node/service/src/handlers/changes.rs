@@ -46,11 +46,15 @@ pub(super) fn feed_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>, fram
 
 pub(super) async fn read_changes<D: Disk, R: Runtime>(
     context: &ShardContext<D, R>,
+    session: &Session,
     frame: &Frame,
 ) -> Response {
     let request = ReadChanges::from(decode::<ReadChanges>(frame)?);
     let partition = context.feed_partition(request.partition, request.generation, STREAM_READ_FORWARDED)?;
-    let records = handlers::read_changes(&partition, &request).await?;
+    let mut records = handlers::read_changes(&partition, &request).await?;
+    if let Some(downgrade) = context.downgrade(session) {
+        downgrade.records(&mut records).await;
+    }
     Ok(reply(&frame.header, &records.answer()))
 }
 

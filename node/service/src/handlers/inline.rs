@@ -13,9 +13,10 @@ use evenkeel_admission::AccessKind;
 use evenkeel_control::DropGuard;
 use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::item::stored_item_bytes;
+use evenkeel_model::compact::Format;
+use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::units::read_units;
-use evenkeel_partition::CompletedWrite;
+use evenkeel_partition::{CompletedWrite, is_cheap_to_convert};
 use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, Kind, decode, encode_into};
 use std::rc::Rc;
@@ -37,6 +38,11 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let owner = self.context.owner(&request).ok()?;
         let selection = SelectionView::check(get.hint(frame)).ok()?;
         owner.try_get(&get.key, get.consistent, |item| {
+            let selected = item.map(|item| selection.apply(item));
+            let to_convert = selected.as_deref().filter(|_| !channel.session().reads_compact_items());
+            if to_convert.is_some_and(|item| !is_cheap_to_convert(Format::Archive, item)) {
+                return None;
+            }
             let admitted = self.admission.try_admit(
                 channel.session(),
                 &owner,
@@ -53,10 +59,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 Err(rejection) => return Some(Served::Rejected(rejection)),
             }
             owner.count_request();
-            channel.reply(
-                &frame.header,
-                &GetResponse { item: item.map(|item| selection.apply(item)).as_deref() },
-            );
+            let converted = to_convert.map(|item| Format::Archive.convert(item));
+            channel.reply(&frame.header, &GetResponse { item: converted.as_deref().or(selected.as_deref()) });
             Some(Served::Done)
         })?
     }
@@ -70,6 +74,12 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let (request, session) = (WriteRequest::decode(frame).ok()?, channel.session());
         // Retries are rare, and have their own admission rule.
         let options = request.options().ok().filter(|options| !options.is_repeated)?;
+        // Converting a returned item may have to wait for its turn.
+        if !session.reads_compact_items()
+            && [options.return_old, options.return_new].contains(&ReturnContent::Item)
+        {
+            return None;
+        }
         let owner = self
             .context
             .owner(&request.target)

@@ -6,7 +6,7 @@
 use super::ownership::{check_ledger_read, check_ledger_write, is_user_in_ledger};
 use crate::admission::{Admission, RequestCharge, cost};
 use crate::context::ShardContext;
-use crate::item_request::{KeyRequest, SizesWanted, WriteRequest, leader_timeout};
+use crate::item_request::{KeyRequest, SizesWanted, WriteRequest, leader_timeout, program_bytes};
 use crate::mutants::{THROTTLED_WRITE_APPLIED, WRITE_NOT_CHARGED};
 use crate::pacing::{POLL_INTERVAL, WAIT_MAX};
 use crate::response::{Rejection, Response, bad_program, reply};
@@ -14,6 +14,7 @@ use crate::session::{Channel, Session};
 use evenkeel_admission::AccessKind;
 use evenkeel_expression::SelectionView;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::compact::Format;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
 use evenkeel_partition::{Change, Partition, PendingWrites, WriteError};
@@ -36,6 +37,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     }
 
     pub(super) async fn get(&self, session: &Session, frame: &Frame) -> Response {
+        self.context.shard.take_turn_for_program(program_bytes(frame)).await;
         let get = decode::<Get>(frame)?;
         let selection = SelectionView::check(get.hint(frame)).map_err(bad_program)?;
         let target = KeyRequest::new(&frame.header, &get.partition, &get.generation, &get.key);
@@ -60,6 +62,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             charge.settle(target.key, read_units(bytes, target.leader_only));
         }
         let item = image.as_deref().map(|item| selection.apply(item));
+        if let Some(item) = item.as_deref().filter(|_| !session.reads_compact_items()) {
+            let item = Box::pin(self.context.shard.convert_in_turn(Format::Archive, item)).await;
+            return Ok(reply(&frame.header, &GetResponse { item: Some(&item) }));
+        }
         Ok(reply(&frame.header, &GetResponse { item: item.as_deref() }))
     }
 
@@ -77,6 +83,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     }
 
     pub(super) async fn write(&self, session: &Session, frame: &Frame) -> Response {
+        self.context.shard.take_turn_for_program(program_bytes(frame)).await;
         let request = WriteRequest::decode(frame)?;
         let (target, change) = (&request.target, request.change);
         self.context.counts.count_access(target.id);
@@ -127,11 +134,14 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 result => return Ok::<_, Rejection>(result?),
             }
         };
-        let outcome = self.context.call_owner(session, target, owner, write).await?;
+        let mut outcome = self.context.call_owner(session, target, owner, write).await?;
         if let Some((bill, units)) = bill.zip(cost(outcome.sizes()))
             && !self.context.runtime.mutant_enabled(WRITE_NOT_CHARGED)
         {
             bill.settle(target.key, units);
+        }
+        if let Some(downgrade) = self.context.downgrade(session) {
+            Box::pin(downgrade.write(&mut outcome)).await;
         }
         Ok(SizesWanted::new(session, &terms).reply(target.header, &outcome))
     }

@@ -10,8 +10,8 @@ use crate::response::Rejection;
 use crate::session::Session;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::ledger::{GONE_AT, LedgerRow};
-use evenkeel_model::item::stored_item_bytes;
-use evenkeel_model::{Attribute, AttributeValue, Attributes, ItemView, encode_item};
+use evenkeel_model::compact::{self, Decoded, Item};
+use evenkeel_model::{Attribute, AttributeValue, Attributes};
 use evenkeel_partition::{Change, Partition};
 use evenkeel_wire::Kind;
 use evenkeel_wire::message::RequestName;
@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The attribute of a ledger row that names its user.
 const USER: &str = "user";
 /// Maximum size of a ledger row that only claims a request token.
-const CLAIM_BYTES_MAX: u64 = 256;
+const CLAIM_BYTES_MAX: u32 = 256;
 
 /// The name under which a request is stored. The upper half of an application's token identifies its user.
 pub(super) fn owned_name(session: &Session, name: RequestName) -> RequestName {
@@ -32,22 +32,25 @@ fn tag(user: &str) -> u128 {
     xxh3_64(user.as_bytes()).into()
 }
 
-fn is_own(session: &Session, row: &Attributes) -> bool {
-    matches!(row.get(USER), Some(AttributeValue::S(user)) if session.user() == Some(user.as_str()))
+fn is_own(session: &Session, row: &Item<'_>) -> bool {
+    let owner = row.get(USER).map(|value| value.decode());
+    matches!(owner, Some(Decoded::S(user)) if session.user().map(str::as_bytes) == Some(user))
 }
 
 /// Whether a row is the caller's, and a transaction or a claim.
-fn is_valid(session: &Session, row: &Attributes) -> bool {
-    let is_claim = || row.get(GONE_AT).is_some() && stored_item_bytes(&encode_item(row)) <= CLAIM_BYTES_MAX;
-    is_own(session, row)
-        && (LedgerRow::from_attributes(row).is_ok_and(|row| !row.groups.is_empty()) || is_claim())
+fn is_valid(session: &Session, row: &[u8]) -> bool {
+    let Ok(row) = Item::read(row) else { return false };
+    let is_claim = || row.get(GONE_AT).is_some() && row.header().item_bytes <= CLAIM_BYTES_MAX;
+    is_own(session, &row)
+        && (LedgerRow::from_attributes(&row.to_attributes()).is_ok_and(|row| !row.groups.is_empty())
+            || is_claim())
 }
 
-fn stamp(user: &str, item: &[u8]) -> Option<Attributes> {
-    let mut attributes = ItemView::check(item).ok()?.to_attributes().into_vec();
+fn stamp(user: &str, item: &[u8]) -> Option<Vec<u8>> {
+    let mut attributes = Item::check(item).ok()?.to_attributes().into_vec();
     attributes.retain(|attribute| attribute.name != USER);
     attributes.push(Attribute { name: USER.to_owned(), value: AttributeValue::S(user.to_owned()) });
-    Some(Attributes::new(attributes))
+    Some(compact::encode(&Attributes::new(attributes)))
 }
 
 #[inline]
@@ -65,7 +68,7 @@ pub(super) fn check_ledger_read<D: Disk, R: Runtime>(
     session: &Session,
     row: &[u8],
 ) -> Result<(), Rejection> {
-    match ItemView::parse(row).is_ok_and(|row| is_own(session, &row.to_attributes())) {
+    match Item::read(row).is_ok_and(|row| is_own(session, &row)) {
         true => Ok(()),
         false => Err(not_owner(context, session, Some(Kind::Get))),
     }
@@ -82,22 +85,22 @@ pub(super) async fn check_ledger_write<D: Disk, R: Runtime>(
     let read = async |owner: &Partition<D, R>| owner.get(target.key).await;
     let stored = context.call_owner(session, target, context.owner(target)?, read).await?;
     let denied = || not_owner(context, session, kind);
-    let old = stored.as_deref().map(ItemView::parse).transpose().map_err(|_| denied())?;
-    if old.as_ref().is_some_and(|old| !is_own(session, &old.to_attributes())) {
+    let old = stored.as_deref().map(Item::read).transpose().map_err(|_| denied())?;
+    if old.as_ref().is_some_and(|old| !is_own(session, old)) {
         return Err(denied());
     }
     match request.change {
         Change::Put(item) => {
             let new = session.user().and_then(|user| stamp(user, item)).filter(|new| is_valid(session, new));
-            Ok(Some(encode_item(&new.ok_or_else(denied)?)))
+            Ok(Some(new.ok_or_else(denied)?))
         }
         Change::Update { program, .. } => {
             let is_allowed = match &old {
                 Some(old) => {
-                    matches!(program.apply(Some(old), old), Ok(Some(new)) if is_valid(session, &new))
+                    matches!(program.updated(Some(old), old), Ok(Some(new)) if is_valid(session, &new))
                 }
                 // It must not create the row.
-                None => request.options()?.condition.is_some_and(|condition| !condition.holds(None)),
+                None => request.options()?.condition.is_some_and(|condition| !condition.matches(None)),
             };
             if is_allowed { Ok(None) } else { Err(denied()) }
         }

@@ -18,7 +18,7 @@ use evenkeel_model::units::read_units;
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_partition::{Page, Partition, RangeRequest, ReadError};
 use evenkeel_wire::message::{self, ArchivedRange, Range, Row};
-use evenkeel_wire::{Frame, RefusalCode, decode};
+use evenkeel_wire::{Frame, FrameHeader, RefusalCode, decode};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         self.span(session, frame, range, read).await
     }
 
-    /// Reads a range from one partition after the other.
+    /// Responds with a page of a range.
     pub(super) async fn span(
         &self,
         session: &Session,
@@ -47,17 +47,51 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         range: &ArchivedRange<'_>,
         read: impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
     ) -> Response {
+        self.context.shard.take_turn_for_program(frame.body.len()).await;
         let (id, generation) = ((&range.partition).into(), (&range.generation).into());
         let (header, selection) =
             (&frame.header, SelectionView::check(range.hint(frame)).map_err(bad_program)?);
         self.context.counts.count_access(id);
-        let leader_only = range.consistent;
-        let max_wait = || if leader_only { leader_timeout(header) } else { Duration::ZERO };
-        let mut span = Span { request: range_request(range)?, page: None };
-        let mut next = owners(&self.context, id, generation, &span.request)?;
+        let mut request = range_request(range)?;
+        let mut next = owners(&self.context, id, generation, &request)?;
         let first = next.last().expect("there is one, or an error");
         let charge =
-            self.admission.admit(session, first, AccessKind::Read, read_units(0, leader_only)).await?;
+            self.admission.admit(session, first, AccessKind::Read, read_units(0, range.consistent)).await?;
+        let mut page = loop {
+            let mut page = self.read_page(session, header, range, request.clone(), next, &read).await?;
+            if selection.is_count() || self.select(session, selection, &mut page).await {
+                break page;
+            }
+            // Truncating the page would falsify its counts, which include the items that the filter has dropped.
+            assert!(request.bytes_max > 1, "a page of one item fits into a frame");
+            request.bytes_max /= 2;
+            next = owners(&self.context, id, generation, &request)?;
+        };
+        if let Some(charge) = charge {
+            // What follows the last item is read next.
+            let key = page.last.as_deref().unwrap_or(&range.lower);
+            charge.settle(key, read_units(page.scanned_bytes, range.consistent));
+        }
+        if selection.is_count() {
+            let count = std::mem::take(&mut page.items).len() as u32;
+            return Ok(reply(header, &message::CountedPage { page: answer(&page), count }));
+        }
+        Ok(reply(header, &answer(&page)))
+    }
+
+    /// Reads from one partition after the other, starting with the last of `next`.
+    async fn read_page(
+        &self,
+        session: &Session,
+        header: &FrameHeader,
+        range: &ArchivedRange<'_>,
+        request: RangeRequest<'_>,
+        mut next: Vec<Rc<Partition<D, R>>>,
+        read: &impl AsyncFn(&Partition<D, R>, RangeRequest<'_>) -> Result<Page, ReadError>,
+    ) -> Result<Page, Rejection> {
+        let (id, generation) = ((&range.partition).into(), (&range.generation).into());
+        let max_wait = || if range.consistent { leader_timeout(header) } else { Duration::ZERO };
+        let mut span = Span { request, page: None };
         while let Some(owner) = next.pop() {
             let Some(rest) = span.rest() else {
                 if !self.context.runtime.mutant_enabled(RANGE_ENDS_AT_SPLIT) {
@@ -87,15 +121,11 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         if id == PartitionId::CATALOGUE {
             hide_rows(&self.context, session, &mut page);
         }
-        if let Some(charge) = charge {
-            // What follows the last item is read next.
-            let key = page.last.as_deref().unwrap_or(&range.lower);
-            charge.settle(key, read_units(page.scanned_bytes, leader_only));
-        }
-        if selection.is_count() {
-            let count = std::mem::take(&mut page.items).len() as u32;
-            return Ok(reply(header, &message::CountedPage { page: answer(&page), count }));
-        }
+        Ok(page)
+    }
+
+    /// Reduces items to the needed parts, in a format that the session reads. Returns whether they fit into a frame.
+    async fn select(&self, session: &Session, selection: SelectionView<'_>, page: &mut Page) -> bool {
         for (_, item) in &mut page.items {
             let selected = selection.apply(item);
             if selected.len() < item.len() {
@@ -103,7 +133,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                 self.context.runtime.yield_if_due().await;
             }
         }
-        Ok(reply(header, &answer(&page)))
+        match self.context.downgrade(session) {
+            Some(downgrade) => downgrade.page(&mut page.items).await,
+            None => true,
+        }
     }
 }
 

@@ -45,15 +45,21 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             self.admission.admit(session, &owner, AccessKind::Write, least).await?
         };
         let call = async |owner: &Partition<D, R>| {
+            let programs = prepare.actions.iter().flat_map(|action| [&action.program, &action.condition]);
+            let program_bytes = programs.filter_map(|program| program.as_deref()).map(<[u8]>::len).sum();
+            self.context.shard.take_turn_for_program(program_bytes).await;
             check_prepared(&self.context, session, Kind::Prepare, owner, prepare.transaction.into()).await?;
             let name = owned_name(session, (&prepare.request).into());
             Ok::<_, Rejection>(transactions::prepare_in(owner, prepare, name, hint).await?)
         };
-        let outcome = self.context.call_owner(session, &target, owner, call).await?;
+        let mut outcome = self.context.call_owner(session, &target, owner, call).await?;
         let sizes = outcome.sizes();
         // No sizes means that it was already charged.
         if let Some(charge) = charge.filter(|_| !sizes.is_empty()) {
             charge.settle(key, twice(sizes.into_iter().map(write_units)));
+        }
+        if let Some(downgrade) = self.context.downgrade(session) {
+            downgrade.prepare(&mut outcome.prepared).await;
         }
         Ok(reply(&frame.header, &outcome.answer()))
     }
@@ -83,7 +89,10 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let least = twice(wanted.keys.iter().map(|_| read_units(0, true)));
         let charge = self.admission.admit(session, &owner, AccessKind::Read, least).await?;
         let call = async |owner: &Partition<D, R>| transactions::transact_get_in(owner, wanted).await;
-        let together = self.context.call_owner(session, &target, owner, call).await?;
+        let mut together = self.context.call_owner(session, &target, owner, call).await?;
+        if let Some(downgrade) = self.context.downgrade(session) {
+            downgrade.transactional_read(&mut together).await?;
+        }
         if let Some(charge) = charge {
             let sizes = together.items.iter().map(|(_, item)| item.as_deref().map_or(0, stored_item_bytes));
             charge.settle(key, twice(sizes.map(|bytes| read_units(bytes, true))));
