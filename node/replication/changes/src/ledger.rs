@@ -17,8 +17,9 @@ use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::features::ledger::{self, LedgerRow, State, decided_in};
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
-use evenkeel_model::{ItemView, Timestamp, encode_item};
+use evenkeel_model::{Timestamp, encode_item};
 use evenkeel_partition::{Job, Partition};
 use evenkeel_wire::message::{Delete, Finish, PartitionLocation, Update, WriteOptions};
 use std::time::Duration;
@@ -122,6 +123,7 @@ async fn decide<W: Transport>(
     transaction: u128,
 ) -> Result<Option<(LedgerRow, u64)>, String> {
     let key = ledger::key(transaction);
+    // In version 1, which every node reads.
     let key_item = encode_item(&ledger::key_attributes(transaction));
     let is_pending = Condition::equals(ledger::STATE, State::Pending.value()).encode();
     let program = Program::set(ledger::STATE, State::Cancelled.value()).encode();
@@ -149,7 +151,7 @@ async fn decide<W: Transport>(
         reply => return Err(format!("the ledger {}", reply.failure())),
     };
     let Some(old) = old else { return Ok(None) };
-    let attributes = ItemView::check(&old).map_err(|error| error.to_string())?.to_attributes();
+    let attributes = Item::check(&old).map_err(|error| error.to_string())?.to_attributes();
     let mut row = LedgerRow::from_attributes(&attributes).map_err(|error| error.to_string())?;
     if is_cancelled {
         row.state = State::Cancelled;
@@ -258,26 +260,26 @@ mod tests {
                 let value = AttributeValue::N(DECIDED.into());
                 attributes.push(Attribute { name: ledger::DECIDED.to_owned(), value });
             }
-            let row = encode_item(&Attributes::new(attributes));
+            let row = evenkeel_model::compact::encode(&Attributes::new(attributes));
             Cluster { row: RefCell::new(Some(row)), ..Cluster::default() }
         }
 
         /// Evaluates an update as a partition would.
         fn update(&self, request: &Update<'_>) -> WorkerReply {
             let old = self.row.borrow().clone();
-            let item = old.as_deref().map(|old| ItemView::check(old).unwrap());
-            if !ConditionView::check(request.terms.condition.unwrap()).unwrap().holds(item.as_ref()) {
+            let item = old.as_deref().map(|old| Item::check(old).unwrap());
+            if !ConditionView::check(request.terms.condition.unwrap()).unwrap().matches(item.as_ref()) {
                 return WorkerReply::ConditionFailed { old };
             }
-            let key = ItemView::check(request.key_item).unwrap();
-            let new = UpdateView::check(request.program).unwrap().apply(item.as_ref(), &key).unwrap();
-            self.row.replace(new.map(|new| encode_item(&new)));
+            let key = Item::check(request.key_item).unwrap();
+            let new = UpdateView::check(request.program).unwrap().updated(item.as_ref(), &key).unwrap();
+            self.row.replace(new);
             WorkerReply::Written { old }
         }
 
         fn state(&self) -> Option<State> {
             let row = self.row.borrow();
-            let row = ItemView::check(row.as_deref()?).unwrap().to_attributes();
+            let row = Item::check(row.as_deref()?).unwrap().to_attributes();
             Some(LedgerRow::from_attributes(&row).unwrap().state)
         }
     }

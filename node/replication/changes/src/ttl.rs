@@ -11,8 +11,9 @@ use crate::shared::Shared;
 use crate::transport::Transport;
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ShardAddr;
 use evenkeel_model::catalogue::features::ledger;
-use evenkeel_model::{AttributeValue, ItemView, ShardAddr};
+use evenkeel_model::compact::{Decoded, Item};
 use evenkeel_partition::{ExpiredRow, Job, Partition, Retry, SweepResult, WriteError};
 use std::time::Duration;
 
@@ -42,8 +43,8 @@ fn remaining_ms(at_ms: u64, delay: Duration, wall_ns: u64) -> u64 {
 
 /// The transaction id of a ledger row.
 fn transaction_in(row: &[u8]) -> Option<u128> {
-    match ItemView::parse(row).ok()?.to_attributes().get(ledger::ID)? {
-        AttributeValue::B(id) => Some(u128::from_be_bytes(id.as_slice().try_into().ok()?)),
+    match Item::read(row).ok()?.get(ledger::ID)?.decode() {
+        Decoded::B(id) => Some(u128::from_be_bytes(id.try_into().ok()?)),
         _ => None,
     }
 }

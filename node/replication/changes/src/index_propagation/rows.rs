@@ -2,9 +2,8 @@
 
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::{Cause, Change};
-use evenkeel_model::index::project;
-use evenkeel_model::item::{HEADER_BYTES, outline};
-use evenkeel_model::{ItemView, KeySchema, Slot};
+use evenkeel_model::compact::Item;
+use evenkeel_model::{KeySchema, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A put or delete of an index row.
@@ -12,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Row {
     /// The slot of the source change.
     pub slot: Slot,
-    /// Encoded by `model::encode_item`; `None` for a delete.
+    /// The encoded row; `None` for a delete.
     pub item: Option<Vec<u8>>,
 }
 
@@ -36,34 +35,31 @@ impl<'a> IndexMapper<'a> {
         change.cause == Cause::Refill && change.index == self.index.table
     }
 
-    /// Adds the row updates derived from a change in a slot.
-    pub fn add(&self, slot: Slot, change: &Change<'_>, rows: &mut Rows) {
+    /// Adds the row updates derived from a change in a slot. Returns the compact row that it puts, if any.
+    pub fn add<'r>(&self, slot: Slot, change: &Change<'_>, rows: &'r mut Rows) -> Option<&'r mut Vec<u8>> {
         if change.cause == Cause::Refill && !self.is_backfill(change) {
-            return;
+            return None;
         }
         let row = |image: Option<&[u8]>| self.row(change.key, image?);
         let (old, new) = (row(change.old), row(change.new));
         // A partial old image may omit attributes that the row had.
         if change.old_is_whole && old == new {
-            return;
+            return None;
         }
         if let Some((key, _)) = old {
             rows.insert(key, Row { slot, item: None });
         }
-        if let Some((key, item)) = new {
-            rows.insert(key, Row { slot, item: Some(item) });
-        }
+        let (key, item) = new?;
+        let row = rows.entry(key).or_insert(Row { slot, item: None });
+        row.slot = slot;
+        Some(row.item.insert(item))
     }
 
     /// The index row of an item. `None` if a key attribute is missing, or has an invalid value that predates the index.
     fn row(&self, table_key: &[u8], image: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
-        let item = ItemView::parse(image).ok()?;
-        let values = self.index.key.values(&self.index.name, &item).ok()??;
-        let row = match &self.held {
-            Some(names) => project(&item, Some(names)),
-            None => [&outline(item.header().item_bytes), &image[HEADER_BYTES..]].concat(),
-        };
-        Some((self.index.key.global(&values, table_key), row))
+        let item = Item::read(image).ok()?;
+        let values = self.index.key.indexed_values(&self.index.name, &item).ok()??;
+        Some((self.index.key.global(&values, table_key), item.project(self.held.as_ref())))
     }
 }
 
@@ -71,9 +67,10 @@ impl<'a> IndexMapper<'a> {
 mod tests {
     use super::*;
     use evenkeel_model::catalogue::features::IndexStatus;
+    use evenkeel_model::compact::{self, Format};
     use evenkeel_model::index::{IndexKey, Projection};
     use evenkeel_model::key::{KeyValue, encode_key};
-    use evenkeel_model::{AttributeValue, KeyAttribute, KeyType, TableId, encode_item};
+    use evenkeel_model::{AttributeValue, KeyAttribute, KeyType, TableId};
 
     fn attribute(name: &str) -> KeyAttribute {
         KeyAttribute { name: name.to_owned(), key_type: KeyType::S }
@@ -94,7 +91,9 @@ mod tests {
     fn item(pairs: &[(&str, &str)]) -> Vec<u8> {
         let value = |text: &str| AttributeValue::S(text.to_owned());
         let own = [("id", value("i"))];
-        encode_item(&own.into_iter().chain(pairs.iter().map(|&(name, text)| (name, value(text)))).collect())
+        compact::encode(
+            &own.into_iter().chain(pairs.iter().map(|&(name, text)| (name, value(text)))).collect(),
+        )
     }
 
     fn key_in(group: &str) -> Vec<u8> {
@@ -160,6 +159,14 @@ mod tests {
         assert_eq!(rows(&all, Cause::Request, false).len(), 1, "the old row may have had more");
         let kept = [item(&[("group", "a"), ("kept", "x")]), item(&[("group", "a")])].map(Some);
         assert_eq!(rows(&kept, Cause::Request, true).len(), 1);
+    }
+
+    #[test]
+    fn both_item_formats_give_the_same_row() {
+        let new = item(&[("group", "a"), ("kept", "x")]);
+        let old = Format::Archive.convert(&new).into_owned();
+        let expected = Rows::from([(key_in("a"), row(1, Some(new.clone())))]);
+        assert_eq!(rows(&[None, Some(old), Some(new)], Cause::Request, true), expected);
     }
 
     #[test]
