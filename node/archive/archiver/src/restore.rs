@@ -12,6 +12,7 @@ use crate::request::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Re
 use evenkeel_host::join::unless;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, RowError};
+use evenkeel_model::compact::Format;
 use evenkeel_model::{
     AttributeValue, Attributes, ItemError, ItemView, PartitionId, Source, encode_item, system_rows,
 };
@@ -62,6 +63,11 @@ enum RestoreError {
     /// The partition cannot be created on this shard.
     #[error(transparent)]
     Here(#[from] CreateError),
+    /// The items are in a format that this cluster has not adopted.
+    #[error(
+        "the archive holds compact items, which need WAL version 8; run `evenkeel rollout --finish` first"
+    )]
+    Format,
     /// The command has not been repeated recently.
     #[error("the control plane stopped requesting this partition's restore")]
     Abandoned,
@@ -103,6 +109,7 @@ impl RestoreError {
             RestoreError::Here(_)
             | RestoreError::Early(_)
             | RestoreError::Row(_)
+            | RestoreError::Format
             | RestoreError::Abandoned => Duration::ZERO,
         }
     }
@@ -233,21 +240,29 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
         let (row, local_indexes) = split_row(row)?;
         let mut items = Some(self.context.store_proxy.rebuild(wanted).items());
         let (fault, is_faulty) = (RefCell::new(None), Notify::new());
+        // Only a successful rebuild may signal the end of the items.
+        let fail = async |error: RestoreError| {
+            fault.replace(Some(error));
+            is_faulty.notify_one();
+            pending::<()>().await;
+        };
+        let accepts_compact = self.context.shard.can_restore_compact_items(&read_row(&row)?);
         let next = async || {
             while let Some(reading) = items.as_mut() {
                 if let Some(Item { key, image }) = reading.next().await {
                     load.bytes_done.set(load.bytes_done.get() + (key.len() + image.len()) as u64);
                     if takes(&key, local_indexes.as_deref()) {
+                        // Converting is no option: members that load independently must store the same bytes.
+                        if !accepts_compact && Format::of(&image) == Format::Compact {
+                            fail(RestoreError::Format).await;
+                        }
                         let item: KeyAndImage = (Rc::from(key), Rc::from(image));
                         return Some(item);
                     }
                 } else if let Some(reading) = items.take()
                     && let Err(error) = ended(reading.end().await, &plan)
                 {
-                    // Only a successful rebuild may signal the end of the items.
-                    fault.replace(Some(error));
-                    is_faulty.notify_one();
-                    pending::<()>().await;
+                    fail(error.into()).await;
                 }
             }
             None
@@ -255,7 +270,7 @@ impl<D: Disk, R: Runtime> Loads<D, R> {
         let founding = self.context.shard.begin_with_content(&row, plan.end, plan.time, next);
         match unless(is_faulty.notified(), founding).await {
             Some(founded) => Ok(founded?),
-            None => Err(fault.take().expect("the error was stored before").into()),
+            None => Err(fault.take().expect("the error was stored before")),
         }
     }
 

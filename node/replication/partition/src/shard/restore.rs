@@ -21,7 +21,8 @@ use evenkeel_model::{Ballot, Generation, PartitionId, ReplicaDescriptor, Timesta
 use evenkeel_paxos::{MEMBERS_MAX, Member, MemberId};
 use evenkeel_storage::engine::Content;
 use evenkeel_storage::{
-    KeyAndImage, LoadError, NewPartition, PartitionError, Position, RecoveredPartition, Refused, WalFailed,
+    COMPACT_ITEMS_FROM, KeyAndImage, LoadError, NewPartition, PartitionError, Position, RecoveredPartition,
+    Refused, WalFailed,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -70,6 +71,13 @@ struct InitialState {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
+    /// Whether a new group may begin with compact items. They must not reach a node that can still be rolled back.
+    pub fn can_restore_compact_items(&self, row: &PartitionRow) -> bool {
+        let outbox = &self.core.hub.config.outbox;
+        self.log_version() >= COMPACT_ITEMS_FROM
+            && !row.founders.iter().any(|founder| outbox.lacks_compact_items(founder.place))
+    }
+
     /// Creates an initial member from the items that `next` returns in ascending order, as of `base`. `time` is the
     /// highest timestamp up to there. Durable on return. Does nothing if the partition or a descendant already exists.
     /// A concurrent drop cancels it.
