@@ -4,12 +4,10 @@
 
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, LocalIndex, Stream, StreamView};
+use evenkeel_model::compact::{Decoded, Item};
 use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::key::{encode_key, even_bounds};
-use evenkeel_model::{
-    ArchivedAttributeValue, AttributeValue, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, Number,
-    TableId,
-};
+use evenkeel_model::{AttributeValue, KeyAttribute, KeySchema, KeyType, KeyValue, TableId};
 
 /// The counter attribute.
 pub const VALUE: &str = "value";
@@ -155,6 +153,11 @@ pub fn mark(mark: u64) -> NamedAttribute {
     (MARK, number(mark))
 }
 
+/// An item without its header, which says when it was written. Equal items give equal bytes in either format.
+pub fn body(image: &[u8]) -> Vec<u8> {
+    Item::read(image).expect("a stored item is intact").body().to_vec()
+}
+
 /// Who has written a stored item, if it says so.
 pub fn writer_of(image: &[u8]) -> Option<u64> {
     number_in(image, MARK)
@@ -162,8 +165,8 @@ pub fn writer_of(image: &[u8]) -> Option<u64> {
 
 /// The number in an attribute of a stored item.
 pub fn number_in(image: &[u8], attribute: &str) -> Option<u64> {
-    match &ItemView::parse(image).ok()?.get(attribute)?.value {
-        ArchivedAttributeValue::N(number) => Number::from_archived(number)?.to_string().parse().ok(),
+    match Item::read(image).ok()?.get(attribute)?.decode() {
+        Decoded::N(number) => number.to_string().parse().ok(),
         _ => None,
     }
 }

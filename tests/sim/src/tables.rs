@@ -10,7 +10,7 @@
 //! It needs a snapshot of all partitions while they are quiescent.
 
 use crate::cluster::{CLIENTS_TABLE, Catalogue};
-use crate::items::{self, Items, UNTIL, number_in, writer_of};
+use crate::items::{self, Items, UNTIL, body, number_in, writer_of};
 use crate::names::LEDGER_TABLE;
 use crate::routes::Part;
 use crate::transactions::{OTHER_WRITERS, TransactionPlan, Transactions};
@@ -18,12 +18,13 @@ use evenkeel_history::serial::{self, Chain, Version};
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::GlobalIndex;
 use evenkeel_model::changes::{Cause, Change, FeedPosition, Head};
+use evenkeel_model::compact::Item;
 use evenkeel_model::global::deleted_key;
 use evenkeel_model::hex::Hex;
-use evenkeel_model::index::{Projection, local_key, project, projected};
-use evenkeel_model::item::{HEADER_BYTES, is_system_row};
+use evenkeel_model::index::{Projection, local_key, projected};
+use evenkeel_model::item::is_system_row;
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
-use evenkeel_model::{ItemView, KeyAttribute, TableId, Timestamp};
+use evenkeel_model::{KeyAttribute, TableId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -96,13 +97,8 @@ struct Record {
     mark: Option<u64>,
 }
 
-/// A row without its header, which says when it was written.
-fn body(image: &[u8]) -> &[u8] {
-    &image[HEADER_BYTES..]
-}
-
-fn view(image: &[u8]) -> ItemView<'_> {
-    ItemView::parse(image).expect("partitions hold whole items")
+fn view(image: &[u8]) -> Item<'_> {
+    Item::read(image).expect("partitions hold whole items")
 }
 
 impl Content {
@@ -250,7 +246,7 @@ impl Tables {
     fn check_global(&self, index: &GlobalIndex) -> Result<(), String> {
         let key = &index.key;
         let row = |item: &[u8], image: &[u8]| {
-            let values = key.values(&index.name, &view(image)).ok()??;
+            let values = key.indexed_values(&index.name, &view(image)).ok()??;
             Some((
                 key.global(&values, item),
                 projection(&index.projection, key.partition.iter().chain(&key.sort), image),
@@ -265,7 +261,7 @@ impl Tables {
         let mut rows = BTreeMap::new();
         for index in &self.features.local {
             let row = |item: &[u8], image: &[u8]| {
-                let value = index.sort.value_for(&index.name, &view(image)).ok()??;
+                let value = index.sort.indexed_value(&index.name, &view(image)).ok()??;
                 let row = projection(&index.projection, [&index.sort].into_iter(), image);
                 Some((local_key(index.id, &value, item)?, row))
             };
@@ -278,7 +274,7 @@ impl Tables {
         let mut keys: BTreeSet<&[u8]> = self.clients.records.keys().map(Vec::as_slice).collect();
         keys.extend(self.clients.items.keys().map(|key| &**key));
         for key in keys {
-            let mut last: Option<&[u8]> = None;
+            let mut last = None;
             for (turn, record) in self.clients.records(key) {
                 if record.old.as_deref().map(body) != last {
                     return Err(format!(
@@ -376,7 +372,7 @@ pub fn lacking(index: &GlobalIndex, found: &BTreeSet<Rc<[u8]>>, lower: &[u8], ro
     content.add(lower, rows);
     content.items.iter().find_map(|(key, image)| {
         let item = view(image);
-        let values = index.key.values(&index.name, &item).ok()??;
+        let values = index.key.indexed_values(&index.name, &item).ok()??;
         let is_old = item.header().slot < since;
         let is_lacking = is_old && !found.contains(&index.key.global(&values, key)[..]);
         is_lacking.then(|| format!("index {} is filled, and lacks {:?}", index.name, item.to_attributes()))
@@ -393,7 +389,7 @@ fn projection<'a>(
     let mut names: Vec<&str> = keys.map(|key| key.name.as_str()).collect();
     names.push(&schema.partition.name);
     names.extend(schema.sort.iter().map(|sort| sort.name.as_str()));
-    project(&view(image), projected(kept, names.into_iter()).as_ref())
+    view(image).project(projected(kept, names.into_iter()).as_ref())
 }
 
 /// Compares the rows of an index with those that it should have.

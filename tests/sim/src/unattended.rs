@@ -8,10 +8,9 @@ use crate::replicas::Local;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::SettingsChange;
+use evenkeel_model::compact::Item;
 use evenkeel_model::key::{KeyAttribute, KeySchema, KeyType, KeyValue, encode_key};
-use evenkeel_model::{
-    AttributeValue, Attributes, ItemView, MemberKind, NodeStatus, PartitionId, encode_item,
-};
+use evenkeel_model::{AttributeValue, Attributes, MemberKind, NodeStatus, PartitionId, encode_item};
 use evenkeel_node_service::enrollment::Bootstrap;
 use evenkeel_wire::message::{
     Billing, ClusterState, CreateTable, CreateTableWith, DescribeCluster, Get, GetResponse, Put, Written,
@@ -188,7 +187,7 @@ impl Schedule {
                     .map_err(|error| error.to_string())?
                     .item
                     .as_ref()
-                    .map(|item| ItemView::check(item).expect("it is intact").to_attributes()))
+                    .map(|item| Item::check(item).expect("it is intact").to_attributes()))
             };
             if self.until("a read", read).await? != Some(item(number, round)) {
                 return Err(format!("the last write of key {number} is lost"));

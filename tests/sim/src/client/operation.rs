@@ -9,7 +9,7 @@ use evenkeel_caller::{self as caller, Caller, Change, Error, GetItem, Options, T
 use evenkeel_expression::{Action, Condition, Path, SetOperand, Update};
 use evenkeel_history::{Consistency, Image, Outcome, Request};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::{AttributeValue, encode_item};
+use evenkeel_model::{AttributeValue, compact};
 use evenkeel_wire::message::{Attempt, WriteOptions};
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ impl Operation {
             }
             _ => None,
         };
-        let item = encode_item(&item.into_iter().collect());
+        let item = compact::encode(&item.into_iter().collect());
         Operation { request, key: shape.encoded(key), item, program: update.encode(), condition }
     }
 

@@ -6,13 +6,13 @@
 use super::transactions::options;
 use super::transport::SimTransport;
 use crate::cluster::CLIENTS_TABLE;
+use crate::items::body;
 use crate::names::table_name;
 use evenkeel_caller::{Caller, Error, FeedShard, Transport};
 use evenkeel_model::PartitionId;
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::{Change, FeedPosition};
 use evenkeel_model::hex::Hex;
-use evenkeel_model::item::HEADER_BYTES;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -116,8 +116,7 @@ impl Consumer {
 
     fn consume(&self, position: FeedPosition, image: &[u8]) -> Result<(), String> {
         let (_, change) = Change::parse(image).ok_or("a malformed record")?;
-        let [old, new] =
-            [change.old, change.new].map(|image| image.map(|image| image[HEADER_BYTES..].to_vec()));
+        let [old, new] = [change.old, change.new].map(|image| image.map(body));
         let mut histories = self.histories.borrow_mut();
         let history = histories.entry(change.key.to_vec()).or_default();
         let last = history.positions.last().copied();

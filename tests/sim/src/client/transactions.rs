@@ -18,7 +18,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::Random;
 use evenkeel_model::catalogue::features::LEDGER;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
-use evenkeel_model::{AttributeValue, Attributes, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, compact};
 use evenkeel_wire::message::WriteOptions;
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
@@ -201,7 +201,7 @@ fn actions(table: &Arc<TableRow>, items: &Items, txn: &TransactionPlan) -> Vec<T
     let mut increment = Update::set(MARK, items::mark(txn.number).1);
     increment.actions.push(Action::Add(Path::attribute(VALUE), AttributeValue::N(1.into())));
     let update = |&key: &usize| {
-        let key_item = encode_item(&Attributes::from_iter(items.key_attributes(key)));
+        let key_item = compact::encode(&Attributes::from_iter(items.key_attributes(key)));
         action(key, TransactKind::Update { program: increment.encode(), key_item }, None)
     };
     let check = |(key, mark)| {
@@ -278,7 +278,7 @@ async fn renew_session(client: &SimTransport, table: &TableRow, random: &mut Ran
     let numbers = [(VALUE, value), (UNTIL, until)];
     let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
     let own = items::identity(&id).into_iter().chain([items::mark(random.bits() | SESSION_MARK)]);
-    let item = encode_item(&own.chain(numbers).chain(items::group(value.cast_signed())).collect());
+    let item = compact::encode(&own.chain(numbers).chain(items::group(value.cast_signed())).collect());
     let write = WriteItem {
         table,
         key: &items::encode_id(&id),

@@ -16,6 +16,7 @@ use evenkeel_caller::{
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::compact::Format;
 use evenkeel_wire::message::{LookUps, Lookup, LookupResponse, LookupTarget, Prepare, RouteVersion};
 use evenkeel_wire::{Frame, Kind, RefusalCode, decode, encode, frame};
 use std::cell::{Cell, RefCell};
@@ -219,7 +220,9 @@ impl SimTransport {
         }
         let (to, id) = (core_of(link.place), self.random());
         let mut buffer = BytesMut::new();
-        encode(RequestWriter { buffer: &mut buffer, request_id: id, timeout_us });
+        // A retry may thus differ in format from its first attempt, as during an upgrade.
+        let item_format = if id.is_multiple_of(4) { Format::Archive } else { Format::Compact };
+        encode(RequestWriter { buffer: &mut buffer, request_id: id, timeout_us, item_format });
         let request = frame::open(buffer.freeze()).expect("the client encodes valid frames");
         if self.once_in(self.faults.replay_once_in) {
             self.replay_later(to, &request);

@@ -3,12 +3,11 @@
 use super::oracle::Read;
 use super::simulation::Simulation;
 use super::{Checked, KEYS, MS, NAMES};
-use crate::items::{UNTIL, number_in, writer_of};
+use crate::items::{UNTIL, body, number_in, writer_of};
 use crate::names::part;
 use crate::replicas::contents::all_rows;
 use crate::tables::Tables;
 use evenkeel_model::global::Version;
-use evenkeel_model::item::HEADER_BYTES;
 
 impl Simulation {
     /// Ends all faults, and runs all checks.
@@ -128,7 +127,7 @@ impl Simulation {
                     is_final: true,
                 });
                 oracle.check_stream(replica, key, &tables.history(&encoded))?;
-                found.push(item.map(|item| ((value, Version::of(item)), &item[HEADER_BYTES..])));
+                found.push(item.map(|item| ((value, Version::of(item)), body(item))));
             }
             oracle.check_reads(key)?;
             if found.iter().any(|item| *item != found[0]) {

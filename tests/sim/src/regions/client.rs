@@ -15,7 +15,7 @@ use evenkeel_caller::{
 use evenkeel_expression::{Condition, Update};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{TableRow, TableStatus};
-use evenkeel_model::{AttributeValue, encode_item};
+use evenkeel_model::{AttributeValue, compact};
 use evenkeel_wire::message::WriteOptions;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ impl Simulation {
         let numbers = [(MARK, mark), (VALUE, mark)].into_iter().chain(until_s.map(|until| (UNTIL, until)));
         let numbers = numbers.map(|(name, number)| (name, AttributeValue::N(number.into())));
         let group = items::group(mark.cast_signed() * 1_000);
-        encode_item(&self.items.key_attributes(key).into_iter().chain(numbers).chain(group).collect())
+        compact::encode(&self.items.key_attributes(key).into_iter().chain(numbers).chain(group).collect())
     }
 
     /// A region's table, and the number of that replica.
@@ -102,7 +102,7 @@ impl Simulation {
             Action::Delete => TransactKind::Delete,
             Action::Update => TransactKind::Update {
                 program: Update::set(MARK, items::mark(mark).1).encode(),
-                key_item: encode_item(&self.items.key_attributes(key).into_iter().collect()),
+                key_item: compact::encode(&self.items.key_attributes(key).into_iter().collect()),
             },
             _ => TransactKind::Put(self.item(key, mark, until_s)),
         };

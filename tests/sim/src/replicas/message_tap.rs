@@ -6,6 +6,7 @@ use crate::links::{FramedLinks, messages};
 use crate::names::partition_number;
 use crate::watch::PromiseChecker;
 use evenkeel_model::catalogue::{PartitionRow, partitions_prefix};
+use evenkeel_model::compact::Item;
 use evenkeel_model::{ItemView, MemberKind, PartitionId, ShardAddr};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_paxos::Message;
@@ -100,7 +101,7 @@ pub fn check_read(member: &Local, item: Option<&[u8]>, watch: &PromiseChecker) {
         watch.report(format!("member {} has no content, and answers an eventual read", member.member()));
     }
     let Some(image) = item else { return };
-    let slot = ItemView::check(image).expect("a stored item is whole").header().slot;
+    let slot = Item::check(image).expect("a stored item is whole").header().slot;
     if slot > member.applied() {
         let (member, applied) = (member.member(), member.applied());
         watch.report(format!(

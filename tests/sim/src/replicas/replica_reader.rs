@@ -4,7 +4,8 @@
 
 use super::{Local, LocalShard};
 use crate::watch::PromiseChecker;
-use evenkeel_model::{ItemView, Slot, Timestamp};
+use evenkeel_model::compact::Item;
+use evenkeel_model::{Slot, Timestamp};
 use evenkeel_partition::{Page, RangeRequest, ReadError};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -80,7 +81,7 @@ pub async fn all_items(member: Rc<Local>) -> Result<Page, ReadError> {
 /// Whether timestamps follow write order, also across a split.
 fn is_in_order(page: &Page) -> bool {
     let written = |(_, image): &(Rc<[u8]>, Rc<[u8]>)| {
-        let header = ItemView::parse(image).expect("a stored item is whole").header();
+        let header = Item::read(image).expect("a stored item is whole").header();
         (header.slot, header.timestamp)
     };
     let mut written: Vec<(Slot, Timestamp)> = page.items.iter().map(written).collect();
