@@ -38,7 +38,7 @@ const USERS: [(&str, &str); 5] = [
     ("manager", "manage:orders*,import:files"),
     ("other", "read:others,write:others,manage:others"),
 ];
-const ONE_SHARD: [&str; 6] = ["--nodes", "1", "--zones", "1", "--cores-per-node", "1"];
+pub const ONE_SHARD: [&str; 6] = ["--nodes", "1", "--zones", "1", "--cores-per-node", "1"];
 
 /// Writes a client configuration for an identity in the cluster's certificate directory.
 pub fn client_file(dev: &Dev, identity: &str) -> PathBuf {
@@ -69,7 +69,11 @@ async fn create_table(client: &Client, name: &str) {
 }
 
 /// A transaction part that deletes one item.
-fn prepare((partition, generation): (PartitionId, Generation), key: &[u8], is_alone: bool) -> Prepare<'_> {
+pub fn prepare(
+    (partition, generation): (PartitionId, Generation),
+    key: &[u8],
+    is_alone: bool,
+) -> Prepare<'_> {
     let action = TransactAction {
         kind: ActionKind::Delete,
         return_old_on_failure: false,

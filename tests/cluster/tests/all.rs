@@ -28,6 +28,7 @@ mod import_cases;
 mod import_files;
 mod index_settings;
 mod inspect;
+mod item_formats;
 mod load;
 mod load_balancers;
 mod lost_cluster;

@@ -1,11 +1,12 @@
 //! Rolling upgrade from the previous release, and rollback, under load. Once the new formats are adopted, the old
-//! binary must leave the disk untouched, or still run if the WAL version is unchanged.
+//! binary must leave the disk untouched, or still run if the WAL version is unchanged. Its router must keep working.
 //!
 //! `EVENKEEL_FORMER` names the old binary; `cargo xtask long upgrade` builds it. `EVENKEEL_MINUTES` sets how long the
 //! cycle repeats; it runs at least once.
 
 use evenkeel_cluster_tests::applications::{Applications, TABLE};
 use evenkeel_cluster_tests::{Cluster, binary, data_directory};
+use evenkeel_model::compact::Format;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -76,6 +77,24 @@ impl Upgraded {
         applications.more(REQUESTS).await;
         self.sums = applications.stop(&mut self.cluster.http().await).await;
         self.check().await;
+    }
+
+    /// Runs the router of another release, and rewrites half of the stock through it. That table then has the item formats
+    /// of both releases.
+    async fn serve_through(&mut self, program: &Path) {
+        let router = self.cluster.process_count() - 1;
+        self.cluster.stop(router).await;
+        self.cluster.respawn(router, program).await;
+        let applications = Applications::start(&self.cluster.address, &self.sums);
+        let mut http = self.cluster.http().await;
+        for item in self.stock.iter().step_by(2) {
+            http.put(STOCK, &item.parse().expect("it is JSON")).await;
+        }
+        applications.more(REQUESTS).await;
+        self.sums = applications.stop(&mut http).await;
+        self.check().await;
+        let stored = self.cluster.client.items(STOCK).scan().await.expect("the table is readable");
+        assert!(stored.iter().any(|item| Format::of(item.received()) == Format::Compact));
     }
 
     /// With one node exchanged, finalizing must change no WAL, and must fail if the releases differ.
@@ -172,6 +191,8 @@ async fn a_cluster_upgrades_and_rolls_back_under_load_until_finalized() {
     assert!(!upgraded.versions().await.contains("rollout"), "none waits");
     let has_new_format = upgraded.log_version().await > former_log;
     assert_eq!(advises_finish, has_new_format, "`node versions` reports logs that wait, and only those");
+    upgraded.cluster.until_synced().await;
+    upgraded.serve_through(&former).await;
     upgraded.exchange(present).await;
     match has_new_format {
         true => upgraded.expect_refusal_by(&former).await,

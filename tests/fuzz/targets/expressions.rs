@@ -6,7 +6,8 @@ use evenkeel_dynamodb::expression::{
     Placeholders, parse_condition, parse_key_condition, parse_projection, parse_update,
 };
 use evenkeel_expression::{ConditionView, UpdateView};
-use evenkeel_model::{AttributeValue, Attributes, ItemView, Number, encode_item};
+use evenkeel_model::compact::{self, Item};
+use evenkeel_model::{AttributeValue, Attributes, Number};
 use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ fn placeholders() -> Placeholders {
 
 fn item() -> Vec<u8> {
     let number = |value: u64| AttributeValue::N(Number::from(value));
-    encode_item(&Attributes::from_iter([
+    compact::encode(&Attributes::from_iter([
         ("a", AttributeValue::S("text".to_owned())),
         ("b", AttributeValue::L(vec![number(1), AttributeValue::Null])),
         ("c", number(3)),
@@ -39,16 +40,16 @@ fuzz_target!(|data: &[u8]| {
     let Ok(text) = std::str::from_utf8(text) else { return };
     let placeholders = placeholders();
     let item = item();
-    let view = ItemView::parse(&item).expect("encoded above");
-    let key = encode_item(&Attributes::default());
-    let key = ItemView::parse(&key).expect("encoded above");
+    let view = Item::check(&item).expect("encoded above");
+    let key = compact::encode(&Attributes::default());
+    let key = Item::check(&key).expect("encoded above");
     match which % 4 {
         0 => {
             if let Ok(condition) = parse_condition("ConditionExpression", text, &placeholders) {
                 let program = condition.encode();
                 let checked = ConditionView::check(&program).expect("what is parsed can be run");
-                checked.holds(Some(&view));
-                checked.holds(None);
+                checked.matches(Some(&view));
+                checked.matches(None);
             }
         }
         1 => {
@@ -56,8 +57,8 @@ fuzz_target!(|data: &[u8]| {
                 let program = update.encode();
                 let checked = UpdateView::check(&program).expect("what is parsed can be run");
                 for before in [Some(&view), None] {
-                    if let Ok(Some(after)) = checked.apply(before, &key) {
-                        ItemView::check(&encode_item(&after)).expect("what is made can be stored");
+                    if let Ok(Some(after)) = checked.updated(before, &key) {
+                        Item::check(&after).expect("what is made can be stored");
                     }
                 }
             }

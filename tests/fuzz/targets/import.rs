@@ -1,6 +1,7 @@
 //! What the targets `csv` and `ion` share: reading a file for a table whose key is `p` (S).
 
-use evenkeel_model::{ItemView, KeyAttribute, KeySchema, KeyType, encode_item};
+use evenkeel_model::compact::{self, Item};
+use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
 use evenkeel_transfer::convert::Change;
 use evenkeel_transfer::input::Text;
 use evenkeel_transfer::records::{Notation, Records};
@@ -27,7 +28,7 @@ pub fn read(data: &[u8], notation: Option<Notation>, chunk_bytes: usize) -> Vec<
     let mut found = Vec::new();
     while let Some(record) = records.next_record(&schema).expect("memory is readable") {
         if let Ok(Change { item: Some(item), .. }) = &record.change {
-            assert_eq!(ItemView::parse(&encode_item(item)).expect("a valid item").to_attributes(), *item);
+            assert_eq!(Item::check(&compact::encode(item)).expect("a valid item").to_attributes(), *item);
         }
         found.push((record.line, record.change.ok()));
         assert!(found.len() <= data.len(), "every record consumes input");

@@ -1,19 +1,23 @@
-//! Untrusted items and programs fail validation or run safely.
+//! Untrusted programs fail validation or run safely.
 //!
 //! The input is used both raw and as mutations of a valid archive, since most bugs involve an inner reference or
 //! length.
 
 #![no_main]
 
+mod mutation;
+
 use evenkeel_expression::{
     Action, Comparator, Condition, ConditionView, Logic, Operand, Path, SetOperand, Step, Test, Update,
     UpdateView,
 };
-use evenkeel_model::{AttributeValue, Attributes, ItemView, Number, encode_item};
+use evenkeel_model::compact::{self, Item};
+use evenkeel_model::{AttributeValue, Attributes, Number};
 use libfuzzer_sys::fuzz_target;
+use mutation::changed;
 
 fn item() -> Vec<u8> {
-    encode_item(&Attributes::from_iter([
+    compact::encode(&Attributes::from_iter([
         ("a", AttributeValue::S("text".to_owned())),
         ("b", AttributeValue::L(vec![AttributeValue::N(Number::from(1u64)), AttributeValue::Null])),
         ("c", AttributeValue::Ss(vec!["x".to_owned(), "y".to_owned()])),
@@ -43,42 +47,24 @@ fn update() -> Vec<u8> {
     update.encode()
 }
 
-/// A valid archive with changes: each is a place and what is mixed into the byte there.
-fn changed(mut valid: Vec<u8>, changes: &[u8]) -> Vec<u8> {
-    for change in changes.chunks_exact(3) {
-        let at = usize::from(u16::from_le_bytes([change[0], change[1]])) % valid.len();
-        valid[at] ^= change[2];
-    }
-    valid
-}
-
 fuzz_target!(|data: &[u8]| {
     let Some((which, rest)) = data.split_first() else { return };
     let stored = item();
-    let view = ItemView::parse(&stored).expect("encoded above");
-    let bytes = match which % 6 {
-        0..3 => rest.to_vec(),
-        3 => changed(condition(), rest),
-        4 => changed(update(), rest),
-        _ => changed(item(), rest),
+    let view = Item::check(&stored).expect("encoded above");
+    let bytes = match which % 4 {
+        0..2 => rest.to_vec(),
+        2 => changed(condition(), rest),
+        _ => changed(update(), rest),
     };
-    match which % 3 {
-        0 => {
-            if let Ok(condition) = ConditionView::check(&bytes) {
-                condition.holds(Some(&view));
-                condition.holds(None);
-            }
+    if which % 2 == 0 {
+        if let Ok(condition) = ConditionView::check(&bytes) {
+            condition.matches(Some(&view));
+            condition.matches(None);
         }
-        1 => {
-            if let Ok(update) = UpdateView::check(&bytes) {
-                let _ = update.apply(Some(&view), &view);
-                let _ = update.apply(None, &view);
-            }
-        }
-        _ => {
-            if let Ok(item) = ItemView::check(&bytes) {
-                let again = encode_item(&item.to_attributes());
-                ItemView::check(&again).expect("what was read can be stored");
+    } else if let Ok(update) = UpdateView::check(&bytes) {
+        for before in [Some(&view), None] {
+            if let Ok(Some(after)) = update.updated(before, &view) {
+                Item::check(&after).expect("the result of an update can be stored");
             }
         }
     }

@@ -6,12 +6,13 @@ use evenkeel_dynamodb::request::{
     BatchGetItem, BatchWriteItem, CreateTable, DeleteItem, GetItem, PutItem, Query, Scan, SimpleParser,
     UpdateItem, UpdateTable,
 };
-use evenkeel_model::{Attributes, ItemView, encode_item};
+use evenkeel_model::Attributes;
+use evenkeel_model::compact::{self, Item};
 use libfuzzer_sys::fuzz_target;
 
 fn stored_and_read_again(item: &Attributes) {
-    let stored = encode_item(item);
-    let view = ItemView::check(&stored).expect("what was accepted can be stored");
+    let stored = compact::encode(item);
+    let view = Item::check(&stored).expect("what was accepted can be stored");
     assert_eq!(&view.to_attributes(), item);
 }
 
@@ -20,13 +21,13 @@ fn fast_path_agrees(body: &[u8]) {
     if let Some(simple) = parser.get_item(body) {
         let GetItem { table, key, consistent, capacity, .. } = GetItem::parse(body).expect("a valid request");
         assert_eq!((simple.table, simple.consistent, simple.capacity), (&*table, consistent, capacity));
-        assert_eq!(simple.item, encode_item(&key));
+        assert_eq!(simple.item, compact::encode(&key));
     }
     if let Some(simple) = parser.put_item(body) {
         let PutItem { write, item } = PutItem::parse(body).expect("a valid request");
         assert_eq!((simple.table, simple.capacity), (&*write.table, write.capacity));
         assert!(simple.write.is_none_or(|found| found == write));
-        assert_eq!(simple.item, encode_item(&item));
+        assert_eq!(simple.item, compact::encode(&item));
     }
 }
 

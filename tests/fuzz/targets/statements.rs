@@ -6,9 +6,8 @@ use evenkeel_dynamodb::partiql::{Read, Statement, StatementOptions};
 use evenkeel_dynamodb::request::{Capacity, TransactWrite};
 use evenkeel_expression::{Condition, ConditionView, UpdateView};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::{
-    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, Number, TableId, encode_item,
-};
+use evenkeel_model::compact::{self, Item};
+use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, Number, TableId};
 use libfuzzer_sys::fuzz_target;
 
 const TERMS: StatementOptions =
@@ -21,7 +20,7 @@ fn table() -> TableRow {
 }
 
 fn item() -> Vec<u8> {
-    encode_item(&Attributes::from_iter([
+    compact::encode(&Attributes::from_iter([
         ("pk", AttributeValue::S("a".to_owned())),
         ("sk", AttributeValue::N(Number::from(1u64))),
         ("l", AttributeValue::L(vec![AttributeValue::Null])),
@@ -32,8 +31,8 @@ fn runs(condition: Option<&Condition>) {
     let Some(condition) = condition else { return };
     let program = condition.encode();
     let checked = ConditionView::check(&program).expect("what is planned can be run");
-    checked.holds(Some(&ItemView::parse(&item()).expect("encoded above")));
-    checked.holds(None);
+    checked.matches(Some(&Item::check(&item()).expect("encoded above")));
+    checked.matches(None);
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -56,16 +55,16 @@ fuzz_target!(|data: &[u8]| {
     }
     match statement.write(&table(), TERMS) {
         Ok(TransactWrite::Put(put)) => {
-            ItemView::check(&encode_item(&put.item)).expect("what is inserted can be stored");
+            Item::check(&compact::encode(&put.item)).expect("what is inserted can be stored");
         }
         Ok(TransactWrite::Update(update)) => {
             runs(update.write.condition.as_ref());
             let program = update.update.encode();
             let checked = UpdateView::check(&program).expect("what is planned can be run");
-            let (before, key) = (item(), encode_item(&update.key));
-            let view = |stored| ItemView::parse(stored).expect("encoded above");
-            if let Ok(Some(after)) = checked.apply(Some(&view(&before)), &view(&key)) {
-                ItemView::check(&encode_item(&after)).expect("what is made can be stored");
+            let (before, key) = (item(), compact::encode(&update.key));
+            let view = |stored| Item::check(stored).expect("encoded above");
+            if let Ok(Some(after)) = checked.updated(Some(&view(&before)), &view(&key)) {
+                Item::check(&after).expect("what is made can be stored");
             }
         }
         Ok(TransactWrite::Delete(delete)) => runs(delete.write.condition.as_ref()),

@@ -4,7 +4,7 @@ use evenkeel_host::Mutant;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{
     AttributeValue, Attributes, Generation, KeyAttribute, KeySchema, KeyType, NodeId, ReplicaDescriptor,
-    ShardAddr, ShardId, encode_item,
+    ShardAddr, ShardId, compact,
 };
 use evenkeel_partition::{OUTCOME_TTL_NS, Partition};
 use evenkeel_paxos::{MemberId, MemberKind};
@@ -30,7 +30,7 @@ pub fn descriptor(core: usize) -> ReplicaDescriptor {
 }
 
 pub fn item(text: &str) -> Vec<u8> {
-    encode_item(&Attributes::from_iter([("text", AttributeValue::S(text.to_owned()))]))
+    compact::encode(&Attributes::from_iter([("text", AttributeValue::S(text.to_owned()))]))
 }
 
 pub fn on_demand_table(name: &str) -> CreateTable {

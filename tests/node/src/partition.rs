@@ -21,6 +21,7 @@ mod feed;
 mod global;
 mod idempotency;
 mod inline;
+mod item_formats;
 mod key_watch;
 mod leadership;
 mod leases;

@@ -33,6 +33,11 @@ impl Peer {
 
     /// Connects to the node with this id, if it is up.
     pub async fn connect_to(path: &Path, node: usize) -> Option<Peer> {
+        Peer::with_version(path, node, PROTOCOL_VERSION).await
+    }
+
+    /// The same as a peer that speaks only this request version.
+    pub async fn with_version(path: &Path, node: usize, version: u16) -> Option<Peer> {
         let file: ClientFile = toml::from_str(&fs::read_to_string(path).unwrap()).unwrap();
         let [ca, certificate, key] = [file.tls.ca, file.tls.certificate, file.tls.key]
             .map(|name| fs::read(path.with_file_name(name)).unwrap());
@@ -46,12 +51,7 @@ impl Peer {
         let endpoint = Endpoint::client((local, 0).into()).unwrap();
         let connecting = endpoint.connect_with(config, address, tls::SERVER_NAME).unwrap();
         let peer = Peer(Mutex::new(connecting.await.ok()?.open_bi().await.unwrap()));
-        let hello = Hello {
-            cluster: None,
-            version_min: PROTOCOL_VERSION,
-            version_max: PROTOCOL_VERSION,
-            incarnation: 1,
-        };
+        let hello = Hello { cluster: None, version_min: version, version_max: version, incarnation: 1 };
         assert_eq!(peer.call(&request(&hello)).await.header.kind, Kind::Welcome as u16);
         Some(peer)
     }

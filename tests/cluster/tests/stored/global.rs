@@ -1,10 +1,14 @@
 //! A table of 564a2dec becomes global. Its region is then lost, and rejoins after a restore and after a recovery.
+//!
+//! The table holds items of both formats, and its new replica only compact ones.
 
 use super::{assert_same, expected, items_of, scanned, stored, unpack};
 use crate::disaster_recovery::survivor;
+use evenkeel_cluster_tests::archive::restore_backup;
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::regions::{Region, replica_update, start};
-use evenkeel_cluster_tests::{Dev, data_directory, until};
+use evenkeel_cluster_tests::{Dev, data_directory, native, until};
+use evenkeel_model::compact::Format;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,6 +27,24 @@ async fn assert_holds(region: &Region, orders: &BTreeSet<String>) {
     assert_eq!(region.json_of(&["region", "verify", TABLE])["comparisons"][0]["items"], orders.len());
 }
 
+/// Rewrites some items unchanged, which makes them compact. The table must then pass a scrub, a backup and its restore.
+async fn mix_formats(dev: &Dev, orders: &BTreeSet<String>) {
+    let (http, client) = (&mut dev.http().await, native::connect(&dev.client_file()).await);
+    let (items, _) = http.pages("Scan", json!({ "TableName": TABLE })).await;
+    // Leaders learn of the adoption when their peers have reconnected.
+    until!({
+        http.put_all(TABLE, items.iter().step_by(40).cloned()).await;
+        let stored = client.items(TABLE).scan().await.expect("the table is readable");
+        let has = |format| stored.iter().any(|item| Format::of(item.received()) == format);
+        has(Format::Archive) && has(Format::Compact)
+    });
+    let backup = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": "mixed" })).await;
+    restore_backup(http, &backup["BackupDetails"]["BackupArn"], "restored").await;
+    assert_same(&items_of(http, "restored", TABLE).await, orders, "in the backup");
+    http.delete_table("restored").await;
+    dev.text_of(&["partition", "scrub", TABLE]);
+}
+
 fn replica_id(region: &Region) -> u64 {
     region.json_of(&["region", "status"])["global_tables"][0]["replica_id"].as_u64().expect("it is global")
 }
@@ -37,6 +59,8 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
     let dev = Dev::start(&data);
     let finished = dev.text_of(&["rollout", "--finish"]);
     assert!(finished.starts_with(concat!("version ", env!("CARGO_PKG_VERSION"))), "{finished}");
+    mix_formats(&dev, &orders).await;
+    let all_orders = orders.clone();
     dev.stop();
     let (dev, [us, eu]) = start(directory.path(), REGIONS, &[]).await;
     us.replicate(TABLE, &eu).await;
@@ -47,6 +71,7 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
     let lost = spare.path().join("lost");
     fs::rename(&data, &lost).unwrap();
     let (url, into) = (format!("file://{}/archive", lost.display()), data.to_str().unwrap());
+    printed(&["archive", "verify", "--content", "--table", TABLE, "--url", &url]).await;
     let restore = ["restore", "cluster", "--url", &url, "--cluster", into];
     for rebuild in [&restore[..], &["recover", &survivor(&lost, 1), "--into", into, "--yes"]] {
         fs::create_dir(&data).unwrap();
@@ -55,6 +80,14 @@ async fn a_table_of_564a2dec_becomes_global_and_a_rebuilt_region_rejoins_as_a_ne
         printed(rebuild).await;
         let table = us.describe(TABLE).await;
         assert!(table["TableStatus"] == "ACTIVE" && table["Replicas"].is_null(), "{table}");
+        // Unlike the archive, a survivor does not lag.
+        if rebuild[0] == "recover" {
+            assert_same(
+                &items_of(&mut us.http().await, TABLE, TABLE).await,
+                &all_orders,
+                "after the recovery",
+            );
+        }
         // The rebuilt region has this item, which must not return.
         let item = orders.pop_first().unwrap().parse::<Value>().unwrap()["item"].take();
         eu.call("DeleteItem", &json!({ "TableName": TABLE, "Key": { "pk": item["pk"], "sk": item["sk"] } }))

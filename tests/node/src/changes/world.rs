@@ -11,6 +11,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures, TableRow};
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::{IndexKey, Projection, project};
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::system_rows::split_key;
@@ -303,7 +304,7 @@ impl World {
         let all =
             RangeRequest { lower: &[], upper: None, reverse: false, items_max, bytes_max, filter: None };
         let page = self.run(partition.range(all)).unwrap();
-        let item = |image: &[u8]| ItemView::parse(image).unwrap().to_attributes();
+        let item = |image: &[u8]| Item::check(image).unwrap().to_attributes();
         page.items.iter().map(|(key, image)| (key.to_vec(), item(image))).collect()
     }
 

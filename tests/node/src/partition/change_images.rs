@@ -5,9 +5,10 @@ use crate::partition::world::*;
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::StreamView;
 use evenkeel_model::changes::Change;
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::Projection;
 use evenkeel_model::key::encode_key;
-use evenkeel_model::{AttributeValue, ItemView, KeyValue};
+use evenkeel_model::{AttributeValue, KeyValue};
 use evenkeel_storage::wal::record::{Payload, record_bytes};
 use evenkeel_storage::{Entry, Operation};
 
@@ -56,7 +57,7 @@ fn a_change_has_the_attributes_that_the_view_and_the_indexes_need() {
         let Some(Operation::Put { image, .. }) = entry.operations.last() else { panic!("{entry:?}") };
         let change = Change::parse(image).unwrap().1;
         let counts = [change.old, change.new]
-            .map(|image| ItemView::parse(image.unwrap()).map_or(0, |item| item.attributes().len()));
+            .map(|image| Item::check(image.unwrap()).map_or(0, |item| item.attributes().len()));
         assert_eq!(counts, expected, "{view:?}, {index:?}, {group}");
         assert_eq!([change.old_is_whole, change.new_is_whole], expected.map(|count| count == 2));
     }

@@ -3,7 +3,8 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_host::{Mutant, Runtime};
-use evenkeel_model::{ItemView, Timestamp};
+use evenkeel_model::Timestamp;
+use evenkeel_model::compact::Item;
 use evenkeel_partition::WriteError;
 use evenkeel_partition::mutants::SECOND_LEFT_OPEN;
 use evenkeel_storage::Position;
@@ -33,7 +34,7 @@ fn stays_closed(seed: u64, mutants: &'static [Mutant]) -> bool {
     put(&mut world, next, 12, "late").unwrap().unwrap();
     let partition = world.partition(next);
     let late = world.run(SECOND, async move { partition.get(&[12]).await }).unwrap().unwrap().unwrap();
-    let header = ItemView::check(&late).unwrap().header();
+    let header = Item::check(&late).unwrap().header();
     assert!(header.slot > closed.slot);
     header.timestamp > time
 }

@@ -30,7 +30,7 @@ fn tamper(world: &mut World, core: usize, number: u8) {
 }
 
 /// Runs a comparison and returns its result.
-fn compared(world: &mut World, leader: usize) -> Comparison {
+pub fn compared(world: &mut World, leader: usize) -> Comparison {
     let number = begin_comparison(world, leader);
     let is_over = |world: &World| world.partition(leader).scrub().comparison().is_over;
     assert!(world.until(60 * SECOND, is_over), "{:?}", world.partition(leader).scrub().comparison());

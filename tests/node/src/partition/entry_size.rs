@@ -6,6 +6,7 @@ use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::LocalIndex;
 use evenkeel_model::changes::{self, FeedPosition};
+use evenkeel_model::compact::Format;
 use evenkeel_model::index::Projection;
 use evenkeel_model::item::{HEADER_BYTES, ReturnContent, set_aside};
 use evenkeel_model::key::encode_key;
@@ -18,15 +19,16 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn start() -> (World, usize) {
+fn start(format: Format) -> (World, usize) {
     let mut world = World::new(5, 1 << 20);
     world.instant_disks = true;
+    world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     let leader = world.leader();
     (world, leader)
 }
 
 fn start_without_packed_rows() -> (World, usize) {
-    let (world, leader) = start();
+    let (world, leader) = start(Format::Archive);
     world.network.lacks_packed_rows.set(true);
     (world, leader)
 }
@@ -35,9 +37,9 @@ fn key(sort: u64) -> Vec<u8> {
     encode_key(&partition_key("a"), Some(&KeyValue::N(sort.into())))
 }
 
-/// A valid item that takes 28 bytes per element in stored form.
+/// A valid item that takes 28 bytes per element in version 1.
 fn zeros(count: usize) -> Vec<u8> {
-    item_of(&[("list", AttributeValue::L(vec![number(0); count]))])
+    archive_of(&[("list", AttributeValue::L(vec![number(0); count]))])
 }
 
 fn write(world: &mut World, core: usize, item: Option<Vec<u8>>) -> Result<(), WriteError> {
@@ -52,7 +54,7 @@ fn write(world: &mut World, core: usize, item: Option<Vec<u8>>) -> Result<(), Wr
 }
 
 /// Prepares `count` puts of an item.
-fn prepare(world: &mut World, core: usize, count: u64, item: Vec<u8>) -> Result<(), WriteError> {
+pub fn prepare(world: &mut World, core: usize, count: u64, item: Vec<u8>) -> Result<(), WriteError> {
     let (partition, time) = (world.partition(core), Timestamp(world.runtime.wall_ns()));
     let preparing = async move {
         let keys: Vec<_> = (0..count).map(key).collect();
@@ -76,7 +78,7 @@ fn prepare(world: &mut World, core: usize, count: u64, item: Vec<u8>) -> Result<
     Ok(())
 }
 
-fn commit(world: &mut World, core: usize, count: u64) {
+pub fn commit(world: &mut World, core: usize, count: u64) {
     let (partition, decided) = (world.partition(core), Timestamp(world.runtime.wall_ns()));
     let committing = async move {
         partition.transactions().finish(1, true, decided).await.unwrap();
@@ -94,7 +96,7 @@ fn is_too_large(result: Result<(), WriteError>) -> bool {
 
 #[test]
 fn a_commit_counts_the_rows_of_local_indexes() {
-    let (mut world, leader) = start();
+    let (mut world, leader) = start(Format::Compact);
     let index = |id| LocalIndex { id, projection: Projection::All, ..by_value().local.remove(0) };
     renew(&mut world, leader, 2, TableFeatures { local: (1..=5).map(index).collect(), ..stream(2) }).unwrap();
     let item = item_of(&[("value", number(1)), ("bytes", AttributeValue::B(vec![0; 50_000]))]);
@@ -138,8 +140,8 @@ fn no_put_makes_a_larger_row_than_followers_accept_and_the_largest_item_can_be_d
 }
 
 #[test]
-fn the_largest_items_are_committed_streamed_and_returned_to_a_retry() {
-    let (mut world, leader) = start();
+fn the_largest_packed_items_are_committed_streamed_and_returned_to_a_retry() {
+    let (mut world, leader) = start(Format::Archive);
     renew(&mut world, leader, 2, stream(2)).unwrap();
     let (old, new) = (zeros(204_000), zeros(204_001));
     let padded = [&old[..HEADER_BYTES], &[0; 1_000_000], &old[HEADER_BYTES..]].concat();

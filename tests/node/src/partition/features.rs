@@ -16,7 +16,7 @@ use evenkeel_partition::{Change, ExpiredRow, Outcome, WriteError, WriteOptions};
 type Record = (u8, Option<String>, Option<String>);
 
 /// All changes in the feed at a core, whose items have texts.
-fn records(world: &mut World, core: usize) -> Vec<Record> {
+pub fn records(world: &mut World, core: usize) -> Vec<Record> {
     let partition = world.partition(core);
     let read = async move { partition.changelog().changes(FeedPosition::default(), 1000, usize::MAX).await };
     let page = world.run(5 * SECOND, read).unwrap().unwrap();
@@ -29,7 +29,7 @@ fn records(world: &mut World, core: usize) -> Vec<Record> {
     page.rows.iter().map(|(_, image)| record(image)).collect()
 }
 
-fn record(key: u8, old: &str, new: &str) -> Record {
+pub fn record(key: u8, old: &str, new: &str) -> Record {
     let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     (key, some(old), some(new))
 }

@@ -9,6 +9,7 @@ use crate::partition::world::*;
 use evenkeel_expression::ConditionView;
 use evenkeel_host::Mutant;
 use evenkeel_model::catalogue::{PlannedSplit, TableFeatures};
+use evenkeel_model::compact::Format;
 use evenkeel_model::global::{Peer, ReplicaId, ReplicationConfig, Version};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{KeyValue, PartitionId, Slot, Timestamp};
@@ -39,7 +40,13 @@ fn config() -> ReplicationConfig {
 
 /// A group of a global table with these features and a stream, and its leader's core.
 fn start(features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) {
+    start_in(Format::Compact, features, mutants)
+}
+
+/// The same for a group that stores this format.
+fn start_in(format: Format, features: TableFeatures, mutants: &'static [Mutant]) -> (World, usize) {
     let mut world = World::new(5, 0);
+    world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     world.instant_disks = true;
     world.runtime.set_mutants(mutants);
     let leader = world.leader();

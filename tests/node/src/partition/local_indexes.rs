@@ -3,9 +3,10 @@
 use crate::harness::SECOND;
 use crate::partition::world::*;
 use evenkeel_expression::{Condition, ConditionView};
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::in_local_index;
 use evenkeel_model::key::{collection_prefix, decode_key, encode_key, successor};
-use evenkeel_model::{AttributeValue, ItemView, KeyValue};
+use evenkeel_model::{AttributeValue, KeyValue};
 use evenkeel_partition::{Page, RangeRequest, ReadError};
 
 /// The index id of `by_value`.
@@ -61,7 +62,7 @@ fn read(world: &mut World, core: usize, wanted: &PageQuery) -> Result<Page, Read
 }
 
 fn numbers(page: &Page) -> Vec<u64> {
-    let number = |image: &[u8]| match ItemView::check(image).unwrap().to_attributes().get("number") {
+    let number = |image: &[u8]| match Item::check(image).unwrap().to_attributes().get("number") {
         Some(AttributeValue::N(number)) => u64::try_from(number).unwrap(),
         other => panic!("{other:?}"),
     };
@@ -145,7 +146,7 @@ fn rows_are_answered_with_their_items_if_these_are_wanted() {
     let page = read(&mut world, leader, &wanted).unwrap();
     assert_eq!((numbers(&page), page.scanned), (vec![2], 4));
     let (key, image) = &page.items[0];
-    assert!(ItemView::check(image).unwrap().get("value").is_some());
+    assert!(Item::check(image).unwrap().get("value").is_some());
     assert_eq!(decode_key(key), None, "the page goes on in the index");
     let unknown = PageQuery { whole: true, ..all(Some(INDEX + 1)) };
     assert!(matches!(read(&mut world, leader, &unknown), Err(ReadError::NotCaughtUp)));

@@ -7,8 +7,9 @@ use evenkeel_expression::{Action, ConditionView, Path, SetOperand, Update, Updat
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_host::{FileId, Runtime};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit};
+use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::ReturnContent;
-use evenkeel_model::{AttributeValue, Attributes, ItemView, PartitionId, Slot, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, PartitionId, Slot, encode_item};
 use evenkeel_partition::{
     Change, CoreConfig, Counts, CreateError, Outcome, RangeRequest, ReadError, RecoverError, Shard,
     WriteError, WriteOptions, Written,
@@ -100,7 +101,7 @@ fn writes_are_read_back_with_their_slot_and_a_rising_timestamp() {
         assert_eq!(put(&partition, &[12], &item("b"), false).await.unwrap().slot, FIRST.next());
         let (a, b) =
             (partition.get(&[11]).await.unwrap().unwrap(), partition.get(&[12]).await.unwrap().unwrap());
-        let headers = [&a, &b].map(|stored| ItemView::check(stored).unwrap().header());
+        let headers = [&a, &b].map(|stored| Item::check(stored).unwrap().header());
         assert_eq!(headers.map(|header| header.slot), [FIRST, FIRST.next()]);
         assert!(headers[0].timestamp < headers[1].timestamp);
         assert_eq!(partition.counts(), Counts { items: 2, bytes: 10 });
@@ -331,7 +332,7 @@ fn an_update_changes_the_item_or_makes_it_from_its_key() {
                 panic!("there is no condition")
             };
             assert_eq!((written.slot, written.old.is_some()), (Slot(FIRST.0 + count - 1), count > 1));
-            let new = ItemView::check(&written.new.unwrap()).unwrap().to_attributes();
+            let new = Item::check(&written.new.unwrap()).unwrap().to_attributes();
             let expected = [
                 ("pk", AttributeValue::N(11.into())),
                 ("text", AttributeValue::S("new".to_owned())),
@@ -472,7 +473,7 @@ fn disk_of_first_release() -> MemoryDisk {
 }
 
 #[test]
-fn no_split_is_proposed_while_the_own_log_is_older() {
+fn no_split_or_compact_item_is_proposed_while_the_own_log_is_older() {
     let (runtime, disk, shard, partition) = with_partition_on(disk_of_first_release(), 1 << 20);
     let plan = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
     let split = || runtime.block_on(&disk, partition.splitter().split(&plan));
@@ -481,7 +482,13 @@ fn no_split_is_proposed_while_the_own_log_is_older() {
         matches!(refused, Err(WriteError::Refused(_))) && !partition.splitter().reads_splits(),
         "{refused:?}"
     );
+    let stored_format = || {
+        runtime.block_on(&disk, partition.put(&[11], &item("a"))).unwrap();
+        Format::of(&runtime.block_on(&disk, partition.get(&[11])).unwrap().unwrap())
+    };
+    assert_eq!(stored_format(), Format::Archive);
     runtime.block_on(&disk, shard.adopt_log_version()).unwrap();
+    assert_eq!(stored_format(), Format::Compact);
     assert!(partition.splitter().reads_splits());
     split().unwrap();
     assert_eq!(shard.children(ID).len(), 2);

@@ -4,8 +4,7 @@ use super::api::{call, eventually, send};
 use super::table::{Key, Table, key_attributes, keys_only};
 use evenkeel_cluster_tests::data::typed;
 use evenkeel_cluster_tests::{Cluster, Http};
-use evenkeel_model::encode_item;
-use evenkeel_model::item::HEADER_BYTES;
+use evenkeel_model::compact::{self, Item};
 use evenkeel_model::limits::TRANSACTION_ITEMS_MAX;
 use http_body_util::Full;
 use hyper::Request;
@@ -15,10 +14,10 @@ use std::collections::BTreeSet;
 /// The table and each of its indexes hold the model's items, once TTL and index propagation have caught up.
 pub async fn content(cluster: &Cluster, table: &Table) {
     let items = cluster.client.items(table.name.as_str());
-    let attributes = |stored: &[u8]| stored[HEADER_BYTES..].to_vec();
-    let all: BTreeSet<_> = table.items.values().map(|item| attributes(&encode_item(item))).collect();
+    let attributes = |stored: &[u8]| Item::read(stored).expect("an item").body().to_vec();
+    let all: BTreeSet<_> = table.items.values().map(|item| attributes(&compact::encode(item))).collect();
     let keys: BTreeSet<_> =
-        table.items.values().map(|item| attributes(&encode_item(&keys_only(item)))).collect();
+        table.items.values().map(|item| attributes(&compact::encode(&keys_only(item)))).collect();
     for index in [Value::Null].into_iter().chain(table.indexes()) {
         let name = index["IndexName"].as_str();
         let expected = if index["Projection"]["ProjectionType"] == "KEYS_ONLY" { &keys } else { &all };
@@ -26,7 +25,7 @@ pub async fn content(cluster: &Cluster, table: &Table) {
             let scan = name.map_or_else(|| items.scan(), |name| items.index(name).scan());
             let rows = scan.await.map_err(|error| error.to_string())?;
             let count = rows.len();
-            let found: BTreeSet<_> = rows.into_iter().map(|row| attributes(&row.into_bytes())).collect();
+            let found: BTreeSet<_> = rows.into_iter().map(|row| attributes(row.received())).collect();
             match expected.difference(&found).count() {
                 0 if count == expected.len() => Ok(()),
                 missing => {

@@ -13,19 +13,19 @@ pub enum Shape {
     /// Maps at the deepest nesting.
     Nested,
     LongNames,
-    /// Stored at about 4 times its size.
+    /// About 4 times its size in version 1.
     NumberSet,
-    /// Stored at 9 times its size.
+    /// 9 times its size in version 1.
     EmptyStrings,
-    /// Stored at 14 times its size.
+    /// 14 times its size in version 1.
     Zeros,
 }
 
 impl Shape {
-    /// Shapes that are stored at about their own size.
-    pub const COMPACT: [Shape; 4] = [Shape::Binary, Shape::Escaped, Shape::Nested, Shape::LongNames];
+    /// Shapes with few elements.
+    pub const FEW_ELEMENTS: [Shape; 4] = [Shape::Binary, Shape::Escaped, Shape::Nested, Shape::LongNames];
     /// Shapes with many tiny elements.
-    pub const EXPANDING: [Shape; 3] = [Shape::NumberSet, Shape::EmptyStrings, Shape::Zeros];
+    pub const MANY_ELEMENTS: [Shape; 3] = [Shape::NumberSet, Shape::EmptyStrings, Shape::Zeros];
 
     /// A value of at most `bytes`, and not much less.
     pub fn value(self, bytes: usize) -> AttributeValue {

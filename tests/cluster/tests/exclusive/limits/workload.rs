@@ -9,7 +9,7 @@ use evenkeel_model::limits::{
     BATCH_WRITE_ITEMS_MAX, EXPRESSION_VALUES_BYTES_MAX, ITEM_BYTES_MAX, TRANSACTION_BYTES_MAX,
     TRANSACTION_ITEMS_MAX,
 };
-use evenkeel_model::{AttributeValue, Attributes, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, compact};
 
 /// The partition key of all items that transactions write.
 const COLLECTION: u16 = 0;
@@ -106,10 +106,10 @@ impl Workload {
     /// Items at or near the size limit, which overwrite each other, alone or in transactions.
     pub async fn largest_items(&mut self, cluster: &Cluster, table: usize) {
         let bytes_max = self.tables[table].item_bytes_max();
-        let compact = self.pick(&Shape::COMPACT);
-        for shape in [compact].into_iter().chain(Shape::EXPANDING) {
+        let simple = self.pick(&Shape::FEW_ELEMENTS);
+        for shape in [simple].into_iter().chain(Shape::MANY_ELEMENTS) {
             // The limits of the layers below lie at different fractions of the API's.
-            let percent = if shape == compact { 100 } else { self.pick(&[100, 100, 85, 72, 60, 40, 20]) };
+            let percent = if shape == simple { 100 } else { self.pick(&[100, 100, 85, 72, 60, 40, 20]) };
             let key = (self.pick(&[1, 2, 3]), 0);
             let mut writes = vec![self.put(table, key, shape, bytes_max * percent / 100)];
             if self.pick(&[false, true]) {
@@ -119,7 +119,7 @@ impl Workload {
         }
     }
 
-    /// A transactional read whose items, once encoded, exceed one response of their partition.
+    /// A transactional read of the items with the most elements.
     pub async fn largest_read(&mut self, cluster: &Cluster, table: usize) {
         let keys = [(4, 0), (4, 1)];
         for key in keys {
@@ -141,7 +141,7 @@ impl Workload {
         let bytes = TRANSACTION_BYTES_MAX / TRANSACTION_ITEMS_MAX;
         let mut writes = vec![self.elsewhere(table)];
         for sort in 1..TRANSACTION_ITEMS_MAX as u16 {
-            let shape = if sort % 40 == 0 { self.pick(&Shape::EXPANDING) } else { Shape::Binary };
+            let shape = if sort % 40 == 0 { self.pick(&Shape::MANY_ELEMENTS) } else { Shape::Binary };
             writes.push(self.put(table, (COLLECTION, sort), shape, bytes));
         }
         self.write(cluster, writes).await;
@@ -184,7 +184,7 @@ impl Workload {
         let items = &self.tables[table].items;
         let many: Vec<Key> = items.keys().filter(|key| key.0 >= 25).copied().collect();
         let largest =
-            items.iter().filter(|(key, _)| key.0 < 25).max_by_key(|(_, item)| encode_item(item).len());
+            items.iter().filter(|(key, _)| key.0 < 25).max_by_key(|(_, item)| compact::encode(item).len());
         let mut expired = Vec::new();
         for keys in [many, vec![*largest.expect("the table has items").0]] {
             let writes = keys.iter().map(|&key| Write { table, key, change: Change::Set(past.clone()) });

@@ -7,9 +7,8 @@ use evenkeel_archive::names::{Folder, GapName, gaps, parent_in};
 use evenkeel_archive::{ArchiverError, RebuildLimit};
 use evenkeel_host::memory::{StoreFaults, seeds};
 use evenkeel_model::catalogue::PartitionRow;
-use evenkeel_model::{
-    Generation, ItemView, MemberKind, PartitionId, ReplicaDescriptor, Source, TableId, encode_item,
-};
+use evenkeel_model::compact::Item;
+use evenkeel_model::{Generation, MemberKind, PartitionId, ReplicaDescriptor, Source, TableId, encode_item};
 use evenkeel_storage::{DataKey, DataKeys};
 use evenkeel_wire::message::ArchiveUpTo;
 use std::rc::Rc;
@@ -243,7 +242,7 @@ fn a_partition_is_restored_from_others_at_a_given_time() {
         Err(error) => panic!("{error}"),
     });
     let (shard, item) = (Rc::clone(&world.core(1).shard), item("wanted"));
-    let attributes = |image: &[u8]| ItemView::parse(image).unwrap().to_attributes();
+    let attributes = |image: &[u8]| Item::check(image).unwrap().to_attributes();
     let begun = shard.serving(NEW, Generation::WITH_CONTENT).unwrap();
     for key in 11..=30 {
         let found = world.run(begun.get(&[key]));

@@ -16,7 +16,7 @@ use evenkeel_model::{ClusterId, PartitionId, ReplicaDescriptor, ShardAddr, Table
 use evenkeel_partition::{CoreConfig, CoreMessage, Outbox, Shard, Verifier};
 use evenkeel_storage::{DataKeys, Engine, EngineConfig, Position, WalConfig, item_hash};
 use evenkeel_wire::message::ArchiveUpTo;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
@@ -34,6 +34,7 @@ const CORES: usize = 4;
 struct Network {
     runtime: TestRuntime,
     shards: RefCell<Vec<Option<Rc<TestShard>>>>,
+    reads_compact_items: Cell<bool>,
 }
 
 /// One core's outbox.
@@ -43,6 +44,10 @@ struct Link {
 }
 
 impl Outbox for Link {
+    fn reads_compact_items(&self, _: ShardAddr) -> bool {
+        self.network.reads_compact_items.get()
+    }
+
     fn send(&self, to: ShardAddr, message: CoreMessage) {
         let (network, from) = (self.network.clone(), self.from);
         self.network.runtime.spawn(async move {
@@ -110,7 +115,11 @@ impl World {
     fn with(seed: u64, mark_interval: Duration, upload_interval: Duration, keys: Option<DataKeys>) -> World {
         println!("seed={seed}");
         let runtime = TestRuntime::new(seed);
-        let network = Network { runtime: runtime.clone(), shards: RefCell::new(vec![None; CORES]) };
+        let network = Network {
+            runtime: runtime.clone(),
+            shards: RefCell::new(vec![None; CORES]),
+            reads_compact_items: Cell::default(),
+        };
         let mut world = World {
             store: MemoryObjects::new(runtime.clone(), seed),
             runtime,
@@ -243,9 +252,11 @@ impl World {
         panic!("{key} is not written");
     }
 
-    /// Writes many items.
+    /// Writes many items. The first call switches to compact items midway, so that tables and archives hold both formats.
     pub fn write_all(&self, text: &str) {
-        (11..=30).for_each(|key| self.write(key, text));
+        (11..=27).for_each(|key| self.write(key, text));
+        self.network.reads_compact_items.set(true);
+        (28..=30).for_each(|key| self.write(key, text));
     }
 
     /// Splits the partition that owns a key there.

@@ -178,14 +178,14 @@ fn a_row_that_loses_to_an_unchosen_write_is_not_acknowledged() {
 
 #[test]
 fn index_key_types_and_sizes_never_reject_a_remote_item() {
-    let (mut world, _) = start(by_group(9), &[]);
+    let (mut world, _) = start_in(Format::Archive, by_group(9), &[]);
     world.network.lacks_packed_rows.set(true);
     on_leader(&mut world, async |partition| {
         assert_eq!(merge(partition, 1, 1, Some(&item_of(&[("group", number(1))]))).await.unwrap().applied, 1);
         // A stored element takes 28 bytes, so the first item is as large as any can be.
         for (time, count, is_whole) in [(2, 146_282, false), (3, 20_000, true)] {
             let group = AttributeValue::S(format!("g{time}"));
-            let item = item_of(&[("group", group), ("list", AttributeValue::L(vec![number(0); count]))]);
+            let item = archive_of(&[("group", group), ("list", AttributeValue::L(vec![number(0); count]))]);
             let before = partition.applied();
             merge(partition, 1, time, Some(&item)).await.unwrap();
             assert!(partition.get(&key(1)).await.unwrap().unwrap()[HEADER_BYTES..] == item[HEADER_BYTES..]);
@@ -204,10 +204,10 @@ fn index_key_types_and_sizes_never_reject_a_remote_item() {
 }
 
 #[test]
-fn the_largest_items_are_merged_with_complete_records_and_resynced_one_per_page() {
-    on_leader(&mut start(by_group(9), &[]).0, async |partition| {
+fn the_largest_packed_items_are_merged_with_complete_records_and_resynced_one_per_page() {
+    on_leader(&mut start_in(Format::Archive, by_group(9), &[]).0, async |partition| {
         let (item, before) =
-            (item_of(&[("list", AttributeValue::L(vec![number(0); 204_000]))]), partition.applied());
+            (archive_of(&[("list", AttributeValue::L(vec![number(0); 204_000]))]), partition.applied());
         for number in [1, 2] {
             merge(partition, number, 1, Some(&item)).await.unwrap();
         }

@@ -11,8 +11,9 @@ pub use crate::harness::{GENERATION, TestPartition, TestShard, descriptor, item,
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
 use evenkeel_host::{BLOCK_BYTES, FileId, Runtime};
 use evenkeel_model::catalogue::PartitionRow;
+use evenkeel_model::compact::Item;
 use evenkeel_model::{
-    AttributeValue, ItemView, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item,
+    AttributeValue, PartitionId, ReplicaDescriptor, ShardAddr, TableId, Timestamp, encode_item,
 };
 use evenkeel_partition::{
     Body, CoreConfig, CoreMessage, GroupMessage, Outbox, RangeRequest, Shard, Verifier,
@@ -72,6 +73,9 @@ pub struct Network {
     pub before_version_5: Cell<Option<usize>>,
     /// Whether each core takes the others for a release without packed rows.
     pub lacks_packed_rows: Cell<bool>,
+    /// For each core, whether the others take it for a release without compact items. A leader that has chosen them
+    /// keeps them for its term, so set this before the first write.
+    pub lacks_compact_items: Cell<[bool; 4]>,
     pub shaper: RefCell<Option<Shaper>>,
 }
 
@@ -115,6 +119,14 @@ impl Outbox for Link {
 
     fn lacks_packed_rows(&self, _: ShardAddr) -> bool {
         self.network.lacks_packed_rows.get()
+    }
+
+    fn reads_compact_items(&self, to: ShardAddr) -> bool {
+        !self.lacks_compact_items(to)
+    }
+
+    fn lacks_compact_items(&self, to: ShardAddr) -> bool {
+        self.network.lacks_compact_items.get()[to.node.0 as usize - 1]
     }
 
     fn reads_features(&self, to: ShardAddr) -> bool {
@@ -235,6 +247,7 @@ impl World {
             old: Cell::default(),
             before_version_5: Cell::default(),
             lacks_packed_rows: Cell::default(),
+            lacks_compact_items: Cell::default(),
             shaper: RefCell::default(),
         });
         let mut world = World {
@@ -577,7 +590,7 @@ pub fn row() -> PartitionRow {
 }
 
 pub fn text(stored: &[u8]) -> String {
-    match ItemView::check(stored).unwrap().to_attributes().get("text") {
+    match Item::check(stored).unwrap().to_attributes().get("text") {
         Some(AttributeValue::S(text)) => text.clone(),
         other => panic!("not an item of this test: {other:?}"),
     }

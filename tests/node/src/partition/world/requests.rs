@@ -3,8 +3,9 @@
 use super::{ID, TestPartition, World, item, text};
 use crate::harness::SECOND;
 use evenkeel_expression::{Action, Comparator, Condition, Operand, Path, Test, Update, UpdateView};
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::ReturnContent;
-use evenkeel_model::{AttributeValue, Attributes, ItemView, encode_item};
+use evenkeel_model::{AttributeValue, Attributes, encode_item};
 use evenkeel_partition::{Change, Outcome, RequestToken, WriteError, WriteOptions, Written};
 use std::rc::Rc;
 
@@ -71,7 +72,7 @@ pub fn try_begin_comparison(world: &mut World, leader: usize) -> Option<u64> {
 
 /// The `count` of a stored item.
 pub fn count_of(image: &[u8]) -> u64 {
-    match ItemView::check(image).unwrap().to_attributes().get("count") {
+    match Item::check(image).unwrap().to_attributes().get("count") {
         Some(AttributeValue::N(count)) => count.to_string().parse().unwrap(),
         other => panic!("not an item of this test: {other:?}"),
     }

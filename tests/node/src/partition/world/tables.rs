@@ -7,7 +7,7 @@ use evenkeel_model::index::{IndexKey, Projection};
 use evenkeel_model::key::encode_key;
 use evenkeel_model::system_rows::SystemRange;
 use evenkeel_model::{
-    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, TableId, encode_item,
+    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, TableId, compact, encode_item,
 };
 use evenkeel_partition::WriteError;
 use evenkeel_storage::RangeQuery;
@@ -78,8 +78,13 @@ pub fn partition_key(name: &str) -> KeyValue {
     all.find(|key| (11..19).contains(&encode_key(key, None)[0])).expect("one in 32 does")
 }
 
-/// An item with these attributes.
+/// A compact item with these attributes.
 pub fn item_of(pairs: &[(&str, AttributeValue)]) -> Vec<u8> {
+    compact::encode(&pairs.iter().cloned().collect::<Attributes>())
+}
+
+/// The same in version 1.
+pub fn archive_of(pairs: &[(&str, AttributeValue)]) -> Vec<u8> {
     encode_item(&pairs.iter().cloned().collect::<Attributes>())
 }
 
