@@ -45,11 +45,11 @@ pub fn run(arguments: &ControlArguments) -> Result<(), BenchError> {
     let (transfer, replace_after) = (Duration::from_millis(transfer_ms), Duration::from_secs(replace_after));
     let shape = Shape { nodes, zones, shards: cores, partitions, transfer, replace_after };
     let mut simulation = Simulation::new(shape, cpu_time);
-    let models_mib = memory_mib()?;
+    let models_mib = anonymous_mib("self")?;
     println!("scenario     done after   CPU time  of one core      memory  transfers  rows decoded");
     let report = |name: &'static str, cost: Result<Cost, String>| {
         let Cost { done_s, simulated_s, cpu, transfers, rows_decoded, .. } = cost.phase(name)?;
-        let (cpu_s, mib) = (cpu.as_secs_f64(), (memory_mib()? - models_mib).max(0.0));
+        let (cpu_s, mib) = (cpu.as_secs_f64(), (anonymous_mib("self")? - models_mib).max(0.0));
         let percent = 100.0 * cpu_s / simulated_s as f64;
         println!(
             "{name:<12}{done_s:>9} s{cpu_s:>9.1} s{percent:>11.0} %{mib:>8.0} MiB{transfers:>11}{rows_decoded:>14}"
@@ -71,9 +71,4 @@ pub fn run(arguments: &ControlArguments) -> Result<(), BenchError> {
 
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
-fn memory_mib() -> Result<f64, BenchError> {
-    let status = std::fs::read_to_string("/proc/self/status").phase("reading /proc/self/status")?;
-    anonymous_mib(&status).ok_or("RssAnon is missing").phase("reading /proc/self/status")
 }

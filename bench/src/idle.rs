@@ -93,8 +93,7 @@ async fn watch(pids: &[PathBuf], seconds: f64) -> Result<IdleCounters, BenchErro
 fn sample(pids: &[PathBuf]) -> Result<IdleCounters, BenchError> {
     let (cpu_s, mut memory_mib) = (processor_time(pids).ok_or_else(unknown)?.as_secs_f64(), 0.0);
     for pid_file in pids {
-        let process = Path::new("/proc").join(read(pid_file)?.trim());
-        memory_mib += anonymous_mib(&read(&process.join("status"))?).ok_or_else(unknown)?;
+        memory_mib += anonymous_mib(read(pid_file)?.trim())?;
     }
     let nodes = pids.len() as f64;
     Ok(IdleCounters {
@@ -113,10 +112,10 @@ fn unknown() -> BenchError {
     BenchError::Phase { phase: PHASE, reason: "cannot read the kernel's counters".to_owned() }
 }
 
-/// A process's anonymous memory, from its `status`.
-pub(crate) fn anonymous_mib(status: &str) -> Option<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<f64>().ok()? / 1024.0)
+/// The anonymous memory of the process with this id, or of `self`.
+pub(crate) fn anonymous_mib(pid: &str) -> Result<f64, BenchError> {
+    let bytes = crate::machine::proc_bytes(&format!("{pid}/status"), "RssAnon");
+    Ok(bytes.ok_or("cannot read RssAnon").phase("memory")? as f64 / f64::from(1 << 20))
 }
 
 /// Datagrams sent, from `snmp`: a line of names, then one of figures.
@@ -158,8 +157,6 @@ mod tests {
 
     #[test]
     fn counters_are_read_where_the_kernel_shows_them() {
-        assert_eq!(anonymous_mib("VmRSS:\t 9 kB\nRssAnon:\t    2048 kB\nRssFile: 1 kB\n"), Some(2.0));
-        assert_eq!(anonymous_mib("VmRSS:\t 9 kB\n"), None);
         let snmp = "Tcp: A B\nTcp: 1 2\nUdp: InDatagrams OutDatagrams\nUdp: 5 7\n";
         assert_eq!(datagrams(snmp), Some(7.0));
         let dev = "Inter-| Receive\n face |bytes packets\n  eth0: 1 2\n    lo: 4096 9 0\n";

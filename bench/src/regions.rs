@@ -142,9 +142,8 @@ async fn change_link(action: &str, data: &Path) -> Result<(), BenchError> {
 /// The peak resident memory of a region's process.
 fn peak_mib(data: &Path, region: &str) -> Result<u32, BenchError> {
     let pid = fs::read_to_string(data.join(format!("{region}.pid"))).phase(PHASE)?;
-    let status = fs::read_to_string(format!("/proc/{}/status", pid.trim())).phase(PHASE)?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-    Ok(kib.unwrap_or_default().parse::<u32>().phase(PHASE)? >> 10)
+    let bytes = crate::machine::proc_bytes(&format!("{}/status", pid.trim()), "VmHWM");
+    u32::try_from(bytes.ok_or("a region has exited").phase(PHASE)? >> 20).phase(PHASE)
 }
 
 impl RegionsArguments {

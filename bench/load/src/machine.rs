@@ -1,4 +1,4 @@
-//! Background CPU load during a measurement.
+//! The kernel's counters in `/proc`, and background CPU load during a measurement.
 //!
 //! Compares the kernel's machine-wide and per-process CPU counters, both in ticks of about 10 ms. Steal time counts as
 //! background load.
@@ -87,6 +87,17 @@ pub fn process_ticks(stat: &str) -> Option<u64> {
     Some(field(11)? + field(12)?)
 }
 
+/// A field of a file under `/proc`, such as `VmHWM` of `self/status`, in bytes.
+pub fn proc_bytes(file: &str, name: &str) -> Option<u64> {
+    bytes_field(&fs::read_to_string(format!("/proc/{file}")).ok()?, name)
+}
+
+fn bytes_field(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?.trim();
+    let (number, unit) = value.strip_suffix(" kB").map_or((value, 1), |kib| (kib, 1024));
+    Some(number.parse::<u64>().ok()? * unit)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,5 +119,7 @@ mod tests {
     #[test]
     fn this_kernel_shows_its_counters() {
         assert!(now().is_some());
+        let fields = ["a", "ab", "b"].map(|name| bytes_field("ab:\t  2 kB\na: 7\n", name));
+        assert_eq!(fields, [Some(7), Some(2048), None]);
     }
 }

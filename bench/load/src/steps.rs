@@ -10,6 +10,7 @@ pub use crate::random::Random;
 pub use crate::values::Shape;
 pub use data::{Data, ITEMS_MAX, KEY_BYTES, VALUE_BYTES_MIN, is_value_of, key};
 
+use crate::machine::proc_bytes;
 use crate::random::mix;
 use crate::steady::Background;
 use hdrhistogram::Histogram;
@@ -200,8 +201,8 @@ impl Io {
 
     /// The totals of any process.
     pub fn of(pid: u32) -> Io {
-        let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-        Io { read_bytes: field(&text, "read_bytes:"), write_bytes: field(&text, "write_bytes:") }
+        let field = |name| proc_bytes(&format!("{pid}/io"), name).unwrap_or(0);
+        Io { read_bytes: field("read_bytes"), write_bytes: field("write_bytes") }
     }
 
     /// I/O since this sample.
@@ -218,18 +219,11 @@ impl Io {
     }
 }
 
-/// Parses the number on the line that starts with `name`.
-fn field(text: &str, name: &str) -> u64 {
-    let value = text.lines().find_map(|line| line.strip_prefix(name));
-    value.and_then(|value| value.split_whitespace().next()).and_then(|value| value.parse().ok()).unwrap_or(0)
-}
-
 impl Outcome {
     /// Records memory and disk usage at the end of a step.
     pub fn record_usage(&mut self, directory: &Path) {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        self.memory_max_bytes = field(&status, "VmHWM:") * 1024;
-        self.memory_anonymous_bytes = field(&status, "RssAnon:") * 1024;
+        self.memory_max_bytes = proc_bytes("self/status", "VmHWM").unwrap_or(0);
+        self.memory_anonymous_bytes = proc_bytes("self/status", "RssAnon").unwrap_or(0);
         self.disk_bytes = bytes_on_disk(directory).unwrap_or(0);
     }
 

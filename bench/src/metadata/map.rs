@@ -9,9 +9,9 @@ use evenkeel_model::Slot;
 use evenkeel_wire::message::{LookUps, Lookup, LookupTarget, MapPart, PartitionLocation};
 use evenkeel_wire::{Frame, decode, encode, frame};
 use serde::Serialize;
+use std::fmt;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
-use std::{fmt, fs};
 
 /// Sizes of maps that are measured; a quick run measures the first ones.
 const SIZES: [u64; 4] = [10_000, 100_000, 1_000_000, 10_000_000];
@@ -191,9 +191,7 @@ fn equal_seconds(map: &Map) -> f64 {
 
 /// Available memory, if the kernel reports it.
 fn free_bytes() -> Option<f64> {
-    let all = fs::read_to_string("/proc/meminfo").ok()?;
-    let line = all.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<f64>().ok()? * 1024.0)
+    crate::machine::proc_bytes("meminfo", "MemAvailable").map(|bytes| bytes as f64)
 }
 
 #[cfg(test)]

@@ -291,7 +291,5 @@ fn has_caught_up(before: &PartitionDescription, after: &PartitionDescription) ->
 
 /// The kernel's high-water mark; 0 once the process has exited.
 fn peak_resident_bytes(process: &Process) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.0.id())).unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-    kib.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) << 10
+    crate::machine::proc_bytes(&format!("{}/status", process.0.id()), "VmHWM").unwrap_or(0)
 }
