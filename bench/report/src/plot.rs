@@ -278,7 +278,8 @@ fn draw_timeline(
         XAxis::Seconds => (end, 0, SeriesLabelPosition::UpperRight),
         // Labels are at whole nines; allow for rounding error.
         XAxis::Nines => ((end - 1e-6).ceil(), 0, SeriesLabelPosition::UpperRight),
-        XAxis::Load => (end * 1.03, 3, SeriesLabelPosition::LowerRight),
+        // The margin keeps the legend off the highest rate.
+        XAxis::Load => (end * 1.16, 3, SeriesLabelPosition::LowerRight),
     };
     let Range { start: bottom, end: top } = timeline.scale.range(&lines);
     let power_of_ten = |height: &f64| 10f64.powf(height.round()).to_string();
