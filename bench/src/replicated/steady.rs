@@ -24,6 +24,8 @@ const SYSTEMS: [&str; 4] = [OWN, "etcd", "redis", "postgresql"];
 /// No system has more servers.
 const SERVERS: u16 = 3;
 const LOAD_BATCH_ITEMS: usize = 8;
+/// One for each replica of the table's three partitions. With fewer, the puts have not paid for their folds yet.
+const FOLDS_MIN: u64 = 9;
 
 /// The arguments of the steady-state mode.
 #[derive(Args, Clone, Debug)]
@@ -212,7 +214,8 @@ impl fmt::Display for Report {
                 let peak = memory_peak_bytes.map(|bytes| format!("; peak memory {} MiB", bytes >> 20));
                 writeln!(f, "{system}: {about}; loaded in {load_seconds:.0} s{}", peak.unwrap_or_default())?;
                 let counts = Vec::from_iter(background.iter().map(|(name, count)| format!("{count} {name}")));
-                let is_steady = background.values().all(|count| *count > 0);
+                let is_steady = background.values().all(|count| *count > 0)
+                    && background.get("folds").is_none_or(|folds| *folds >= FOLDS_MIN);
                 let verdict = if is_steady { "" } else { "; NOT STEADY, raise --put-seconds" };
                 writeln!(f, "{system}: during the measured puts: {}{verdict}", counts.join(", "))?;
             }
@@ -256,14 +259,14 @@ mod tests {
     }
 
     #[test]
-    fn a_window_without_a_fold_and_a_system_that_failed_are_marked() {
+    fn a_window_with_too_few_folds_and_a_system_that_failed_are_marked() {
         let window = Window { result: Tally::default().measure(Duration::from_secs(1), None), cpu_us: 1.0 };
         let measurement = Measurement {
             about: String::new(),
             load_seconds: 1.0,
             puts: window.clone(),
             gets: window,
-            background: [("flushes".to_owned(), 3), ("folds".to_owned(), 0)].into(),
+            background: [("flushes".to_owned(), 3), ("folds".to_owned(), 2)].into(),
             memory_peak_bytes: None,
         };
         let systems = vec![
@@ -271,7 +274,7 @@ mod tests {
             SystemReport { system: "redis".to_owned(), measurement: None, failure: Some("OOM".to_owned()) },
         ];
         let text = Report { plan: plan("--steady").unwrap(), systems }.to_string();
-        for expected in ["3 flushes, 0 folds; NOT STEADY", "NOT MEASURED", "redis: OOM"] {
+        for expected in ["3 flushes, 2 folds; NOT STEADY", "NOT MEASURED", "redis: OOM"] {
             assert!(text.contains(expected), "{text}");
         }
     }
