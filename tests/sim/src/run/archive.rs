@@ -16,7 +16,7 @@ use crate::violation::Violation;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest};
 use evenkeel_history::{Consistency, Request};
 use evenkeel_host::Runtime;
-use evenkeel_model::compact::Item;
+use evenkeel_model::compact;
 use evenkeel_model::system_rows::is_item;
 use evenkeel_model::{Slot, TableId, Timestamp};
 use evenkeel_storage::item_hash;
@@ -299,7 +299,8 @@ fn compare(
 
 /// Checks that items last written by `time` are equal in the restored and the current table.
 fn check_moment(then: &Images, now: &Images, time: Timestamp) -> Result<(), String> {
-    let written = |image: &[u8]| Item::read(image).expect("a stored item is whole").header().timestamp;
+    let written =
+        |image: &[u8]| compact::Item::read(image).expect("a stored item is whole").header().timestamp;
     if let Some(late) = then.values().map(|image| written(image)).find(|written| *written > time) {
         return Err(format!("of {time:?} there is an item that was written at {late:?}"));
     }
