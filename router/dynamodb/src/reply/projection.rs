@@ -29,7 +29,7 @@ fn parts_of_entries<'a>(
     entries: Map<'a>,
     wanted: &'a Projection,
 ) -> impl Iterator<Item = (&'a str, Value<'a>, &'a Part)> {
-    wanted.parts.iter().filter_map(|(step, part)| {
+    wanted.parts.iter().filter_map(move |(step, part)| {
         let Step::Name(name) = step else { return None };
         let value = entries.get(name)?;
         holds(value, part).then_some((name.as_str(), value, part))
@@ -40,7 +40,7 @@ fn parts_of_elements<'a>(
     elements: List<'a>,
     wanted: &'a Projection,
 ) -> impl Iterator<Item = (Value<'a>, &'a Part)> {
-    wanted.parts.iter().filter_map(|(step, part)| {
+    wanted.parts.iter().filter_map(move |(step, part)| {
         let Step::Index(index) = step else { return None };
         let element = elements.get(*index as usize)?;
         holds(element, part).then_some((element, part))
