@@ -3,6 +3,7 @@
 //! It knows groups only by id.
 
 pub(crate) mod clocks;
+pub(crate) mod conditions;
 pub(crate) mod elections;
 pub(crate) mod failure_detector;
 mod peers;

@@ -59,6 +59,7 @@ pub use global::{GlobalReplica, VersionedRow};
 pub use health::{FollowerProgress, Health, Job, JobFailure, ReplicaHealth, Retry};
 pub use hub::CoreConfig;
 pub use hub::registry::LeadershipWatch;
+pub use hub::steps::is_cheap_to_convert;
 pub use hub::waits::{Wait, Waits};
 pub use hub::witness::WalReport;
 pub use message::{
@@ -83,6 +84,7 @@ pub use split::parent::Splitter;
 pub use split::row_of;
 pub use transactions::prepared_row::{CommitAction, PreparedItem};
 pub use transactions::{
-    Action, ActionResult, FaultKind, Preparation, PrepareOutcome, TransactionalRead, Transactions,
+    Action, ActionResult, FaultKind, Preparation, PrepareOutcome, RESPONSE_BYTES_MAX, TransactionalRead,
+    Transactions,
 };
 pub use ttl::{ExpiredRow, SweepResult, Ttl};

@@ -40,6 +40,16 @@ pub trait Outbox {
         true
     }
 
+    /// Whether a core is known to support compact items.
+    fn reads_compact_items(&self, _to: ShardAddr) -> bool {
+        true
+    }
+
+    /// Whether it is known not to. Neither holds before the first contact.
+    fn lacks_compact_items(&self, _to: ShardAddr) -> bool {
+        false
+    }
+
     /// Whether a core is known not to support packed rows.
     fn lacks_packed_rows(&self, _to: ShardAddr) -> bool {
         false

@@ -8,6 +8,7 @@ mod components;
 pub(crate) mod encoding;
 pub(crate) mod entry_size;
 pub(crate) mod inline_write;
+mod item_format;
 pub(crate) mod key_watch;
 pub(crate) mod latch;
 pub(crate) mod lifecycle;
@@ -110,6 +111,8 @@ pub struct Partition<D: Disk, R: Runtime> {
     pub(crate) watches: KeyWatch,
     /// Requests for items, since it was opened.
     requests: Cell<u64>,
+    /// The leader term in which all members were found to read compact items.
+    compact_term: Cell<Option<u64>>,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -154,6 +157,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             backlogs: Backlogs::default(),
             watches: KeyWatch::default(),
             requests: Cell::default(),
+            compact_term: Cell::default(),
         });
         // A group with one member elects itself at once.
         partition.replication().handle_input(if sole { Input::Campaign } else { Input::Tick });

@@ -29,7 +29,7 @@ use std::cell::Cell;
 /// Maximum concurrent item reads per request.
 const READ_CONCURRENCY: usize = 16;
 /// Maximum item bytes per response. Beyond it, a coordinator reads the items one by one.
-const RESPONSE_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
+pub const RESPONSE_BYTES_MAX: usize = 2 * TRANSACTION_BYTES_MAX;
 
 /// Actions of a transaction on items of one partition.
 pub struct Preparation<'a> {

@@ -14,9 +14,10 @@ use crate::partition::{Image, component};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::{Role, ledger};
 use evenkeel_model::changes::Cause;
+use evenkeel_model::compact::Item;
 use evenkeel_model::limits::TOKENS_KEPT_MS;
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
-use evenkeel_model::{ArchivedAttributeValue, ItemView, Number, Slot, StoredHeader, TableId, Timestamp};
+use evenkeel_model::{Number, Slot, StoredHeader, TableId, Timestamp};
 use evenkeel_storage::{RangeQuery, Refused};
 use std::rc::Rc;
 
@@ -83,7 +84,7 @@ pub(crate) fn ttl_key(system: &SystemRange, at_ms: u64, key: &[u8]) -> Vec<u8> {
 
 /// When an item expires, in milliseconds since the Unix epoch, if it does. The attribute holds seconds. A fraction is
 /// rounded up to a whole second, so that no item expires early.
-pub(crate) fn expiry_ms(item: &ItemView<'_>, attribute: &str) -> Option<u64> {
+pub(crate) fn expiry_ms(item: &Item<'_>, attribute: &str) -> Option<u64> {
     let ttl = ttl_of(item, attribute)?;
     match u64::try_from(&ttl) {
         Ok(seconds) => seconds.checked_mul(1000),
@@ -93,13 +94,12 @@ pub(crate) fn expiry_ms(item: &ItemView<'_>, attribute: &str) -> Option<u64> {
 }
 
 /// Whether an item expires at a time that is not a whole second.
-pub(crate) fn has_fraction(item: &ItemView<'_>, attribute: &str) -> bool {
+pub(crate) fn has_fraction(item: &Item<'_>, attribute: &str) -> bool {
     ttl_of(item, attribute).is_some_and(|ttl| round_up_fraction(&ttl).is_some())
 }
 
-fn ttl_of(item: &ItemView<'_>, attribute: &str) -> Option<Number> {
-    let ArchivedAttributeValue::N(seconds) = &item.get(attribute)?.value else { return None };
-    Number::from_archived(seconds)
+fn ttl_of(item: &Item<'_>, attribute: &str) -> Option<Number> {
+    item.get(attribute)?.number()
 }
 
 /// The next integer above a number; `None` if the number is whole, negative or too large.
@@ -221,7 +221,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
             return Ok(if is_over { SweepAction::TokenExpired } else { SweepAction::Keep });
         }
         let Some(task) = self.work.newest() else { return Ok(SweepAction::Gone) };
-        let (item, expiry) = (ItemView::parse(&image)?, task.table.duties.expiry.as_ref());
+        let (item, expiry) = (Item::read(&image)?, task.table.duties.expiry.as_ref());
         let ignores_fractions = self.mutant_enabled(mutants::FRACTIONAL_TTL_IGNORED);
         let expiry = expiry.filter(|expiry| !(ignores_fractions && has_fraction(&item, &expiry.attribute)));
         let is_due = expiry.and_then(|expiry| expiry_ms(&item, &expiry.attribute)) == Some(due.at_ms);
@@ -297,9 +297,9 @@ mod tests {
             (AttributeValue::S("1700000000".to_owned()), None),
         ] {
             let item = encode_item(&Attributes::from_iter([("until", value)]));
-            assert_eq!(expiry_ms(&ItemView::check(&item).unwrap(), "until"), expected);
+            assert_eq!(expiry_ms(&Item::check(&item).unwrap(), "until"), expected);
         }
         let other = encode_item(&Attributes::from_iter([("since", number("5"))]));
-        assert_eq!(expiry_ms(&ItemView::check(&other).unwrap(), "until"), None);
+        assert_eq!(expiry_ms(&Item::check(&other).unwrap(), "until"), None);
     }
 }

@@ -12,11 +12,11 @@ use crate::ttl::{ExpiredRow, TTL_AGE_MS_MAX, expiry_ms, token_expiry_ms};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::{Backfill, Cause, Change};
+use evenkeel_model::compact::Item;
 use evenkeel_model::global::{Version, bookkeeping_rows, deleted_key, schedule_key};
-use evenkeel_model::index::project;
 use evenkeel_model::item::system_row_image;
 use evenkeel_model::system_rows::{SystemRow, behind_item, is_item};
-use evenkeel_model::{ItemView, Slot, StoredHeader, TableId};
+use evenkeel_model::{Slot, StoredHeader, TableId};
 use evenkeel_storage::{Page, RangeQuery};
 use std::rc::Rc;
 
@@ -156,11 +156,11 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         }
         let Some(table) = table else { return Ok(None) };
         let Some(index) = table.duties.global.iter().find(|one| one.table == index) else { return Ok(None) };
-        let item = ItemView::parse(image)?;
+        let item = Item::read(image)?;
         // An item with an invalid index key predates the index.
-        let Ok(Some(_)) = index.key.values(&index.name, &item) else { return Ok(None) };
+        let Ok(Some(_)) = index.key.indexed_values(&index.name, &item) else { return Ok(None) };
         let held = index.held(&table.schema);
-        let new = project(&item, held.as_ref());
+        let new = self.partition.item_format().convert_owned(item.project(held.as_ref()));
         let change = Change {
             cause: Cause::Refill,
             stream: 0,
@@ -189,7 +189,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             let expiry = table.and_then(|table| table.duties.expiry.as_ref());
             let Some(expiry) = expiry else { return Ok(None) };
             let now_ms = self.hub().runtime.wall_ns() / 1_000_000;
-            expiry_ms(&ItemView::parse(image)?, &expiry.attribute)
+            expiry_ms(&Item::read(image)?, &expiry.attribute)
                 .filter(|at_ms| at_ms.saturating_add(TTL_AGE_MS_MAX) >= now_ms)
         } else {
             Some(token_expiry_ms(StoredHeader::read(image)?))

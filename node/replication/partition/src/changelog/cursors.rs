@@ -4,7 +4,6 @@
 //! its sender does not know the cursor. It changes nothing, and the response returns the cursor.
 
 use crate::error::{ReadError, WriteError};
-use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::batch::ValidatedWrite;
 use crate::partition::component;
@@ -47,7 +46,7 @@ pub struct Batch<'a> {
     pub after: Slot,
     /// The last slot covered.
     pub upto: Slot,
-    /// Unique keys, each with an item encoded by `model::encode_item`, or `None` for a delete.
+    /// Unique keys, each with an item in either format, or `None` for a delete.
     pub rows: Vec<(&'a [u8], Option<&'a [u8]>)>,
 }
 
@@ -100,8 +99,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
     /// Applies a batch if it starts at the cursor. Returns the durable cursor.
     pub async fn apply_changes(self, batch: &Batch<'_>) -> Result<Slot, WriteError> {
         self.partition.count_request();
-        self.hub().take_turn(Cost::of_all(batch.rows.iter().filter_map(|(_, item)| *item))).await;
-        let rows = self.partition.check_all(batch.rows.iter().copied())?;
+        let rows = self.partition.check_all(&batch.rows).await?;
         self.partition.lead().await?;
         self.partition.retention().apply_backpressure().await?;
         // A partition that does not yet know it belongs to an index would lose its cursors in a split.
@@ -136,7 +134,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         term: u64,
     ) -> Result<Proposal, WriteError> {
         let (key, image) = row(&self.partition.system, batch.feed, batch.upto);
-        let cursor = (key, Some((&image[..], header_of(&image))));
+        let cursor = (key, Some((image.as_slice().into(), header_of(&image))));
         if self.mutant_enabled(mutants::CURSOR_APART) {
             self.partition.propose_all(&rows, term)?;
             return self.partition.propose_all(&[cursor], term);

@@ -13,12 +13,13 @@ use crate::ttl::{TTL_AGE_MS_MAX, expiry_ms, ttl_key};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::{GlobalIndex, LocalIndex, StreamView, TableFeatures};
 use evenkeel_model::changes::{Cause, Change, FeedPosition};
+use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::global::mark_outgoing;
-use evenkeel_model::index::{IndexFault, Projection, local_key, project, projected};
+use evenkeel_model::index::{IndexFault, Projection, local_key, projected};
 use evenkeel_model::item::{set_aside, stored_item_bytes, system_row_image};
 use evenkeel_model::limits::{COLLECTION_BYTES_MAX, ITEM_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::system_rows::{SystemRange, SystemRow, is_item};
-use evenkeel_model::{ItemError, ItemView, KeyValue, Slot, StoredHeader, TableId, Timestamp, stamp_item};
+use evenkeel_model::{ItemError, KeyValue, Slot, StoredHeader, TableId, Timestamp};
 use evenkeel_storage::{COMPACT_CHANGES_FROM, Operation, Operations};
 use std::rc::Rc;
 
@@ -44,41 +45,9 @@ pub(crate) enum Source {
     Remote,
 }
 
-/// An encoded item.
-#[derive(Clone, Copy)]
-struct Item<'a> {
-    bytes: &'a [u8],
-    view: ItemView<'a>,
-}
-
-impl<'a> Item<'a> {
-    /// An item that was stored.
-    fn stored(image: &'a Image) -> Result<Item<'a>, ItemError> {
-        Ok(Item { bytes: image, view: ItemView::parse(image)? })
-    }
-
-    /// An item that is to be stored.
-    fn new(bytes: &'a [u8]) -> Result<Item<'a>, ItemError> {
-        Ok(Item { bytes, view: ItemView::check(bytes)? })
-    }
-
-    /// Its encoded attributes.
-    fn attributes(self) -> &'a [u8] {
-        &self.bytes[evenkeel_model::item::HEADER_BYTES..]
-    }
-
-    /// Its index projection, encoded but not stamped.
-    fn held(self, held: &Projection) -> Vec<u8> {
-        match projected(held, std::iter::empty()) {
-            None => {
-                let mut copy = self.bytes.to_vec();
-                let item_bytes = self.view.header().item_bytes;
-                stamp_item(&mut copy, StoredHeader { item_bytes, timestamp: Timestamp(0), slot: Slot(0) });
-                copy
-            }
-            names => project(&self.view, names.as_ref()),
-        }
-    }
+/// An item's index projection, in the compact format and not stamped.
+fn held(item: &Item<'_>, projection: &Projection) -> Vec<u8> {
+    item.project(projected(projection, std::iter::empty()).as_ref())
 }
 
 /// Builds the put of a system row.
@@ -88,8 +57,8 @@ pub(crate) fn system_put(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Time
 }
 
 /// An item's sort key value in a local index; `None` if it is not indexed.
-fn sort_value(index: &LocalIndex, item: &ItemView<'_>) -> Result<Option<KeyValue>, IndexFault> {
-    let value = index.sort.value_for(&index.name, item)?;
+fn sort_value(index: &LocalIndex, item: &Item<'_>) -> Result<Option<KeyValue>, IndexFault> {
+    let value = index.sort.indexed_value(&index.name, item)?;
     match value.as_ref().is_some_and(|value| value.size_bytes() > SORT_KEY_BYTES_MAX) {
         true => Err(IndexFault::Long { index: index.name.clone(), is_sort: true }),
         false => Ok(value),
@@ -97,19 +66,19 @@ fn sort_value(index: &LocalIndex, item: &ItemView<'_>) -> Result<Option<KeyValue
 }
 
 /// The key of the row that an item with this key has in a local index, if it has one.
-pub(crate) fn row_key(index: &LocalIndex, item: &ItemView<'_>, key: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn row_key(index: &LocalIndex, item: &Item<'_>, key: &[u8]) -> Option<Vec<u8>> {
     local_key(index.id, &sort_value(index, item).ok()??, key)
 }
 
 /// Why an item is invalid for an index, with type errors first. A pre-existing violation is ignored, because the index
 /// may be newer than the item.
-fn fault(features: &TableFeatures, old: Option<ItemView<'_>>, new: ItemView<'_>) -> Option<IndexFault> {
+fn fault(features: &TableFeatures, old: Option<&Item<'_>>, new: &Item<'_>) -> Option<IndexFault> {
     let local = features.local.iter().filter_map(|index| {
-        let fault = |item: &ItemView<'_>| sort_value(index, item).err();
+        let fault = |item: &Item<'_>| sort_value(index, item).err();
         new_fault(old, new, fault)
     });
     let global = features.followed().filter_map(|index| {
-        let fault = |item: &ItemView<'_>| index.key.values(&index.name, item).err();
+        let fault = |item: &Item<'_>| index.key.indexed_values(&index.name, item).err();
         new_fault(old, new, fault)
     });
     let mut first = None;
@@ -123,12 +92,12 @@ fn fault(features: &TableFeatures, old: Option<ItemView<'_>>, new: ItemView<'_>)
 }
 
 fn new_fault(
-    old: Option<ItemView<'_>>,
-    new: ItemView<'_>,
-    fault: impl Fn(&ItemView<'_>) -> Option<IndexFault>,
+    old: Option<&Item<'_>>,
+    new: &Item<'_>,
+    fault: impl Fn(&Item<'_>) -> Option<IndexFault>,
 ) -> Option<IndexFault> {
-    let found = fault(&new)?;
-    let before = old.and_then(|old| fault(&old));
+    let found = fault(new)?;
+    let before = old.and_then(fault);
     (before.as_ref() != Some(&found)).then_some(found)
 }
 
@@ -144,18 +113,19 @@ struct NeededImages {
 fn change_of(
     task: &FeaturePlan,
     key: &[u8],
-    [old, new]: [Option<Item<'_>>; 2],
+    [old, new]: [Option<&Item<'_>>; 2],
     cause: Cause,
     needed: NeededImages,
+    format: Format,
 ) -> Option<Vec<u8>> {
     let (stream, features) = (task.stream(), &task.table.duties);
     let is_indexed = [old, new].iter().flatten().any(|item| {
-        features.followed().any(|index| matches!(index.key.values(&index.name, &item.view), Ok(Some(_))))
+        features.followed().any(|index| matches!(index.key.indexed_values(&index.name, item), Ok(Some(_))))
     });
-    if (stream == 0 && !is_indexed) || old.map(Item::attributes) == new.map(Item::attributes) {
+    if (stream == 0 && !is_indexed) || old.map(Item::body) == new.map(Item::body) {
         return None;
     }
-    let indexed = |item: Option<Item<'_>>| item.map(|item| item.held(&task.global));
+    let indexed = |item: Option<&Item<'_>>| item.map(|item| held(item, &task.global));
     let changes_index = is_indexed && (task.global == Projection::All || indexed(old) != indexed(new));
     if stream == 0 && !changes_index {
         return None;
@@ -166,8 +136,9 @@ fn change_of(
     let of_old = if needs_old { Some(&all) } else { changes_index.then_some(&task.global_keys) };
     let of_new =
         if needed.new { Some(&all) } else { (changes_index || index_compares).then_some(&task.global) };
-    let [before, after] = [(old, of_old), (new, of_new)]
-        .map(|(item, kept)| item.map(|item| kept.map_or_else(Vec::new, |kept| item.held(kept))));
+    let [before, after] = [(old, of_old), (new, of_new)].map(|(item, kept)| {
+        item.map(|item| kept.map_or_else(Vec::new, |kept| format.convert_owned(held(item, kept))))
+    });
     let change = Change {
         cause,
         stream,
@@ -201,17 +172,18 @@ pub(crate) fn index_update<'a>(key: &'a [u8], new: Option<&'a [u8]>) -> Change<'
 fn reduced_change(
     task: &FeaturePlan,
     key: &[u8],
-    old: Option<Item<'_>>,
-    new: Option<Item<'_>>,
+    old: Option<&Item<'_>>,
+    new: Option<&Item<'_>>,
     bytes_max: usize,
+    format: Format,
 ) -> Vec<u8> {
-    let index_keys = |item: Item<'_>| {
-        let is_in = |index: &&GlobalIndex| matches!(index.key.values(&index.name, &item.view), Ok(Some(_)));
+    let index_keys = |item: &Item<'_>| {
+        let is_in = |index: &&GlobalIndex| matches!(index.key.indexed_values(&index.name, item), Ok(Some(_)));
         let indexes = task.table.duties.followed().filter(is_in);
         let keys = indexes.flat_map(|index| index.key.partition.iter().chain(&index.key.sort));
-        project(&item.view, Some(&keys.map(|key| key.name.as_str()).collect()))
+        format.convert_owned(item.project(Some(&keys.map(|key| key.name.as_str()).collect())))
     };
-    let (before, after) = (old.map(index_keys), new.map(|item| item.held(&Projection::All)));
+    let (before, after) = (old.map(index_keys), new.map(|item| format.convert_owned(item.project(None))));
     let change =
         Change { stream: task.stream(), old: before.as_deref(), ..index_update(key, after.as_deref()) };
     let image = change.encode();
@@ -262,11 +234,18 @@ impl DerivedRows {
         self.changes.iter().map(|(image, _)| image.len() as u64).sum()
     }
 
-    fn add_local(&mut self, task: &FeaturePlan, key: &[u8], old: Option<Item<'_>>, new: Option<Item<'_>>) {
-        for (index, held) in task.table.duties.local.iter().zip(&task.local) {
-            let row = |item: Item<'_>| {
-                let row = row_key(index, &item.view, key)?;
-                let mut image = item.held(held);
+    fn add_local(
+        &mut self,
+        task: &FeaturePlan,
+        key: &[u8],
+        old: Option<&Item<'_>>,
+        new: Option<&Item<'_>>,
+        format: Format,
+    ) {
+        for (index, projection) in task.table.duties.local.iter().zip(&task.local) {
+            let row = |item: &Item<'_>| {
+                let row = row_key(index, item, key)?;
+                let mut image = held(item, projection);
                 set_aside(&mut image);
                 Some((row, image))
             };
@@ -278,7 +257,7 @@ impl DerivedRows {
             let stays = |gone: &[u8]| after.as_ref().is_some_and(|(row, _)| row == gone);
             let gone = before.map(|(row, _)| row).filter(|row| !stays(row));
             self.rows.extend(gone.map(|row| (row, None)));
-            self.rows.extend(after.map(|(row, image)| (row, Some(image))));
+            self.rows.extend(after.map(|(row, image)| (row, Some(format.convert_owned(image)))));
         }
     }
 
@@ -302,7 +281,7 @@ impl DerivedRows {
 }
 
 impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
-    /// Derives the rows for replacing an item.
+    /// Derives the rows for replacing an item with one that is valid and measured.
     ///
     /// # Errors
     /// A client's item is invalid for an index. For other causes the item is just omitted from that index.
@@ -333,36 +312,36 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             return Ok(found);
         }
         let features = &task.table.duties;
-        let (old, new) = (old.map(Item::stored).transpose()?, new.map(Item::new).transpose()?);
-        found.add_local(task, key, old, new);
+        let (format, stored) = (self.partition.item_format(), new);
+        let (old, new) = (old.map(|old| Item::read(old)).transpose()?, new.map(Item::read).transpose()?);
+        let (old, new) = (old.as_ref(), new.as_ref());
+        found.add_local(task, key, old, new, format);
         let is_checked = source != Source::Request;
         if let Some(new) = new.filter(|_| !is_checked) {
-            if let Some(fault) = fault(features, old.map(|old| old.view), new.view) {
+            if let Some(fault) = fault(features, old, new) {
                 return Err(fault.into());
             }
-            if u64::from(new.view.header().item_bytes) + found.indexed_bytes > ITEM_BYTES_MAX as u64 {
+            if u64::from(new.header().item_bytes) + found.indexed_bytes > ITEM_BYTES_MAX as u64 {
                 return Err(IndexFault::Large.into());
             }
         }
         let cause = if let Source::Validated(cause) = source { cause } else { Cause::Request };
-        let mut change = change_of(task, key, [old, new], cause, self.needed_images(task));
+        let mut change = change_of(task, key, [old, new], cause, self.needed_images(task), format);
         if source == Source::Remote {
-            let images =
-                found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(new.map(|new| new.bytes));
+            let images = found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(stored);
             let bytes_max = change_bytes_max(key, images.map(<[u8]>::len).sum());
             if change
                 .as_ref()
                 .is_some_and(|change| change.len() > bytes_max && !self.partition.can_pack(change, 2))
             {
-                change = Some(reduced_change(task, key, old, new, bytes_max));
+                change = Some(reduced_change(task, key, old, new, bytes_max, format));
             }
         } else if change.is_none()
             && self.partition.global().has_peers()
             && !self.mutant_enabled(mutants::NOOP_WRITE_NOT_REPLICATED)
         {
             // Only the version changes. As a refill of no index, it reaches only other regions.
-            change =
-                Some(Change { cause: Cause::Refill, ..index_update(key, new.map(|new| new.bytes)) }.encode());
+            change = Some(Change { cause: Cause::Refill, ..index_update(key, stored) }.encode());
         }
         if new.is_some() && !is_checked {
             self.partition.check_change_bytes(change.as_ref().map_or(0, Vec::len))?;
@@ -374,7 +353,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         }
         found.changes.extend(change);
         if let Some(expiry) = &features.expiry {
-            let due = |item: Item<'_>| expiry_ms(&item.view, &expiry.attribute);
+            let due = |item: &Item<'_>| expiry_ms(item, &expiry.attribute);
             let now_ms = self.hub().runtime.wall_ns() / 1_000_000;
             found.add_ttl_row(&self.partition.system, key, old.and_then(due), new.and_then(due), now_ms);
         }
@@ -402,9 +381,9 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let task = self.work.newest().filter(|task| task.has_indexes());
         let (Some(task), ItemChange::Put(item)) = (task, change) else { return Ok(()) };
         // Other errors are reported after the condition.
-        let Ok(item) = ItemView::check(item) else { return Ok(()) };
-        let old = old.map(Item::stored).transpose()?.map(|old| old.view);
-        match fault(&task.table.duties, old, item) {
+        let Ok(item) = Item::check(item) else { return Ok(()) };
+        let old = old.map(|old| Item::read(old)).transpose()?;
+        match fault(&task.table.duties, old.as_ref(), &item) {
             Some(fault @ IndexFault::Type { .. }) => Err(fault.into()),
             _ => Ok(()),
         }

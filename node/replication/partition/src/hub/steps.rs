@@ -1,28 +1,36 @@
 //! Spaces out the work on items with very many elements.
 //!
-//! Unpacking, validating or updating such an item takes up to a tenth of a second, and a core has no preemption. Yielding
-//! between items is not enough. Ready tasks run before timers, so ten queued requests would still delay the core's
-//! heartbeats beyond its leases. Replication also needs many round trips, and would advance by only one per item. So
-//! costly steps run one at a time, and each is followed by a pause of half its length, which belongs to all other work.
+//! Validating or updating such an item takes a few milliseconds, and ten times as long in format version 1. A core has no
+//! preemption, and yielding between items is not enough. Ready tasks run before timers, so a queue of such requests would
+//! still delay the core's heartbeats beyond its leases. Replication also needs many round trips, and would advance by only
+//! one per item. So costly steps run one at a time, and each is followed by a pause of half its length, which belongs to
+//! all other work.
 
 use super::Hub;
 use super::semaphore::Semaphore;
 use crate::mutants;
 use crate::partition::Image;
 use evenkeel_host::Runtime;
-use evenkeel_model::item::packed::{is_packed, unpacked_bytes, unpacked_shared};
-use evenkeel_model::item::{is_system_row, stored_item_bytes};
-use evenkeel_model::limits::ENCODED_ITEM_BYTES_MAX;
+use evenkeel_model::changes::Change;
+use evenkeel_model::compact::{Format, structure_bytes};
+use evenkeel_model::item::is_system_row;
+use evenkeel_model::item::packed::{is_packed, unpacked_shared};
+use evenkeel_model::limits::{ENCODED_ITEM_BYTES_MAX, ITEM_BYTES_MAX};
+use std::borrow::Cow;
 use std::time::Duration;
 
-/// Work below this cost runs at once. It is about 5,000 numbers, which take a few milliseconds to update.
+/// Work below this cost runs at once. It is about 30,000 digits, or 5,000 in version 1, and takes under a millisecond.
 const STEP_COST: Cost = Cost(128 * 1024);
+
+/// The cost of a byte of compact structure, relative to one of version 1.
+const COMPACT_WEIGHT: usize = 2;
+/// How much more a compact item costs if it is converted to version 1.
+const EXPANSION_WEIGHT: usize = 4;
 
 /// A longer step means that the process was stopped.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The work that rows cause, in bytes of stored form beyond their size by DynamoDB's rules. That difference grows with
-/// the number of elements, whereas a long string costs only its copy.
+/// The work that rows cause, in [bytes of structure](structure_bytes) of version 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Cost(usize);
 
@@ -36,7 +44,34 @@ impl Cost {
         if is_system_row(row) && !is_packed(row) {
             return Cost(0);
         }
-        Cost(unpacked_bytes(row).saturating_sub(stored_item_bytes(row) as usize))
+        Cost(structure_bytes(row) * if Format::of(row) == Format::Compact { COMPACT_WEIGHT } else { 1 })
+    }
+
+    /// The cost of returning a row or a part of it. A compact item is only copied.
+    #[inline]
+    pub fn of_read(row: Option<&[u8]>) -> Cost {
+        Cost::of_all(row.filter(|row| Format::of(row) == Format::Archive))
+    }
+
+    /// The cost of a program's constants. As many bytes as an item has are free, because they are usually one string.
+    #[inline]
+    pub fn of_program(bytes: usize) -> Cost {
+        Cost(bytes.saturating_sub(ITEM_BYTES_MAX))
+    }
+
+    /// The cost of this much of a condition's work.
+    pub const fn of_work(work: usize) -> Cost {
+        Cost(work)
+    }
+
+    /// The cost of bringing an item, or a row of a local index, into a format.
+    #[inline]
+    fn of_conversion(format: Format, item: &[u8]) -> Cost {
+        match Format::of(item) {
+            stored if stored == format && !is_packed(item) => Cost(0),
+            Format::Archive => Cost(structure_bytes(item)),
+            Format::Compact => Cost(structure_bytes(item) * COMPACT_WEIGHT * EXPANSION_WEIGHT),
+        }
     }
 
     /// The cost of these rows together.
@@ -56,6 +91,12 @@ impl Cost {
     fn pause(self, took_ns: u64) -> Duration {
         Duration::from_nanos((took_ns / 2).max(self.0.min(ENCODED_ITEM_BYTES_MAX) as u64)).min(PAUSE_MAX)
     }
+}
+
+/// Whether an item may be converted without waiting for a turn.
+#[inline]
+pub fn is_cheap_to_convert(format: Format, item: &[u8]) -> bool {
+    !Cost::of_conversion(format, item).needs_turn()
 }
 
 impl<R: Runtime> Hub<R> {
@@ -86,16 +127,33 @@ impl<R: Runtime> Hub<R> {
         }
     }
 
-    /// A stored row in its unpacked form, in a turn in which the caller can also work on it.
+    /// An item in a format.
+    pub async fn convert_in_turn<'a>(&self, format: Format, item: &'a [u8]) -> Cow<'a, [u8]> {
+        self.take_turn(Cost::of_conversion(format, item)).await;
+        format.convert(item)
+    }
+
+    /// A change record with its images in a format.
+    pub async fn convert_change_in_turn<'a>(&self, format: Format, row: &'a [u8]) -> Cow<'a, [u8]> {
+        let images =
+            Change::parse(row).into_iter().flat_map(|(_, change)| [change.old, change.new]).flatten();
+        let cost = Cost(images.map(|image| Cost::of_conversion(format, image).0).sum());
+        self.take_turn(cost.max(Cost::of(row))).await;
+        format.convert_change(row)
+    }
+
+    /// A stored row in its unpacked form, in a turn in which a reader can also convert it.
     #[inline]
     pub async fn unpack_in_turn(&self, row: Option<Image>) -> Option<Image> {
-        self.take_turn(Cost::of_all(row.as_deref())).await;
+        self.take_turn(Cost::of_read(row.as_deref())).await;
         row.map(unpacked_shared)
     }
 
     /// The same for the rows of a page.
     pub async fn unpack_rows<K>(&self, rows: &mut [(K, Image)]) {
-        for (_, row) in rows.iter_mut().filter(|(_, row)| is_packed(row) || Cost::of(row).needs_turn()) {
+        for (_, row) in
+            rows.iter_mut().filter(|(_, row)| is_packed(row) || Cost::of_read(Some(row)).needs_turn())
+        {
             self.take_turn(Cost::of(row)).await;
             *row = unpacked_shared(Image::clone(row));
         }
@@ -115,5 +173,11 @@ mod tests {
         assert!(!Cost::of(&item(AttributeValue::S("x".repeat(400_000)))).needs_turn());
         assert!(!Cost::of(&list(1_000)).needs_turn() && Cost::of(&list(10_000)).needs_turn());
         assert_eq!(Cost::of(&pack(&list(10_000)).unwrap()), Cost::of(&list(10_000)));
+
+        let [text, digits] = [item(AttributeValue::S("x".repeat(400_000))), list(40_000)]
+            .map(|item| Format::Compact.convert_owned(item));
+        assert!(!Cost::of(&text).needs_turn() && is_cheap_to_convert(Format::Archive, &text));
+        assert!(Cost::of(&digits).needs_turn() && !is_cheap_to_convert(Format::Archive, &digits));
+        assert!(!Cost::of_read(Some(&digits)).needs_turn() && is_cheap_to_convert(Format::Compact, &digits));
     }
 }

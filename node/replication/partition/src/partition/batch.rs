@@ -1,18 +1,20 @@
 //! Several items in one entry of the log.
 
 use super::Partition;
+use super::encoding::{EncodedItem, checked};
 use super::write::{Proposal, stamped};
 use crate::error::WriteError;
+use crate::hub::steps::Cost;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::{ItemView, StoredHeader};
-use evenkeel_storage::{Entry, Operation};
+use evenkeel_model::compact::Format;
+use evenkeel_storage::{Entry, Operation, Refused};
 use std::rc::Rc;
 
 /// A validated put, or a delete if there is no item.
-pub(crate) type ValidatedWrite<'a> = (Rc<[u8]>, Option<(&'a [u8], StoredHeader)>);
+pub(crate) type ValidatedWrite<'a> = (Rc<[u8]>, Option<EncodedItem<'a>>);
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Atomically puts or deletes several items, each encoded by `model::encode_item`. The write is fenced by the given
+    /// Atomically puts or deletes several items, each in either format. The write is fenced by the given
     /// term ([`Partition::term`]), and the caller must exclude other writers of these keys. Chosen on return.
     ///
     /// # Errors
@@ -37,7 +39,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         on_proposed: impl FnOnce(),
     ) -> Result<(), WriteError> {
         self.count_request();
-        let checked = self.check_all(changes.iter().map(|(key, item)| (&key[..], item.as_deref())))?;
+        let checked = changes.iter().map(|(key, item)| self.check_write(key, item.as_deref()));
+        let checked = checked.collect::<Result<Vec<_>, _>>()?;
         if checked.is_empty() {
             return Ok(());
         }
@@ -48,17 +51,22 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.committed(proposal).await
     }
 
-    /// Validates a batch of puts and deletes.
-    pub(crate) fn check_all<'a>(
+    /// Validates a batch of puts and deletes, in steps.
+    pub(crate) async fn check_all<'a>(
         &self,
-        changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        changes: &[(&[u8], Option<&'a [u8]>)],
     ) -> Result<Vec<ValidatedWrite<'a>>, WriteError> {
-        let check = |(key, item): (&'a [u8], Option<&'a [u8]>)| -> Result<ValidatedWrite<'a>, WriteError> {
-            self.check_key(key)?;
-            let item = item.map(|item| Ok::<_, WriteError>((item, ItemView::check(item)?.header())));
-            Ok((Rc::from(key), item.transpose()?))
-        };
-        changes.map(check).collect()
+        let (mut writes, mut spent) = (Vec::with_capacity(changes.len()), Cost::default());
+        for &(key, item) in changes {
+            self.hub.take_turn_in_loop(&mut spent, Cost::of_all(item)).await;
+            writes.push(self.check_write(key, item)?);
+        }
+        Ok(writes)
+    }
+
+    fn check_write<'a>(&self, key: &[u8], item: Option<&'a [u8]>) -> Result<ValidatedWrite<'a>, WriteError> {
+        self.check_key(key)?;
+        Ok((Rc::from(key), item.map(|item| checked(item, self.item_format())).transpose()?))
     }
 
     /// Proposes rows in one entry. Nothing is awaited here.
@@ -71,10 +79,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.check_term(term)?;
         self.global().check_versioning(None)?;
         self.engine.admits_new_write(self.row.id)?;
+        // The rows may have been encoded before this term began.
+        let is_compact = |(item, _): &EncodedItem<'_>| Format::of(item) == Format::Compact;
+        if self.item_format() == Format::Archive
+            && changes.iter().filter_map(|(_, item)| item.as_ref()).any(is_compact)
+        {
+            return Err(Refused::Busy.into());
+        }
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
-            let operation = |(key, item): &ValidatedWrite<'_>| match *item {
+            let operation = |(key, item): &ValidatedWrite<'_>| match item {
                 Some((item, header)) => {
-                    Operation::Put { key: key.clone(), image: stamped(item, header, slot, timestamp) }
+                    Operation::Put { key: key.clone(), image: stamped(item, *header, slot, timestamp) }
                 }
                 None => Operation::Delete { key: key.clone() },
             };

@@ -1,14 +1,15 @@
 //! How large the log entry of a write can get, and the checks that keep it within a WAL frame.
 //!
-//! An entry holds the item and every row derived from it. If they are too large, they are packed, which makes any valid
-//! write fit. Until all members can read packed rows, such a request is rejected before anything is proposed. Work that
-//! cannot be rejected (a commit, a delete, an expiry, an index backfill) always fits; the assertions below prove that from
-//! the limits of the data model and the WAL.
+//! An entry holds the item and every row derived from it. With compact items, any valid write fits. Rows of format
+//! version 1 fit once they are packed; until all members can read packed rows, such a request is rejected before anything
+//! is proposed. Work that cannot be rejected (a commit, a delete, an expiry, an index backfill) always fits; the assertions
+//! below prove that from the limits of the data model and the WAL.
 
 use super::Partition;
 use crate::error::WriteError;
 use crate::replication::Group;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::compact::COMPACT_ITEM_BYTES_MAX;
 use evenkeel_model::item::packed::{PACKED_ITEM_BYTES_MAX, is_packed, pack};
 use evenkeel_model::limits::{
     ENCODED_ITEM_BYTES_MAX, ENCODED_KEY_BYTES_MAX, ITEM_BYTES_MAX, ITEM_KEY_BYTES_MAX, LOCAL_INDEXES_MAX,
@@ -63,6 +64,8 @@ impl WriteSize {
     }
 }
 
+const _: () =
+    assert!(COMPACT_ITEM_BYTES_MAX <= PACKED_ITEM_BYTES_MAX, "compact items fit where packed ones do");
 const _: () = assert!(BATCH_BYTES_MAX <= ENTRY_BYTES_MAX);
 const _: () = assert!(
     WriteSize { key: ITEM_KEY_BYTES_MAX, old: STORED_ITEM_BYTES_MAX, new: 0 }.worst_entry_bytes()
@@ -130,7 +133,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         packs.then(|| pack(item)).flatten().map_or(Cow::Borrowed(item), Cow::Owned)
     }
 
-    /// Packs the rows of a large entry.
+    /// Packs the version 1 rows of a large entry.
     #[inline]
     pub(crate) fn pack_if_large(&self, group: &Group, entry: &mut Entry) {
         let image_bytes = |operation: &Operation| match operation {

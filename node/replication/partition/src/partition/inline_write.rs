@@ -3,10 +3,11 @@
 //! Whatever would make [`Partition::write`] wait before its proposal sends the caller there instead. Nothing is awaited
 //! between the read and the proposal, so the key's latch only has to be free.
 
-use super::write::{PreviousItem, holds};
+use super::write::PreviousItem;
 use super::{Change, Partition, Proposal, WriteOptions, Written};
 use crate::error::WriteError;
 use crate::global::versions::Versioning;
+use crate::hub::conditions::holds_at_once;
 use crate::replication::pending_slot;
 use crate::sessions::TokenStatus;
 use evenkeel_host::{Disk, Runtime};
@@ -68,7 +69,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if self.reads_old(change, options) {
             let newest = before.insert(self.try_newest(key)?);
             // A failed condition waits until the image that it saw is chosen.
-            holds(options.condition, newest).ok().filter(|holds| *holds)?;
+            holds_at_once(options.condition, newest.image.as_deref()).then_some(())?;
             if self.global().has_peers() {
                 self.global().check_serving().ok()?;
                 let deletes = matches!(change, Change::Delete);

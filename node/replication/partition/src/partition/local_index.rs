@@ -4,7 +4,7 @@ use super::{Page, Partition, RangeRequest};
 use crate::changelog::derived_rows::row_key;
 use crate::error::ReadError;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::ItemView;
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::item_of_local;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::key::successor;
@@ -48,7 +48,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let mut page = self.page(RangeRequest { filter: None, ..asked.clone() }, id).await?;
         let (rows, end) = (std::mem::take(&mut page.items), page.last.take());
         (page.scanned, page.scanned_bytes) = (0, 0);
-        let mut memory_bytes = 0;
+        let (mut memory_bytes, mut filter) = (0, self.hub.filter(asked.filter).await);
         for (key, row) in rows {
             if page.scanned_bytes >= asked.bytes_max as u64 || memory_bytes >= PAGE_MEMORY_BYTES_MAX {
                 page.more = true;
@@ -59,16 +59,19 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             page.last = Some(key.clone());
             let Some(item_key) = item_of_local(&key) else { continue };
             let Some(image) = self.read(&item_key).await? else { continue };
-            let item = ItemView::parse(&image)?;
+            let item = Item::read(&image)?;
             // It may have moved in the index since its row was read.
             if row_key(index, &item, &item_key).as_deref() != Some(&key[..]) {
                 continue;
             }
             page.scanned_bytes += stored_item_bytes(&image);
-            if asked.filter.is_none_or(|filter| filter.holds(Some(&item))) {
-                memory_bytes += key.len() + image.len();
-                page.items.push((key, image));
+            if let Some(filter) = &mut filter
+                && !filter.matches(Some(&item)).await
+            {
+                continue;
             }
+            memory_bytes += key.len() + image.len();
+            page.items.push((key, image));
         }
         page.last = end;
         Ok(page)

@@ -1,6 +1,6 @@
 //! Writes several items and system rows in one entry. The caller holds their latches and has checked their locks.
 
-use super::encoding::checked;
+use super::encoding::EncodedItem;
 use super::write::{Proposal, stamped};
 use super::{Image, Partition};
 use crate::changelog::derived_rows::{DerivedRows, Source, system_put};
@@ -10,6 +10,7 @@ use crate::format::features::TransactionState;
 use crate::global::versions::Versioning;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::{Cause, Head};
+use evenkeel_model::compact::Format;
 use evenkeel_model::system_rows::{SystemRange, SystemRow};
 use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp};
 use evenkeel_storage::{Entry, Operation, Operations};
@@ -20,7 +21,7 @@ pub(crate) struct Write {
     pub key: Rc<[u8]>,
     /// The newest image before.
     pub before: Option<Image>,
-    /// Encoded by `model::encode_item`; `None` for a delete.
+    /// A valid and measured item in either format; `None` for a delete.
     pub item: Option<Vec<u8>>,
     pub cause: Cause,
     /// Required in a global table.
@@ -28,19 +29,25 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Appends the item, which has this checked header, or its delete.
+    /// The item to store.
+    fn encoded(&self, format: Format) -> Result<Option<EncodedItem<'_>>, ItemError> {
+        let Some(item) = &self.item else { return Ok(None) };
+        Ok(Some((format.convert(item), StoredHeader::read(item)?)))
+    }
+
+    /// Appends the [encoded](Self::encoded) item, or its delete.
     fn add_to(
         &self,
-        header: Option<StoredHeader>,
+        item: Option<EncodedItem<'_>>,
         system: &SystemRange,
         slot: Slot,
         timestamp: Timestamp,
         to: &mut Operations,
     ) {
         let key = self.key.clone();
-        match (self.item.as_deref().zip(header), self.versioning) {
+        match (item, self.versioning) {
             (Some((item, header)), versioning) => {
-                let mut image = stamped(item, header, slot, timestamp);
+                let mut image = stamped(&item, header, slot, timestamp);
                 if let Some(versioning) = versioning {
                     versioning.stamp(&mut image, timestamp);
                 }
@@ -89,15 +96,16 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             return Err(WriteError::NotOwned(self.row.id));
         }
         let ExtraRows { put, delete, changes, standing } = extra;
-        let headers = writes.iter().map(|write| write.item.as_deref().map(checked).transpose());
-        let headers = headers.collect::<Result<Vec<_>, ItemError>>()?;
+        let items = writes.iter().map(|write| write.encoded(self.item_format()));
+        let items = items.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
         if let Some(task) = self.work.newest() {
-            for Write { key, before, item, cause, versioning } in writes {
+            for (Write { key, before, cause, versioning, .. }, item) in writes.iter().zip(&items) {
                 self.global().check_versioning(*versioning)?;
+                let item = item.as_ref().map(|(item, _)| &item[..]);
                 let is_local = versioning.is_none_or(|versioning| versioning.is_local);
                 let source = if is_local { Source::Validated(*cause) } else { Source::Remote };
-                let rows = self.changelog().derive(&task, key, before.as_ref(), item.as_deref(), source)?;
+                let rows = self.changelog().derive(&task, key, before.as_ref(), item, source)?;
                 more.join(rows.versioned(*versioning));
             }
         }
@@ -108,8 +116,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let head = head.map(|(_, image)| Head::decode(image).expect("it was made here"));
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| {
             let mut operations = Operations::with_capacity(writes.len());
-            for (write, header) in writes.iter().zip(headers) {
-                write.add_to(header, &self.system, slot, timestamp, &mut operations);
+            for (write, item) in writes.iter().zip(items) {
+                write.add_to(item, &self.system, slot, timestamp, &mut operations);
             }
             more.add_to(&self.system, slot, timestamp, &mut operations);
             operations.extend(put.into_iter().map(|(key, image)| system_put(key, &image, slot, timestamp)));

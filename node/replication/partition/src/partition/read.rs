@@ -182,7 +182,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             false => self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED),
         };
         if may_serve && self.serves_key(key) && self.global().check_readable().is_ok() {
-            let read_cheap = |item: Option<&[u8]>| (!Cost::of_all(item).needs_turn()).then(|| read(item));
+            let read_cheap = |item: Option<&[u8]>| (!Cost::of_read(item).needs_turn()).then(|| read(item));
             self.engine.reader().try_get(self.row.id, key, read_cheap)?
         } else {
             None

@@ -102,9 +102,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             number if number == FinalError::CollectionFull as u64 => WriteError::CollectionFull,
             // The error of an invalid update is not stored, but it recurs unless the item has changed.
             _ => match self.newest(key).await {
-                Ok(newest) => {
-                    apply_change(change, newest.image.as_ref()).err().unwrap_or(WriteError::Forgotten)
-                }
+                Ok(newest) => apply_change(change, newest.image.as_ref(), self.item_format())
+                    .err()
+                    .unwrap_or(WriteError::Forgotten),
                 Err(error) => WriteError::from_read(error),
             },
         }
@@ -171,7 +171,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<Slot, WriteError> {
         self.check_open()?;
         self.check_term(term)?;
-        let old = old.map(|old| self.pack_returned(old));
+        // The item may have been read in an earlier term.
+        let old = old.map(|old| self.item_format().convert(old));
+        let old = old.as_deref().map(|old| self.pack_returned(old));
         let old = old.as_deref();
         let entry = EntryMetadata::Token(TokenMetadata { token, new: ReturnContent::Nothing, old }).entry();
         let proposed = self.propose_next(&mut self.group.borrow_mut(), |slot, timestamp| Entry {

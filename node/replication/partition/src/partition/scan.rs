@@ -5,14 +5,15 @@
 
 use super::{Image, Page, Partition, RangeRequest};
 use crate::error::ReadError;
+use crate::hub::conditions::Filter;
 use crate::hub::waits::Wait;
-use evenkeel_expression::ConditionView;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::ItemError;
+use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::item::{is_system_row, stored_item_bytes};
 use evenkeel_model::key::{INDEX_TABLE, successor};
 use evenkeel_model::limits::LOCAL_INDEXES_MAX;
 use evenkeel_model::system_rows::collection_of;
-use evenkeel_model::{ItemError, ItemView};
 use evenkeel_storage as storage;
 use evenkeel_storage::limits::PAGE_MEMORY_BYTES_MAX;
 use std::cmp::Ordering;
@@ -53,7 +54,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             scanned_bytes: 0,
             last: None,
         };
-        let mut left_out = Skipped::default();
+        let (mut left_out, mut filter) = (Skipped::default(), self.hub.filter(request.filter).await);
         for mut stretch in self.subranges(&request).into_iter().flatten() {
             while !stretch.is_empty() {
                 if page.scanned > 0 && page.is_full(&request) {
@@ -65,7 +66,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 let end = items.last().map(|(key, _)| key.clone());
                 let others = skip_rows(&mut items, index);
                 let is_cut = left_out.rows > 0 && page.truncate(&mut items, &request);
-                page.take(items, request.filter)?;
+                page.count(&items);
+                match &mut filter {
+                    Some(filter) => self.add_matching(filter, items, &mut page).await?,
+                    None if page.items.is_empty() => page.items = items,
+                    None => page.items.extend(items),
+                }
                 if is_cut || more && others.rows == 0 {
                     page.more = true;
                     return Ok(page);
@@ -82,6 +88,21 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
         }
         Ok(page)
+    }
+
+    async fn add_matching(
+        &self,
+        filter: &mut Filter<'_, R>,
+        rows: Vec<Row>,
+        page: &mut Page,
+    ) -> Result<(), ItemError> {
+        for (key, image) in rows {
+            let compact = self.hub.convert_in_turn(Format::Compact, &image).await;
+            if filter.matches(Some(&Item::read(&compact)?)).await {
+                page.items.push((key, image));
+            }
+        }
+        Ok(())
     }
 
     /// The subranges to read, in order: within this partition and outside the system range.
@@ -178,31 +199,13 @@ impl Page {
         is_cut
     }
 
-    /// Counts examined rows and keeps those that match the filter.
-    fn take(&mut self, mut rows: Vec<Row>, filter: Option<ConditionView<'_>>) -> Result<(), ItemError> {
+    /// Counts examined rows, whether or not they match the filter.
+    fn count(&mut self, rows: &[Row]) {
         self.scanned += rows.len();
         self.scanned_bytes += rows.iter().map(|(_, image)| stored_item_bytes(image)).sum::<u64>();
         if let Some((key, _)) = rows.last() {
             self.last = Some(key.clone());
         }
-        if let Some(filter) = filter {
-            let mut malformed = None;
-            rows.retain(|(_, image)| match ItemView::parse(image) {
-                Ok(item) => filter.holds(Some(&item)),
-                Err(error) => {
-                    malformed.get_or_insert(error);
-                    false
-                }
-            });
-            if let Some(error) = malformed {
-                return Err(error);
-            }
-        }
-        match self.items.is_empty() {
-            true => self.items = rows,
-            false => self.items.extend(rows),
-        }
-        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The write path: evaluate the condition on the newest proposed image, propose the write, and wait until it is chosen.
 //!
-//! Nothing is awaited between the latched read and the proposal, where leadership is checked again. A response that
+//! The key's latch is held from the read to the proposal, where leadership is checked again. A response that
 //! reveals an unchosen write waits until it is chosen. This module knows nothing of messages or WAL records.
 
 use super::encoding::{Change, apply_change};
@@ -19,7 +19,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
 use evenkeel_model::item::{ReturnContent, stored_item_bytes};
 use evenkeel_model::limits::ENCODED_KEY_BYTES_MAX;
-use evenkeel_model::{ItemError, ItemView, Slot, StoredHeader, Timestamp, stamp_item};
+use evenkeel_model::{ItemError, Slot, StoredHeader, Timestamp, stamp_item};
 use evenkeel_paxos as paxos;
 use evenkeel_storage::{self as storage, Entry, LatestImage, Operation, Operations};
 use std::future::poll_fn;
@@ -137,7 +137,7 @@ pub struct WriteOptions<'a> {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Puts an item encoded by `model::encode_item`. Durable on return.
+    /// Puts an item in either format. Durable on return.
     ///
     /// # Errors
     /// See [`WriteError`]. `WriteError::Unknown` and [`WriteError::Log`] leave the outcome unknown.
@@ -212,7 +212,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 true => self.newest(key).await.map_err(WriteError::from_read)?,
                 false => LatestImage::default(),
             };
-            if !holds(terms.condition, &before)? {
+            if !self.hub.holds(terms.condition, before.image.as_deref()).await? {
                 drop(latch);
                 return self.condition_failed(before, change, terms, term).await;
             }
@@ -306,13 +306,15 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         .await
     }
 
+    /// The last proposed image of a key, [for a write](Self::for_write), in a turn in which the caller can work on it.
     pub(crate) async fn newest(&self, key: &Rc<[u8]>) -> Result<LatestImage, ReadError> {
         if self.mutant_enabled(mutants::CONDITION_ON_APPLIED) {
             let image = self.engine.reader().get(self.row.id, key).await?;
             return Ok(LatestImage { image, pending: None });
         }
         let stored = self.stored_newest(key).await?;
-        Ok(LatestImage { image: self.hub.unpack_in_turn(stored.image).await, ..stored })
+        self.hub.take_turn(Cost::of_all(stored.image.as_deref())).await;
+        Ok(LatestImage { image: stored.image.map(|row| self.for_write(row)), ..stored })
     }
 
     /// The same as it is stored, which may be packed.
@@ -328,6 +330,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             .try_newest(self.row.id, key)
             .filter(|newest| !Cost::of_all(newest.image.as_deref()).needs_turn())
             .filter(|_| !self.mutant_enabled(mutants::CONDITION_ON_APPLIED))
+            .map(|newest| LatestImage { image: newest.image.map(|row| self.for_write(row)), ..newest })
     }
 
     /// Waits until this term's entry in a slot is applied and this member holds the lease. Every response that reveals
@@ -353,7 +356,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             PreviousItem::Unread => None,
             PreviousItem::Read(image, _) | PreviousItem::Full(image, _) => image,
         };
-        let encoded = apply_change(change, old)?;
+        let encoded = apply_change(change, old, self.item_format())?;
         let item = encoded.as_ref().map(|(item, header)| (&item[..], *header));
         item.map_or(Ok(()), |(item, _)| self.check_item(item, 0))?;
         if let (PreviousItem::Full(..), Some((_, header))) = (before, item)
@@ -544,11 +547,4 @@ fn returned(item: Option<Image>, wanted: ReturnContent) -> Option<Image> {
         ReturnContent::Item => item,
         ReturnContent::Size => item.map(|item| Rc::from(size_only(&item))),
     }
-}
-
-/// Whether there is no condition, or it holds for the newest image.
-pub(crate) fn holds(condition: Option<ConditionView<'_>>, newest: &LatestImage) -> Result<bool, ItemError> {
-    let Some(condition) = condition else { return Ok(true) };
-    let item = newest.image.as_deref().map(ItemView::parse).transpose()?;
-    Ok(condition.holds(item.as_ref()))
 }

@@ -45,7 +45,7 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
     /// [`crate::Partition::redirect`] then lists it.
     ///
     /// # Errors
-    /// See [`ProposeError`]. Also [`ProposeError::Full`] while its core is not known to support this log's entry metadata.
+    /// See [`ProposeError`]. Also [`ProposeError::Full`] while its core is not known to support this log's entries.
     pub fn swap(self, remove: MemberId, add: ReplicaDescriptor) -> Result<(), ProposeError> {
         self.check_reads(&[add])?;
         self.change_members(&[add], |replica, now, facts, out| {
@@ -82,7 +82,8 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
         Ok(())
     }
 
-    /// A member without table feature support could become leader and omit derived rows.
+    /// A member without table feature support could become leader and omit derived rows. One without compact items could
+    /// not serve what the group has stored.
     fn check_reads(self, add: &[ReplicaDescriptor]) -> Result<(), ProposeError> {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
         let says_nothing = self.group.borrow().meta.kept.is_none() && !self.partition.work.is_any();
@@ -94,6 +95,16 @@ impl<D: Disk, R: Runtime> Reconfiguration<'_, D, R> {
             let is_too_old = self.partition.global().proposed().is_some() && lacks_version_5();
             descriptor.place == own || outbox.reads_features(descriptor.place) && !is_too_old
         };
+        let reads_items = |&ReplicaDescriptor { place, .. }: &ReplicaDescriptor| {
+            let is_known = place == own || outbox.reads_compact_items(place);
+            if !is_known {
+                self.hub().peers.core(place);
+            }
+            is_known
+        };
+        if self.partition.may_hold_compact_items() && !add.iter().all(reads_items) {
+            return Err(ProposeError::Full);
+        }
         if says_nothing || add.iter().all(reads) { Ok(()) } else { Err(ProposeError::Full) }
     }
 

@@ -92,23 +92,32 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             // If the row is missing, it was lost with the leader term.
             let Some(prepared) = prepared else { return Err(self.partition.redirect().into()) };
             let before = self.partition.newest(&key).await.map_err(WriteError::from_read)?.image;
-            let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), Some(&prepared)));
+            let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
+            // The format may have changed since the prepare, and the batch is bounded by what will be stored.
+            let item = match fate {
+                CommitAction::Replaced(item) => {
+                    Some(self.hub().convert_in_turn(self.partition.item_format(), item).await.into_owned())
+                }
+                CommitAction::Stays | CommitAction::Goes => None,
+            };
+            let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), item.as_deref()));
             if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
                 self.commit_batch(transaction, std::mem::take(&mut batch), decided, term).await?;
             }
-            let PreparedItem { fate, is_first, request, .. } = PreparedItem::parse(&prepared)?;
             if is_first {
                 batch.extra.put = self.token_rows(&key, request);
             }
-            let item = match fate {
-                CommitAction::Stays => None,
-                CommitAction::Replaced(item) => Some(Some(item.to_vec())),
-                CommitAction::Goes => Some(None),
-            };
             let versioning =
                 self.partition.global().versioning(&key, before.as_ref(), fate == CommitAction::Goes).await?;
-            let write = |item| Write { key: key.clone(), before, item, cause: Cause::Request, versioning };
-            batch.writes.extend(item.map(write));
+            if fate != CommitAction::Stays {
+                batch.writes.push(Write {
+                    key: key.clone(),
+                    before,
+                    item,
+                    cause: Cause::Request,
+                    versioning,
+                });
+            }
             batch.extra.delete.push(row.to_vec());
             batch.keys.push(key);
             batch.bytes += bytes;
@@ -119,7 +128,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         }
     }
 
-    /// Resolves a batch in a step of its own, because its items are validated again and their rows derived.
+    /// Resolves a batch in a step of its own, because the rows of its items are derived.
     async fn commit_batch(
         self,
         transaction: u128,

@@ -11,19 +11,20 @@ use crate::global::versions::Versioning;
 use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::Image;
-use crate::partition::encoding::{apply_change, checked};
+use crate::partition::encoding::apply_change;
 use crate::partition::entry_size::{ROW_OVERHEAD_BYTES, WriteSize, check_item_key};
 use crate::partition::multi_write::{ExtraRows, Write};
-use crate::partition::write::{Proposal, holds};
+use crate::partition::write::Proposal;
 use crate::transactions::prepared_row::{CommitAction, PreparedItem, row_key};
 use evenkeel_host::join::at_most;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::changes::Cause;
+use evenkeel_model::compact::Format;
 use evenkeel_model::index::IndexFault;
-use evenkeel_model::item::packed::{is_packed, pack, unpacked_bytes, unpacked_shared};
+use evenkeel_model::item::packed::{is_packed, pack, unpacked_bytes};
 use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, STORED_ITEM_BYTES_MAX, TRANSACTION_ITEMS_MAX};
-use evenkeel_model::{ItemError, PartitionId, Slot, Timestamp, stamp_item};
+use evenkeel_model::{ItemError, PartitionId, Slot, Timestamp};
 use evenkeel_storage::limits::ENTRY_BYTES_MAX;
 use evenkeel_storage::{Entry, LatestImage, MetadataBytes, Operation, Operations, Refused};
 use std::rc::Rc;
@@ -32,6 +33,9 @@ use std::rc::Rc;
 const AHEAD_NS_MAX: u64 = 500_000_000;
 /// Space reserved in an item's commit entry for its prepared row and the request token.
 const EXTRA_BYTES_MAX: usize = 4 * ENCODED_KEY_BYTES_MAX;
+
+/// The most that the compact items of a one-phase update may cost: about three lists of digits at the item limit.
+const ONE_PHASE_COST_MAX: Cost = Cost::of_work(2 * 1024 * 1024);
 
 /// The outcome of the latched phase of a prepare.
 enum LatchedOutcome {
@@ -147,7 +151,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let cost = Cost::of_all(stored.image.as_deref())
                 .max(action.change.map(Change::cost).unwrap_or_default());
             self.hub().take_turn_in_loop(&mut spent, cost).await;
-            let newest = LatestImage { image: stored.image.map(unpacked_shared), ..stored };
+            let newest =
+                LatestImage { image: stored.image.map(|row| self.partition.for_write(row)), ..stored };
             evaluated.push(self.evaluate(key, action, newest).await?);
         }
         let has_fault = evaluated.iter().any(|one| one.fault != FaultKind::None);
@@ -213,11 +218,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let before = newest.image.as_ref();
         let deletes = matches!(action.change, Some(Change::Delete));
         let versioning = self.partition.global().versioning(key, before, deletes).await?;
-        let encoded = match action.change.map(|change| new_item(change, before)) {
-            None => Ok(None),
-            Some(Err(WriteError::Update(error))) => Err(error),
-            Some(encoded) => Ok(encoded?),
-        };
+        let encoded =
+            match action.change.map(|change| apply_change(change, before, self.partition.item_format())) {
+                None => Ok(None),
+                Some(Err(WriteError::Update(error))) => Err(error),
+                Some(encoded) => Ok(encoded?.map(|(item, _)| item.into_owned())),
+            };
         if let Ok(Some(item)) = &encoded {
             self.hub().take_turn(Cost::of(item)).await;
             // The prepared row holds the key too.
@@ -233,12 +239,13 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if matches!(action.change, Some(Change::Update { .. })) {
             index_fault = index_fault.map(IndexFault::of_update);
         }
+        let holds = self.hub().holds(action.condition, newest.image.as_deref()).await?;
         let is_locked = self.locks.holds(key);
         let is_mistyped = !is_locked && matches!(index_fault, Some(IndexFault::Type { .. }));
         let fault = match (index_fault, &encoded) {
             _ if is_locked => FaultKind::Conflict,
             (Some(fault), _) if is_mistyped => FaultKind::Invalid(fault.to_string()),
-            _ if !holds(action.condition, &newest)? => FaultKind::ConditionFailed,
+            _ if !holds => FaultKind::ConditionFailed,
             (_, Err(error)) => FaultKind::Invalid(error.to_string()),
             (Some(fault @ (IndexFault::Empty { .. } | IndexFault::EmptiedByUpdate { .. })), _) => {
                 FaultKind::EmptyIndexKey(fault.to_string())
@@ -394,24 +401,15 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
     }
 }
 
-/// Whether several items that are to be updated already exceed an entry. They could at best be packed into one, in a
-/// single long step, whereas two phases handle them one by one.
+/// Whether several items that are to be updated are too much for one entry, which is built in a single step. Two phases
+/// handle them one by one.
 fn exceeds_one_entry(actions: &[Action<'_>], stored: &[LatestImage]) -> bool {
     let updated =
         actions.iter().zip(stored).filter(|(action, _)| matches!(action.change, Some(Change::Update { .. })));
-    let bytes: usize = updated.filter_map(|(_, stored)| stored.image.as_deref()).map(unpacked_bytes).sum();
-    actions.len() > 1 && bytes > ENTRY_BYTES_MAX
-}
-
-/// The item that a change leaves, if any, validated as the commit will validate it.
-fn new_item(change: Change<'_>, before: Option<&Image>) -> Result<Option<Vec<u8>>, WriteError> {
-    let Some((item, header)) = apply_change(change, before)? else { return Ok(None) };
-    if matches!(change, Change::Update { .. }) {
-        checked(&item)?;
-    }
-    let mut item = item.into_owned();
-    stamp_item(&mut item, header);
-    Ok(Some(item))
+    let images = updated.filter_map(|(_, stored)| stored.image.as_deref());
+    let bytes: usize = images.clone().map(unpacked_bytes).sum();
+    let compact = images.filter(|image| Format::of(image) == Format::Compact);
+    actions.len() > 1 && (bytes > ENTRY_BYTES_MAX || Cost::of_all(compact) > ONE_PHASE_COST_MAX)
 }
 
 /// The proposal, or `None` if its entry is too large but fewer actions may fit.

@@ -40,7 +40,7 @@ pub struct PreparedItem<'a> {
 pub enum CommitAction<'a> {
     /// It stays as it is: the transaction only has a condition on it.
     Stays,
-    /// It is replaced by this item, encoded by `model::encode_item`.
+    /// It is replaced by this item, in either format.
     Replaced(&'a [u8]),
     /// It is removed.
     Goes,

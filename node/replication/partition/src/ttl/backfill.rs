@@ -19,9 +19,10 @@ use crate::partition::multi_write::ExtraRows;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::catalogue::features::Role;
 use evenkeel_model::changes::{Backfill, Head};
+use evenkeel_model::compact::Item;
 use evenkeel_model::item::{HEADER_BYTES, system_row_image};
 use evenkeel_model::system_rows::{SystemRow, is_item};
-use evenkeel_model::{ItemView, PartitionId, TableId};
+use evenkeel_model::{PartitionId, TableId};
 use std::rc::Rc;
 
 /// The progress row has the key of the feed's head, followed by this.
@@ -97,7 +98,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     ) -> Result<BackfillProgress, WriteError> {
         let Some(attribute) = self.ttl_attribute() else { return Ok(BackfillProgress::default()) };
         let is_fractional = |key: &[u8], image: &[u8]| {
-            is_item(key) && ItemView::parse(image).is_ok_and(|item| has_fraction(&item, &attribute))
+            is_item(key) && Item::read(image).is_ok_and(|item| has_fraction(&item, &attribute))
         };
         let walk = Backfill { index: TableId(0), from: from.to_vec() };
         self.partition.changelog().backfill_where(term, &walk, rows_max, &is_fractional).await
