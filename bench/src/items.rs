@@ -6,9 +6,10 @@ pub use crate::templates::{ITEMS, Numbers, Template};
 
 use crate::templates::{ITEM_BYTES, KEY_NAME, NUMBER_MARK, VALUE_NAME, value, value_of};
 use evenkeel_client::StoredItem;
+use evenkeel_model::compact::{self, Format};
 use evenkeel_model::item::HEADER_BYTES;
 use evenkeel_model::{
-    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, encode_item, key::encode_key,
+    AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, KeyValue, key::encode_key,
 };
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -34,7 +35,7 @@ pub fn encoded_item() -> Template {
 
 /// The stored form of items of another size by DynamoDB's rules.
 pub fn encoded_item_of(item_bytes: usize) -> Template {
-    Template::new(encode_item(&Attributes::from_iter([
+    Template::new(compact::encode(&Attributes::from_iter([
         (KEY_NAME, AttributeValue::S(NUMBER_MARK.to_owned())),
         (VALUE_NAME, AttributeValue::S(value_of(item_bytes))),
     ])))
@@ -63,7 +64,7 @@ fn json_item() -> String {
 
 /// Whether a stored item is the one that was put, apart from what the partition stamps into it.
 pub fn is_same(put: &[u8], got: &StoredItem) -> bool {
-    let stamps = 8..24;
+    let (stamps, got) = (8..24, Format::of(put).convert(got.received()));
     put.len() == got.len()
         && got.len() >= HEADER_BYTES
         && put[..stamps.start] == got[..stamps.start]
@@ -108,7 +109,7 @@ impl Versions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::ItemView;
+    use evenkeel_model::compact::Item;
 
     #[test]
     fn filled_templates_are_the_items_that_encoding_makes() {
@@ -120,11 +121,11 @@ mod tests {
         ]);
         let mut template = encoded_item();
         let filled = template.fill(42, 7);
-        assert_eq!(filled, encode_item(&made));
-        let view = ItemView::check(filled).unwrap();
+        assert_eq!(filled, compact::encode(&made));
+        let view = Item::check(filled).unwrap();
         assert_eq!(view.header().item_bytes as usize, ITEM_BYTES);
         let larger = encoded_item_of(4_000).fill(42, 7).to_vec();
-        assert_eq!(ItemView::check(&larger).unwrap().header().item_bytes, 4_000);
+        assert_eq!(Item::check(&larger).unwrap().header().item_bytes, 4_000);
         for body in [put_body(), get_response(), get_body(TABLE)] {
             let mut template = Template::new(body.into_bytes());
             let text = String::from_utf8(template.fill(1, 2).to_vec()).unwrap();

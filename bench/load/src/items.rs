@@ -233,7 +233,7 @@ impl Templates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use evenkeel_model::{ItemView, encode_item};
+    use evenkeel_model::compact::{Item, encode};
     use std::collections::BTreeSet;
 
     #[test]
@@ -265,8 +265,8 @@ mod tests {
             Templates::new(move |variant| make(&attributes(shape, variant)))
                 .write(&dataset, item, version, item_bytes)
         };
-        let (stored, body) = (write(encode_item), write(|item| json(item.as_slice()).to_string().into()));
-        (ItemView::check(&stored).unwrap().to_attributes(), serde_json::from_slice(&body).unwrap())
+        let (stored, body) = (write(encode), write(|item| json(item.as_slice()).to_string().into()));
+        (Item::check(&stored).unwrap().to_attributes(), serde_json::from_slice(&body).unwrap())
     }
 
     #[test]

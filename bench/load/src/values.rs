@@ -150,3 +150,18 @@ impl Fields {
 fn map<const N: usize>(fields: [(&str, AttributeValue); N]) -> AttributeValue {
     AttributeValue::M(Attributes::from_iter(fields).into_vec())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use evenkeel_model::{compact, item::HEADER_BYTES};
+
+    #[test]
+    fn orders_and_events_are_stored_in_at_most_a_quarter_more_than_their_size() {
+        for (shape, seed) in (0..100).flat_map(|seed| [(Shape::Orders, seed), (Shape::Events, seed)]) {
+            let item = shape.attributes(seed, Random(seed)).unwrap();
+            let stored_bytes = compact::encode(&item).len() - HEADER_BYTES;
+            assert!(4 * stored_bytes <= 5 * item.size_bytes(), "{shape}, seed={seed}: {stored_bytes} bytes");
+        }
+    }
+}

@@ -13,7 +13,7 @@ use evenkeel_load::{Dataset, Fault, FaultKind, Operation, Session, Target, Threa
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::key::{collection_prefix, encode_key, successor};
 use evenkeel_model::limits::PAGE_BYTES_MAX;
-use evenkeel_model::{AttributeValue, KeyType, KeyValue, NodeStatus, encode_item};
+use evenkeel_model::{AttributeValue, KeyType, KeyValue, NodeStatus, compact};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -118,9 +118,9 @@ impl Target for Native {
             next: Cell::new(0),
             table,
             dataset: dataset.clone(),
-            put: Templates::new(move |variant| encode_item(&items::attributes(shape, variant))),
+            put: Templates::new(move |variant| compact::encode(&items::attributes(shape, variant))),
             update: Template::new(set_version()),
-            key_item: Template::new(encode_item(&items::key())),
+            key_item: Template::new(compact::encode(&items::key())),
             exists: exists(),
             key_values: RefCell::new([key_value(0), key_value(0)]),
         })

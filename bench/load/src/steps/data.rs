@@ -11,7 +11,7 @@
 
 use crate::random::{Random, mix};
 use crate::values::Shape;
-use evenkeel_model::encode_item;
+use evenkeel_model::compact;
 use evenkeel_model::item::{HEADER_BYTES, stored_item_bytes};
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -67,7 +67,7 @@ impl Data {
     /// The value of an item in a version.
     pub fn value(self, number: u64, version: u64) -> Vec<u8> {
         let mut value = match self.shape.attributes(number, filler(number, version)) {
-            Some(attributes) => encode_item(&attributes),
+            Some(attributes) => compact::encode(&attributes),
             None => random_value(filler(number, version), self.value_bytes),
         };
         let mask = read_u64(&value, 24).expect("a value has a header");
