@@ -42,7 +42,7 @@ fn value_bytes(value: Value<'_>, levels: usize) -> Option<usize> {
         Kind::String => (payload.is_ascii() || std::str::from_utf8(payload).is_ok()).then_some(payload.len()),
         Kind::Binary => Some(payload.len()),
         Kind::Null | Kind::Bool => payload.is_empty().then_some(1),
-        Kind::Number => Some(value.number()?.size_bytes()),
+        Kind::Number => value.number_bytes(),
         Kind::Map | Kind::List => {
             let (count, bytes) = entries(value, levels.checked_sub(1)?)?;
             Some(CONTAINER_BYTES + count * ELEMENT_BYTES + bytes)

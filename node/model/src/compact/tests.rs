@@ -64,7 +64,7 @@ fn assert_exact(attributes: &Attributes) -> f64 {
 
 #[test]
 fn the_format_is_frozen() {
-    let expected = "5d45 0162 1200ff 04626f6f6c 40 026273 93101101 016c 6100 016d 54016b6120 016e f2010f \
+    let expected = "5d3f 0162 1200ff 04626f6f6c 40 026273 93101101 016c 6100 016d 54016b6120 016e f2010f \
         026e73 84a101a102 046e756c6c 20 0173 0474657874 027373 7401610162";
     let item = encode(&everything());
     assert_eq!(item[..4], [2, 0, 0, 0]);
@@ -107,6 +107,13 @@ fn the_worst_items_take_three_times_their_size() {
 fn lengths_at_every_boundary_are_exact() {
     for bytes in [0..16, 248..258, 1012..1030, 65_520..65_540].into_iter().flatten() {
         assert_exact(&item_of(L(vec![S("x".repeat(bytes))])));
+    }
+}
+
+#[test]
+fn small_integers_are_exact() {
+    for integer in -300..300 {
+        assert_exact(&item_of(N(number(&integer.to_string()))));
     }
 }
 

@@ -190,6 +190,19 @@ impl<'a> Value<'a> {
         Number::from_parts(self.tag & 1 == 1, coefficient, exponent)
     }
 
+    /// The size of that number by DynamoDB's rules.
+    #[inline(always)]
+    pub(super) fn number_bytes(self) -> Option<usize> {
+        const ZERO: u8 = (Kind::Number as u8) << 4;
+        const ONE_BYTE: u8 = ZERO + 1;
+        // The items with the most numbers consist of small integers, which need no 128-bit arithmetic.
+        match *self.encoded {
+            [ZERO] => Some(1),
+            [ONE_BYTE, integer] => (!integer.is_multiple_of(10)).then_some(2 + usize::from(integer >= 100)),
+            _ => Some(self.number()?.size_bytes()),
+        }
+    }
+
     /// The members, if this is a set.
     #[inline]
     pub fn members(self) -> Option<List<'a>> {
@@ -217,12 +230,12 @@ impl<'a> Value<'a> {
     }
 
     /// Size by DynamoDB's rules, without a name. It visits every nested value.
-    #[inline]
+    #[inline(always)]
     pub fn size_bytes(self) -> usize {
         match self.kind() {
             Kind::String | Kind::Binary => self.payload().len(),
             Kind::Null | Kind::Bool => 1,
-            Kind::Number => self.number().map_or(0, |number| number.size_bytes()),
+            Kind::Number => self.number_bytes().unwrap_or(0),
             _ => self.container_bytes(),
         }
     }
