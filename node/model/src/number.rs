@@ -269,7 +269,8 @@ impl PartialOrd for Number {
 }
 
 fn compare_magnitude(a: &Number, b: &Number) -> Ordering {
-    let first = |n: &Number| i32::from(n.exponent) + n.digit_count() as i32;
+    // Zero has no first digit. Its exponent of 0 would rank it above 0.01.
+    let first = |n: &Number| (n.coefficient != 0).then(|| i32::from(n.exponent) + n.digit_count() as i32);
     let aligned = |n: &Number| n.coefficient * POWERS_OF_TEN[DIGITS_MAX - n.digit_count()];
     first(a).cmp(&first(b)).then_with(|| aligned(a).cmp(&aligned(b)))
 }

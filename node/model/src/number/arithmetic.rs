@@ -113,6 +113,18 @@ mod tests {
         assert_eq!(number("3").checked_sub(&Number::ZERO), Ok(number("3")));
     }
 
+    #[test]
+    fn sums_are_those_of_integers_at_every_scale() {
+        let integers = [-100, -99, -1, 0, 1, 5, 100];
+        for exponent in EXPONENT_MIN..=EXPONENT_MAX - 2 {
+            let scaled = |integer: i32| number(&format!("{integer}e{exponent}"));
+            for (a, b) in integers.into_iter().flat_map(|a| integers.map(|b| (a, b))) {
+                assert_eq!(scaled(a).checked_add(&scaled(b)), Ok(scaled(a + b)), "({a} + {b})e{exponent}");
+                assert_eq!(scaled(a).checked_sub(&scaled(b)), Ok(scaled(a - b)), "({a} - {b})e{exponent}");
+            }
+        }
+    }
+
     proptest! {
         #[test]
         fn small_sums_are_those_of_integers(a in -1_000_000_000_000i128..1_000_000_000_000, b in -1_000_000_000_000i128..1_000_000_000_000) {
