@@ -91,8 +91,10 @@ pub fn lines(head: &[&str], rows: &[&[String]]) -> String {
         |at: usize| rows.iter().map(|row| row[at].chars().count()).chain([head[at].chars().count()]).max();
     let widths: Vec<usize> = (0..head.len()).map(|at| width(at).unwrap_or(0)).collect();
     let line = |cells: &[&str]| {
-        let padded: Vec<String> =
-            cells.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}")).collect();
+        // A format width panics above 65,535, and an attribute can be longer.
+        let pad =
+            |(&cell, width): (&&str, &usize)| cell.to_owned() + &" ".repeat(width - cell.chars().count());
+        let padded: Vec<String> = cells.iter().zip(&widths).map(pad).collect();
         format!("{}\n", padded.join("  ").trim_end())
     };
     let below = rows.iter().map(|row| line(&row.iter().map(String::as_str).collect::<Vec<_>>()));
@@ -124,5 +126,7 @@ mod tests {
         let rows = [["1".to_owned(), "long name".to_owned()], ["22".to_owned(), "x".to_owned()]];
         assert_eq!(columns(["ID", "NAME"], &rows), "ID  NAME\n1   long name\n22  x\n");
         assert_eq!(columns(["ID"], &[]), "ID\n");
+        let long = "é".repeat(70_000);
+        assert!(columns(["VALUE"], &[[long.clone()]]) == format!("VALUE\n{long}\n"));
     }
 }
