@@ -188,8 +188,7 @@ pub static TABLE: [Row; 81] = [
         .focus(Focus::Transactions),
     row(service::STREAM_READ_FORWARDED, Scenario::Splits, "wrong: a stream reader gets").focus(Focus::Splits),
     row(service::BATCH_FORWARDED, Scenario::Splits, "wrong: * an index batch reaches a child"),
-    row(partition::CONFLICT_NOT_FINAL, Scenario::LostResponses, "not linearizable")
-        .focus(Focus::Transactions),
+    row(partition::CONFLICT_NOT_FINAL, Scenario::LostResponses, "not linearizable").focus(Focus::Retries),
     row(caller::CANCELLATION_NOT_FINAL, Scenario::Quiet, "tables differ: * its retry was cancelled")
         .focus(Focus::Retries),
 ];

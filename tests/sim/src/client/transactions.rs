@@ -249,7 +249,8 @@ async fn coordinate(
         false => Fault::None,
     };
     let call = txn.is_retried().then(|| {
-        (TransactName::new(txn.number.into(), actions), TransactCall::attempt(txn.number, is_retry))
+        // Real tokens are random. Here two small numbers would equal the session and sequence of a client's write.
+        (TransactName::new(txn.number.into(), actions), TransactCall::attempt(!txn.number, is_retry))
     });
     let result = run_with_fault(client, actions, call, fault).await;
     if is_retry && matches!(result, Ok(TransactOutcome::Cancelled(_))) {

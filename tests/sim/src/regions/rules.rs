@@ -121,7 +121,7 @@ async fn split(sim: &Simulation, region: usize) -> Checked {
 
 /// Writes past A's backlog limit. None of these writes may be throttled.
 async fn overflow(sim: &Simulation) -> Checked {
-    for count in 0..40 {
+    for count in 0..80 {
         sim.write(A, count % 4, Put).await?;
     }
     sim.sleep(3_000).await;

@@ -68,14 +68,14 @@ pub struct Scene {
     period: Rc<RefCell<Period>>,
 }
 
+fn large_shape() -> Shape {
+    Shape { keys: KEYS, padding_bytes: PADDING_BYTES, ..super::shape(REPLICAS) }
+}
+
 impl Scene {
     /// Fills a table and starts the quiet clients.
     pub fn new(seed: u64, mutants: &'static [Mutant]) -> Scene {
-        Scene::with_shape(
-            Shape { keys: KEYS, padding_bytes: PADDING_BYTES, ..super::shape(REPLICAS) },
-            seed,
-            mutants,
-        )
+        Scene::with_shape(large_shape(), seed, mutants)
     }
 
     /// The same with a small table, and a region per node.
@@ -90,6 +90,11 @@ impl Scene {
     /// A small table without any clients.
     pub fn idle(seed: u64, mutants: &'static [Mutant]) -> Scene {
         Scene::without_clients(super::shape(REPLICAS), seed, mutants)
+    }
+
+    /// The same with a table that exceeds memory.
+    pub fn idle_on_disk(seed: u64, mutants: &'static [Mutant]) -> Scene {
+        Scene::without_clients(large_shape(), seed, mutants)
     }
 
     fn without_clients(shape: Shape, seed: u64, mutants: &'static [Mutant]) -> Scene {

@@ -44,13 +44,13 @@ fn slow_drives_show_as_wal_or_quorum_time_and_exhaust_credit() {
 #[test]
 fn slow_reads_show_as_page_reads_and_overload_as_pacing() {
     let slow_reads = |scene: &mut Scene, leader| {
-        // Briefly, because a read that queues until its attempt times out counts as a retry.
+        // Without other readers, because a read that queues until its attempt times out counts as a retry.
         scene.impair(leader, Impairment::SlowReads);
-        scene.perform(leader, 0, Request::Get { consistency: Consistency::Strong });
-        scene.heal();
-        scene.run(1);
+        for key in [0, 15, 30] {
+            scene.perform(leader, key, Request::Get { consistency: Consistency::Strong });
+        }
     };
-    assert_eq!(main_stage(Scene::new(1, &[]), slow_reads), Stage::PageRead);
+    assert_eq!(main_stage(Scene::idle_on_disk(1, &[]), slow_reads), Stage::PageRead);
     let overload = |scene: &mut Scene, _| {
         scene.overload(12, 1);
         scene.run(1);
