@@ -6,7 +6,7 @@ use crate::api::table_lookup::KeyHint;
 use evenkeel_caller::StoredItem;
 use evenkeel_model::key::encode_key;
 use evenkeel_model::{
-    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, Number, encode_item,
+    AttributeValue, Attributes, ItemView, KeyAttribute, KeySchema, KeyType, KeyValue, Number, compact,
 };
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
@@ -85,7 +85,7 @@ fn any_voyage() -> impl Strategy<Value = Voyage> {
 }
 
 fn stored(item: impl ToItem) -> StoredItem {
-    StoredItem::new(encode_item(&item.into_item().unwrap()).into())
+    StoredItem::new(compact::encode(&item.into_item().unwrap()).into())
 }
 
 proptest! {
@@ -97,7 +97,7 @@ proptest! {
         prop_assert_eq!(read, Ok(voyage.clone()));
         let borrowed: Borrowed<'_> = stored.to().unwrap();
         prop_assert_eq!(&borrowed, &Borrowed { ship: &voyage.ship, seal: &voyage.seal.0 });
-        let bytes = stored.as_ptr_range();
+        let bytes = stored.received().as_ptr_range();
         prop_assert!(borrowed.ship.is_empty() || bytes.contains(&borrowed.ship.as_ptr()));
     }
 }
