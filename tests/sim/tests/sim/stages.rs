@@ -44,10 +44,13 @@ fn slow_drives_show_as_wal_or_quorum_time_and_exhaust_credit() {
 #[test]
 fn slow_reads_show_as_page_reads_and_overload_as_pacing() {
     let slow_reads = |scene: &mut Scene, leader| {
-        // Without other readers, because a read that queues until its attempt times out counts as a retry.
+        // An attempt that times out counts as a retry. The simulator's trees are so deep that a wholly cold get would, so
+        // a first get caches their upper pages.
+        let get = Request::Get { consistency: Consistency::Strong };
+        scene.perform(leader, 0, get);
         scene.impair(leader, Impairment::SlowReads);
-        for key in [0, 15, 30] {
-            scene.perform(leader, key, Request::Get { consistency: Consistency::Strong });
+        for key in [1, 2, 4, 15] {
+            scene.perform(leader, key, get);
         }
     };
     assert_eq!(main_stage(Scene::idle_on_disk(1, &[]), slow_reads), Stage::PageRead);
