@@ -8,7 +8,7 @@ pub const PROFILE_VARIABLE: &str = "EVENKEEL_TEST_PROFILE";
 
 /// The crates whose unit tests are in the quick tier. They compile quickly, and need no test-only feature of a crate
 /// that the program links, which would compile that crate and all above it again.
-pub const QUICK_UNITS: [&str; 15] = [
+pub const QUICK_UNITS: [&str; 14] = [
     "evenkeel-model",
     "evenkeel-expression",
     "evenkeel-cipher",
@@ -16,7 +16,6 @@ pub const QUICK_UNITS: [&str; 15] = [
     "evenkeel-audit",
     "evenkeel-wire",
     "evenkeel-partition",
-    "evenkeel-regions",
     "evenkeel-archive-format",
     "evenkeel-metadata",
     "evenkeel-admission",
