@@ -214,8 +214,9 @@ impl Request for ReadShard<'_> {
 
     fn read(&self, route: &Route, frame: &Frame) -> Result<Option<FeedPage>, DecodeError> {
         // An ancestor with the same lower bound had the same feed. For any other, a node of release 0.2.0 or earlier
-        // responds with the left child's records.
-        if route.lower != self.shard.lower && !self.trusts_any_route {
+        // responds with the left child's records. What is left of a parent's route beside its left child's starts at
+        // the right child's bound, so a trimmed route proves nothing.
+        if (route.is_trimmed || route.lower != self.shard.lower) && !self.trusts_any_route {
             return Ok(None);
         }
         let page = decode::<Changes>(frame)?;

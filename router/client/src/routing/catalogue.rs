@@ -69,6 +69,7 @@ impl CatalogueReplicas {
             ballot: Ballot::default(),
             lower: Vec::new(),
             upper: None,
+            is_trimmed: false,
             replicas,
         });
         self.route.store(Some(route.clone()));
