@@ -23,6 +23,7 @@
 //! The encoding is canonical: equal values have equal bytes, wherever they are. Values are therefore compared and copied
 //! as bytes.
 
+mod archive;
 mod check;
 mod convert;
 #[cfg(test)]

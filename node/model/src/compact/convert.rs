@@ -1,9 +1,8 @@
 //! Exact conversions between the two item formats. They keep the header's size, stamps and system row flag.
 
-use super::value::text;
-use super::{Decoded, Item, Kind, Map, VERSION, Value, Writer};
+use super::{Item, Kind, VERSION, Writer};
 use crate::changes::Change;
-use crate::item::{self, HEADER_BYTES, ItemBuilder, ItemView, outline, packed, stamp_item};
+use crate::item::{self, HEADER_BYTES, ItemView, outline, packed, stamp_item};
 use crate::limits::ITEM_BYTES_MAX;
 use crate::number::{ArchivedNumber, Number};
 use crate::value::{ArchivedAttribute, ArchivedAttributeValue};
@@ -90,16 +89,6 @@ impl Item<'_> {
         view.attributes().iter().for_each(|entry| writer.archived_entry(entry));
         Item { header: view.header(), bytes: Cow::Owned(writer.into_item_with(original)) }
     }
-
-    /// The item in version 1. An item that cannot be expressed there is invalid, and stays as it is.
-    pub(super) fn to_archive(&self) -> Vec<u8> {
-        let mut builder = ItemBuilder::default();
-        builder.begin(2 * self.bytes.len());
-        let built = archive_entries(&mut builder, self.attributes(), item::ARCHIVE_DEPTH_MAX);
-        let Some(mut archive) = built.and_then(|()| builder.into_item()) else { return self.bytes.to_vec() };
-        archive[..HEADER_BYTES].copy_from_slice(&Format::Archive.header(&self.bytes));
-        archive
-    }
 }
 
 impl Writer {
@@ -128,48 +117,4 @@ impl Writer {
     fn archived_number(&mut self, number: &ArchivedNumber) {
         self.number(&Number::from_archived(number).unwrap_or(Number::ZERO));
     }
-}
-
-fn archive_entries(builder: &mut ItemBuilder, map: Map<'_>, levels: usize) -> Option<()> {
-    map.iter().try_for_each(|(name, value)| {
-        builder.name(text(name));
-        archive_value(builder, value, levels)
-    })
-}
-
-/// A sender converts items that no node has validated yet, so this limits its recursion and checks the types in sets.
-fn archive_value(builder: &mut ItemBuilder, value: Value<'_>, levels: usize) -> Option<()> {
-    let open = builder.open();
-    match value.decode() {
-        Decoded::S(bytes) => builder.string(text(bytes)),
-        Decoded::N(number) => builder.number(&number),
-        Decoded::B(bytes) => builder.binary(bytes),
-        Decoded::Bool(value) => builder.boolean(value),
-        Decoded::Null => builder.null(),
-        Decoded::M(map) => {
-            archive_entries(builder, map, levels.checked_sub(1)?)?;
-            builder.close_map(open)?;
-        }
-        Decoded::L(list) => {
-            for element in list.iter() {
-                builder.element();
-                archive_value(builder, element, levels.checked_sub(1)?)?;
-            }
-            builder.close_list(open);
-        }
-        Decoded::Ns(set) => {
-            builder.number_set(&mut set.iter().map(Value::number).collect::<Option<Vec<_>>>()?)?
-        }
-        Decoded::Ss(set) | Decoded::Bs(set) => {
-            for member in set.iter() {
-                match (value.kind(), member.kind()) {
-                    (Kind::StringSet, Kind::String) => builder.name(text(member.payload())),
-                    (Kind::BinarySet, Kind::Binary) => builder.binary_member(member.payload()),
-                    _ => return None,
-                }
-            }
-            builder.close_set(open)?;
-        }
-    }
-    Some(())
 }

@@ -174,12 +174,6 @@ impl ItemBuilder {
         Some(&self.bytes)
     }
 
-    /// Like [`finish`](Self::finish), for a builder that is used once.
-    pub(crate) fn into_item(mut self) -> Option<Vec<u8>> {
-        self.finish()?;
-        Some(self.bytes)
-    }
-
     /// The heap memory that the builder retains.
     pub fn capacity_bytes(&self) -> usize {
         self.bytes.capacity() + self.entries.capacity() * size_of::<Entry>()
