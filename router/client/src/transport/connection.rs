@@ -28,9 +28,14 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::coop;
 use tokio::time::{sleep, sleep_until, timeout};
+
+/// A larger frame may have taken milliseconds to encode, if its items were converted to version 1.
+const COSTLY_FRAME_BYTES: usize = 256 * 1024;
 
 /// A node's handshake information about itself and its cluster.
 #[derive(Clone, Debug)]
@@ -423,6 +428,9 @@ impl OpenRequest<'_> {
         self.unsent = self.line.append(self.lane, |buffer| {
             encode(RequestWriter { buffer, request_id, timeout_us, item_format })
         });
+        if self.unsent.as_ref().is_some_and(|frame| frame.len() > COSTLY_FRAME_BYTES) {
+            exhaust_task_budget();
+        }
     }
 
     /// Whether the written frame may reach the node.
@@ -446,6 +454,17 @@ impl OpenRequest<'_> {
             self.line.send(Lane::Bulk, frame);
         }
         (&mut self.waiter).await
+    }
+}
+
+/// Makes the current task yield before it encodes another request. A yield in this request would not do that, because a
+/// batch or a transaction polls all of its requests in turn.
+#[cold]
+fn exhaust_task_budget() {
+    // The limit is for tasks without a budget.
+    for _ in 0..u8::MAX {
+        let Poll::Ready(unit) = coop::poll_proceed(&mut Context::from_waker(Waker::noop())) else { return };
+        unit.made_progress();
     }
 }
 

@@ -12,6 +12,7 @@ use evenkeel_caller::{Deadline, Failure, LaneChoice, RequestWriter, Target, refu
 use evenkeel_wire::{Frame, Kind};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::coop;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// A request with less time than this sets its timer at once, because the next liveness check may be too late.
@@ -24,7 +25,8 @@ pub(crate) async fn exchange(
     encode: impl FnOnce(RequestWriter<'_>),
     deadline: Deadline<Instant>,
 ) -> Result<Frame, Failure> {
-    let connection = link.up();
+    // A task that has used up its budget yields while it waits for a permit.
+    let connection = link.up().filter(|_| coop::has_budget_remaining());
     let Some(mut request) = connection.as_ref().and_then(|connection| connection.try_open(lane)) else {
         return Box::pin(exchange_when_ready(link, lane, encode, deadline.at)).await;
     };
