@@ -17,7 +17,7 @@ use crate::offload::sized;
 use crate::operations::{self, Call};
 use crate::readiness::Health;
 use crate::request_id::{RequestId, RequestIds};
-use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, of_retry};
+use crate::response::{AMZ_JSON, ApiResponse, JSON, Response, error_response, of_retry};
 use crate::scratch::Scratch;
 use crate::settings::LiveSettings;
 use crate::slow_requests::{Answered, SlowRequests};
@@ -181,12 +181,15 @@ impl Frontend {
             Err(unknown) => Err(unknown),
         };
         let error = result.as_ref().err().map(|error| error.kind);
-        let answer = result.unwrap_or_else(|error| {
-            if let Some(cause) = &error.cause {
-                tracing::debug!(request = %String::from_utf8_lossy(id), cause, "a request failed");
+        let answer = match result {
+            Ok(answer) => answer,
+            Err(error) => {
+                if let Some(cause) = &error.cause {
+                    tracing::debug!(request = %String::from_utf8_lossy(id), cause, "a request failed");
+                }
+                error_response(error).await
             }
-            ApiResponse::from(error)
-        });
+        };
         let answer = match counted {
             Some(operation) if operation.is_read_only() => self.admission.answer(answer),
             _ => answer,

@@ -4,6 +4,7 @@
 //! `debug` log, under the request ID.
 
 use crate::date::DateText;
+use crate::offload::sized;
 use crate::request_id::RequestId;
 use crate::scratch::SendBuffer;
 use bytes::Bytes;
@@ -129,6 +130,12 @@ impl From<ApiError> for ApiResponse {
         error.write_json(&mut body);
         ApiResponse { status: error.status(), body: body.into() }
     }
+}
+
+/// The response for an error. The items of its failed conditions can be tens of megabytes of JSON.
+pub async fn error_response(error: ApiError) -> ApiResponse {
+    let bytes = error.item.as_deref().or(error.reasons.as_deref()).map_or(0, str::len);
+    sized(bytes, move || error.into()).await
 }
 
 /// The default mapping from a client error to an API error.

@@ -4,7 +4,7 @@ use super::batch::all;
 use super::items::{self, EncodedPut, GetResult, PageResult, Written};
 use super::transactions::{self, TransactResult};
 use super::{Call, OpenTable, RESPONSE_BYTES, is_schema_error, may_be_stale, respond};
-use crate::offload::{Shared, json_bytes, parsed, sized};
+use crate::offload::{INLINE_BYTES_MAX, Shared, json_bytes, parsed, sized};
 use crate::response::{ApiResponse, malformed};
 use bytes::Bytes;
 use evenkeel_client::{Client, KeyHint, StoredItem};
@@ -59,7 +59,12 @@ async fn open(call: &Call<'_>, subject: &RequestedStatement) -> Result<OpenTable
     if !statement.is_select() {
         call.subject.writes.set(true);
     }
-    call.open(&statement.table, || KeyHint::among(&statement.known_key())).await
+    // Finding the key copies the statement's values, and saves only one look-up.
+    let hint = || match call.body.len() <= INLINE_BYTES_MAX {
+        true => KeyHint::among(&statement.known_key()),
+        false => KeyHint::Nothing,
+    };
+    call.open(&statement.table, hint).await
 }
 
 /// The same call through the client that has looked up the table, and maybe the partition, too.
@@ -275,7 +280,8 @@ pub async fn execute_batch(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
         done.push(one);
     }
     let items = done.iter().filter_map(|one| one.outcome.as_ref().ok()?.as_deref());
-    let bytes = json_bytes(items);
+    let rejected = done.iter().filter_map(|one| one.outcome.as_ref().err()?.item.as_deref());
+    let bytes = json_bytes(items) + rejected.map(str::len).sum::<usize>();
     let capacity = request.capacity;
     let answer = move || {
         let mut out = Vec::with_capacity(RESPONSE_BYTES);

@@ -1,6 +1,7 @@
 //! Operations on an in-memory cluster.
 
 mod archives;
+mod costly_items;
 
 use super::{Call, effective_op, exceeded_limit, run};
 use crate::archive::Archive;
@@ -9,7 +10,7 @@ use crate::consumption::LabelledTables;
 use crate::invocation::Attempts;
 use crate::latency::Latency;
 use crate::permissions::{Caller, Signer};
-use crate::response::ApiResponse;
+use crate::response::error_response;
 use crate::scratch::Scratch;
 use crate::settings::LiveSettings;
 use crate::throughput::{SHARE_USED, Throughput};
@@ -75,9 +76,13 @@ async fn run_as(
         archive,
     };
     let mut scratch = Scratch::default();
-    let result = run(&call, &mut scratch).await;
-    let error = result.as_ref().err().map(|error| error.kind);
-    let answer = result.unwrap_or_else(ApiResponse::from);
+    let answering = async {
+        match run(&call, &mut scratch).await {
+            Ok(answer) => (None, answer),
+            Err(error) => (Some(error.kind), error_response(error).await),
+        }
+    };
+    let (error, answer) = costly_items::measured(Box::pin(answering)).await;
     if let Some(in_flight) = in_flight {
         in_flight.end(RequestOutcome::of(answer.status, error), Latency::of(began.elapsed()));
     }
