@@ -224,3 +224,83 @@ pub(crate) struct Run {
     pub(crate) polled_ns: Cell<u64>,
     pub(crate) state: RefCell<PeerVerification>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Environment, Reply, Settings};
+    use evenkeel_host::memory::{MemoryDisk, TestRuntime};
+    use evenkeel_model::catalogue::features::{Stream, StreamView};
+    use evenkeel_model::catalogue::{PartitionRow, TableFeatures, TableRow};
+    use evenkeel_model::compact::{self, Format};
+    use evenkeel_model::global::{ReplicaId, ReplicationConfig, Version};
+    use evenkeel_model::{
+        AttributeValue, Attributes, KeyAttribute, KeySchema, KeyType, PartitionId, encode_item,
+    };
+    use evenkeel_partition::testing::{GENERATION, TABLE, TestShard, with_partition};
+    use evenkeel_wire::frame;
+    use evenkeel_wire::message::MergeRows;
+
+    /// The other region's next response: whether it accepts compact items, or an error.
+    struct Region(Rc<RefCell<Result<bool, CallError>>>);
+
+    impl Environment for Region {
+        fn call<'a>(&'a self, _: &'a str, _: &'a str, _: std::time::Duration, request: Bytes) -> Reply<'a> {
+            let (header, merged) = (frame::open(request).unwrap().header, RowsMerged { floor: Timestamp(0) });
+            let reply = |accepts| frame::open(merged.reply(&header, accepts)).unwrap();
+            Box::pin(std::future::ready(self.0.borrow().clone().map(reply)))
+        }
+
+        fn settings(&self) -> Settings {
+            Settings::default()
+        }
+    }
+
+    async fn follower(
+        shard: &TestShard,
+        runtime: TestRuntime,
+        region: Region,
+    ) -> Follower<MemoryDisk, TestRuntime> {
+        let row = PartitionRow { table: TABLE, id: PartitionId(8), ..PartitionRow::catalogue(Vec::new()) };
+        shard.create(row.id, &encode_item(&row.to_attributes())).await.unwrap();
+        let partition = shard.serving(row.id, GENERATION).unwrap();
+        let key = KeyAttribute { name: "id".to_owned(), key_type: KeyType::S };
+        let mut table = TableRow::new(TABLE, "orders", KeySchema { partition: key, sort: None });
+        let stream = Some(Stream { view: StreamView::NewAndOldImages, since: 2, made_ms: 0, is_on: true });
+        (table.version, table.duties) = (2, TableFeatures { version: 2, stream, ..TableFeatures::default() });
+        partition.changelog().update_features(&encode_item(&table.to_attributes())).await.unwrap();
+        let peers = vec![Peer { replica: ReplicaId(3), region: "eu-west-1".to_owned(), round: 0 }];
+        let config = ReplicationConfig { version: 1, replica: ReplicaId(2), peers, ..Default::default() };
+        partition.global().configure(&config).await.unwrap();
+        let (counts, regions) = Default::default();
+        let core = Rc::new(Core { runtime, environment: Box::new(region), counts, regions });
+        Follower::new(&core, &partition, 0, &partition.global().state().unwrap(), &config.peers[0])
+    }
+
+    #[test]
+    fn rows_are_compact_only_while_the_other_region_reports_that_it_accepts_them() {
+        let (runtime, disk) = (TestRuntime::new(1), MemoryDisk::automatic());
+        let (shard, next) = (with_partition(&runtime, &disk), Rc::new(RefCell::new(Ok(false))));
+        let item = compact::encode(&Attributes::from_iter([("a", AttributeValue::Null)]));
+        let row = VersionedRow { key: [1].into(), version: Version::default(), item: Some(item[..].into()) };
+        runtime.block_on(&disk, async {
+            let follower = follower(&shard, runtime.clone(), Region(next.clone())).await;
+            for (format, response) in [
+                (Format::Archive, Ok(false)),
+                (Format::Archive, Ok(true)),
+                (Format::Compact, Err(CallError::Busy(String::new()))),
+                (Format::Compact, Err(CallError::Failed(String::new()))),
+                (Format::Archive, Ok(true)),
+                (Format::Compact, Ok(false)),
+                (Format::Archive, Ok(false)),
+            ] {
+                let request = follower.encode_rows(vec![row.clone()], false).await.remove(0);
+                let sent = frame::open(request.clone()).unwrap();
+                let sent = decode::<MergeRows>(&sent).unwrap().rows[0].item.as_deref();
+                assert_eq!(sent, Some(&*format.convert(&item)), "before {response:?}");
+                *next.borrow_mut() = response.clone();
+                assert_eq!(follower.send_rows(request).await, response.map(drop));
+            }
+        });
+    }
+}

@@ -11,7 +11,7 @@ use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, Random, TestRuntime};
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableFeatures, TableRow};
-use evenkeel_model::compact::Item;
+use evenkeel_model::compact::{Format, Item};
 use evenkeel_model::index::{IndexKey, Projection, project};
 use evenkeel_model::key::encode_item_key;
 use evenkeel_model::system_rows::split_key;
@@ -47,6 +47,10 @@ pub struct Network {
     pub faults: Cell<u64>,
     /// The number of batches sent.
     pub batches: Cell<u64>,
+    /// Whether the index rejects compact items, as release 0.2.0 does.
+    pub is_index_old: Cell<bool>,
+    /// The number of batches that had such items.
+    pub compact_batches: Cell<u64>,
 }
 
 /// One core's transport.
@@ -82,6 +86,12 @@ impl Network {
         match asked {
             WorkerRequest::Take(batch) => {
                 self.batches.set(self.batches.get() + 1);
+                if batch.rows.iter().any(|row| row.item.map(Format::of) == Some(Format::Compact)) {
+                    self.compact_batches.update(|count| count + 1);
+                    if self.is_index_old.get() {
+                        return WorkerReply::Refused(RefusalCode::Invalid);
+                    }
+                }
                 let sent = frame::open(encode(&batch, 1, 0)).unwrap();
                 if self.draw_fault() {
                     let (network, copy) = (self.clone(), sent.clone());
@@ -180,6 +190,8 @@ impl World {
             shards: RefCell::new(vec![None, None]),
             faults: Cell::default(),
             batches: Cell::default(),
+            is_index_old: Cell::default(),
+            compact_batches: Cell::default(),
         });
         let (random, counts) = (Random(seed), Rc::default());
         let disks = [MemoryDisk::automatic(), MemoryDisk::automatic()];

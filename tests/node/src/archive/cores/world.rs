@@ -35,6 +35,7 @@ struct Network {
     runtime: TestRuntime,
     shards: RefCell<Vec<Option<Rc<TestShard>>>>,
     reads_compact_items: Cell<bool>,
+    lacks_compact_items: Cell<bool>,
 }
 
 /// One core's outbox.
@@ -46,6 +47,10 @@ struct Link {
 impl Outbox for Link {
     fn reads_compact_items(&self, _: ShardAddr) -> bool {
         self.network.reads_compact_items.get()
+    }
+
+    fn lacks_compact_items(&self, _: ShardAddr) -> bool {
+        self.network.lacks_compact_items.get()
     }
 
     fn send(&self, to: ShardAddr, message: CoreMessage) {
@@ -119,6 +124,7 @@ impl World {
             runtime: runtime.clone(),
             shards: RefCell::new(vec![None; CORES]),
             reads_compact_items: Cell::default(),
+            lacks_compact_items: Cell::default(),
         };
         let mut world = World {
             store: MemoryObjects::new(runtime.clone(), seed),
@@ -138,6 +144,11 @@ impl World {
 
     pub fn fail_half(&self) {
         self.store.set_faults(StoreFaults { failed_ppm: CERTAIN_PPM / 2, ..StoreFaults::default() });
+    }
+
+    /// Makes the cores report that their peers have not adopted compact items, or ends that.
+    pub fn set_lacks_compact_items(&self, lacks: bool) {
+        self.network.lacks_compact_items.set(lacks);
     }
 
     pub fn set_down(&self) {
