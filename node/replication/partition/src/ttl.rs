@@ -8,6 +8,7 @@ pub(crate) mod backfill;
 use crate::changelog::features::ActiveFeatures;
 use crate::error::{ReadError, WriteError};
 use crate::format::features::TransactionState;
+use crate::hub::steps::Cost;
 use crate::mutants;
 use crate::partition::multi_write::{ExtraRows, Write};
 use crate::partition::{Image, component};
@@ -146,9 +147,9 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|due| Rc::from(&due.key[..])).collect();
         let latches = self.partition.latches.hold_all(&keys).await;
         let (mut writes, mut extra, mut bytes) = (Vec::new(), ExtraRows::default(), 0);
-        let mut latest_ms = 0;
+        let (mut latest_ms, mut spent) = (0, Cost::default());
         for (due, key) in rows.into_iter().zip(keys) {
-            match self.action(&due, &key, now_ms).await? {
+            match self.action(&due, &key, now_ms, &mut spent).await? {
                 SweepAction::Gone => extra.delete.push(due.row(&self.partition.system)),
                 SweepAction::Paused(at_ms) if at_ms > due.at_ms => {
                     (swept.is_left, swept.next) = (true, Some(ExpiredRow { at_ms, key: Vec::new() }));
@@ -202,7 +203,13 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
     }
 
     /// Decides the action for a latched row.
-    async fn action(self, due: &ExpiredRow, key: &Rc<[u8]>, now_ms: u64) -> Result<SweepAction, WriteError> {
+    async fn action(
+        self,
+        due: &ExpiredRow,
+        key: &Rc<[u8]>,
+        now_ms: u64,
+        spent: &mut Cost,
+    ) -> Result<SweepAction, WriteError> {
         if !self.partition.row.owns(key) {
             return Ok(SweepAction::Gone);
         }
@@ -216,6 +223,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         }
         let newest = self.partition.newest(key).await.map_err(WriteError::from_read)?;
         let Some(image) = newest.image else { return Ok(SweepAction::Gone) };
+        self.hub().yield_in_loop(spent, Cost::of(&image)).await;
         if !is_item(key) {
             let is_over = token_expiry_ms(StoredHeader::read(&image)?) <= now_ms;
             return Ok(if is_over { SweepAction::TokenExpired } else { SweepAction::Keep });

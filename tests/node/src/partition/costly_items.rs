@@ -8,6 +8,7 @@ use evenkeel_expression::{
     self as expression, Condition, ConditionView, Logic, Operand, Path, Test, Update, UpdateView,
 };
 use evenkeel_host::join::at_most;
+use evenkeel_host::memory::{allocations, peak_bytes};
 use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::catalogue::TableFeatures;
 use evenkeel_model::catalogue::features::Role;
@@ -65,7 +66,7 @@ fn all_features() -> TableFeatures {
 }
 
 fn start(format: Format, features: TableFeatures, mutants: &'static [Mutant]) -> (World, Rc<TestPartition>) {
-    let mut world = World::new(5, 1 << 20);
+    let mut world = World::new(5, 64 << 20);
     world.instant_disks = true;
     world.network.lacks_compact_items.set([format == Format::Archive; 4]);
     world.runtime.set_mutants(mutants);
@@ -197,6 +198,63 @@ fn no_operation_works_on_two_worst_case_items_in_one_step() {
         world.run(20 * SECOND, indexing).unwrap();
         world.settle(&[0, 1, 2]);
     }
+}
+
+/// The allocations and peak bytes, summed over the steps in which a follower catches up on two puts of an item.
+fn work_of_follower(item: Vec<u8>) -> (u64, usize) {
+    let (mut world, leader) = start(Format::Compact, all_features(), &[]);
+    let (behind, writer) = ((world.leader() + 1) % 3, leader.clone());
+    world.settle(&[0, 1, 2]);
+    world.cut_off(behind, true);
+    let writing = async move {
+        for sort in 0..2 {
+            writer.put(&key(sort), &item).await.unwrap();
+        }
+    };
+    world.run(5 * SECOND, writing).unwrap();
+    world.pass(SECOND / 10);
+    world.heal();
+    let (mut count, mut bytes) = (0, 0);
+    while world.partition(behind).applied() < leader.applied() {
+        let before = allocations();
+        bytes += peak_bytes(|| world.runtime.run_ready()).1;
+        count += allocations() - before;
+        world.turn();
+    }
+    assert_eq!(world.network.snapshots.get(), 0);
+    (count, bytes)
+}
+
+/// A follower takes no turns, so its work must not depend on the elements. Decoding or converting them would allocate.
+#[test]
+fn a_follower_applies_a_worst_case_item_like_one_string() {
+    for (shape, element) in shapes() {
+        // A string must have space for as many stored bytes.
+        let length = ITEM_BYTES_MAX / 4 / (element.size_bytes() + 1);
+        let item = list_item(element, length);
+        let stored_bytes = item.len();
+        let string = list_item(AttributeValue::S("x".repeat(stored_bytes)), 1);
+        let [(count, bytes), (usual_count, usual_bytes)] = [item, string].map(work_of_follower);
+        println!("{shape}: {count} of {usual_count} allocations, {bytes} of {usual_bytes} bytes");
+        assert!(count <= usual_count + 100 && bytes <= usual_bytes + stored_bytes);
+    }
+}
+
+#[test]
+fn puts_that_have_waited_for_the_same_transaction_are_proposed_one_at_a_time() {
+    let (mut world, partition) = start(Format::Compact, stream(1), &[]);
+    let runtime = world.runtime.clone();
+    let run = async move {
+        let (keys, aborter, timer) = ([0, 1, 2].map(key), partition.clone(), runtime.clone());
+        let preparation = transaction(&partition, &keys, Some(Change::Delete), None);
+        assert!(matches!(partition.transactions().prepare(&preparation).await, Ok(PrepareOutcome::Ready(_))));
+        runtime.spawn(async move {
+            timer.sleep(SECOND / 500).await;
+            aborter.transactions().finish(1, false, Timestamp(0)).await.unwrap();
+        });
+        is_spaced(&partition, &keys, Change::Put(&list_item(number(1), 40_000))).await
+    };
+    assert!(world.run(5 * SECOND, run).unwrap());
 }
 
 #[test]

@@ -5,8 +5,8 @@
 
 use super::ChangeLog;
 use crate::error::{ReadError, WriteError};
+use crate::hub::steps::Cost;
 use crate::mutants;
-use crate::partition::Image;
 use crate::partition::multi_write::ExtraRows;
 use crate::ttl::{ExpiredRow, TTL_AGE_MS_MAX, expiry_ms, token_expiry_ms};
 use evenkeel_host::{Disk, Runtime};
@@ -74,8 +74,11 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let (page, next) = self.rows_from(&walk.from, items_max).await.map_err(WriteError::from_read)?;
         let bytes = page.items.iter().map(|(key, image)| key.len() + image.len()).sum::<usize>() as u64;
         let mut walked = BackfillProgress { next, rows: page.items.len(), bytes, slot: Slot(0) };
-        let rows: Vec<(Rc<[u8]>, Image)> =
-            page.items.into_iter().filter(|(key, image)| filter(key, image)).collect();
+        let (mut rows, mut spent) = (Vec::new(), Cost::default());
+        for (key, image) in page.items {
+            self.hub().yield_in_loop(&mut spent, Cost::of_read(Some(&image))).await;
+            rows.extend(filter(&key, &image).then_some((key, image)));
+        }
         let careless = self.mutant_enabled(mutants::REFILL_WITHOUT_LATCH);
         let keys: Vec<Rc<[u8]>> = rows.iter().map(|(key, _)| key.clone()).filter(|_| !careless).collect();
         let latches = self.partition.latches.hold_all(&keys).await;

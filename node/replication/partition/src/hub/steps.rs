@@ -127,6 +127,16 @@ impl<R: Runtime> Hub<R> {
         }
     }
 
+    /// Yields between items that are cheap by themselves, once they add up. Unlike a turn this has no pause, which would
+    /// slow down pages of ordinary items.
+    pub async fn yield_in_loop(&self, spent: &mut Cost, cost: Cost) {
+        spent.0 = spent.0.saturating_add(cost.0);
+        if spent.needs_turn() {
+            *spent = Cost(0);
+            self.runtime.yield_if_due().await;
+        }
+    }
+
     /// An item in a format.
     pub async fn convert_in_turn<'a>(&self, format: Format, item: &'a [u8]) -> Cow<'a, [u8]> {
         self.take_turn(Cost::of_conversion(format, item)).await;
@@ -151,10 +161,11 @@ impl<R: Runtime> Hub<R> {
 
     /// The same for the rows of a page.
     pub async fn unpack_rows<K>(&self, rows: &mut [(K, Image)]) {
+        let mut spent = Cost(0);
         for (_, row) in
             rows.iter_mut().filter(|(_, row)| is_packed(row) || Cost::of_read(Some(row)).needs_turn())
         {
-            self.take_turn(Cost::of(row)).await;
+            self.take_turn_in_loop(&mut spent, Cost::of(row)).await;
             *row = unpacked_shared(Image::clone(row));
         }
     }

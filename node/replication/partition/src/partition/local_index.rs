@@ -3,6 +3,7 @@
 use super::{Page, Partition, RangeRequest};
 use crate::changelog::derived_rows::row_key;
 use crate::error::ReadError;
+use crate::hub::steps::Cost;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::compact::Item;
 use evenkeel_model::index::item_of_local;
@@ -49,6 +50,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let (rows, end) = (std::mem::take(&mut page.items), page.last.take());
         (page.scanned, page.scanned_bytes) = (0, 0);
         let (mut memory_bytes, mut filter) = (0, self.hub.filter(asked.filter).await);
+        let mut spent = Cost::default();
         for (key, row) in rows {
             if page.scanned_bytes >= asked.bytes_max as u64 || memory_bytes >= PAGE_MEMORY_BYTES_MAX {
                 page.more = true;
@@ -60,6 +62,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let Some(item_key) = item_of_local(&key) else { continue };
             let Some(image) = self.read(&item_key).await? else { continue };
             let item = Item::read(&image)?;
+            self.hub.yield_in_loop(&mut spent, Cost::of_read(Some(&image))).await;
             // It may have moved in the index since its row was read.
             if row_key(index, &item, &item_key).as_deref() != Some(&key[..]) {
                 continue;

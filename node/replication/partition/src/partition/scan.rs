@@ -6,6 +6,7 @@
 use super::{Image, Page, Partition, RangeRequest};
 use crate::error::ReadError;
 use crate::hub::conditions::Filter;
+use crate::hub::steps::Cost;
 use crate::hub::waits::Wait;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ItemError;
@@ -96,7 +97,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         rows: Vec<Row>,
         page: &mut Page,
     ) -> Result<(), ItemError> {
+        let mut spent = Cost::default();
         for (key, image) in rows {
+            self.hub.yield_in_loop(&mut spent, Cost::of_read(Some(&image))).await;
             let compact = self.hub.convert_in_turn(Format::Compact, &image).await;
             if filter.matches(Some(&Item::read(&compact)?)).await {
                 page.items.push((key, image));

@@ -190,7 +190,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         terms: WriteOptions<'_>,
     ) -> Result<Outcome, WriteError> {
         self.retention().apply_backpressure().await?;
-        self.hub.take_turn(change.cost()).await;
         // Boxed, because few tables need them.
         if self.locks.are_any() {
             Box::pin(self.transactions().until_unlocked(key)).await?;
@@ -224,9 +223,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 true => PreviousItem::Read(old.as_ref(), versioning.as_ref()),
                 false => PreviousItem::Unread,
             };
+            // A turn ends at the next wait, so it is taken after those for the lock, the latch and the disk.
+            self.hub.take_turn(change.cost()).await;
             let (new, proposal) = self.propose_change(key, change, known, &terms, term)?;
             (old, new, proposal)
         } else {
+            self.hub.take_turn(change.cost()).await;
             self.latches.wait_free(key).await;
             let term = terms.term.unwrap_or(self.lifecycle.term());
             let (new, proposal) = self.propose_change(key, change, PreviousItem::Unread, &terms, term)?;
@@ -274,6 +276,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if !self.mutant_enabled(mutants::UNCHOSEN_REVEALED) {
             self.settled(newest.pending, term).await?;
         }
+        self.hub.take_turn(change.cost()).await;
         self.changelog().check_types(change, newest.image.as_ref())?;
         let sizes = Sizes { old: Some(size(&newest.image)), new: None };
         let old = newest.image.filter(|_| terms.return_old_on_failure);

@@ -85,7 +85,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let decided = if is_plausible { decided } else { self.partition.last_timestamp() };
         self.locks.record_commit(decided);
         self.partition.observe(decided);
-        let mut batch = Batch::default();
+        let (mut batch, mut spent) = (Batch::default(), Cost::default());
         for (ordinal, key) in items {
             let row: Image = Rc::from(row_key(&self.partition.system, transaction, ordinal));
             let prepared = self.partition.newest(&row).await.map_err(WriteError::from_read)?.image;
@@ -100,6 +100,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
                 }
                 CommitAction::Stays | CommitAction::Goes => None,
             };
+            self.hub().yield_in_loop(&mut spent, Cost::of_all(before.as_deref())).await;
             let bytes = self.partition.entry_bytes(WriteSize::of(&key, before.as_deref(), item.as_deref()));
             if !batch.keys.is_empty() && batch.bytes + bytes > BATCH_BYTES_MAX {
                 self.commit_batch(transaction, std::mem::take(&mut batch), decided, term).await?;
