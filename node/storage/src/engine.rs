@@ -30,6 +30,7 @@ mod read_back;
 mod reclaim;
 mod records;
 mod retention;
+mod run_totals;
 mod scans;
 mod scrub;
 mod spill;

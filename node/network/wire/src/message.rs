@@ -327,6 +327,8 @@ numbered! {
         Enroll = 0x0292,
         /// [`AskRebuild`].
         AskRebuild = 0x0293,
+        /// [`AskRuns`].
+        AskRuns = 0x02A0,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -470,6 +472,8 @@ numbered! {
         Enrolled = 0x8292,
         /// [`RebuildState`].
         RebuildState = 0x8293,
+        /// [`RunCount`].
+        RunCount = 0x82A0,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -502,7 +506,7 @@ kinds!(
     CountedPage<'_> => CountedPage, RoutesUnchanged => RoutesUnchanged,
     Watch => Watch, Changed => Changed,
     PartitionStatistics => PartitionStatistics, PartitionCounts => PartitionCounts,
-    PartitionState => PartitionState, ReplicaState => ReplicaState,
+    PartitionState => PartitionState, ReplicaState => ReplicaState, AskRuns => AskRuns, RunCount => RunCount,
     ComparePartition => ComparePartition, CompareResponse => CompareResponse,
     Ping => Ping, Redirect => Redirect,
     RegisterNode => RegisterNode, Rejoin => Rejoin, Rejoining => Rejoining,

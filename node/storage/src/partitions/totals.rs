@@ -1,6 +1,7 @@
 //! Shard-wide totals and indexes of the partitions that need attention. Both are updated incrementally, so idle
 //! partitions cost nothing.
 
+use super::run_counts::RunCounts;
 use crate::partition::{Order, Partition, RecentEntries};
 use evenkeel_model::PartitionId;
 use std::collections::BTreeSet;
@@ -28,6 +29,7 @@ pub(super) struct Totals {
     pub(super) flushable: BTreeSet<PartitionId>,
     /// Partitions with a tree.
     pub(super) with_tree: BTreeSet<PartitionId>,
+    pub(super) runs: RunCounts,
 }
 
 /// One partition's contribution to the totals.
@@ -42,6 +44,8 @@ pub(super) struct Account {
     waypoints: Option<u64>,
     is_flushable: bool,
     has_tree: bool,
+    /// The checksum of its root page, if it has runs.
+    stack: Option<u64>,
 }
 
 impl Account {
@@ -57,6 +61,7 @@ impl Account {
             waypoints: tail.waypoints().first_frame(),
             is_flushable: content.memtable().bytes() > 0 || tail.oldest_segment().is_some(),
             has_tree: content.tree().is_some(),
+            stack: content.tree().filter(|root| root.has_runs()).map(|root| root.page.checksum),
         }
     }
 }
@@ -75,6 +80,9 @@ impl Totals {
         reorder(&mut self.indexed, id, before.waypoints, now.waypoints);
         set_member(&mut self.flushable, id, before.is_flushable, now.is_flushable);
         set_member(&mut self.with_tree, id, before.has_tree, now.has_tree);
+        if before.stack != now.stack {
+            self.runs.set_stack(id, now.stack);
+        }
     }
 }
 
