@@ -13,6 +13,7 @@ pub(crate) mod congestion;
 mod consistency_trees;
 mod damage;
 mod defragment;
+mod fold_advisor;
 mod frames;
 mod freeze;
 mod headroom;

@@ -499,6 +499,11 @@ impl Partitions {
         self.totals.with_tree.range((from, Bound::Unbounded)).next().copied()
     }
 
+    /// The items in all trees. A tree that the children of a split still share counts for each.
+    pub(crate) fn tree_counts(&self) -> crate::engine::Counts {
+        self.totals.trees
+    }
+
     /// Modifies an existing partition and updates the totals. Evicts cached applied entries if memory is then short.
     pub(crate) fn counted<T>(
         &mut self,

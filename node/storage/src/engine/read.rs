@@ -22,7 +22,7 @@ use crate::{
     space::{self, RootReference},
     tree::{self, Cursor, Leaf, RangeHint, compare::KeyRange},
 };
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{BURST_BYTES, Disk, Runtime};
 use evenkeel_model::item::{
     packed::{is_packed, unpacked_bytes, unpacked_shared},
     stored_item_bytes,
@@ -35,6 +35,8 @@ use std::{cmp::Ordering, iter::Peekable, ops::ControlFlow, rc::Rc};
 const SKIPS_PER_YIELD: u64 = 128;
 /// A read may skip this many tombstones, and one per item that it returns, before they count towards a flush.
 const FREE_SKIPS: u64 = 16;
+/// Fetching deleted items of this size costs about as much as skipping one tombstone.
+const HIDDEN_BYTES_PER_SKIP: u64 = 512;
 
 /// A tree with pinned pages.
 pub(super) struct PinnedTree<D: Disk, R: Runtime> {
@@ -149,6 +151,9 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             Ok::<_, ReadError>(self.pin_tree(id, partition).map(|tree| self.leaves(&tree, is_scan)))
         };
         let mut leaves = present(&mut rest)?;
+        let mut deleted = leaves.as_ref().map(|leaves| self.skip_deleted(id, leaves.root, &mut rest));
+        // A scan reads each leaf of a run once, and uses all of it.
+        let mut counts_leaves = !is_scan;
         loop {
             let leaf = self.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
             let step = {
@@ -156,18 +161,28 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
                 let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
                 if partition.content.tree() != leaves.as_ref().map(|leaves| leaves.root) {
                     // A flush has moved memtable items into the tree, so this leaf is stale.
-                    leaves = present(&mut rest)?;
+                    (leaves, deleted) = (present(&mut rest)?, None);
                     continue;
                 }
-                let part = rest.within(&leaf);
-                let above = partition.content.memtable().range(part.lower, part.upper, reverse);
-                let step = page.take(&leaf, above, &part);
-                page.skip_run_tombstones(leaf.tombstones, &part);
+                let (part, memtable) = (rest.within(&leaf), partition.content.memtable());
+                let skipped_before = page.skips;
+                let step = page.take(&leaf, memtable.range(part.lower, part.upper, reverse), &part);
                 let excess = page.take_excess_skips();
-                if let Some(range) =
-                    page.skipped_in_runs.as_deref().filter(|_| excess > 0 && leaf.tombstones > 0)
-                {
-                    partition.content.memtable().skips().add_in_runs(range);
+                if let Some(Leaves { root, cursor, .. }) = &leaves {
+                    let skips = memtable.skips();
+                    if std::mem::take(&mut counts_leaves) {
+                        skips.add_extra_leaves(cursor.extra_leaves());
+                    }
+                    if root.has_runs() && page.skips > skipped_before {
+                        let skipped = part.extend(&mut page.skipped);
+                        if excess > 0 {
+                            skips.add_in_runs(skipped);
+                        }
+                    }
+                    if let Some(range) = deleted.as_mut().and_then(|start| start.extend(&page, &part, &step))
+                    {
+                        skips.deleted.insert(root.page, range);
+                    }
                 }
                 self.schedule.count_skips(id, partition, excess);
                 step
@@ -179,6 +194,18 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
                 return Ok(page.done());
             }
         }
+    }
+
+    /// Lets a read start without the tree, as far as an earlier one has found all items there deleted.
+    fn skip_deleted(&self, id: PartitionId, root: RootReference, rest: &mut RemainingRange) -> DeletedStart {
+        let partitions = self.state.partitions.borrow();
+        let known = partitions.get(id).and_then(|partition| {
+            let ranges = &partition.content.memtable().skips().deleted;
+            ranges.find(root.page, &rest.lower, rest.upper.as_deref(), rest.reverse)
+        });
+        rest.leaf =
+            known.map(|KeyRange { lower, upper }| Leaf { lower: Some(lower), upper, ..Leaf::default() });
+        DeletedStart { range: None, is_known: rest.leaf.is_some() }
     }
 
     /// Moves past what a step has covered. Breaks if the page is complete.
@@ -204,8 +231,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
         Leaves { epoch: tree.epoch, root: tree.root, cursor }
     }
 
-    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page, except
-    /// in scans.
+    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to the page's room.
     async fn next_leaf(
         &self,
         leaves: Option<&mut Leaves<D, R>>,
@@ -292,7 +318,7 @@ struct RemainingRange {
     lower: Vec<u8>,
     upper: Option<Vec<u8>>,
     reverse: bool,
-    /// The leaf in which it begins, if the read has yielded inside that leaf.
+    /// The leaf in which it begins, if the read has yielded inside that leaf, or need not fetch it.
     leaf: Option<Leaf>,
 }
 
@@ -310,6 +336,36 @@ struct Part<'a> {
     lower: &'a [u8],
     upper: Option<&'a [u8]>,
     reverse: bool,
+}
+
+impl Part<'_> {
+    /// Extends a range that the read has passed by this part.
+    fn extend<'r>(&self, range: &'r mut Option<Box<KeyRange>>) -> &'r KeyRange {
+        let (lower, upper) = (self.lower.to_vec(), self.upper.map(<[u8]>::to_vec));
+        let Some(known) = range else { return range.insert(Box::new(KeyRange { lower, upper })) };
+        if self.reverse {
+            known.lower = lower
+        } else {
+            known.upper = upper
+        }
+        known
+    }
+}
+
+/// The start of a read's range, as far as it has only deleted items.
+struct DeletedStart {
+    range: Option<Box<KeyRange>>,
+    /// Whether an earlier read has recorded some of it.
+    is_known: bool,
+}
+
+impl DeletedStart {
+    /// Adds a part that was read. Returns the range if it is complete so far, and its items were costly to fetch.
+    fn extend(&mut self, page: &PageBuilder, part: &Part<'_>, step: &Step) -> Option<&KeyRange> {
+        let range = page.page.items.is_empty().then(|| part.extend(&mut self.range))?;
+        let least_bytes = if self.is_known { 0 } else { page.skips * HIDDEN_BYTES_PER_SKIP };
+        (matches!(step, Step::LeafDone) && page.hidden_bytes > least_bytes).then_some(range)
+    }
 }
 
 impl RemainingRange {
@@ -333,7 +389,7 @@ impl RemainingRange {
             true => self.upper = Some(key.to_vec()),
             false => self.lower = [key, &[0]].concat(),
         }
-        self.leaf = Some(Leaf { tombstones: 0, ..leaf });
+        self.leaf = Some(Leaf { tombstones: 0, hidden_bytes: 0, ..leaf });
     }
 
     /// Continues after the leaf, unless the range ends in it.
@@ -365,8 +421,12 @@ struct PageBuilder {
     /// Tombstones skipped, and how many of them were counted towards a flush.
     skips: u64,
     counted_skips: u64,
-    /// The range of those that were in runs.
-    skipped_in_runs: Option<Box<KeyRange>>,
+    /// The fetched items that they hide, their bytes, and how many skips were counted for those.
+    hidden_items: u64,
+    hidden_bytes: u64,
+    counted_hidden: u64,
+    /// Their range, if the tree has runs.
+    skipped: Option<Box<KeyRange>>,
 }
 
 impl PageBuilder {
@@ -382,43 +442,35 @@ impl PageBuilder {
             is_scan: false,
             skips: 0,
             counted_skips: 0,
-            skipped_in_runs: None,
+            hidden_items: 0,
+            hidden_bytes: 0,
+            counted_hidden: 0,
+            skipped: None,
         }
     }
 
-    /// How many more items the reader will use, and how many bytes of them: what the page takes, or all for a scan.
-    /// As many tombstones as were skipped so far may follow.
+    /// How many more items the reader will use, and how many bytes of them: what the page takes, and for a scan the start
+    /// of the next. As many deleted items as were fetched so far may follow.
     fn room(&self) -> (u64, u64) {
-        if self.is_scan {
-            return (u64::MAX, u64::MAX);
-        }
-        let items = self.items_max.saturating_sub(self.page.items.len());
+        let (next_items, next_bytes) = if self.is_scan { (self.items_max, BURST_BYTES) } else { (0, 0) };
+        let items = self.items_max.saturating_sub(self.page.items.len()).saturating_add(next_items);
         let memory_bytes = self.memory_bytes_max.saturating_sub(self.memory_bytes);
+        let bytes = self.bytes_max.saturating_sub(self.item_bytes).min(memory_bytes as u64);
         (
-            (items as u64).saturating_add(self.counted_skips),
-            self.bytes_max.saturating_sub(self.item_bytes).min(memory_bytes as u64),
+            (items as u64).saturating_add(self.counted_skips.min(self.hidden_items)),
+            bytes.saturating_add(next_bytes as u64),
         )
     }
 
-    fn skip_run_tombstones(&mut self, count: u64, part: &Part<'_>) {
-        if count == 0 {
-            return;
-        }
-        self.skips += count;
-        let (lower, upper) = (part.lower.to_vec(), part.upper.map(<[u8]>::to_vec));
-        match &mut self.skipped_in_runs {
-            Some(range) if part.reverse => range.lower = lower,
-            Some(range) => range.upper = upper,
-            None => self.skipped_in_runs = Some(Box::new(KeyRange { lower, upper })),
-        }
-    }
-
-    /// The skips beyond the [free ones](FREE_SKIPS), since the last call.
+    /// The skips beyond the [free ones](FREE_SKIPS), since the last call. Hidden bytes count beyond those returned.
     fn take_excess_skips(&mut self) -> u64 {
         let excess =
             self.skips.saturating_sub(FREE_SKIPS + self.page.items.len() as u64 + self.counted_skips);
         self.counted_skips += excess;
-        excess
+        let hidden = self.hidden_bytes.saturating_sub(self.memory_bytes as u64) / HIDDEN_BYTES_PER_SKIP;
+        let hidden = hidden.saturating_sub(FREE_SKIPS + self.counted_hidden);
+        self.counted_hidden += hidden;
+        excess + hidden
     }
 
     /// Adds a subrange's items to the page; memtable entries shadow those of the leaf.
@@ -433,7 +485,7 @@ impl PageBuilder {
             .upper
             .map_or(leaf.items.len(), |upper| leaf.items.partition_point(|(key, _)| &key[..] < upper));
         let below = &leaf.items[first..end.max(first)];
-        if part.reverse {
+        let step = if part.reverse {
             self.take_merged(MergeIterator {
                 below: below.iter().rev().peekable(),
                 above: above.peekable(),
@@ -445,13 +497,19 @@ impl PageBuilder {
                 above: above.peekable(),
                 reverse: false,
             })
-        }
+        };
+        self.skips += leaf.tombstones;
+        self.hidden_items += leaf.tombstones;
+        self.hidden_bytes += leaf.hidden_bytes;
+        step
     }
 
-    fn take_merged<'a>(&mut self, items: impl Iterator<Item = (&'a Rc<[u8]>, Option<&'a Rc<[u8]>>)>) -> Step {
-        for (key, image) in items {
+    fn take_merged<'a>(&mut self, items: impl Iterator<Item = (&'a Rc<[u8]>, Merged<'a>)>) -> Step {
+        for (key, Merged { image, hidden_bytes }) in items {
             let Some(image) = image else {
                 self.skips += 1;
+                self.hidden_items += u64::from(hidden_bytes > 0);
+                self.hidden_bytes += hidden_bytes as u64;
                 if self.skips.is_multiple_of(SKIPS_PER_YIELD) {
                     return Step::YieldAt(Rc::clone(key));
                 }
@@ -480,7 +538,15 @@ impl PageBuilder {
     }
 }
 
-/// Merges a leaf's items with newer memtable entries. A tombstone has no image.
+/// The newest entry of a key.
+struct Merged<'a> {
+    /// `None` for a tombstone.
+    image: Option<&'a Rc<[u8]>>,
+    /// The size of the leaf's image, if the memtable hides that.
+    hidden_bytes: usize,
+}
+
+/// Merges a leaf's items with newer memtable entries.
 struct MergeIterator<B: Iterator, A: Iterator> {
     below: Peekable<B>,
     above: Peekable<A>,
@@ -492,7 +558,7 @@ where
     B: Iterator<Item = &'a KeyAndImage>,
     A: Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
 {
-    type Item = (&'a Rc<[u8]>, Option<&'a Rc<[u8]>>);
+    type Item = (&'a Rc<[u8]>, Merged<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let order = match (self.below.peek(), self.above.peek()) {
@@ -502,11 +568,13 @@ where
             (None, _) => Ordering::Greater,
         };
         if order == Ordering::Less {
-            return self.below.next().map(|(key, image)| (key, Some(image)));
+            return self
+                .below
+                .next()
+                .map(|(key, image)| (key, Merged { image: Some(image), hidden_bytes: 0 }));
         }
-        if order == Ordering::Equal {
-            self.below.next();
-        }
-        self.above.next().map(|(key, held)| (key, held.as_ref()))
+        let hidden_bytes =
+            self.below.next_if(|_| order == Ordering::Equal).map_or(0, |(_, image)| image.len());
+        self.above.next().map(|(key, held)| (key, Merged { image: held.as_ref(), hidden_bytes }))
     }
 }

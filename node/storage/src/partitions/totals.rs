@@ -2,6 +2,7 @@
 //! partitions cost nothing.
 
 use super::run_counts::RunCounts;
+use crate::engine::Counts;
 use crate::partition::{Order, Partition, RecentEntries};
 use evenkeel_model::PartitionId;
 use std::collections::BTreeSet;
@@ -17,6 +18,8 @@ pub(super) struct Totals {
     pub(super) with_pending: u64,
     /// Memtable entries, including tombstones.
     pub(super) items: u64,
+    /// The items of all trees.
+    pub(super) trees: Counts,
     /// Memory of applied entries cached for follower catch-up.
     pub(super) recent_bytes: u64,
     /// Partitions with cached entries, in eviction order.
@@ -39,6 +42,7 @@ pub(super) struct Account {
     waiting_bytes: u64,
     pending_bytes: u64,
     items: u64,
+    tree: Counts,
     recent: RecentEntries,
     remembered_bytes: u64,
     waypoints: Option<u64>,
@@ -56,6 +60,7 @@ impl Account {
             waiting_bytes: content.waiting_bytes(),
             pending_bytes: tail.pending_bytes(),
             items: content.memtable().len(),
+            tree: content.tree_counts(),
             recent: tail.recent(),
             remembered_bytes: standing.remembered_bytes(),
             waypoints: tail.waypoints().first_frame(),
@@ -74,6 +79,8 @@ impl Totals {
         self.pending_bytes = self.pending_bytes - before.pending_bytes + now.pending_bytes;
         self.with_pending = self.with_pending - before.pending_bytes.min(1) + now.pending_bytes.min(1);
         self.items = self.items - before.items + now.items;
+        self.trees.items = self.trees.items - before.tree.items + now.tree.items;
+        self.trees.bytes = self.trees.bytes - before.tree.bytes + now.tree.bytes;
         self.recent_bytes = self.recent_bytes - before.recent.bytes + now.recent.bytes;
         self.remembered_bytes = self.remembered_bytes - before.remembered_bytes + now.remembered_bytes;
         reorder(&mut self.recent, id, before.recent.order, now.recent.order);
