@@ -215,6 +215,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 drop(latch);
                 return self.condition_failed(before, change, terms, term).await;
             }
+            // A turn ends at the next wait, so it is taken after those for the lock, the latch and the disk.
+            self.hub.take_turn(change.cost()).await;
             let old = before.image;
             let versioning =
                 self.global().versioning(key, old.as_ref(), matches!(change, Change::Delete)).await?;
@@ -223,8 +225,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 true => PreviousItem::Read(old.as_ref(), versioning.as_ref()),
                 false => PreviousItem::Unread,
             };
-            // A turn ends at the next wait, so it is taken after those for the lock, the latch and the disk.
-            self.hub.take_turn(change.cost()).await;
             let (new, proposal) = self.propose_change(key, change, known, &terms, term)?;
             (old, new, proposal)
         } else {
