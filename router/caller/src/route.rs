@@ -45,7 +45,17 @@ impl Route {
             return None;
         }
         let replicas = Replicas::with_logs(copies, logs);
-        Some(Route { table, partition, generation, version, ballot, lower, upper, is_trimmed: false, replicas })
+        Some(Route {
+            table,
+            partition,
+            generation,
+            version,
+            ballot,
+            lower,
+            upper,
+            is_trimmed: false,
+            replicas,
+        })
     }
 
     /// Like [`Route::new`], from a catalogue row.
