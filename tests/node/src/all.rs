@@ -6,7 +6,6 @@ mod archive;
 mod changes;
 mod control;
 mod harness;
-mod items;
 mod partition;
 
 // Reuses the generic code that the simulator has instantiated and optimised for the same disk and runtime.
