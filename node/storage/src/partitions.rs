@@ -286,7 +286,9 @@ impl Partitions {
     #[inline]
     pub(crate) fn room_until_flush(&self, id: PartitionId) -> Option<u64> {
         let (used, budget) = self.flushable_bytes();
-        (used > crate::pace::due(budget) && !self.fits_share(id, 0)).then(|| {
+        // A leader learns of a limit only after more entries are on their way, so half of the share is left for those.
+        let is_exempt = || self.fits_share(id, self.share(self.bytes_max()) / 2);
+        (used > crate::pace::due(budget) && !is_exempt()).then(|| {
             let margin = self.bytes_max() / crate::limits::PACED_PART;
             self.unreserved_bytes().saturating_sub(self.totals.bytes + margin)
         })
