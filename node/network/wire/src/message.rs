@@ -644,6 +644,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (196, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (198, Some(Kind::Refusal)));
     }
 }
