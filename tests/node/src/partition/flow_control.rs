@@ -6,7 +6,8 @@ use evenkeel_host::{Mutant, Runtime};
 use evenkeel_model::PartitionId;
 use evenkeel_partition::mutants::{FOLLOWER_ROOM_IGNORED, PACED_BY_ANY_FOLLOWER};
 use evenkeel_partition::{Body, WriteDemand};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,6 +43,21 @@ fn cluster(leaders: [usize; 3], slow: &[usize], mutants: &'static [Mutant]) -> W
         });
     }
     world
+}
+
+/// A link delivers reports in order, but this network delays each by up to 100 us. An older report would then stand
+/// until the newer one is repeated.
+fn keep_reports_in_order(world: &World) {
+    let (runtime, last_ns) = (world.runtime.clone(), RefCell::new(BTreeMap::new()));
+    world.network.shaper.replace(Some(Box::new(move |from, _, message| {
+        if !matches!(message.body, Body::Room { .. }) {
+            return Some(Duration::ZERO);
+        }
+        let (mut last_ns, now_ns) = (last_ns.borrow_mut(), runtime.now_ns());
+        let sent_ns = last_ns.entry((from, message.partition)).or_insert(0);
+        *sent_ns = now_ns.max(*sent_ns + 100_000);
+        Some(Duration::from_nanos(*sent_ns - now_ns))
+    })));
 }
 
 #[derive(Debug)]
@@ -114,6 +130,7 @@ fn one_slow_follower_does_not_slow_the_writers() {
 #[test]
 fn a_stuck_follower_is_left_behind_even_if_the_other_is_slow() {
     let mut world = cluster([0; 3], &[1], &[]);
+    keep_reports_in_order(&world);
     world.disks[2].hold_all();
     load(&mut world, [0; 3]);
     let end = world.partition(0).report().end;
