@@ -327,8 +327,6 @@ numbered! {
         Enroll = 0x0292,
         /// [`AskRebuild`].
         AskRebuild = 0x0293,
-        /// [`AskRuns`].
-        AskRuns = 0x02A0,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -472,8 +470,6 @@ numbered! {
         Enrolled = 0x8292,
         /// [`RebuildState`].
         RebuildState = 0x8293,
-        /// [`RunCount`].
-        RunCount = 0x82A0,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -506,7 +502,7 @@ kinds!(
     CountedPage<'_> => CountedPage, RoutesUnchanged => RoutesUnchanged,
     Watch => Watch, Changed => Changed,
     PartitionStatistics => PartitionStatistics, PartitionCounts => PartitionCounts,
-    PartitionState => PartitionState, ReplicaState => ReplicaState, AskRuns => AskRuns, RunCount => RunCount,
+    PartitionState => PartitionState, ReplicaState => ReplicaState,
     ComparePartition => ComparePartition, CompareResponse => CompareResponse,
     Ping => Ping, Redirect => Redirect,
     RegisterNode => RegisterNode, Rejoin => Rejoin, Rejoining => Rejoining,
@@ -644,6 +640,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (198, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (196, Some(Kind::Refusal)));
     }
 }

@@ -34,11 +34,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         id: PartitionId,
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), Refused> {
-        self.admits_from(Source::Proposal, id, entries).map_err(|refused| self.count_refusal(refused))
+        self.admits_from(Source::Proposal, id, entries)
     }
 
-    /// The same for entries that the leader has admitted. They may use half of the page file's reserve. A follower
-    /// retries them, so a failure counts only if it gives up and calls [`count_refusal`](Self::count_refusal).
+    /// The same for entries that the leader has admitted. They may use half of the page file's reserve.
     ///
     /// # Errors
     /// See [`Refused`]; nothing was done.
@@ -50,11 +49,6 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.admits_from(Source::Leader, id, entries)
     }
 
-    /// Adds a rejection to the statistics, and returns it.
-    pub fn count_refusal(&self, refused: Refused) -> Refused {
-        self.inner.state.refuse(refused)
-    }
-
     fn admits_from<'a>(
         &self,
         source: Source,
@@ -62,13 +56,14 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), Refused> {
         let partitions = self.inner.state.partitions.borrow();
-        if partitions.get(id).is_some_and(|partition| partition.standing.is_sealed()) {
-            return Err(Refused::Busy);
-        }
+        partitions.get(id).map_or(Ok(()), |partition| self.check_unsealed(partition))?;
         let admitted = self.check_space(source, id, &partitions, entries);
         drop(partitions);
-        // This may be the only call that wakes the checkpoint task to free space.
-        admitted.inspect_err(|_| self.inner.schedule.wake_flusher())
+        admitted.map_err(|refused| {
+            // This may be the only call that wakes the checkpoint task to free space.
+            self.inner.schedule.wake_flusher();
+            self.inner.state.refuse(refused)
+        })
     }
 
     /// Checks that a leader may take a new write. This bounds the shard's pending entries, whose WAL space no flush frees.

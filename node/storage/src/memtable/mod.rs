@@ -12,7 +12,6 @@
 //!
 //! The memtable is unaware of slots, the WAL, budgets and the tree's contents.
 
-mod deleted_ranges;
 mod generation;
 mod key;
 mod merge;
@@ -185,7 +184,7 @@ impl Memtable {
         self.skips.reset();
     }
 
-    /// The work that reads have wasted since the last flush.
+    /// The tombstones that reads have skipped since the last flush.
     pub(crate) fn skips(&self) -> &Skips {
         &self.skips
     }

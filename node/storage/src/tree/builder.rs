@@ -116,8 +116,8 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     /// Appends an item.
     pub(super) async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), SpaceError> {
         self.leaf.push(key, image);
-        while let Some(count) = self.leaf.pack_if_full() {
-            self.write_leaf(count).await?;
+        while self.leaf.is_full() {
+            self.write_leaf().await?;
         }
         Ok(())
     }
@@ -175,8 +175,7 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     async fn close(&mut self, level: usize) -> Result<(), SpaceError> {
         if level == 0 {
             while self.leaf.cost() > 0 {
-                let count = self.leaf.pack_rest();
-                self.write_leaf(count).await?;
+                self.write_leaf().await?;
             }
             return Ok(());
         }
@@ -191,9 +190,10 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         Ok(())
     }
 
-    /// Writes the leaf that was just packed, which has the first `count` items.
-    async fn write_leaf(&mut self, count: usize) -> Result<(), SpaceError> {
-        let page = self.batch.write(self.leaf.page(), PageKind::Leaf).await?;
+    /// Writes a leaf with the first items gathered.
+    async fn write_leaf(&mut self) -> Result<(), SpaceError> {
+        let (page, count) = self.leaf.next_leaf();
+        let page = self.batch.write(&page, PageKind::Leaf).await?;
         let items = (0..count).map(|index| self.leaf.item(index));
         let sums = items.clone().map(|(key, value)| Change::of_value(value, self.is_run).sums(key));
         let child = Child { page, sums: sums.fold(Sums::default(), Sums::plus), key_id: self.batch.key_id() };

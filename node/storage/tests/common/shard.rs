@@ -68,7 +68,6 @@ impl Shard {
                     engine.trees().checkpoint(id, b"").await.unwrap();
                 }
                 engine.committer().commit_checkpoint().await.unwrap();
-                engine.reclaimer().step().await.unwrap();
             }
         });
     }

@@ -35,13 +35,10 @@ pub struct ProposedWrite {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether a new write should wait for room in the memtables or the WAL. A heavy one also waits for the
-    /// followers that the quorum needs, whose margin is left to the light ones.
+    /// Whether a new write should wait for room in the memtables or the WAL.
     #[inline]
     pub fn is_congested(&self, demand: crate::WriteDemand) -> bool {
-        let is_heavy = matches!(demand, crate::WriteDemand::Heavy(_));
-        (self.engine.is_congested(self.row.id, demand) || is_heavy && self.replication().quorum_lacks_room())
-            && !self.is_closed()
+        self.engine.is_congested(self.row.id, demand) && !self.is_closed()
     }
 
     /// Checks, without any effect, that a write can be proposed now. If not, use [`Partition::write`].
