@@ -215,7 +215,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
                 drop(latch);
                 return self.condition_failed(before, change, terms, term).await;
             }
-            // A turn ends at the next wait, so it is taken after those for the lock, the latch and the disk.
+            // A turn ends at the next wait, so it is taken after those for the lock, the latch and the disk. It
+            // precedes the choice of a global version, which should not age while the write waits.
             self.hub.take_turn(change.cost()).await;
             let old = before.image;
             let versioning =
@@ -228,6 +229,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let (new, proposal) = self.propose_change(key, change, known, &terms, term)?;
             (old, new, proposal)
         } else {
+            // This write holds no latch, so nothing may be awaited between finding it free and proposing.
             self.hub.take_turn(change.cost()).await;
             self.latches.wait_free(key).await;
             let term = terms.term.unwrap_or(self.lifecycle.term());
