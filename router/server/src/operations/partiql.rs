@@ -60,10 +60,8 @@ async fn open(call: &Call<'_>, subject: &RequestedStatement) -> Result<OpenTable
         call.subject.writes.set(true);
     }
     // Finding the key copies the statement's values, and saves only one look-up.
-    let hint = || match call.body.len() <= INLINE_BYTES_MAX {
-        true => KeyHint::among(&statement.known_key()),
-        false => KeyHint::Nothing,
-    };
+    let is_small = call.body.len() <= INLINE_BYTES_MAX;
+    let hint = || if is_small { KeyHint::among(&statement.known_key()) } else { KeyHint::Nothing };
     call.open(&statement.table, hint).await
 }
 
