@@ -191,13 +191,13 @@ const STORAGE: &[Key] = &[
         "wal_bytes_max",
         ValueKind::Number,
         "4294967296",
-        "WAL size limit. Writes are rejected when it is reached.",
+        "WAL size limit. Near it, writes are paced, and rejected if they wait too long.",
     ),
     Key::optional(
         "table_bytes_max",
         ValueKind::Number,
         "1073741824",
-        "Memtable memory limit. Writes are rejected when it is reached. The default follows \
+        "Memtable memory limit. Near it, writes are paced, and rejected if they wait too long. The default follows \
          `node.memory_bytes`, up to 1 GiB.",
     ),
     Key::default(

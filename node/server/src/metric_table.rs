@@ -48,6 +48,8 @@ pub struct Sources<'a> {
     pub merges: FlushCounts,
     /// Writes to the page file.
     pub page_writes: evenkeel_storage::space::WriteCounts,
+    /// The sorted runs of all replicas, and the most that one has.
+    pub runs: (u64, u64),
     /// The scrub.
     pub scrub: ScrubCounts,
     /// The page cache.
@@ -156,8 +158,13 @@ pub const CLUSTER_NODES: Metric = Metric::gauge(
 pub const COUNTERS: &[(Metric, Read)] = &[
     counter(
         "evenkeel_writes_paced_total",
-        "Writes that waited for room in the memtables, the WAL or the CPU.",
+        "Writes that waited for room in the memtables, the WAL, the CPU or a follower.",
         |s| s.paced_writes,
+    ),
+    counter(
+        "evenkeel_follower_stalls_total",
+        "Times that a follower had to hold entries back until it had space.",
+        |s| s.shard.follower_stalls(),
     ),
     counter(
         "evenkeel_clock_corrections_total",
@@ -508,6 +515,12 @@ pub const GAUGES: &[(Metric, Read)] = &[
         s.engine.writes_in_flight
     }),
     gauge("evenkeel_wal_frames_queued", "WAL frames queued for writing.", |s| s.engine.frames_queued),
+    gauge("evenkeel_sorted_runs", "Sorted runs of all replicas.", |s| s.runs.0),
+    gauge(
+        "evenkeel_sorted_runs_per_replica_max",
+        "Sorted runs of the replica that has the most. A range read may have to read each.",
+        |s| s.runs.1,
+    ),
     gauge("evenkeel_memtable_bytes", "Memory used by memtables.", |s| s.engine.memtable_bytes),
     gauge("evenkeel_memtable_bytes_max", "Memtable memory limit (memtable_bytes_max).", |s| {
         s.engine.table_bytes_max

@@ -123,6 +123,7 @@ impl Reporter {
             endpoint,
             engine: shard.statistics(),
             merges: shard.checkpoints(),
+            runs: shard.poll_run_totals(),
             page_writes: shard.write_counts(),
             scrub: shard.scrub_counts(),
             cache: shard.cache_counts(),

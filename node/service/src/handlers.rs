@@ -202,6 +202,7 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             Kind::ComparePerformance => self.slowness.compare_performance(session, frame),
             Kind::PartitionStatistics => replicas::partition_statistics(context, frame),
             Kind::PartitionState => replicas::partition_state(context, frame),
+            Kind::AskRuns => replicas::run_count(context, frame).await,
             Kind::ComparePartition => comparison::compare_partition(context, frame),
             Kind::AskPeerTrust => self.gateway.ask_peer_trust(frame).await,
             Kind::CreatePartition => members::create_partition(&self.control, frame).await,

@@ -6,7 +6,7 @@ use evenkeel_wire::Kind;
 use std::cell::Cell;
 
 /// The request kinds counted individually. Searched linearly, so the most frequent come first.
-pub const COUNTED: [Kind; 114] = [
+pub const COUNTED: [Kind; 115] = [
     Kind::Get,
     Kind::LookUps,
     Kind::Put,
@@ -121,6 +121,7 @@ pub const COUNTED: [Kind; 114] = [
     Kind::FormCluster,
     Kind::Enroll,
     Kind::AskRebuild,
+    Kind::AskRuns,
 ];
 
 /// The request kinds with a latency histogram, the most frequent first. Control requests and long polls have none.

@@ -8,10 +8,13 @@ use std::ops::Range;
 const HEAD_BYTES: usize = 8;
 
 /// A key's first bytes, zero-padded, as an order-preserving integer. Equal heads are inconclusive.
+#[inline]
 pub(crate) fn head_of(key: &[u8]) -> u64 {
+    if let Some(head) = key.first_chunk() {
+        return u64::from_be_bytes(*head);
+    }
     let mut head = [0; HEAD_BYTES];
-    let count = key.len().min(HEAD_BYTES);
-    head[..count].copy_from_slice(&key[..count]);
+    head[..key.len()].copy_from_slice(key);
     u64::from_be_bytes(head)
 }
 

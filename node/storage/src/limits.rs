@@ -70,7 +70,7 @@ pub const MANIFEST_PIECE_BLOCKS_MAX: u32 = 256;
 pub const RESERVE_FROM_BYTES: u64 = 16 * 1024 * 1024;
 /// Growth steps of the page file that are reserved for freeing space.
 pub const RESERVE_STEPS: u64 = 4;
-/// Interval at which a page file that cannot grow is checked for space to free.
+/// Interval at which a shard looks for space to free and runs to fold.
 pub const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Partitions that one such check flushes.
 pub const SPACE_FLUSH_PARTITIONS: usize = 64;

@@ -2,10 +2,12 @@
 //! module is unaware of frames, files and tasks.
 
 mod replay;
+mod run_counts;
 mod split_parents;
 mod totals;
 
 pub(crate) use replay::read_entry;
+use run_counts::RunCounts;
 use rustc_hash::FxHashMap;
 use split_parents::SplitParent;
 use totals::{Account, Totals};
@@ -194,6 +196,10 @@ impl Partitions {
         self.totals.items
     }
 
+    pub(crate) fn run_counts(&mut self) -> &mut RunCounts {
+        &mut self.totals.runs
+    }
+
     pub(crate) fn recent_bytes(&self) -> u64 {
         self.totals.recent_bytes
     }
@@ -272,12 +278,29 @@ impl Partitions {
         // Allows for keys, and for a copy in the change log.
         let (bytes, max) = (2 * bytes, self.bytes_max());
         let margin = if is_heavy { max / crate::limits::PACED_PART } else { 0 };
-        let fits_share = |partition: &Partition| {
+        self.totals.bytes + bytes + margin > self.unreserved_bytes() && !self.fits_share(id, bytes)
+    }
+
+    /// The bytes that heavy writers may add to a partition before they must wait. `None` if no flush is due, or if the
+    /// partition may still use the reserve.
+    #[inline]
+    pub(crate) fn room_until_flush(&self, id: PartitionId) -> Option<u64> {
+        let (used, budget) = self.flushable_bytes();
+        // A leader learns of a limit only after more entries are on their way, so half of the share is left for those.
+        let is_exempt = || self.fits_share(id, self.share(self.bytes_max()) / 2);
+        (used > crate::pace::due(budget) && !is_exempt()).then(|| {
+            let margin = self.bytes_max() / crate::limits::PACED_PART;
+            self.unreserved_bytes().saturating_sub(self.totals.bytes + margin)
+        })
+    }
+
+    fn fits_share(&self, id: PartitionId, bytes: u64) -> bool {
+        let max = self.bytes_max();
+        self.get(id).is_none_or(|partition| {
             self.kept(max) > 0
                 && partition.content.bytes() + bytes <= self.share(max)
                 && self.totals.bytes + bytes <= max
-        };
-        self.totals.bytes + bytes + margin > self.unreserved_bytes() && !self.get(id).is_none_or(fits_share)
+        })
     }
 
     /// Checks a partition's WAL share when only the reserve is left.
@@ -476,6 +499,11 @@ impl Partitions {
     pub(crate) fn tree_after(&self, last: Option<PartitionId>) -> Option<PartitionId> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         self.totals.with_tree.range((from, Bound::Unbounded)).next().copied()
+    }
+
+    /// The items in all trees. A tree that the children of a split still share counts for each.
+    pub(crate) fn tree_counts(&self) -> crate::engine::Counts {
+        self.totals.trees
     }
 
     /// Modifies an existing partition and updates the totals. Evicts cached applied entries if memory is then short.

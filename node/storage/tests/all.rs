@@ -11,6 +11,7 @@ mod full;
 mod full_disk;
 mod growth;
 mod holes;
+mod item_sizes;
 mod load;
 mod logs;
 mod model;

@@ -349,8 +349,9 @@ fn power_cuts_and_snapshots_only_delay_the_freeing_of_space() {
 fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
     let mut table = Table::new(Limit::Configured, ITEM_BYTES);
     table.fill();
-    let (engine, image) = (table.shard.engine.clone(), table.image());
-    let mut items = (0..900u32).map(|number| (Rc::from(number.to_be_bytes()), Rc::clone(&image)));
+    let engine = table.shard.engine.clone();
+    let mut items =
+        Vec::from_iter((0..900u32).map(|number| (Rc::from(number.to_be_bytes()), table.image()))).into_iter();
     assert!(table.shard.run(engine.trees().load_content(PartitionId(99), async || items.next())).is_err());
     let (id, mut accepted) = (partition_of(0), 0);
     loop {
@@ -370,7 +371,7 @@ fn the_reserve_is_closed_to_loads_and_half_open_to_a_follower() {
         table.model.insert(number, hash);
         accepted += 1;
     }
-    assert!((250..800).contains(&accepted), "{accepted} puts");
+    assert!((310..1000).contains(&accepted), "{accepted} puts");
     let deleted = table.delete_percent(30);
     table.shard.pass(10);
     assert!(table.fill() + accepted > deleted * 8 / 10);

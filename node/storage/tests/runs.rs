@@ -1,91 +1,9 @@
 //! What sorted runs and compressed leaves write and read. The model checks their results under faults.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-use crate::common::{shard::Shard, *};
-use evenkeel_host::{Runtime, memory::Random};
-use evenkeel_model::{KeyValue, item::outline, key::encode_key};
+use crate::common::{shard::Shard, table::*, *};
+use evenkeel_host::Runtime;
+use evenkeel_storage::RangeQuery;
 use evenkeel_storage::engine::offline::OfflineShard;
-use evenkeel_storage::{Entry, Limits, Operation, RangeQuery, RunLimits};
-
-/// A partition of numbered items, with a node's limits scaled down.
-struct Table {
-    shard: Shard,
-    random: Random,
-    /// Bytes of an image, and how many of them are random.
-    image_bytes: (usize, usize),
-    key: fn(u64) -> Vec<u8>,
-}
-
-fn hashed_key(number: u64) -> Vec<u8> {
-    encode_key(&KeyValue::N(number.into()), None)
-}
-
-fn sorted_key(number: u64) -> Vec<u8> {
-    encode_key(&KeyValue::N(0.into()), Some(&KeyValue::N(number.into())))
-}
-
-impl Table {
-    fn loaded(items: u64, image_bytes: (usize, usize), key: fn(u64) -> Vec<u8>) -> Table {
-        let mut config = config();
-        config.wal = evenkeel_storage::WalConfig {
-            keys: config.wal.keys,
-            ..evenkeel_storage::WalConfig::new(8 << 20, 64 << 20)
-        };
-        let runs =
-            RunLimits { base_bytes_min: 0, size_ratio_min: 0, step_bytes: 512 << 10, ..RunLimits::DEFAULT };
-        (config.pages.cache_bytes, config.pages.step_bytes) = (512 << 10, 4 << 20);
-        config.pages.limits = Limits { runs, ..Limits::default() };
-        let mut table = Table { shard: Shard::new(config), random: Random(1), image_bytes, key };
-        table.shard.run(table.shard.engine.create_partition(P1, G1, b"")).unwrap();
-        table.write(0..items, false);
-        table
-    }
-
-    /// Puts or deletes items, and flushes them.
-    fn write(&mut self, numbers: impl IntoIterator<Item = u64>, deletes: bool) {
-        let Table { shard: Shard { engine, runtime, disk, .. }, random, image_bytes, key } = self;
-        for numbers in Vec::from_iter(numbers).chunks(100) {
-            let operations = numbers.iter().map(|&number| {
-                let (key, mut image) = (key(number).into(), outline(image_bytes.0 as u32).to_vec());
-                image.truncate(8);
-                (0..image_bytes.1 / 8).for_each(|_| image.extend(random.bits().to_le_bytes()));
-                image.resize(image_bytes.0, 0);
-                if deletes { Operation::Delete { key } } else { Operation::Put { key, image: image.into() } }
-            });
-            let slot = engine.end(P1).slot.next();
-            let entry = Entry { chosen: slot, ..entry(slot.0, operations.collect()) };
-            runtime.block_on(disk, engine.append_next(P1, entry).unwrap()).unwrap();
-            engine.apply_to(P1, slot);
-        }
-        flush_and_commit(runtime, disk, engine, P1, b"");
-    }
-
-    fn overwrite(&mut self, count: u64, items: u64) {
-        let numbers: Vec<_> = (0..count).map(|_| self.random.below(items)).collect();
-        self.write(numbers, false);
-    }
-
-    fn runs(&self) -> usize {
-        self.shard.run(self.shard.engine.reader().run_count(P1)).unwrap()
-    }
-
-    fn stored_bytes(&self) -> u64 {
-        self.shard.engine.pages().used().used_blocks * 4096
-    }
-
-    /// The leaves that an operation reads, from the cache or the device.
-    fn leaves_read(&self, operation: impl Future) -> u64 {
-        let before = self.shard.engine.pages().cache_counts();
-        self.shard.run(operation);
-        let after = self.shard.engine.pages().cache_counts();
-        after.leaf_hits + after.leaf_misses - before.leaf_hits - before.leaf_misses
-    }
-}
-
-fn first_item(lower: Vec<u8>, upper: Option<Vec<u8>>) -> RangeQuery {
-    RangeQuery { lower, upper, reverse: false, items_max: 1, bytes_max: usize::MAX }
-}
 
 #[test]
 fn sparse_overwrites_write_little_and_a_read_takes_one_leaf() {
@@ -222,4 +140,89 @@ fn a_stopped_shard_is_read_with_its_runs() {
         }
         assert!(items.len() == 1940 && items == expected);
     });
+}
+
+/// A table with six runs, which is large enough for its shard to look for folds.
+fn table_with_runs() -> Table {
+    let mut table = Table::loaded(18_000, (1000, 1000), sorted_key);
+    (0..6).for_each(|_| table.overwrite(100, 18_000));
+    assert_eq!(table.runs(), 6);
+    table
+}
+
+#[test]
+fn wasted_reads_fold_the_runs() {
+    let table = table_with_runs();
+    let (reader, before) = (table.shard.engine.reader(), table.scan());
+    let query = |number| table.leaves_read(reader.range(P1, first_item(sorted_key(number * 53), None)));
+    table.shard.start_flushing();
+    for (queries, runs) in [(50, 6), (250, 0)] {
+        assert!((0..queries).map(query).sum::<u64>() >= queries * 7);
+        table.shard.pass(3);
+        assert_eq!(table.runs(), runs);
+    }
+    assert!((0..100).map(query).sum::<u64>() <= 120);
+    assert!(table.scan() == before);
+}
+
+#[test]
+fn idle_time_folds_the_runs_but_not_under_writes_or_a_snapshot() {
+    let mut table = table_with_runs();
+    table.shard = table.shard.restarted();
+    table.shard.start_flushing();
+    for number in 0..3 {
+        table.apply([number], false);
+        table.shard.pass(20);
+    }
+    let (before, loaded) = (table.scan(), table.allocated_bytes());
+    assert_eq!(table.shard.engine.pages().write_counts().pages, 0);
+    let snapshot = table.shard.engine.reader().pin(P1).unwrap();
+    table.shard.pass(60);
+    assert!(table.runs() > 0 && table.allocated_bytes() <= loaded + (8 << 20));
+    drop(snapshot);
+    table.shard.pass(3);
+    table.shard = table.shard.restarted();
+    assert!(table.runs() == 0 && table.scan() == before);
+}
+
+#[test]
+fn compression_does_not_make_folds_more_frequent() {
+    let puts_until_fold = |shape| {
+        let mut table = Table::loaded(8000, shape, hashed_key);
+        (1..).find(|_| {
+            table.overwrite(100, 8000);
+            table.shard.engine.pages().write_counts().folds > 0
+        })
+    };
+    let [plain, compressed] = [(800, 800), (800, 200)].map(|shape| puts_until_fold(shape).unwrap());
+    assert!(compressed * 4 >= plain * 3, "{compressed} flushes against {plain}");
+}
+
+#[test]
+fn a_queue_of_large_items_fetches_each_deleted_one_once() {
+    for (reverse, flushes) in [(false, false), (true, false), (false, true)] {
+        let mut table = Table::loaded(200, (100_000, 1000), sorted_key);
+        let (engine, mut leaves) = (table.shard.engine.clone(), 0);
+        let head = || engine.reader().range(P1, RangeQuery { reverse, ..first_item(Vec::new(), None) });
+        let place = |taken| if reverse { 199 - taken } else { taken };
+        if flushes {
+            table.write([199], true);
+            assert_eq!(table.runs(), 1);
+            table.shard.start_flushing();
+        }
+        for number in (0..190).map(place) {
+            leaves += table
+                .leaves_read(async { assert_eq!(*head().await.unwrap().items[0].0, sorted_key(number)) });
+            table.apply([number], true);
+            table.shard.runtime.pass(&table.shard.disk, std::time::Duration::from_millis(1));
+        }
+        // The deleted item, the returned one, and the one that shows that there are more. The run and the flush add two.
+        assert!(leaves <= 190 * (3 + 2 * u64::from(flushes)) + 10, "{leaves} leaves");
+        assert_eq!(table.stored_bytes() < 100 * 4096, flushes, "hidden bytes make a flush due");
+        table.apply([place(180)], false);
+        for _ in 0..2 {
+            assert_eq!(*table.shard.run(head()).unwrap().items[0].0, sorted_key(place(180)));
+            table.write([], false);
+        }
+    }
 }

@@ -2,21 +2,27 @@
 //!
 //! `powercut NAME DIRECTORY` records a workload, cuts it at random points, starts the node on each resulting disk, and
 //! verifies every write acknowledged before the cut. The last line is `N kept, M lost`.
+//!
+//! With the NAME `runs`, the table has sorted runs, and the node is first plain and then encrypted.
 
 mod recording;
+mod runs;
 mod stack;
 mod workload;
 
 use evenkeel_cluster_tests::{Dev, Random};
 use recording::Recording;
+use runs::{Preloaded, run_count};
 use stack::{Mounted, Recorder};
 use std::error::Error;
 use std::fs::{self, File, OpenOptions};
 use std::path::Path;
 use std::process::Command;
-use workload::{Acknowledged, MARK, count_in};
+use workload::{Acknowledged, MARK, TABLE, count_in};
 
 const CUTS: usize = 40;
+/// Fewer, because each copies and scans a large table.
+const CUTS_WITH_RUNS: usize = 20;
 /// One single-core node, with so little memory that it flushes during the recording.
 const NODE: [&str; 6] = ["--nodes", "1", "--cores-per-node", "1", "--memory-mib", "48"];
 
@@ -34,12 +40,19 @@ async fn main() -> Result<(), Failure> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [name, directory] = &arguments[..] else { return Err("powercut NAME DIRECTORY".into()) };
     let mut counts = Counts::default();
+    // With files preallocated as in production, and sparse as in `dev`.
+    let mut setups = [(&["--preallocate"][..], None), (&[], None)];
+    if name == "runs" {
+        setups[1].0 = &["--preallocate", "--encrypt"];
+        for (flags, preloaded) in &mut setups {
+            *preloaded = Some(Preloaded::new(directory, flags).await?);
+        }
+    }
     for mut random in seeds()? {
-        // With files preallocated as in production, and sparse as in `dev`.
-        for flags in [&["--preallocate"][..], &[]] {
+        for (flags, preloaded) in &setups {
             let directory = tempfile::tempdir_in(directory)?;
-            let acknowledged = record(directory.path(), flags, &mut random).await?;
-            cut(name, directory.path(), &acknowledged, &mut random, &mut counts).await?;
+            let acknowledged = record(directory.path(), flags, preloaded.as_ref(), &mut random).await?;
+            cut(name, directory.path(), &acknowledged, preloaded.as_ref(), &mut random, &mut counts).await?;
         }
     }
     println!("{} kept, {} lost", counts.kept, counts.lost);
@@ -59,12 +72,24 @@ fn seeds() -> Result<Vec<Random>, Failure> {
 }
 
 /// Records the workload; what is left is the recording in `directory`.
-async fn record(directory: &Path, flags: &[&str], random: &mut Random) -> Result<Acknowledged, Failure> {
+async fn record(
+    directory: &Path,
+    flags: &[&str],
+    preloaded: Option<&Preloaded>,
+    random: &mut Random,
+) -> Result<Acknowledged, Failure> {
     let recorder = Recorder::start(directory)?;
     let mounted = Mounted::new(&recorder.export, &directory.join("recorded"), true)?;
     let root = directory.join("recorded");
+    if let Some(preloaded) = preloaded {
+        copy(preloaded.directory.path(), &root.join("data"), "never")?;
+        stack::run("sync", &["--file-system", &root.to_string_lossy()])?;
+    }
     let dev =
         Dev::try_start(&root.join("data"), &[&NODE, flags].concat()).map_err(|exit| format!("{exit:?}"))?;
+    if preloaded.is_none() {
+        dev.http().await.create_table(TABLE, &[("pk", "S")]).await;
+    }
     let acknowledged = workload::write(&dev, &root.join("marker"), random).await?;
     dev.kill();
     mounted.unmount()?;
@@ -77,6 +102,7 @@ async fn cut(
     name: &str,
     directory: &Path,
     acknowledged: &Acknowledged,
+    preloaded: Option<&Preloaded>,
     random: &mut Random,
     counts: &mut Counts,
 ) -> Result<(), Failure> {
@@ -89,28 +115,33 @@ async fn cut(
         acknowledged.len(),
         marks.len()
     );
+    let cut_count = if preloaded.is_some() { CUTS_WITH_RUNS } else { CUTS };
     let mut cuts: Vec<usize> =
-        (0..CUTS).map(|_| first + 1 + random.below((entries - first) as u64) as usize).collect();
+        (0..cut_count).map(|_| first + 1 + random.below((entries - first) as u64) as usize).collect();
     cuts.sort_unstable();
     let [flushed, image] = ["flushed", "cut"].map(|name| directory.join(name));
     fs::remove_file(directory.join("export"))?;
     let disk = OpenOptions::new().create_new(true).read(true).write(true).open(&flushed)?;
     disk.set_len(fs::metadata(directory.join("disk"))?.len())?;
-    let mut replayed = 0;
+    let (mut replayed, mut without_runs) = (0, 0);
     for at in cuts {
         let durable = recording.flushed(at);
         recording.replay(replayed..durable, &disk)?;
         replayed = durable;
-        copy(&flushed, &image)?;
+        copy(&flushed, &image, "always")?;
         let fates = recording.tear(durable..at, &File::options().write(true).open(&image)?, random)?;
         let promised =
             marks.iter().take_while(|(index, _)| *index < at).last().map_or(0, |(_, block)| count_in(block));
-        let found = find(&image, &directory.join("found"), acknowledged, promised).await;
-        let logged =
-            found.as_ref().map_or_else(|fault| format!("LOST: {fault}"), |()| "all found".to_owned());
+        let found = find(&image, &directory.join("found"), acknowledged, promised, preloaded).await;
+        without_runs += usize::from(found == Ok(Some(0)));
+        let logged = match &found {
+            Ok(None) => "all found".to_owned(),
+            Ok(Some(runs)) => format!("all found, {runs} runs"),
+            Err(fault) => format!("LOST: {fault}"),
+        };
         println!("{name}: cut behind {at}, {promised} acknowledged, {fates:?}: {logged}");
         match found {
-            Ok(()) => counts.kept += 1,
+            Ok(_) => counts.kept += 1,
             Err(_) => counts.lost += 1,
         }
         // The control only has to show that a loss is noticed, and a node that hangs costs minutes.
@@ -118,25 +149,40 @@ async fn cut(
             break;
         }
     }
+    // A completed fold may leave none for a while.
+    if without_runs > cut_count / 2 {
+        return Err(format!("{without_runs} of {cut_count} cuts had no sorted runs").into());
+    }
     Ok(())
 }
 
-/// Copies a file, preserving holes.
-fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
-    let status = Command::new("cp").arg("--sparse=always").args([from, to]).status()?;
+/// Copies a file or a directory. `sparse` is when zeros become holes.
+fn copy(from: &Path, to: &Path, sparse: &str) -> Result<(), Failure> {
+    let status = Command::new("cp").args(["--archive", "--sparse", sparse]).args([from, to]).status()?;
     if status.success() { Ok(()) } else { Err(format!("cp: {status}").into()) }
 }
 
-/// Starts the node on a disk image and verifies the acknowledged writes.
-async fn find(image: &Path, at: &Path, acknowledged: &Acknowledged, promised: usize) -> Result<(), String> {
+/// Starts the node on a disk image and verifies the acknowledged writes. Returns the runs of a preloaded table.
+async fn find(
+    image: &Path,
+    at: &Path,
+    acknowledged: &Acknowledged,
+    promised: usize,
+    preloaded: Option<&Preloaded>,
+) -> Result<Option<u64>, String> {
     let mounted = Mounted::new(image, at, false).map_err(|error| error.to_string())?;
     let dev = std::panic::catch_unwind(|| Dev::try_start(&at.join("data"), &NODE));
     let found = match dev {
         Err(_) => Err("the node did not become ready".to_owned()),
         Ok(Ok(dev)) => {
-            let found = acknowledged.verify(promised, &dev).await;
+            // Counted first, because reads may cause a fold.
+            let runs = preloaded.map(|_| run_count(&dev));
+            let mut found = acknowledged.verify(promised, &dev).await;
+            if let Some(preloaded) = preloaded {
+                found = found.and(preloaded.verify(&dev).await);
+            }
             dev.kill();
-            found
+            found.map(|()| runs)
         }
         Ok(Err(exit)) => Err(format!("the node did not start: {}: {}", exit.status, exit.logged)),
     };

@@ -9,6 +9,8 @@
 # default; EVENKEEL_SEEDS=A..B makes a recording for each seed. Needs root, FUSE and loop devices; missing Debian
 # packages are installed. The last line is `N passed, M failed`. What cannot run says NOT RUN and exits 1.
 # EVENKEEL_UNFLUSHED is a binary without flushes that is already built.
+# EVENKEEL_POWERCUT is the test program, if that is already built.
+# EVENKEEL_POWERCUT_PARTS selects from `flushed runs unflushed`. `runs` has sorted runs, plain and encrypted.
 set -Eeuo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../.." && pwd)
@@ -37,12 +39,13 @@ fi
 
 target=${CARGO_TARGET_DIR:-$root/target}
 cd "$root"
+parts=${EVENKEEL_POWERCUT_PARTS:-flushed runs unflushed}
 unflushed=${EVENKEEL_UNFLUSHED:-$target/unflushed/debug/evenkeel}
 # A directory of its own, so that no build without flushes ever stands where a real one is looked for.
-[ -n "${EVENKEEL_UNFLUSHED:-}" ] || RUSTFLAGS="${RUSTFLAGS:-} --cfg evenkeel_unflushed" \
+[[ -n "${EVENKEEL_UNFLUSHED:-}" || "$parts" != *unflushed* ]] || RUSTFLAGS="${RUSTFLAGS:-} --cfg evenkeel_unflushed" \
     cargo build --quiet --locked --profile test --target-dir "$target/unflushed" ||
     not_run "the build without flushes failed"
-cargo build --quiet --locked --profile test -p evenkeel-cluster-tests -p evenkeel-features \
+[ -n "${EVENKEEL_POWERCUT:-}" ] || cargo build --quiet --locked --profile test -p evenkeel-cluster-tests -p evenkeel-features \
     --features evenkeel-features/tests --bin powercut || not_run "the test cannot be built"
 
 # In memory: what is recorded is the order of writes and flushes, not the speed of a device.
@@ -59,7 +62,7 @@ powercut() {
     mkdir "$work/$1"
     local said=0
     EVENKEEL_BINARY=$2 unshare --mount --pid --fork --kill-child --mount-proc \
-        "$target/debug/powercut" "$1" "$work/$1" | tee "$work/said" || said=$?
+        "${EVENKEEL_POWERCUT:-$target/debug/powercut}" "$1" "$work/$1" | tee "$work/said" || said=$?
     local counts
     counts=$(sed -n 's/^\([0-9]*\) kept, \([0-9]*\) lost$/\1 \2/p' "$work/said" | tail -1)
     [ -n "$counts" ] && [ "$said" = 0 ] || not_run "powercut $1 ended with $said"
@@ -71,9 +74,13 @@ powercut() {
 for backend in ${EVENKEEL_IO_BACKEND:-io_uring portable buffered}; do
     echo "== $backend"
     export EVENKEEL_IO_BACKEND=$backend
-    powercut flushed "$binary"
-    passed=$((passed + kept))
-    failed=$((failed + lost))
+    for part in ${parts/unflushed/}; do
+        [[ "$part" = flushed || "$part" = runs ]] || not_run "there is no part $part"
+        powercut "$part" "$binary"
+        passed=$((passed + kept))
+        failed=$((failed + lost))
+    done
+    [[ "$parts" = *unflushed* ]] || continue
     powercut unflushed "$unflushed"
     if [ "$lost" -gt 0 ]; then
         echo "without flushes $lost of $((kept + lost)) cuts lost something"

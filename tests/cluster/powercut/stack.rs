@@ -18,7 +18,8 @@ const DAEMON_WITHIN: Duration = Duration::from_secs(30);
 /// Timeout for the kernel to release a dead process's files.
 const GONE_WITHIN: Duration = Duration::from_secs(30);
 
-fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
+/// Runs a program and returns its output.
+pub fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output()?;
     if !output.status.success() {
         let logged = String::from_utf8_lossy(&output.stderr).into_owned();

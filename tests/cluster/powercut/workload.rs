@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 use tokio::task::JoinSet;
 
-const TABLE: &str = "power";
+pub const TABLE: &str = "power";
 const WRITERS: usize = 12;
 const WRITES_PER_WRITER: u64 = 400;
 const BLOCK_BYTES: usize = 4096;
@@ -54,7 +54,6 @@ pub struct Acknowledged(Vec<Write>);
 
 /// Writes over `dev`, with a mark in `marker` whenever something was acknowledged.
 pub async fn write(dev: &Dev, marker: &Path, random: &mut Random) -> io::Result<Acknowledged> {
-    dev.http().await.create_table(TABLE, &[("pk", "S")]).await;
     let marker = Marker::create(marker)?;
     let acknowledged = Arc::new(Mutex::new(Acknowledged::default()));
     let (sender, receiver) = mpsc::channel();

@@ -137,6 +137,7 @@ fn partition_commands_name_missing_targets() {
         (&described["partition"], described["replicas"].as_array().map(Vec::len)),
         (&json!(0), Some(3))
     );
+    assert!((0..3).all(|index| described["replicas"][index]["runs"] == 0), "{described}");
     let roles: Vec<_> =
         described["replicas"].as_array().into_iter().flatten().map(|one| &one["role"]).collect();
     assert_eq!(roles.iter().filter(|role| **role == "leader").count(), 1, "{described}");

@@ -15,7 +15,7 @@ use evenkeel_client::{
     Client, ClientConfig, ClientFileError, PartitionDescription, ReplicaDescription, ReplicaReport,
 };
 use evenkeel_model::hex::Hex;
-use evenkeel_model::{MemberKind, PartitionId};
+use evenkeel_model::{MemberKind, PartitionId, ShardAddr};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -43,7 +43,7 @@ enum PartitionCommand {
         #[arg(long)]
         table: Option<String>,
     },
-    /// Show a partition's key range and table settings, and each replica's ballot, slots, lag and checksum.
+    /// Show a partition's key range and table settings, and each replica's ballot, slots, lag, checksum and sorted runs.
     Describe {
         /// Partition id; 0 is the catalogue.
         partition: u64,
@@ -187,11 +187,22 @@ async fn print_one(client: &Client, id: PartitionId, output: Output) -> Result<(
     let missing = || PartitionError::NoPartition { wanted: id, present: present(&partitions) };
     let found = found.ok_or_else(missing)?;
     let known = client.partition_settings(id).await;
+    let mut runs = Vec::new();
+    for replica in &found.replicas {
+        let at = ShardAddr { node: replica.node, shard: replica.shard };
+        runs.push(match replica.state {
+            Ok(_) => client.replica_runs(id, found.generation, at).await.ok(),
+            Err(_) => None,
+        });
+    }
     match output {
-        Output::Table => print(&describe(found, &known))?,
+        Output::Table => print(&describe(found, &known, &runs))?,
         Output::Json => {
             let mut described = as_json(found);
             described["settings"] = settings::as_json(&known);
+            for (index, runs) in runs.iter().enumerate() {
+                described["replicas"][index]["runs"] = json!(runs);
+            }
             print_json(&described)?;
         }
     }
@@ -267,7 +278,11 @@ fn present(partitions: &[PartitionDescription]) -> String {
     }
 }
 
-fn describe(partition: &PartitionDescription, known: &settings::LeaderSettings) -> String {
+fn describe(
+    partition: &PartitionDescription,
+    known: &settings::LeaderSettings,
+    runs: &[Option<u64>],
+) -> String {
     let bound = |key: &[u8]| if key.is_empty() { "-".to_owned() } else { Hex(key).to_string() };
     let head = format!(
         "partition {} of table {}, generation {}\nencoded keys from {} to {}\n{}\n\n",
@@ -278,11 +293,11 @@ fn describe(partition: &PartitionDescription, known: &settings::LeaderSettings) 
         partition.upper.as_deref().map_or("-".to_owned(), bound),
         settings::as_text(known),
     );
-    let row = |replica: &ReplicaDescription| {
+    let row = |(replica, runs): (&ReplicaDescription, &Option<u64>)| {
         let place = [place(replica), replica.zone.clone()];
         let report = match &replica.state {
             Err(reason) => {
-                let unknown = std::array::from_fn::<String, 9, _>(|_| "?".to_owned());
+                let unknown = std::array::from_fn::<String, 10, _>(|_| "?".to_owned());
                 return join(place, [&[format!("unavailable: {reason}")][..], &unknown].concat());
             }
             Ok(report) => report,
@@ -298,17 +313,19 @@ fn describe(partition: &PartitionDescription, known: &settings::LeaderSettings) 
             partition.lag(report).to_string(),
             report.items.to_string(),
             report.bytes.to_string(),
+            runs.map_or("?".to_owned(), |runs| runs.to_string()),
         ];
         join(place, fields)
     };
-    let rows: Vec<[String; 12]> = partition.replicas.iter().map(row).collect();
+    let rows: Vec<[String; 13]> = partition.replicas.iter().zip(runs).map(row).collect();
     let place = ["REPLICA", "ZONE"];
-    let fields =
-        ["ROLE", "MEMBER", "BALLOT", "APPLIED", "END", "CHECKED", "CHECKSUM", "LAG", "ITEMS", "BYTES"];
+    let fields = [
+        "ROLE", "MEMBER", "BALLOT", "APPLIED", "END", "CHECKED", "CHECKSUM", "LAG", "ITEMS", "BYTES", "RUNS",
+    ];
     head + &columns(join(place, fields.into()), &rows)
 }
 
-fn join<T: Default>(place: [T; 2], fields: Vec<T>) -> [T; 12] {
+fn join<T: Default>(place: [T; 2], fields: Vec<T>) -> [T; 13] {
     let mut cells = place.into_iter().chain(fields);
     std::array::from_fn(|_| cells.next().unwrap_or_default())
 }

@@ -327,6 +327,8 @@ numbered! {
         Enroll = 0x0292,
         /// [`AskRebuild`].
         AskRebuild = 0x0293,
+        /// [`AskRuns`].
+        AskRuns = 0x02A0,
         /// [`Welcome`].
         Welcome = 0x8001,
         /// [`GetResponse`].
@@ -470,6 +472,8 @@ numbered! {
         Enrolled = 0x8292,
         /// [`RebuildState`].
         RebuildState = 0x8293,
+        /// [`RunCount`].
+        RunCount = 0x82A0,
         /// [`Redirect`], to a request that only another member can answer.
         Redirect = 0xFFFE,
         /// [`crate::Refusal`], to anything.
@@ -502,7 +506,7 @@ kinds!(
     CountedPage<'_> => CountedPage, RoutesUnchanged => RoutesUnchanged,
     Watch => Watch, Changed => Changed,
     PartitionStatistics => PartitionStatistics, PartitionCounts => PartitionCounts,
-    PartitionState => PartitionState, ReplicaState => ReplicaState,
+    PartitionState => PartitionState, ReplicaState => ReplicaState, AskRuns => AskRuns, RunCount => RunCount,
     ComparePartition => ComparePartition, CompareResponse => CompareResponse,
     Ping => Ping, Redirect => Redirect,
     RegisterNode => RegisterNode, Rejoin => Rejoin, Rejoining => Rejoining,
@@ -640,6 +644,6 @@ mod tests {
     fn every_kind_is_found_by_its_number() {
         let known: Vec<u16> = (0..=u16::MAX).filter(|&number| Kind::from_number(number).is_some()).collect();
         assert!(known.iter().all(|&number| Kind::from_number(number).unwrap() as u16 == number));
-        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (196, Some(Kind::Refusal)));
+        assert_eq!((known.len(), Kind::from_number(Refusal::KIND as u16)), (198, Some(Kind::Refusal)));
     }
 }

@@ -158,7 +158,8 @@ fn every_group_message_round_trips() {
     let delta =
         Some(evenkeel_partition::PieceDelta { since, unchanged: vec![1, u32::MAX], content_hash: 1 << 100 });
     let piece = SnapshotPiece { base: anchor(9), number: 3, items: vec![put(b"a", 40)], delta, last: None };
-    for body in bodies().into_iter().chain([Body::DeltaRequest { since }, Body::Piece(piece)]) {
+    let rooms = [None, Some(0), Some(1 << 33)].map(|bytes| Body::Room { bytes });
+    for body in bodies().into_iter().chain([Body::DeltaRequest { since }, Body::Piece(piece)]).chain(rooms) {
         let message = group(body);
         let frame = frame::open(encode_group(&message)).unwrap();
         let CoreMessage::Group(found) = decode_message(&frame).unwrap() else { panic!("{message:?}") };

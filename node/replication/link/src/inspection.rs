@@ -52,6 +52,8 @@ pub enum Finding {
         /// How many it should hold at most.
         bytes_max: u64,
     },
+    /// The bytes that the sender's memtables can still take; `None` if they have plenty of room again.
+    Room(Option<u64>),
 }
 
 /// Where a page of a tree is, and its checksum.
@@ -99,6 +101,7 @@ pub fn finding(body: &Body) -> Finding {
             Finding::PageWanted { page: tree_page(page), is_leaf: *kind == PageKind::Leaf }
         }
         Body::Page(bytes) => Finding::Page(bytes.to_vec()),
+        Body::Room { bytes } => Finding::Room(*bytes),
         Body::Held { upto } => Finding::Held(*upto),
         &Body::Crowded { behind, bytes, bytes_max } => Finding::Crowded { behind, bytes, bytes_max },
         Body::Consensus { .. } | Body::PieceRequest { .. } | Body::DeltaRequest { .. } | Body::Piece(_) => {
@@ -126,6 +129,7 @@ pub fn read(finding: &ArchivedFinding) -> Option<Body> {
             Body::PageWanted { page: read_page(page)?, kind }
         }
         ArchivedFinding::Page(bytes) => Body::Page(Rc::from(&**bytes)),
+        ArchivedFinding::Room(bytes) => Body::Room { bytes: bytes.as_ref().map(|&bytes| bytes.into()) },
         ArchivedFinding::Held(upto) => Body::Held { upto: upto.into() },
         ArchivedFinding::Crowded { behind, bytes, bytes_max } => {
             Body::Crowded { behind: behind.into(), bytes: (*bytes).into(), bytes_max: (*bytes_max).into() }

@@ -97,6 +97,8 @@ pub enum GroupBody<'a> {
 
 /// Cores with at least this WAL version support incremental snapshots.
 pub const DELTAS_FROM: u16 = 5;
+/// Cores with at least this WAL version support reports of memtable room.
+pub const ROOM_FROM: u16 = 8;
 
 /// The items that a piece of an incremental snapshot leaves out.
 #[derive(Archive, Serialize, Clone, Debug)]

@@ -54,6 +54,8 @@ pub(crate) struct Hub<R> {
     pub peers: Peers<R>,
     pub timers: Rc<Timers>,
     pub parked: ParkedBytes,
+    /// Held by the follower that polls for memtable room.
+    pub room_poll: semaphore::Semaphore<1>,
     pub scrub: ScrubResults,
     pub transfers: Transfers,
     /// Groups with a chosen slot that followers may not know yet. Idle groups cost nothing.
@@ -88,6 +90,7 @@ impl<R: Runtime> Hub<R> {
             peers: Peers::new(runtime.clone(), config.clone(), shared, (incarnation, unclean), witness),
             timers,
             parked: ParkedBytes::default(),
+            room_poll: Default::default(),
             transfers: Transfers::default(),
             scrub: ScrubResults::default(),
             pacer: TransferPacer::default(),

@@ -40,6 +40,11 @@ pub trait Outbox {
         true
     }
 
+    /// Whether a core is known to support [`Body::Room`]. Others would close the link.
+    fn reads_room(&self, _to: ShardAddr) -> bool {
+        true
+    }
+
     /// Whether a core is known to support compact items.
     fn reads_compact_items(&self, _to: ShardAddr) -> bool {
         true
@@ -160,6 +165,11 @@ pub enum Body {
         bytes: u64,
         /// How many it should hold at most.
         bytes_max: u64,
+    },
+    /// The sender, a follower, reports its memtable space.
+    Room {
+        /// How many more bytes it can take; `None` if it has plenty again.
+        bytes: Option<u64>,
     },
 }
 

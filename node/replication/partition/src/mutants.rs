@@ -183,3 +183,7 @@ pub const COSTLY_STEPS_NOT_SPACED: Mutant = Mutant("partition: costly items hold
 /// A follower that is cut from its leader serves frozen reads without limit.
 pub const CUT_FOLLOWER_SERVES: Mutant =
     Mutant("partition: a follower that is cut from its leader serves reads");
+/// A leader paces its writers only by its own memtables.
+pub const FOLLOWER_ROOM_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' room");
+/// A leader paces its writers for a follower that its quorum does not need.
+pub const PACED_BY_ANY_FOLLOWER: Mutant = Mutant("partition: one slow follower slows the writers");

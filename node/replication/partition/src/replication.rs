@@ -7,6 +7,7 @@ pub(crate) mod addresses;
 pub(crate) mod backlog;
 pub(crate) mod catch_up;
 pub(crate) mod commit_notices;
+mod flow_control;
 pub(crate) mod journal;
 pub(crate) mod log_reader;
 pub(crate) mod log_reset;
@@ -66,6 +67,7 @@ pub(crate) struct Group {
     pub leader_reports: reachability::LeaderReports,
     /// Messages that wait for space in the engine. Their retry task owns them.
     parked: Weak<RefCell<VecDeque<parking::Append>>>,
+    room: flow_control::RoomReports,
     /// Something has been proposed and not sent.
     is_unsent: bool,
     /// Messages that wait for a write.
@@ -109,6 +111,7 @@ impl Group {
             votes: Vec::new(),
             reading: log_reader::LogReadState::default(),
             parked: Weak::new(),
+            room: Default::default(),
             is_unsent: false,
             leader_reports: Default::default(),
             held: VecDeque::new(),

@@ -378,6 +378,10 @@ impl Outbox for Links {
         self.reads(to, message::DELTAS_FROM)
     }
 
+    fn reads_room(&self, to: ShardAddr) -> bool {
+        self.reads(to, message::ROOM_FROM)
+    }
+
     fn lacks_packed_rows(&self, to: ShardAddr) -> bool {
         self.reads(to, SPLITS_FROM) && !self.reads(to, PACKED_ROWS_FROM)
     }

@@ -7,7 +7,8 @@ use crate::response::{Rejection, Response, redirect_of, reply};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_wire::message::{
-    AskHeat, Changed, PartitionCounts, PartitionState, PartitionStatistics, ReplicaState, Watch,
+    AskHeat, AskRuns, Changed, PartitionCounts, PartitionState, PartitionStatistics, ReplicaState, RunCount,
+    Watch,
 };
 use evenkeel_wire::{Frame, decode};
 use std::time::Duration;
@@ -60,4 +61,10 @@ pub(crate) fn partition_state<D: Disk, R: Runtime>(context: &ShardContext<D, R>,
         redirect: redirect_of(&partition.redirect()),
     };
     Ok(reply(&frame.header, &answer))
+}
+
+pub(crate) async fn run_count<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
+    let request = decode::<AskRuns>(frame)?;
+    let partition = context.partition((&request.partition).into(), (&request.generation).into())?;
+    Ok(reply(&frame.header, &RunCount { runs: partition.run_count().await? as u64 }))
 }

@@ -34,10 +34,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         id: PartitionId,
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), Refused> {
-        self.admits_from(Source::Proposal, id, entries)
+        self.admits_from(Source::Proposal, id, entries).map_err(|refused| self.count_refusal(refused))
     }
 
-    /// The same for entries that the leader has admitted. They may use half of the page file's reserve.
+    /// The same for entries that the leader has admitted. They may use half of the page file's reserve. A follower
+    /// retries them, so a failure counts only if it gives up and calls [`count_refusal`](Self::count_refusal).
     ///
     /// # Errors
     /// See [`Refused`]; nothing was done.
@@ -49,6 +50,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         self.admits_from(Source::Leader, id, entries)
     }
 
+    /// Adds a rejection to the statistics, and returns it.
+    pub fn count_refusal(&self, refused: Refused) -> Refused {
+        self.inner.state.refuse(refused)
+    }
+
     fn admits_from<'a>(
         &self,
         source: Source,
@@ -56,14 +62,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Result<(), Refused> {
         let partitions = self.inner.state.partitions.borrow();
-        partitions.get(id).map_or(Ok(()), |partition| self.check_unsealed(partition))?;
+        if partitions.get(id).is_some_and(|partition| partition.standing.is_sealed()) {
+            return Err(Refused::Busy);
+        }
         let admitted = self.check_space(source, id, &partitions, entries);
         drop(partitions);
-        admitted.map_err(|refused| {
-            // This may be the only call that wakes the checkpoint task to free space.
-            self.inner.schedule.wake_flusher();
-            self.inner.state.refuse(refused)
-        })
+        // This may be the only call that wakes the checkpoint task to free space.
+        admitted.inspect_err(|_| self.inner.schedule.wake_flusher())
     }
 
     /// Checks that a leader may take a new write. This bounds the shard's pending entries, whose WAL space no flush frees.

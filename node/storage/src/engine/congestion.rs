@@ -3,10 +3,15 @@
 use super::Engine;
 use super::records::can_move;
 use crate::Refused;
-use crate::limits::PENDING_MEMORY_PART;
+use crate::limits::{PACED_PART, PENDING_MEMORY_PART};
 use crate::wal::log::Class;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
+
+/// A follower reports its room once that is below 1/N of the memtable budget.
+const REPORTED_ROOM_PART: u64 = 8;
+/// It rounds up to 1/N of the budget, so that few appends change the figure. The margin of heavy writers covers that.
+const ROOM_STEP_PART: u64 = 4 * PACED_PART;
 
 /// A write's approximate bytes, and how close to the limits it may go.
 #[derive(Clone, Copy, Debug)]
@@ -27,10 +32,7 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let is_queue_long = |divisor| log.queued_frames() > log.config().frames_queued_max / divisor;
         let has_backlog = || !partitions.get(id).is_none_or(can_move);
         // No flush frees pending entries. If they filled the memtables, leaders would reject each other's for ever.
-        let pins_memory = || {
-            partitions.unapplied_bytes() > partitions.flushable_bytes().1 / PENDING_MEMORY_PART
-                && partitions.get(id).is_some_and(|partition| partition.tail.pending_bytes() > 0)
-        };
+        let pins_memory = || self.has_pending_above(id, partitions.flushable_bytes().1 / PENDING_MEMORY_PART);
         let lacks_segments = || {
             partitions.check_log_share(id, bytes, log.config().wal_bytes_max).is_err()
                 || matches!(log.admit(Class::Entry, bytes as usize), Err(Refused::LogFull { .. }))
@@ -40,10 +42,34 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
             || pins_memory()
             || partitions.awaits_flush(id, bytes, is_heavy)
             || log.ring.is_nearly_full() && lacks_segments();
-        if !is_congested || self.inner.schedule.is_out_of_space() || log.ring.is_starved() {
+        if !is_congested || self.is_waiting_futile() {
             return false;
         }
         self.inner.schedule.wake_flusher();
         true
+    }
+
+    /// Whether the shard's pending entries exceed `bytes`. False for a partition without any, so that a group that is
+    /// stuck blocks no other.
+    #[inline]
+    pub fn has_pending_above(&self, id: PartitionId, bytes: u64) -> bool {
+        let partitions = self.inner.state.partitions.borrow();
+        partitions.unapplied_bytes() > bytes
+            && partitions.get(id).is_some_and(|partition| partition.tail.pending_bytes() > 0)
+    }
+
+    /// The memtable bytes that a partition's leader may still fill here, after the `queued_bytes` that have arrived
+    /// already. `None` if there is plenty, and on a full disk.
+    #[inline]
+    pub fn room_for_leader(&self, id: PartitionId, queued_bytes: u64) -> Option<u64> {
+        let partitions = self.inner.state.partitions.borrow();
+        let (room, max) =
+            (partitions.room_until_flush(id)?.saturating_sub(queued_bytes), partitions.bytes_max());
+        (room < max / REPORTED_ROOM_PART && !self.is_waiting_futile())
+            .then(|| room.next_multiple_of((max / ROOM_STEP_PART).next_power_of_two()))
+    }
+
+    fn is_waiting_futile(&self) -> bool {
+        self.inner.schedule.is_out_of_space() || self.inner.state.log.borrow().ring.is_starved()
     }
 }

@@ -52,7 +52,11 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
         pages.clear_wanted_run();
         let states: Vec<_> =
             state.partitions.borrow().rows().filter_map(|row| Some(row.state?.page.extent)).collect();
-        let (window, next_block) = pages.find_window(blocks, self.next_block.get(), &states);
+        let (window, next_block) = match pages.find_window(blocks, self.next_block.get(), &states) {
+            // Reaching the end of the file is no reason to back off.
+            (None, 0) => pages.find_window(blocks, 0, &states),
+            found => found,
+        };
         self.next_block.set(next_block);
         let cleared = match window {
             Some(window) => self.clear(window).await,

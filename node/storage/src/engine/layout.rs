@@ -12,8 +12,9 @@ use evenkeel_model::PartitionId;
 
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     pub(super) fn layout(&self, partition: PartitionId) -> TreeLayout {
+        let items = self.state.partitions.borrow().tree_counts().items;
         let limits = match self.state.log_version() >= RUNS_FROM {
-            true => self.state.limits.scaled(self.stored_bytes(), self.state.pages.cache_bytes_max()),
+            true => self.state.limits.scaled(self.stored_bytes(), items, self.state.pages.cache_bytes_max()),
             false => Limits { compressed_leaf_bytes: None, ..self.state.limits },
         };
         TreeLayout { partition, limits, is_run: false }
@@ -28,7 +29,9 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         rewrite_bytes: Option<u64>,
     ) -> Flush<'a, D, R> {
         let (layout, budget) = (self.layout(id), self.state.partitions.borrow().bytes_max());
-        let is_large = self.stored_bytes() >= budget.saturating_mul(layout.limits.runs.size_ratio_min);
+        // Memtables are not compressed, so they are compared with the size of the items.
+        let plain_bytes = self.stored_bytes().max(self.state.partitions.borrow().tree_counts().bytes);
+        let is_large = plain_bytes >= budget.saturating_mul(layout.limits.runs.size_ratio_min);
         let has_format = self.state.log_version() >= RUNS_FROM;
         // Only with runs can a flush avoid rewriting the base.
         let budget = rewrite_bytes.filter(|_| has_format).map_or(RewriteBudget::UNLIMITED, RewriteBudget::of);

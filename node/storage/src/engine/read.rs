@@ -7,34 +7,28 @@
 //!
 //! Tombstones never end a page. A read yields while it skips them, and reports them so that a flush removes them.
 
+mod page_builder;
+
 use super::checkpoint::schedule::Schedule;
 use super::damage::DamageTracker;
 use super::scans::Scans;
 use super::state::EngineState;
-use super::{KeyAndImage, LatestImage, Page, RangeQuery, damage::ContentVersion, scans::SCAN_PAGE_BYTES_MIN};
+use super::{LatestImage, Page, RangeQuery, damage::ContentVersion};
 use crate::{
     error::{ReadError, TooManyFrozen},
     key_bounds::KeyBounds,
     limits::PAGE_MEMORY_BYTES_MAX,
-    memtable::{self, MemtableEntry},
-    mutants,
+    memtable, mutants,
     partition::Partition,
     space::{self, RootReference},
     tree::{self, Cursor, Leaf, RangeHint, compare::KeyRange},
 };
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::item::{
-    packed::{is_packed, unpacked_bytes, unpacked_shared},
-    stored_item_bytes,
-};
+use evenkeel_model::item::packed::{is_packed, unpacked_shared};
 use evenkeel_model::{PartitionId, Slot};
+use page_builder::{HIDDEN_BYTES_PER_SKIP, PageBuilder};
 use std::cell::RefCell;
-use std::{cmp::Ordering, iter::Peekable, ops::ControlFlow, rc::Rc};
-
-/// A read yields to other tasks each time it has skipped this many tombstones.
-const SKIPS_PER_YIELD: u64 = 128;
-/// A read may skip this many tombstones, and one per item that it returns, before they count towards a flush.
-const FREE_SKIPS: u64 = 16;
+use std::{ops::ControlFlow, rc::Rc};
 
 /// A tree with pinned pages.
 pub(super) struct PinnedTree<D: Disk, R: Runtime> {
@@ -149,6 +143,9 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
             Ok::<_, ReadError>(self.pin_tree(id, partition).map(|tree| self.leaves(&tree, is_scan)))
         };
         let mut leaves = present(&mut rest)?;
+        let mut deleted = leaves.as_ref().map(|leaves| self.skip_deleted(id, leaves.root, &mut rest));
+        // A scan reads each leaf of a run once, and uses all of it.
+        let mut counts_leaves = !is_scan;
         loop {
             let leaf = self.next_leaf(leaves.as_mut(), &mut rest, &page).await?;
             let step = {
@@ -156,18 +153,28 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
                 let partition = partitions.get(id).ok_or(ReadError::Unknown { id })?;
                 if partition.content.tree() != leaves.as_ref().map(|leaves| leaves.root) {
                     // A flush has moved memtable items into the tree, so this leaf is stale.
-                    leaves = present(&mut rest)?;
+                    (leaves, deleted) = (present(&mut rest)?, None);
                     continue;
                 }
-                let part = rest.within(&leaf);
-                let above = partition.content.memtable().range(part.lower, part.upper, reverse);
-                let step = page.take(&leaf, above, &part);
-                page.skip_run_tombstones(leaf.tombstones, &part);
+                let (part, memtable) = (rest.within(&leaf), partition.content.memtable());
+                let skipped_before = page.skips;
+                let step = page.take(&leaf, memtable.range(part.lower, part.upper, reverse), &part);
                 let excess = page.take_excess_skips();
-                if let Some(range) =
-                    page.skipped_in_runs.as_deref().filter(|_| excess > 0 && leaf.tombstones > 0)
-                {
-                    partition.content.memtable().skips().add_in_runs(range);
+                if let Some(Leaves { root, cursor, .. }) = &leaves {
+                    let skips = memtable.skips();
+                    if std::mem::take(&mut counts_leaves) {
+                        skips.add_extra_leaves(cursor.extra_leaves());
+                    }
+                    if root.has_runs() && page.skips > skipped_before {
+                        let skipped = part.extend(&mut page.skipped);
+                        if excess > 0 {
+                            skips.add_in_runs(skipped);
+                        }
+                    }
+                    if let Some(range) = deleted.as_mut().and_then(|start| start.extend(&page, &part, &step))
+                    {
+                        skips.deleted.insert(root.page, range);
+                    }
                 }
                 self.schedule.count_skips(id, partition, excess);
                 step
@@ -179,6 +186,18 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
                 return Ok(page.done());
             }
         }
+    }
+
+    /// Lets a read start without the tree, as far as an earlier one has found all items there deleted.
+    fn skip_deleted(&self, id: PartitionId, root: RootReference, rest: &mut RemainingRange) -> DeletedStart {
+        let partitions = self.state.partitions.borrow();
+        let known = partitions.get(id).and_then(|partition| {
+            let ranges = &partition.content.memtable().skips().deleted;
+            ranges.find(root.page, &rest.lower, rest.upper.as_deref(), rest.reverse)
+        });
+        rest.leaf =
+            known.map(|KeyRange { lower, upper }| Leaf { lower: Some(lower), upper, ..Leaf::default() });
+        DeletedStart { range: None, is_known: rest.leaf.is_some() }
     }
 
     /// Moves past what a step has covered. Breaks if the page is complete.
@@ -204,8 +223,7 @@ impl<D: Disk, R: Runtime> ItemReader<D, R> {
         Leaves { epoch: tree.epoch, root: tree.root, cursor }
     }
 
-    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to what fits the page, except
-    /// in scans.
+    /// The first leaf of the remaining range; empty if the tree is. Read-ahead is limited to the page's room.
     async fn next_leaf(
         &self,
         leaves: Option<&mut Leaves<D, R>>,
@@ -292,7 +310,7 @@ struct RemainingRange {
     lower: Vec<u8>,
     upper: Option<Vec<u8>>,
     reverse: bool,
-    /// The leaf in which it begins, if the read has yielded inside that leaf.
+    /// The leaf in which it begins, if the read has yielded inside that leaf, or need not fetch it.
     leaf: Option<Leaf>,
 }
 
@@ -310,6 +328,36 @@ struct Part<'a> {
     lower: &'a [u8],
     upper: Option<&'a [u8]>,
     reverse: bool,
+}
+
+impl Part<'_> {
+    /// Extends a range that the read has passed by this part.
+    fn extend<'r>(&self, range: &'r mut Option<Box<KeyRange>>) -> &'r KeyRange {
+        let (lower, upper) = (self.lower.to_vec(), self.upper.map(<[u8]>::to_vec));
+        let Some(known) = range else { return range.insert(Box::new(KeyRange { lower, upper })) };
+        if self.reverse {
+            known.lower = lower
+        } else {
+            known.upper = upper
+        }
+        known
+    }
+}
+
+/// The start of a read's range, as far as it has only deleted items.
+struct DeletedStart {
+    range: Option<Box<KeyRange>>,
+    /// Whether an earlier read has recorded some of it.
+    is_known: bool,
+}
+
+impl DeletedStart {
+    /// Adds a part that was read. Returns the range if it is complete so far, and its items were costly to fetch.
+    fn extend(&mut self, page: &PageBuilder, part: &Part<'_>, step: &Step) -> Option<&KeyRange> {
+        let range = page.page.items.is_empty().then(|| part.extend(&mut self.range))?;
+        let least_bytes = if self.is_known { 0 } else { page.skips * HIDDEN_BYTES_PER_SKIP };
+        (matches!(step, Step::LeafDone) && page.hidden_bytes > least_bytes).then_some(range)
+    }
 }
 
 impl RemainingRange {
@@ -333,7 +381,7 @@ impl RemainingRange {
             true => self.upper = Some(key.to_vec()),
             false => self.lower = [key, &[0]].concat(),
         }
-        self.leaf = Some(Leaf { tombstones: 0, ..leaf });
+        self.leaf = Some(Leaf { tombstones: 0, hidden_bytes: 0, ..leaf });
     }
 
     /// Continues after the leaf, unless the range ends in it.
@@ -349,164 +397,5 @@ impl RemainingRange {
             self.lower = next.to_vec();
         }
         ControlFlow::Continue(())
-    }
-}
-
-/// A page being filled.
-struct PageBuilder {
-    page: Page,
-    items_max: usize,
-    bytes_max: u64,
-    memory_bytes_max: usize,
-    item_bytes: u64,
-    memory_bytes: usize,
-    /// Whether the reader will probably want the next page too.
-    is_scan: bool,
-    /// Tombstones skipped, and how many of them were counted towards a flush.
-    skips: u64,
-    counted_skips: u64,
-    /// The range of those that were in runs.
-    skipped_in_runs: Option<Box<KeyRange>>,
-}
-
-impl PageBuilder {
-    fn new(items_max: usize, bytes_max: u64, memory_bytes_max: usize) -> Self {
-        let page = Page { items: Vec::new(), more: false };
-        PageBuilder {
-            page,
-            items_max,
-            bytes_max,
-            memory_bytes_max,
-            item_bytes: 0,
-            memory_bytes: 0,
-            is_scan: false,
-            skips: 0,
-            counted_skips: 0,
-            skipped_in_runs: None,
-        }
-    }
-
-    /// How many more items the reader will use, and how many bytes of them: what the page takes, or all for a scan.
-    /// As many tombstones as were skipped so far may follow.
-    fn room(&self) -> (u64, u64) {
-        if self.is_scan {
-            return (u64::MAX, u64::MAX);
-        }
-        let items = self.items_max.saturating_sub(self.page.items.len());
-        let memory_bytes = self.memory_bytes_max.saturating_sub(self.memory_bytes);
-        (
-            (items as u64).saturating_add(self.counted_skips),
-            self.bytes_max.saturating_sub(self.item_bytes).min(memory_bytes as u64),
-        )
-    }
-
-    fn skip_run_tombstones(&mut self, count: u64, part: &Part<'_>) {
-        if count == 0 {
-            return;
-        }
-        self.skips += count;
-        let (lower, upper) = (part.lower.to_vec(), part.upper.map(<[u8]>::to_vec));
-        match &mut self.skipped_in_runs {
-            Some(range) if part.reverse => range.lower = lower,
-            Some(range) => range.upper = upper,
-            None => self.skipped_in_runs = Some(Box::new(KeyRange { lower, upper })),
-        }
-    }
-
-    /// The skips beyond the [free ones](FREE_SKIPS), since the last call.
-    fn take_excess_skips(&mut self) -> u64 {
-        let excess =
-            self.skips.saturating_sub(FREE_SKIPS + self.page.items.len() as u64 + self.counted_skips);
-        self.counted_skips += excess;
-        excess
-    }
-
-    /// Adds a subrange's items to the page; memtable entries shadow those of the leaf.
-    fn take<'a>(
-        &mut self,
-        leaf: &'a Leaf,
-        above: impl Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
-        part: &Part<'_>,
-    ) -> Step {
-        let first = leaf.items.partition_point(|(key, _)| &key[..] < part.lower);
-        let end = part
-            .upper
-            .map_or(leaf.items.len(), |upper| leaf.items.partition_point(|(key, _)| &key[..] < upper));
-        let below = &leaf.items[first..end.max(first)];
-        if part.reverse {
-            self.take_merged(MergeIterator {
-                below: below.iter().rev().peekable(),
-                above: above.peekable(),
-                reverse: true,
-            })
-        } else {
-            self.take_merged(MergeIterator {
-                below: below.iter().peekable(),
-                above: above.peekable(),
-                reverse: false,
-            })
-        }
-    }
-
-    fn take_merged<'a>(&mut self, items: impl Iterator<Item = (&'a Rc<[u8]>, Option<&'a Rc<[u8]>>)>) -> Step {
-        for (key, image) in items {
-            let Some(image) = image else {
-                self.skips += 1;
-                if self.skips.is_multiple_of(SKIPS_PER_YIELD) {
-                    return Step::YieldAt(Rc::clone(key));
-                }
-                continue;
-            };
-            let full = self.item_bytes >= self.bytes_max || self.memory_bytes >= self.memory_bytes_max;
-            if full || self.page.items.len() >= self.items_max {
-                self.page.more = true;
-                return Step::PageFull;
-            }
-            self.item_bytes += stored_item_bytes(image);
-            self.memory_bytes += key.len() + unpacked_bytes(image);
-            self.page.items.push((Rc::clone(key), Rc::clone(image)));
-        }
-        Step::LeafDone
-    }
-
-    /// The last key, if the page is long and does not hold the whole range.
-    fn end_of_scan(&self) -> Option<Rc<[u8]>> {
-        let is_long = self.page.more && self.memory_bytes >= SCAN_PAGE_BYTES_MIN;
-        self.page.items.last().filter(|_| is_long).map(|(key, _)| Rc::clone(key))
-    }
-
-    fn done(self) -> Page {
-        self.page
-    }
-}
-
-/// Merges a leaf's items with newer memtable entries. A tombstone has no image.
-struct MergeIterator<B: Iterator, A: Iterator> {
-    below: Peekable<B>,
-    above: Peekable<A>,
-    reverse: bool,
-}
-
-impl<'a, B, A> Iterator for MergeIterator<B, A>
-where
-    B: Iterator<Item = &'a KeyAndImage>,
-    A: Iterator<Item = (&'a Rc<[u8]>, &'a MemtableEntry)>,
-{
-    type Item = (&'a Rc<[u8]>, Option<&'a Rc<[u8]>>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let order = match (self.below.peek(), self.above.peek()) {
-            (Some((below, _)), Some((above, _))) if self.reverse => (**above).cmp(below),
-            (Some((below, _)), Some((above, _))) => below.cmp(above),
-            (Some(_), None) => Ordering::Less,
-            (None, _) => Ordering::Greater,
-        };
-        if order == Ordering::Less {
-            return self.below.next().map(|(key, image)| (key, Some(image)));
-        }
-        if order == Ordering::Equal {
-            self.below.next();
-        }
-        self.above.next().map(|(key, held)| (key, held.as_ref()))
     }
 }

@@ -1,16 +1,17 @@
-//! Frees the space of deleted and overwritten items when the page file cannot grow.
+//! Folds runs without a flush: to free space when the page file cannot grow, or [to speed up reads](super::fold_advisor).
 //!
 //! ```text
 //! poll ── choose a partition ── fold a key range ── commit ── fold the next range ── commit …
 //! ```
 //!
-//! Such items stay in a base until the runs that hide them are folded. Folds normally advance with flushes, which a full
-//! disk stops. A step here folds a range that fits into the [reserve](super::headroom), and its commit frees the space
-//! for the next.
+//! Deleted and overwritten items stay in a base until the runs that hide them are folded. Folds normally advance with
+//! flushes, which a full disk stops. A step here folds a range that fits into the [reserve](super::headroom), and its
+//! commit frees the space for the next.
 
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
 use super::defragment::Defragmenter;
+use super::fold_advisor::FoldAdvisor;
 use super::headroom::Headroom;
 use crate::limits::{PAUSE_NS_PER_WASTED_BYTE, RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL};
 use crate::space::RootReference;
@@ -30,6 +31,7 @@ const HALVINGS_MAX: u32 = 8;
 /// A pass over one partition's runs.
 struct Pass {
     id: PartitionId,
+    is_for_space: bool,
     /// Where the next step begins.
     next_key: Vec<u8>,
     halvings: u32,
@@ -44,10 +46,11 @@ struct IncompletePass {
     retry_at_ns: u64,
 }
 
-/// Watches a shard's free space, and folds runs when it is short.
+/// Watches a shard's free space and runs, and folds those when it pays.
 pub struct Reclaimer<D: Disk, R: Runtime> {
     trees: Rc<TreeWriter<D, R>>,
     defragmenter: Defragmenter<D, R>,
+    advisor: RefCell<FoldAdvisor>,
     is_polling: Cell<bool>,
     /// The pass in progress; a step takes it.
     pass: RefCell<Option<Pass>>,
@@ -58,10 +61,11 @@ pub struct Reclaimer<D: Disk, R: Runtime> {
 
 impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     pub(super) fn new(trees: Rc<TreeWriter<D, R>>) -> Rc<Self> {
-        let (is_polling, pass, incomplete, rejected) = Default::default();
+        let (advisor, is_polling, pass, incomplete, rejected) = Default::default();
         Rc::new(Self {
             defragmenter: Defragmenter::new(Rc::clone(&trees)),
             trees,
+            advisor,
             is_polling,
             pass,
             incomplete,
@@ -76,9 +80,9 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
     /// The step had no effect, or is not durable yet. It is retried.
     pub async fn step(self: &Rc<Self>) -> Result<(), CheckpointError> {
         if !self.watch().is_capped() {
-            self.pass.take();
+            self.pass.borrow_mut().take_if(|pass| pass.is_for_space);
             self.trees.state.pages.clear_wanted_run();
-            return Ok(());
+            return self.advance_pass().await;
         }
         let defragmented = if self.defragmenter.is_due() { self.defragmenter.step().await } else { Ok(()) };
         self.trees.state.count_failure(&defragmented);
@@ -131,15 +135,16 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
                         return;
                     };
                     if this.trees.state.update_headroom().is_capped() {
-                        this.poll().await;
+                        this.poll_space().await;
                     }
+                    this.request_step().await;
                 }
             });
         }
         headroom
     }
 
-    async fn poll(&self) {
+    async fn poll_space(&self) {
         let (state, pages) = (&self.trees.state, &self.trees.state.pages);
         // A snapshot may have ended, or the disk may have been enlarged. No rejected put would notice either.
         pages.free_released().await;
@@ -157,41 +162,60 @@ impl<D: Disk, R: Runtime> Reclaimer<D, R> {
         if self.defragmenter.is_due() {
             self.trees.schedule.request_checkpoint();
         }
-        self.request_step().await;
     }
 
     /// Makes a step due, if one is worth taking.
     async fn request_step(&self) {
-        self.pass.borrow_mut().take_if(|pass| self.foldable_root(pass.id).is_none());
-        if self.pass.borrow().is_none()
-            && let Some(id) = self.choose().await
-        {
-            self.pass.borrow_mut().get_or_insert(Pass { id, next_key: Vec::new(), halvings: 0, pause_ns: 0 });
+        let (state, headroom) = (&self.trees.state, self.trees.state.headroom());
+        // A fold for reads may take space, and must not delay one that frees some.
+        let is_short = headroom.is_capped() && headroom.is_short();
+        self.pass
+            .borrow_mut()
+            .take_if(|pass| self.foldable_root(pass.id).is_none() || is_short && !pass.is_for_space);
+        if self.pass.borrow().is_none() {
+            self.end_pauses();
+            let for_space = if headroom.is_capped() { self.choose().await } else { None };
+            let for_reads =
+                || self.advisor.borrow_mut().search(state, |id| !is_short && self.may_start(id).is_some());
+            if let Some(id) = for_space.or_else(for_reads) {
+                let is_for_space = for_space.is_some();
+                self.pass.borrow_mut().get_or_insert(Pass {
+                    id,
+                    is_for_space,
+                    next_key: Vec::new(),
+                    halvings: 0,
+                    pause_ns: 0,
+                });
+            }
         }
         if self.pass.borrow().is_some() {
             self.trees.schedule.request_checkpoint();
         }
     }
 
-    /// The partition whose fold frees the most for what it writes.
-    async fn choose(&self) -> Option<PartitionId> {
-        let (state, now_ns) = (&self.trees.state, self.trees.state.runtime.now_ns());
-        let (headroom, slicer) = (state.headroom(), state.pages.slicer());
-        let (mut best, mut last) = (None::<(f64, PartitionId)>, None);
+    fn end_pauses(&self) {
+        let (partitions, now_ns) = (self.trees.state.partitions.borrow(), self.trees.state.runtime.now_ns());
         self.incomplete.borrow_mut().retain(|&id, pass| {
-            let partitions = state.partitions.borrow();
             partitions.get(id).is_some_and(|one| now_ns < pass.retry_at_ns || one.content.tree() == pass.root)
         });
+    }
+
+    /// A partition's root, if a pass over it may start. Under a lasting pin it would take space and free none.
+    fn may_start(&self, id: PartitionId) -> Option<RootReference> {
+        let is_paused = self.incomplete.borrow().contains_key(&id);
+        self.foldable_root(id).filter(|_| !is_paused && !self.trees.state.pages.has_lasting_pin(id))
+    }
+
+    /// The partition whose fold frees the most for what it writes.
+    async fn choose(&self) -> Option<PartitionId> {
+        let state = &self.trees.state;
+        let (headroom, slicer) = (state.headroom(), state.pages.slicer());
+        let (mut best, mut last) = (None::<(f64, PartitionId)>, None);
         loop {
             slicer.yield_if_due().await;
             last = state.partitions.borrow().tree_after(last);
             let Some(id) = last else { return best.map(|(_, id)| id) };
-            let is_paused = self.incomplete.borrow().contains_key(&id);
-            let Some(root) = self.foldable_root(id).filter(|_| !is_paused) else { continue };
-            // Its fold would take space and free none.
-            if state.pages.has_lasting_pin(id) {
-                continue;
-            }
+            let Some(root) = self.may_start(id) else { continue };
             let _pin = state.pages.pin_partition(id);
             // Reads and the scrub report an unreadable page.
             let Ok(Garbage { hidden_bytes, deleted_bytes, base_bytes }) =

@@ -14,7 +14,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::PartitionId;
 use std::rc::Rc;
 
-/// Lowest urgency of a rewrite, as [`Pacer`] defines it: it pauses for half of the time.
+/// Lowest urgency of a rewrite on a full disk, as [`Pacer`] defines it: it pauses for half of the time.
 const PRESSURE_MIN: f64 = 2.0 / 3.0;
 
 /// A rewrite in progress. It may use the page file's headroom, and blocks the partition's flushes.
@@ -49,7 +49,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let (state, mut batch) = (Rc::clone(&self.state), self.state.pages.batch());
         batch.set_owner(id);
         batch.use_headroom();
-        let pace = self.state.pace(move || state.pressure().max(PRESSURE_MIN));
+        let least = if state.headroom().is_capped() { PRESSURE_MIN } else { 0.0 };
+        let pace = self.state.pace(move || state.pressure().max(least));
         Some(TreeRewrite { root, of, batch, pace, _pin: self.state.pages.pin_partition(id), in_flight })
     }
 }

@@ -12,6 +12,7 @@
 //!
 //! The memtable is unaware of slots, the WAL, budgets and the tree's contents.
 
+mod deleted_ranges;
 mod generation;
 mod key;
 mod merge;
@@ -184,7 +185,7 @@ impl Memtable {
         self.skips.reset();
     }
 
-    /// The tombstones that reads have skipped since the last flush.
+    /// The work that reads have wasted since the last flush.
     pub(crate) fn skips(&self) -> &Skips {
         &self.skips
     }

@@ -3,6 +3,7 @@
 //! A flush has a fixed cost and a cost per memtable entry. It is requested once reads have wasted work in proportion to
 //! both, so a few tombstones cannot force frequent flushes of a large memtable.
 
+use super::deleted_ranges::DeletedRanges;
 use crate::tree::compare::KeyRange;
 use std::cell::{Cell, RefCell};
 
@@ -11,12 +12,16 @@ const SKIPS_MIN: u64 = 32 * 1024;
 /// Minimum interval between two flush requests of one partition.
 const REQUEST_INTERVAL_NS: u64 = 500_000_000;
 
-/// The tombstones that reads have skipped in a memtable since its last flush.
+/// The work that range reads have wasted since a memtable's last flush.
 #[derive(Debug, Default)]
 pub(crate) struct Skips {
+    /// Skipped tombstones. One that hides a large item counts as several.
     count: Cell<u64>,
+    /// Leaves that reads would not have needed without runs.
+    extra_leaves: Cell<u64>,
+    pub(crate) deleted: DeletedRanges,
     next_request_ns: Cell<u64>,
-    /// Where the last such read has skipped tombstones of runs. The next flush folds that range.
+    /// Where the last such read has skipped tombstones over a tree with runs. The next flush folds that range.
     pub(crate) in_runs: RefCell<Option<Box<KeyRange>>>,
 }
 
@@ -25,13 +30,17 @@ impl Skips {
         self.count.set(self.count.get() + count);
     }
 
-    /// Records where a read has skipped tombstones of runs so far, unless an earlier read has covered that.
+    pub(crate) fn add_extra_leaves(&self, count: u64) {
+        self.extra_leaves.update(|leaves| leaves + count);
+    }
+
+    pub(crate) fn extra_leaves(&self) -> u64 {
+        self.extra_leaves.get()
+    }
+
+    /// Records where a read has skipped tombstones so far, unless an earlier read has covered that.
     pub(crate) fn add_in_runs(&self, range: &KeyRange) {
-        let covers = |known: &KeyRange| {
-            known.lower <= range.lower
-                && (known.upper.is_none() || range.upper.is_some() && range.upper <= known.upper)
-        };
-        if !self.in_runs.borrow().as_deref().is_some_and(covers) {
+        if !self.in_runs.borrow().as_deref().is_some_and(|known| known.covers(range)) {
             self.in_runs.replace(Some(Box::new(range.clone())));
         }
     }
@@ -50,8 +59,8 @@ impl Skips {
         is_admitted
     }
 
-    pub(super) fn reset(&self) {
-        self.count.set(0);
+    pub(super) fn reset(&mut self) {
+        (self.count, self.extra_leaves, self.deleted) = Default::default();
     }
 }
 

@@ -79,8 +79,12 @@ impl Content {
 
     /// Item count and size; an estimate while the memtable may shadow tree items.
     pub(crate) fn counts(&self) -> Counts {
-        let tree = |root: RootReference| Counts { items: root.item_count, bytes: root.item_bytes };
-        self.memtable.counts_over(self.tree.map_or(Counts::default(), tree))
+        self.memtable.counts_over(self.tree_counts())
+    }
+
+    /// Item count and size of the tree alone.
+    pub(crate) fn tree_counts(&self) -> Counts {
+        self.tree.map_or(Counts::default(), |root| Counts { items: root.item_count, bytes: root.item_bytes })
     }
 
     /// Maximum number of bytes that `operations` add; 0 if they only remove or shrink.

@@ -1,6 +1,8 @@
 //! Shard-wide totals and indexes of the partitions that need attention. Both are updated incrementally, so idle
 //! partitions cost nothing.
 
+use super::run_counts::RunCounts;
+use crate::engine::Counts;
 use crate::partition::{Order, Partition, RecentEntries};
 use evenkeel_model::PartitionId;
 use std::collections::BTreeSet;
@@ -16,6 +18,8 @@ pub(super) struct Totals {
     pub(super) with_pending: u64,
     /// Memtable entries, including tombstones.
     pub(super) items: u64,
+    /// The items of all trees.
+    pub(super) trees: Counts,
     /// Memory of applied entries cached for follower catch-up.
     pub(super) recent_bytes: u64,
     /// Partitions with cached entries, in eviction order.
@@ -28,6 +32,7 @@ pub(super) struct Totals {
     pub(super) flushable: BTreeSet<PartitionId>,
     /// Partitions with a tree.
     pub(super) with_tree: BTreeSet<PartitionId>,
+    pub(super) runs: RunCounts,
 }
 
 /// One partition's contribution to the totals.
@@ -37,11 +42,14 @@ pub(super) struct Account {
     waiting_bytes: u64,
     pending_bytes: u64,
     items: u64,
+    tree: Counts,
     recent: RecentEntries,
     remembered_bytes: u64,
     waypoints: Option<u64>,
     is_flushable: bool,
     has_tree: bool,
+    /// The checksum of its root page, if it has runs.
+    stack: Option<u64>,
 }
 
 impl Account {
@@ -52,11 +60,13 @@ impl Account {
             waiting_bytes: content.waiting_bytes(),
             pending_bytes: tail.pending_bytes(),
             items: content.memtable().len(),
+            tree: content.tree_counts(),
             recent: tail.recent(),
             remembered_bytes: standing.remembered_bytes(),
             waypoints: tail.waypoints().first_frame(),
             is_flushable: content.memtable().bytes() > 0 || tail.oldest_segment().is_some(),
             has_tree: content.tree().is_some(),
+            stack: content.tree().filter(|root| root.has_runs()).map(|root| root.page.checksum),
         }
     }
 }
@@ -69,12 +79,17 @@ impl Totals {
         self.pending_bytes = self.pending_bytes - before.pending_bytes + now.pending_bytes;
         self.with_pending = self.with_pending - before.pending_bytes.min(1) + now.pending_bytes.min(1);
         self.items = self.items - before.items + now.items;
+        self.trees.items = self.trees.items - before.tree.items + now.tree.items;
+        self.trees.bytes = self.trees.bytes - before.tree.bytes + now.tree.bytes;
         self.recent_bytes = self.recent_bytes - before.recent.bytes + now.recent.bytes;
         self.remembered_bytes = self.remembered_bytes - before.remembered_bytes + now.remembered_bytes;
         reorder(&mut self.recent, id, before.recent.order, now.recent.order);
         reorder(&mut self.indexed, id, before.waypoints, now.waypoints);
         set_member(&mut self.flushable, id, before.is_flushable, now.is_flushable);
         set_member(&mut self.with_tree, id, before.has_tree, now.has_tree);
+        if before.stack != now.stack {
+            self.runs.set_stack(id, now.stack);
+        }
     }
 }
 

@@ -8,8 +8,9 @@
 //! - Pages are reference-counted, so an evicted page stays valid for its readers.
 //! - Adjacent pages are prefetched in one read (`together`).
 //!
-//! Leaves are cached decompressed. Once inner pages take a noticeable share, parents of leaves are cached without their
-//! sums. The cache does not track which pages are live.
+//! A prefetched leaf stays compressed until it is used, so that read-ahead takes no more memory than it has read. Once
+//! inner pages take a noticeable share, parents of leaves are cached in condensed form. The cache does not track which
+//! pages are live.
 
 mod prefetch;
 mod shortcuts;
@@ -22,7 +23,7 @@ use crate::{
     encryption::Cipher,
     key_prefixes::KeyPrefixes,
     mutants,
-    tree::{compression, inner},
+    tree::{Condensed, compression},
 };
 use evenkeel_cipher::KeyError;
 use evenkeel_host::random::Random;
@@ -43,9 +44,20 @@ const PAGE_TO_HEADS: usize = 32;
 /// 1/N of the budget is reserved for leaves.
 const LEAF_SHARE: u64 = 16;
 /// Inner pages are condensed once they take 1/N of the budget.
-const COMPLETE_SHARE: u64 = 16;
+const COMPLETE_SHARE: u64 = 32;
 /// Number of steps in which budget moves from leaves to inner pages. Each resize loses some eviction history.
 const STEPS: u64 = 32;
+
+/// Why a page is read, which decides what the cache keeps of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// It may be needed again.
+    Lookup,
+    /// A hit does not count as a use. The page is kept, since the next request may continue in it.
+    Scan,
+    /// A flush is replacing the page or its item, so keeping it would only evict others.
+    Once,
+}
 
 /// A page in memory, aligned for direct IO and shared.
 #[derive(Debug)]
@@ -54,8 +66,9 @@ pub struct Page<B>(Rc<Shared<B>>);
 #[derive(Debug)]
 enum Content<B> {
     Stored(B),
-    /// Decompressed or condensed.
-    Derived(Box<[u8]>),
+    Decompressed(Box<[u8]>),
+    /// It has none of the stored bytes.
+    Condensed(Box<Condensed>),
 }
 
 #[derive(Debug)]
@@ -66,11 +79,15 @@ struct Shared<B> {
 
 impl<B> Page<B> {
     pub(super) fn new(buffer: B) -> Self {
-        Page(Rc::new(Shared { content: Content::Stored(buffer), validated: OnceCell::new() }))
+        Page::of(Content::Stored(buffer))
     }
 
-    fn derived(bytes: Box<[u8]>) -> Self {
-        Page(Rc::new(Shared { content: Content::Derived(bytes), validated: OnceCell::new() }))
+    fn of(content: Content<B>) -> Self {
+        Page(Rc::new(Shared { content, validated: OnceCell::new() }))
+    }
+
+    pub(crate) fn condensed(&self) -> Option<&Condensed> {
+        if let Content::Condensed(page) = &self.0.content { Some(page) } else { None }
     }
 
     /// The page's key heads, if it was already validated as this kind.
@@ -82,7 +99,7 @@ impl<B> Page<B> {
 impl<B: Deref<Target = [u8]>> Page<B> {
     /// The plain form of a tree's page.
     pub(crate) fn decompressed(self) -> Self {
-        compression::decompress(&self).map_or(self, Page::derived)
+        compression::decompress(&self).map(Content::Decompressed).map_or(self, Page::of)
     }
 
     /// Marks the page as validated, with `count` keys.
@@ -104,7 +121,8 @@ impl<B: Deref<Target = [u8]>> Deref for Page<B> {
     fn deref(&self) -> &[u8] {
         match &self.0.content {
             Content::Stored(buffer) => buffer,
-            Content::Derived(bytes) => bytes,
+            Content::Decompressed(bytes) => bytes,
+            Content::Condensed(_) => &[],
         }
     }
 }
@@ -186,10 +204,11 @@ struct Bytes;
 
 impl<B> Weighter<u64, Entry<B>> for Bytes {
     fn weight(&self, _first_block: &u64, entry: &Entry<B>) -> u64 {
-        page_cost(match &entry.page.0.content {
-            Content::Stored(_) => entry.reference.extent.bytes(),
-            Content::Derived(bytes) => bytes.len(),
-        })
+        match &entry.page.0.content {
+            Content::Stored(_) => page_cost(entry.reference.extent.bytes()),
+            Content::Decompressed(bytes) => page_cost(bytes.len()),
+            Content::Condensed(page) => page.memory_bytes() as u64 + PAGE_OVERHEAD_BYTES,
+        }
     }
 }
 
@@ -284,10 +303,10 @@ impl<B: Deref<Target = [u8]>> State<B> {
     }
 
     /// The page if it is in memory. An older page of the same blocks does not count.
-    fn find(&mut self, reference: &PageReference, kind: PageKind, passes_through: bool) -> Option<Page<B>> {
+    fn find(&mut self, reference: &PageReference, kind: PageKind, access: Access) -> Option<Page<B>> {
         let (pages, key) = (self.pages(kind), &reference.extent.first_block);
         // `get` counts as a use for eviction; `peek` does not.
-        let entry = if passes_through { pages.peek(key) } else { pages.get(key) };
+        let entry = if access == Access::Lookup { pages.get(key) } else { pages.peek(key) };
         let page = entry.filter(|entry| entry.reference == *reference).map(|entry| entry.page.clone());
         let counts = &mut self.counts;
         let count = match (kind, page.is_some()) {
@@ -305,9 +324,9 @@ impl<B: Deref<Target = [u8]>> State<B> {
         &mut self,
         reference: &PageReference,
         kind: PageKind,
-        passes_through: bool,
+        access: Access,
     ) -> Option<PageRead<B>> {
-        if let Some(page) = self.find(reference, kind, passes_through) {
+        if let Some(page) = self.find(reference, kind, access) {
             return Some(PageRead::Here(page));
         }
         let reading = self.reading.get(reference)?.clone();
@@ -317,7 +336,8 @@ impl<B: Deref<Target = [u8]>> State<B> {
 
     fn insert(&mut self, reference: PageReference, kind: PageKind, page: Page<B>) {
         let is_tight = kind == PageKind::Inner && self.inner.weight() > self.bytes_max / COMPLETE_SHARE;
-        let page = is_tight.then(|| inner::condense(&page)).flatten().map_or(page, Page::derived);
+        let condensed = is_tight.then(|| Condensed::of(&page)).flatten();
+        let page = condensed.map_or(page, |page| Page::of(Content::Condensed(Box::new(page))));
         let mut evicted = 0;
         let entry = Entry { reference, page };
         self.pages(kind).insert_with_lifecycle(reference.extent.first_block, entry, &mut evicted);
@@ -378,24 +398,45 @@ impl<D: Disk> PageCache<D> {
     ) -> Result<Page<D::Buffer>, PageError> {
         let begun = {
             let state = &mut *self.state.borrow_mut();
-            state.find_pending(&reference, kind, false).unwrap_or_else(|| {
+            state.find_pending(&reference, kind, Access::Lookup).unwrap_or_else(|| {
                 let (cache, owned) = (self.clone(), runtime.clone());
                 let reading = detach(runtime, async move {
                     let read = cache.read_from_device(&owned, reference).await;
-                    cache.keep(reference, kind, read)
+                    cache.keep(reference, kind, Access::Lookup, read.map(Page::decompressed))
                 });
                 state.reading.insert(reference, reading.clone());
                 PageRead::Reading(reading)
             })
         };
-        begun.page().await
+        Ok(self.expand(reference, begun.page().await?, Access::Lookup))
     }
 
-    /// The page, if it is in memory. Not counted: a caller that misses any page repeats all with [`read`](Self::read).
+    /// Decompresses a prefetched leaf.
+    pub(crate) fn expand(
+        &self,
+        reference: PageReference,
+        page: Page<D::Buffer>,
+        access: Access,
+    ) -> Page<D::Buffer> {
+        if !compression::is_compressed(&page) {
+            return page;
+        }
+        let (plain, state) = (page.decompressed(), &mut *self.state.borrow_mut());
+        // In a full cache, the plain leaves behind a scan would evict the compressed ones ahead of it.
+        let has_room = state.leaves.weight() + page_cost(plain.len()) <= state.leaves.capacity() / 2;
+        if access == Access::Lookup || access == Access::Scan && has_room {
+            state.insert(reference, PageKind::Leaf, plain.clone());
+        }
+        plain
+    }
+
+    /// The page, if it is ready for use. Not counted: a caller that misses any page repeats all with
+    /// [`read`](Self::read).
     pub(crate) fn cached(&self, reference: &PageReference, kind: PageKind) -> Option<Page<D::Buffer>> {
         let mut state = self.state.borrow_mut();
         let entry = state.pages(kind).get(&reference.extent.first_block)?;
-        (entry.reference == *reference).then(|| entry.page.clone())
+        (entry.reference == *reference && !compression::is_compressed(&entry.page))
+            .then(|| entry.page.clone())
     }
 
     /// Counts the hits of a read that found a leaf and the pages above it [cached](Self::cached).
@@ -410,11 +451,17 @@ impl<D: Disk> PageCache<D> {
         &self,
         reference: PageReference,
         kind: PageKind,
+        access: Access,
         read: Result<Page<D::Buffer>, PageError>,
     ) -> Result<Page<D::Buffer>, PageError> {
         let mut state = self.state.borrow_mut();
         state.reading.remove(&reference);
-        read.map(Page::decompressed).inspect(|page| state.insert(reference, kind, page.clone()))
+        if let Ok(page) = &read
+            && access != Access::Once
+        {
+            state.insert(reference, kind, page.clone());
+        }
+        read
     }
 
     /// Reads the page from the device, bypassing the cache.

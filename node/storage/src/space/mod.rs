@@ -42,7 +42,7 @@ pub use open::OpenedPages;
 pub use pages::{Batch, FinishedBatch, Pages, PagesConfig, Pin, SpaceError, WriteCounts};
 
 pub(crate) use bookmarks::ScrubPosition;
-pub(crate) use cache::PageRead;
+pub(crate) use cache::{Access, PageRead};
 pub(crate) use wait::detach;
 
 use evenkeel_host::BLOCK_BYTES;

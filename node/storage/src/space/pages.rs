@@ -16,7 +16,7 @@
 pub use super::batch::{Batch, FinishedBatch};
 use super::{
     Extent, PageKind, PageReference, SpaceUsed,
-    cache::{CacheCounts, Page, PageCache, PageError, PageRead},
+    cache::{Access, CacheCounts, Page, PageCache, PageError, PageRead},
     delta::Chain,
     extents::Extents,
     holes::Holes,
@@ -167,7 +167,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
     pub async fn read(&self, reference: PageReference, kind: PageKind) -> Result<Page<D::Buffer>, PageError> {
         let page = self.read_as_cached(reference, kind).await?;
         // The complete form is needed briefly, so it competes with the leaves.
-        let is_condensed = kind == PageKind::Inner && crate::tree::inner::is_condensed(&page);
+        let is_condensed = page.condensed().is_some();
         if is_condensed { self.read_as_cached(reference, PageKind::Leaf).await } else { Ok(page) }
     }
 
@@ -196,15 +196,14 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         &self.inner.cache
     }
 
-    /// Prefetches leaves. The reads hold `pin` even if the caller is cancelled. With `passes_through`, cache hits do
-    /// not count as uses.
+    /// Prefetches leaves. The reads hold `pin` even if the caller is cancelled.
     pub(crate) fn prefetch_leaves(
         &self,
         references: &[PageReference],
         pin: &Pin<D, R>,
-        passes_through: bool,
+        access: Access,
     ) -> Vec<PageRead<D::Buffer>> {
-        self.inner.cache.prefetch_all(&self.inner.runtime, references, PageKind::Leaf, passes_through, pin)
+        self.inner.cache.prefetch_all(&self.inner.runtime, references, access, pin)
     }
 
     /// The page as the device has it now, for scrubs.

@@ -116,8 +116,8 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     /// Appends an item.
     pub(super) async fn add(&mut self, key: &[u8], image: &[u8]) -> Result<(), SpaceError> {
         self.leaf.push(key, image);
-        while self.leaf.is_full() {
-            self.write_leaf().await?;
+        while let Some(count) = self.leaf.pack_if_full() {
+            self.write_leaf(count).await?;
         }
         Ok(())
     }
@@ -175,7 +175,8 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
     async fn close(&mut self, level: usize) -> Result<(), SpaceError> {
         if level == 0 {
             while self.leaf.cost() > 0 {
-                self.write_leaf().await?;
+                let count = self.leaf.pack_rest();
+                self.write_leaf(count).await?;
             }
             return Ok(());
         }
@@ -190,10 +191,9 @@ impl<'a, D: Disk, R: Runtime> Builder<'a, D, R> {
         Ok(())
     }
 
-    /// Writes a leaf with the first items gathered.
-    async fn write_leaf(&mut self) -> Result<(), SpaceError> {
-        let (page, count) = self.leaf.next_leaf();
-        let page = self.batch.write(&page, PageKind::Leaf).await?;
+    /// Writes the leaf that was just packed, which has the first `count` items.
+    async fn write_leaf(&mut self, count: usize) -> Result<(), SpaceError> {
+        let page = self.batch.write(self.leaf.page(), PageKind::Leaf).await?;
         let items = (0..count).map(|index| self.leaf.item(index));
         let sums = items.clone().map(|(key, value)| Change::of_value(value, self.is_run).sums(key));
         let child = Child { page, sums: sums.fold(Sums::default(), Sums::plus), key_id: self.batch.key_id() };

@@ -45,6 +45,21 @@ pub struct KeyRange {
     pub upper: Option<Vec<u8>>,
 }
 
+impl KeyRange {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        *self.lower <= *key && self.upper.as_deref().is_none_or(|upper| key < upper)
+    }
+
+    /// Whether it ends at this upper bound or later.
+    pub(crate) fn reaches(&self, upper: Option<&[u8]>) -> bool {
+        self.upper.as_deref().is_none_or(|own| upper.is_some_and(|upper| upper <= own))
+    }
+
+    pub(crate) fn covers(&self, other: &KeyRange) -> bool {
+        self.lower <= other.lower && self.reaches(other.upper.as_deref())
+    }
+}
+
 /// One of the trees: its pages, and its root unless it is empty.
 pub struct Side<'a, S> {
     /// Its pages.

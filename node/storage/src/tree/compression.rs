@@ -8,7 +8,7 @@
 //!     16         the used bytes of the leaf, as one LZ4 block
 //! ```
 
-use super::page::{PAGE_MAGIC, used_bytes};
+use super::page::PAGE_MAGIC;
 use crate::bytes::{u16_at, u32_at};
 
 const VERSION: u16 = 2;
@@ -21,18 +21,17 @@ pub(crate) fn is_compressed(stored: &[u8]) -> bool {
     stored.len() >= HEADER_BYTES && u32_at(stored, 0) == PAGE_MAGIC && u16_at(stored, 4) == VERSION
 }
 
-/// Compresses a leaf. The result is not padded to whole blocks.
-pub(super) fn compress(page: &[u8]) -> Vec<u8> {
-    let plain = used_bytes(page);
-    let mut stored = vec![0; HEADER_BYTES + lz4_flex::block::get_maximum_output_size(plain.len())];
+/// Compresses a leaf into the start of `stored`, and returns its length there. The buffer only grows, so that it is not
+/// zeroed for each leaf.
+pub(super) fn compress(plain: &[u8], stored: &mut Vec<u8>) -> usize {
+    stored.resize(stored.len().max(HEADER_BYTES + lz4_flex::block::get_maximum_output_size(plain.len())), 0);
     let bytes =
         lz4_flex::block::compress_into(plain, &mut stored[HEADER_BYTES..]).expect("the worst case fits");
-    stored.truncate(HEADER_BYTES + bytes);
     stored[..8].copy_from_slice(&plain[..8]);
     stored[4..6].copy_from_slice(&VERSION.to_le_bytes());
     stored[8..12].copy_from_slice(&(plain.len() as u32).to_le_bytes());
     stored[12..16].copy_from_slice(&(bytes as u32).to_le_bytes());
-    stored
+    HEADER_BYTES + bytes
 }
 
 /// The plain leaf, if these blocks hold a valid compressed one. Opening an invalid one fails on its version.

@@ -13,7 +13,7 @@ use super::subtree::Subtree;
 use crate::{
     engine::KeyAndImage,
     mutants,
-    space::{Pages, Pin, RootReference},
+    space::{Access, Pages, Pin, RootReference},
 };
 use evenkeel_host::{BURST_BYTES, Disk, Runtime, join};
 use std::rc::Rc;
@@ -29,6 +29,8 @@ pub(crate) struct Leaf {
     pub(crate) items: Vec<KeyAndImage>,
     /// The keys that runs have deleted.
     pub(crate) tombstones: u64,
+    /// The bytes of the images that those tombstones hide.
+    pub(crate) hidden_bytes: u64,
 }
 
 /// One layer's entry for a key.
@@ -42,6 +44,8 @@ pub(super) struct Version<'a> {
 pub(crate) struct Cursor<D: Disk, R: Runtime> {
     /// Oldest first. Until the first read, the only one may be a stack.
     layers: Vec<Layer<D, R>>,
+    /// The mean size of the items under a stack.
+    item_bytes: u64,
 }
 
 struct Layer<D: Disk, R: Runtime> {
@@ -67,10 +71,11 @@ impl<D: Disk, R: Runtime> Layer<D, R> {
         })
     }
 
-    async fn seek(&mut self, mut wanted: RangeHint<'_>) -> Result<(), TreeError> {
+    async fn seek(&mut self, mut wanted: RangeHint<'_>, item_bytes: u64) -> Result<(), TreeError> {
         if let Some(part) = self.part {
-            (wanted.items, wanted.bytes) =
-                (wanted.items / part, wanted.bytes.min(4 * BURST_BYTES as u64) / part);
+            // The parents of a run know how many entries its leaves have, but not how large those are uncompressed.
+            let items = wanted.items.min(wanted.bytes.checked_div(item_bytes).unwrap_or(u64::MAX));
+            (wanted.items, wanted.bytes) = (items / part, wanted.bytes.min(4 * BURST_BYTES as u64) / part);
         }
         let at = self.at.insert(Subtree::of_root(&self.root));
         self.leaf = seek(&mut self.ahead, &self.root, at, wanted).await?;
@@ -81,9 +86,8 @@ impl<D: Disk, R: Runtime> Layer<D, R> {
 impl<D: Disk, R: Runtime> Cursor<D, R> {
     /// A cursor over a partition's tree, which `pin` must cover. A scan's cache hits do not count as uses.
     pub(crate) fn new(pages: &Pages<D, R>, pin: Pin<D, R>, root: RootReference, is_scan: bool) -> Self {
-        let mut ahead = ReadAhead::new(pages.clone(), pin);
-        ahead.passes_through = is_scan;
-        Cursor { layers: vec![Layer::new(root, ahead, None)] }
+        let ahead = ReadAhead::new(pages.clone(), pin, if is_scan { Access::Scan } else { Access::Lookup });
+        Cursor { layers: vec![Layer::new(root, ahead, None)], item_bytes: 0 }
     }
 
     /// A cursor over some runs, oldest first.
@@ -92,23 +96,27 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
         runs: impl ExactSizeIterator<Item = RootReference>,
     ) -> Self {
         let part = Some(runs.len() as u64);
-        Cursor { layers: runs.map(|root| Layer::new(root, ahead.sibling(), part)).collect() }
+        Cursor { layers: runs.map(|root| Layer::new(root, ahead.sibling(), part)).collect(), item_bytes: 0 }
     }
 
     /// The window in which the rest of the range begins.
     pub(crate) async fn next(&mut self, wanted: RangeHint<'_>) -> Result<Leaf, TreeError> {
         self.seek(wanted).await?;
         let (mut versions, mut tombstones) = (self.versions(wanted)?.into_iter().peekable(), 0);
-        let mut items = Vec::with_capacity(versions.len());
+        let (mut items, mut older_bytes, mut hidden_bytes) = (Vec::with_capacity(versions.len()), 0, 0);
         while let Some(Version { key, change, .. }) = versions.next() {
-            match change.image {
-                _ if self.layers.len() > 1 && versions.peek().is_some_and(|newer| newer.key == key) => {}
-                Some(image) => items.push((key, Rc::from(image))),
-                None => tombstones += 1,
+            if self.layers.len() > 1 && versions.peek().is_some_and(|newer| newer.key == key) {
+                older_bytes += change.image.map_or(0, <[u8]>::len) as u64;
+                continue;
             }
+            match change.image {
+                Some(image) => items.push((key, Rc::from(image))),
+                None => (tombstones, hidden_bytes) = (tombstones + 1, hidden_bytes + older_bytes),
+            }
+            older_bytes = 0;
         }
         let lower = Some(self.lower().to_vec()).filter(|lower| !lower.is_empty());
-        Ok(Leaf { lower, upper: self.upper().map(<[u8]>::to_vec), items, tombstones })
+        Ok(Leaf { lower, upper: self.upper().map(<[u8]>::to_vec), items, tombstones, hidden_bytes })
     }
 
     /// Moves to that window, reading the layers' leaves concurrently.
@@ -117,19 +125,25 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
             Box::pin(self.open_stack()).await?;
         }
         if let [only] = &mut self.layers[..] {
-            return only.seek(wanted).await;
+            return only.seek(wanted, self.item_bytes).await;
         }
         let behind = self.layers.iter_mut().filter(|layer| !layer.is_at(&wanted));
-        join::all(behind.map(|layer| layer.seek(wanted))).await.into_iter().collect()
+        join::all(behind.map(|layer| layer.seek(wanted, self.item_bytes))).await.into_iter().collect()
     }
 
     async fn open_stack(&mut self) -> Result<(), TreeError> {
         let Layer { root, ahead, .. } = &self.layers[0];
         let Stack { base, runs } = Stack::read(ahead.pages(), Some(*root)).await?;
+        self.item_bytes = root.item_bytes / root.item_count.max(1);
         let runs = runs.iter().map(|run| (run.root, Some(root.item_bytes / run.weight.max(1) + 1)));
         let layers = base.map(|base| (base, None)).into_iter().chain(runs);
         self.layers = layers.map(|(root, part)| Layer::new(root, ahead.sibling(), part)).collect();
         Ok(())
+    }
+
+    /// The leaves that the current window took beyond the one that a tree without runs would have.
+    pub(crate) fn extra_leaves(&self) -> u64 {
+        self.layers.iter().filter(|layer| layer.leaf.is_some()).skip(1).count() as u64
     }
 
     #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::filter::Probe;
 use super::inner::STACK_LEVEL;
-use super::pages::{InnerPage, LeafPage, TreeError, TreePage, leaf_page, routing_page};
+use super::pages::{LeafPage, RoutingPage, TreeError, TreePage, leaf_page, routing_page};
 use crate::space::{PageKind, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
 use std::rc::Rc;
@@ -63,15 +63,22 @@ pub(crate) fn try_get<D: Disk, R: Runtime, T>(
     let only =
         shortcut.as_ref().map_or(Some((root.page, root.height)), |shortcut| Some((shortcut.leaf()?, 0)));
     if only.is_none() {
-        stack = InnerPage(cached(root.page, PageKind::Inner)?);
+        stack = RoutingPage(cached(root.page, PageKind::Inner)?);
         (layers, probe) = (Some(stack.view().ok()?.layers().rev()), Some(Probe::of_key(key)));
     }
-    'layers: for (mut reference, height) in only.into_iter().chain(layers.into_iter().flatten()) {
+    let mut layers = only.into_iter().chain(layers.into_iter().flatten()).peekable();
+    'layers: while let Some((mut reference, height)) = layers.next() {
         for _ in 0..height {
-            let page = InnerPage(cached(reference, PageKind::Inner)?);
+            let page = RoutingPage(cached(reference, PageKind::Inner)?);
             inner_pages += 1;
             let Some(child) = page.view().ok()?.route(key, probe) else { continue 'layers };
             reference = child;
+        }
+        if let Some(shortcut) = &shortcut
+            && layers.peek().is_none()
+        {
+            // The last layer has the answer either way. If its leaf is cold, `get` need not search the runs again.
+            shortcut.set(reference);
         }
         let leaf = LeafPage(cached(reference, PageKind::Leaf)?);
         if let Some(change) = leaf.view().ok()?.find(key) {

@@ -18,26 +18,19 @@
 
 use super::{
     View,
-    filter::{BITS_PER_ENTRY, Probe},
-    page::{
-        KEY_LENGTH_BYTES, KIND_CONDENSED, KIND_INNER, OFFSET_BYTES, PAGE_MAGIC, PageHeader, PageView,
-        PageWriter, common_bytes, used_bytes,
-    },
+    page::{KEY_LENGTH_BYTES, KIND_INNER, OFFSET_BYTES, PageHeader, PageView, PageWriter, common_bytes},
 };
 use crate::{
     bytes::{u32_at, u64_at, u128_at},
     key_prefixes::KeyPrefixes,
     space::{DecodeError, Extent, HEAD_BLOCKS, PageKind, PageReference},
 };
+use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::item::{is_system_row, stored_item_bytes};
 
 /// The level of a page whose children are a base and its runs.
 pub(super) const STACK_LEVEL: u8 = u8::MAX;
 const LAYER_FIELDS_BYTES: usize = 11;
-/// A condensed reference has a first block, a length and an item count in 64 bits, and the checksum.
-const CONDENSED_BYTES: usize = 16;
-const LENGTH_BITS: u32 = 11;
-const ITEMS_BITS: u32 = 13;
 
 /// Bytes of a child reference.
 pub const CHILD_BYTES: usize = 56;
@@ -126,53 +119,20 @@ impl<'a> InnerView<'a> {
         self.0.count()
     }
 
-    fn is_condensed(&self) -> bool {
-        self.0.kind() == KIND_CONDENSED
-    }
-
     /// Where a child is.
     pub(super) fn reference(&self, index: usize) -> PageReference {
         let (_, child) = self.0.entry(index);
-        if self.is_condensed() {
-            let packed = u64_at(child, 0) >> ITEMS_BITS;
-            let extent =
-                Extent { first_block: packed >> LENGTH_BITS, blocks: packed as u32 % (1 << LENGTH_BITS) };
-            return PageReference { extent, checksum: u64_at(child, 8) };
-        }
         let extent = Extent { first_block: u64_at(child, 0), blocks: u32_at(child, 8) };
         PageReference { extent, checksum: u64_at(child, 16) }
     }
 
     /// What follows a child's reference.
     pub(super) fn extra(&self, index: usize) -> &'a [u8] {
-        &self.0.entry(index).1[if self.is_condensed() { CONDENSED_BYTES } else { CHILD_BYTES }..]
-    }
-
-    /// The approximate number and size of the items in a leaf.
-    pub(super) fn size_hint(&self, index: usize) -> (u64, u64) {
-        let (child, stored_bytes) = (self.0.entry(index).1, self.reference(index).extent.bytes() as u64);
-        match self.extra(index) {
-            [] if self.is_condensed() => (u64_at(child, 0) % (1 << ITEMS_BITS), stored_bytes),
-            [] => (u64_at(child, 24), u64_at(child, 32)),
-            filter => ((filter.len() * 8 / BITS_PER_ENTRY) as u64, stored_bytes),
-        }
-    }
-
-    /// The child that covers a key, unless its filter excludes the probe.
-    pub(super) fn route(&self, key: &[u8], probe: Option<Probe>) -> Option<PageReference> {
-        let index = self.find(key);
-        probe.is_none_or(|probe| probe.passes(self.extra(index))).then(|| self.reference(index))
-    }
-
-    /// The root page and height of each layer of a stack, oldest first.
-    pub(super) fn layers(self) -> impl DoubleEndedIterator<Item = (PageReference, u32)> + use<'a> {
-        (0..self.count())
-            .map(move |at| (self.reference(at), self.extra(at).first().map_or(0, |&height| height.into())))
+        &self.0.entry(index).1[CHILD_BYTES..]
     }
 
     /// A child.
     pub fn child(&self, index: usize) -> Child {
-        assert!(!self.is_condensed(), "only a complete page has sums");
         let (_, child) = self.0.entry(index);
         Child {
             page: self.reference(index),
@@ -201,10 +161,6 @@ impl<'a> View<'a> for InnerView<'a> {
     const KIND: PageKind = PageKind::Inner;
 
     fn open(bytes: &'a [u8]) -> Result<(PageHeader, Self), DecodeError> {
-        if is_condensed(bytes) {
-            return PageView::open(bytes, KIND_CONDENSED, CONDENSED_BYTES)
-                .map(|(header, view)| (header, InnerView(view)));
-        }
         InnerView::open(bytes)
     }
 
@@ -226,7 +182,8 @@ pub fn encode<'a>(
     let second = children.clone().nth(1).map_or(&[][..], |(separator, ..)| separator);
     let last = children.clone().skip(1).last().map_or(&[][..], |(separator, ..)| separator);
     let prefix = &second[..common_bytes(second, last)];
-    let mut writer = PageWriter::new(KIND_INNER, header, children.len(), prefix);
+    let mut page = Vec::with_capacity(4 * BLOCK_BYTES);
+    let mut writer = PageWriter::new(&mut page, KIND_INNER, header, children.len(), prefix);
     for (index, (separator, child, extra)) in children.enumerate() {
         let rest = if index == 0 { &[][..] } else { &separator[prefix.len()..] };
         writer.entry(rest, |bytes| {
@@ -240,28 +197,7 @@ pub fn encode<'a>(
             bytes.extend(extra);
         });
     }
-    writer.finish()
-}
-
-/// A parent of leaves without its sums, which reads do not need. That leaves about two fifths. `None` for other pages.
-pub(crate) fn condense(page: &[u8]) -> Option<Box<[u8]>> {
-    let (header, view) = InnerView::open(page).ok().filter(|(header, _)| header.level == 1)?;
-    let mut writer = PageWriter::new(KIND_CONDENSED, header, view.count(), view.0.prefix());
-    for index in 0..view.count() {
-        let PageReference { extent, checksum } = view.reference(index);
-        let start = extent.first_block.checked_mul(1 << (LENGTH_BITS + ITEMS_BITS))?;
-        let length = Some(u64::from(extent.blocks)).filter(|blocks| *blocks < 1 << LENGTH_BITS)?;
-        let items = view.size_hint(index).0.min((1 << ITEMS_BITS) - 1);
-        writer.entry(view.0.entry(index).0, |bytes| {
-            bytes.extend((start | length << ITEMS_BITS | items).to_le_bytes());
-            bytes.extend(checksum.to_le_bytes());
-            bytes.extend(view.extra(index));
-        });
-    }
-    Some(used_bytes(&writer.finish()).into())
-}
-
-/// Whether a page is a result of [`condense`].
-pub(crate) fn is_condensed(page: &[u8]) -> bool {
-    page.get(6) == Some(&KIND_CONDENSED) && u32_at(page, 0) == PAGE_MAGIC
+    writer.finish();
+    page.resize(page.len().next_multiple_of(BLOCK_BYTES), 0);
+    page
 }

@@ -104,20 +104,21 @@ impl<'a> View<'a> for LeafView<'a> {
     }
 }
 
-/// The bytes of a leaf with these items, which must be in order; there must be at least one.
+/// Builds a leaf in `page`, without padding. The items must be in order, and there must be at least one.
 pub fn encode<'a>(
+    page: &mut Vec<u8>,
     kind: u8,
     header: PageHeader,
     items: impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])> + Clone,
-) -> Vec<u8> {
+) {
     let first = items.clone().next().map_or(&[][..], |(key, _)| key);
     let last = items.clone().last().map_or(&[][..], |(key, _)| key);
     let prefix = &first[..common_bytes(first, last)];
-    let mut writer = PageWriter::new(kind, header, items.len(), prefix);
+    let mut writer = PageWriter::new(page, kind, header, items.len(), prefix);
     for (key, image) in items {
         writer.entry(&key[prefix.len()..], |bytes| bytes.extend(image));
     }
-    writer.finish()
+    writer.finish();
 }
 
 const _: () = assert!(PAGE_HEADER_BYTES + ITEM_OVERHEAD_BYTES < evenkeel_host::BLOCK_BYTES);

@@ -8,7 +8,7 @@ use super::subtree::Subtree;
 use crate::{
     memtable::{self, MemtableEntry, held_bytes},
     pace::Pacer,
-    space::{Batch, PageReference, Pages, RootReference},
+    space::{Access, Batch, PageReference, Pages, RootReference},
     tree::leaf::LeafView,
 };
 use evenkeel_host::{Disk, Runtime};
@@ -39,7 +39,7 @@ pub(crate) async fn merge<D: Disk, R: Runtime>(
         return Ok(builder.finish().await?);
     };
     let mut rest = vec![Subtree::of_root(&root)];
-    let mut ahead = ReadAhead::new(pages.clone(), pages.pin_partition(place.partition));
+    let mut ahead = ReadAhead::new(pages.clone(), pages.pin_partition(place.partition), Access::Once);
     // Subtrees come in key order, so one pass over the changes is enough.
     let mut held = changes.range(&[], None).peekable();
     let mut announced = VecDeque::new();

@@ -30,6 +30,7 @@ mod pages;
 mod read;
 mod read_ahead;
 mod remove;
+mod routes;
 mod runs;
 mod split;
 mod split_key;
@@ -45,6 +46,7 @@ pub(crate) use get::{get, try_get};
 pub(crate) use load::{LoadFault, load};
 use merge::merge;
 pub(crate) use read::{RangeHint, release};
+pub(crate) use routes::Condensed;
 pub use runs::RunLimits;
 pub(crate) use runs::{Flush, Garbage, RewriteBudget, garbage, run_count};
 pub(crate) use split::cut;
@@ -64,7 +66,7 @@ pub use pages::TreeError;
 /// Sizes of pages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Leaf size, unless a single item is larger. A leaf may be 50% larger if two would take more space.
+    /// The size of a plain leaf. It takes more blocks if its items would fill these badly.
     pub leaf_bytes: usize,
     /// Size of an inner page, unless its separators are very long.
     pub inner_bytes: usize,
@@ -87,13 +89,19 @@ impl Limits {
     pub const EAGER: Limits =
         Limits { compressed_leaf_bytes: Some(BLOCK_BYTES), runs: RunLimits::EAGER, ..Limits::SMALL };
 
-    /// Enlarges the leaves of a shard with much data, so that their references fit into half of its cache. One larger
-    /// read is faster than two.
-    pub(crate) fn scaled(self, stored_bytes: u64, cache_bytes: u64) -> Limits {
-        const CACHED_BYTES_PER_LEAF: u64 = 26;
+    /// Enlarges the leaves of a shard with much data, so that their references fit into its cache beside the filters of
+    /// its runs. One larger read is faster than two.
+    pub(crate) fn scaled(self, stored_bytes: u64, items: u64, cache_bytes: u64) -> Limits {
+        const CACHED_BYTES_PER_LEAF: u64 = 16;
+        /// Between those of a key with and without a sort key.
+        const FILTER_BYTES_PER_CHANGE: u64 = 3;
+        /// 1/N of the cache is left to leaves and upper pages.
+        const OTHER_PAGES_PART: u64 = 8;
         const LEAF_BYTES_MAX: u64 = 16 * 1024;
         let Some(compressed) = self.compressed_leaf_bytes else { return self };
-        let needed = stored_bytes.saturating_mul(2 * CACHED_BYTES_PER_LEAF) / cache_bytes.max(1);
+        let filter_bytes = items * self.runs.fold_percent / 100 * FILTER_BYTES_PER_CHANGE;
+        let available = (cache_bytes - cache_bytes / OTHER_PAGES_PART).saturating_sub(filter_bytes);
+        let needed = stored_bytes.saturating_mul(CACHED_BYTES_PER_LEAF) / available.max(1);
         let needed = (needed.min(LEAF_BYTES_MAX) as usize).next_multiple_of(BLOCK_BYTES);
         Limits {
             leaf_bytes: self.leaf_bytes.max(needed),

@@ -29,7 +29,6 @@ use crate::{
     key_prefixes::KeyPrefixes,
     space::DecodeError,
 };
-use evenkeel_host::BLOCK_BYTES;
 use evenkeel_model::PartitionId;
 use std::{cmp::Ordering, ops::Range};
 
@@ -50,8 +49,6 @@ pub const KIND_LEAF: u8 = 1;
 pub const KIND_INNER: u8 = 2;
 /// The kind of a page that holds a run's changes.
 pub const KIND_RUN_LEAF: u8 = 3;
-/// The kind of an inner page without its sums. It exists only in the cache.
-pub(super) const KIND_CONDENSED: u8 = 4;
 
 /// A page with a validated directory.
 #[derive(Clone, Copy, Debug)]
@@ -203,16 +200,16 @@ impl<'a> PageView<'a> {
 }
 
 /// Builds a page.
-pub struct PageWriter {
-    bytes: Vec<u8>,
+pub struct PageWriter<'a> {
+    bytes: &'a mut Vec<u8>,
     count: usize,
     written: usize,
 }
 
-impl PageWriter {
-    /// Begins a page of `count` entries whose keys share `prefix`.
-    pub fn new(kind: u8, header: PageHeader, count: usize, prefix: &[u8]) -> Self {
-        let mut bytes = Vec::with_capacity(2 * BLOCK_BYTES);
+impl<'a> PageWriter<'a> {
+    /// Begins a page of `count` entries whose keys share `prefix`. It replaces the content of `bytes`.
+    pub fn new(bytes: &'a mut Vec<u8>, kind: u8, header: PageHeader, count: usize, prefix: &[u8]) -> Self {
+        bytes.clear();
         bytes.extend(PAGE_MAGIC.to_le_bytes());
         bytes.extend(PAGE_VERSION.to_le_bytes());
         bytes.extend([kind, header.level]);
@@ -233,28 +230,21 @@ impl PageWriter {
         self.bytes[at..at + OFFSET_BYTES].copy_from_slice(&offset);
         self.bytes.extend(u16::try_from(rest.len()).expect("keys are limited").to_le_bytes());
         self.bytes.extend(rest);
-        write(&mut self.bytes);
+        write(self.bytes);
         self.written += 1;
     }
 
-    /// The page, as whole blocks.
-    pub fn finish(mut self) -> Vec<u8> {
+    /// Completes the page, without padding it.
+    pub fn finish(self) {
         assert_eq!(self.written, self.count, "all entries announced are there");
         let used = u32::try_from(self.bytes.len()).expect("pages are small").to_le_bytes();
         self.bytes[24..28].copy_from_slice(&used);
-        self.bytes.resize(self.bytes.len().next_multiple_of(BLOCK_BYTES), 0);
-        self.bytes
     }
 }
 
 /// Usable bytes in a page of this size.
 pub(super) fn room(page_bytes: usize) -> usize {
     page_bytes - PAGE_HEADER_BYTES
-}
-
-/// A page that was built here, without its padding.
-pub(super) fn used_bytes(page: &[u8]) -> &[u8] {
-    &page[..u32_at(page, 24) as usize]
 }
 
 /// Length of the common prefix of two keys, in bytes.

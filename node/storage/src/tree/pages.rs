@@ -3,6 +3,7 @@
 use super::View;
 use super::inner::InnerView;
 use super::leaf::LeafView;
+use super::routes::Routes;
 use crate::space::{DecodeError, Page, PageError, PageKind, PageReference, Pages, SpaceError};
 use evenkeel_host::{Disk, FileId, Runtime};
 
@@ -34,6 +35,7 @@ pub(crate) struct TreePage<D: Disk> {
 }
 
 pub(crate) struct InnerPage<D: Disk>(pub(super) TreePage<D>);
+pub(super) struct RoutingPage<D: Disk>(pub(super) TreePage<D>);
 pub(crate) struct LeafPage<D: Disk>(pub(super) TreePage<D>);
 
 pub(crate) async fn inner_page<D: Disk, R: Runtime>(
@@ -44,11 +46,11 @@ pub(crate) async fn inner_page<D: Disk, R: Runtime>(
 }
 
 /// Like [`inner_page`], but it may lack the sums.
-pub(crate) async fn routing_page<D: Disk, R: Runtime>(
+pub(super) async fn routing_page<D: Disk, R: Runtime>(
     pages: &Pages<D, R>,
     reference: PageReference,
-) -> Result<InnerPage<D>, TreeError> {
-    Ok(InnerPage(TreePage { reference, page: pages.read_as_cached(reference, PageKind::Inner).await? }))
+) -> Result<RoutingPage<D>, TreeError> {
+    Ok(RoutingPage(TreePage { reference, page: pages.read_as_cached(reference, PageKind::Inner).await? }))
 }
 
 pub(crate) async fn leaf_page<D: Disk, R: Runtime>(
@@ -79,6 +81,15 @@ impl<D: Disk> TreePage<D> {
 impl<D: Disk> InnerPage<D> {
     pub(crate) fn view(&self) -> Result<InnerView<'_>, TreeError> {
         self.0.view()
+    }
+}
+
+impl<D: Disk> RoutingPage<D> {
+    pub(super) fn view(&self) -> Result<Routes<'_>, TreeError> {
+        match self.0.page.condensed() {
+            Some(page) => Ok(Routes::Condensed(page)),
+            None => self.0.view().map(Routes::Complete),
+        }
     }
 }
 

@@ -1,9 +1,10 @@
 //! Finds the leaf of one tree in which a range begins, and reads the following ones ahead.
 
 use super::filter::Probe;
-use super::inner::{InnerView, STACK_LEVEL};
+use super::inner::STACK_LEVEL;
 use super::pages::{LeafPage, TreeError, routing_page};
 use super::read_ahead::{ReadAhead, RemainingRange};
+use super::routes::Routes;
 use super::subtree::Subtree;
 use crate::space::{Batch, PageReference, Pages, RootReference};
 use evenkeel_host::{Disk, Runtime};
@@ -32,7 +33,7 @@ impl<'a> From<&'a [u8]> for RangeHint<'a> {
 
 impl RangeHint<'_> {
     /// The child of an inner page in which the range begins.
-    fn first_child(&self, page: &InnerView<'_>) -> usize {
+    fn first_child(&self, page: &Routes<'_>) -> usize {
         match self.reverse {
             false => page.find(self.lower),
             true => self.upper.map_or(page.count() - 1, |upper| page.find_before(upper)),
@@ -40,7 +41,7 @@ impl RangeHint<'_> {
     }
 
     /// Goes from an inner page to the child in which the range begins. Its sums are not updated.
-    fn enter(&self, at: &mut Subtree, page: &InnerView<'_>) {
+    fn enter(&self, at: &mut Subtree, page: &Routes<'_>) {
         let index = self.first_child(page);
         at.child.page = page.reference(index);
         at.level -= 1;
@@ -54,7 +55,7 @@ impl RangeHint<'_> {
 
     /// The leaves below an inner page that are wanted, beginning with the one in which the range begins, and the rest of
     /// the range if more are wanted than these.
-    fn leaves(&self, parent: &Subtree, page: &InnerView<'_>) -> (Vec<PageReference>, Option<RemainingRange>) {
+    fn leaves(&self, parent: &Subtree, page: &Routes<'_>) -> (Vec<PageReference>, Option<RemainingRange>) {
         let first = self.first_child(page);
         let last = match self.reverse {
             false => self.upper.map_or(page.count() - 1, |upper| page.find_before(upper)),
@@ -67,10 +68,14 @@ impl RangeHint<'_> {
                 return (leaves, None);
             }
             let index = if self.reverse { first - step } else { first + step };
-            let (leaf_items, leaf_bytes) = page.size_hint(index);
+            let leaf = page.size_hint(index);
             // System rows are not counted.
-            items = items.saturating_sub(leaf_items.max(1));
-            bytes = bytes.saturating_sub(leaf_bytes);
+            items = items.saturating_sub(leaf.items.max(1));
+            bytes = bytes.saturating_sub(if leaf.items > 0 {
+                leaf.bytes
+            } else {
+                page.reference(index).extent.bytes() as u64
+            });
             leaves.extend(self.passes(page.extra(index)).then(|| page.reference(index)));
         }
         let end = match self.reverse {

@@ -3,7 +3,7 @@
 //! A traversal announces the leaves it will need, in order. It may read others in between.
 
 use super::pages::{LeafPage, TreeError, TreePage, leaf_page};
-use crate::space::{PageRead, PageReference, Pages, Pin};
+use crate::space::{Access, PageRead, PageReference, Pages, Pin};
 use evenkeel_host::{BURST_BYTES, Disk, Runtime};
 use std::collections::VecDeque;
 
@@ -21,8 +21,7 @@ pub(crate) struct ReadAhead<D: Disk, R: Runtime> {
     pub(super) beyond: Option<RemainingRange>,
     begun: VecDeque<(PageReference, PageRead<D::Buffer>)>,
     begun_bytes: usize,
-    /// Whether each leaf is needed only once, so cache hits should not count as uses.
-    pub(crate) passes_through: bool,
+    access: Access,
 }
 
 /// The rest of a range whose leaves are not announced yet: they have another parent.
@@ -37,26 +36,14 @@ pub(super) struct RemainingRange {
 
 impl<D: Disk, R: Runtime> ReadAhead<D, R> {
     /// Creates an empty queue. `pin` must cover the tree to be read.
-    pub(crate) fn new(pages: Pages<D, R>, pin: Pin<D, R>) -> Self {
+    pub(crate) fn new(pages: Pages<D, R>, pin: Pin<D, R>, access: Access) -> Self {
         let (wanted, begun) = Default::default();
-        ReadAhead {
-            pages,
-            pin,
-            wanted,
-            wanted_bytes: 0,
-            beyond: None,
-            begun,
-            begun_bytes: 0,
-            passes_through: false,
-        }
+        ReadAhead { pages, pin, wanted, wanted_bytes: 0, beyond: None, begun, begun_bytes: 0, access }
     }
 
     /// An empty queue for another layer of the same partition.
     pub(super) fn sibling(&self) -> Self {
-        ReadAhead {
-            passes_through: self.passes_through,
-            ..ReadAhead::new(self.pages.clone(), self.pin.clone())
-        }
+        ReadAhead::new(self.pages.clone(), self.pin.clone(), self.access)
     }
 
     /// The pages of the tree.
@@ -98,7 +85,8 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             return leaf_page(&self.pages, reference).await;
         };
         self.begun_bytes -= reference.extent.bytes();
-        Ok(LeafPage(TreePage { reference, page: begun.page().await? }))
+        let page = self.pages.cache().expand(reference, begun.page().await?, self.access);
+        Ok(LeafPage(TreePage { reference, page }))
     }
 
     /// Starts more reads once half the window is consumed; returns whether it did.
@@ -114,7 +102,7 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             self.begun_bytes += reference.extent.bytes();
             next.push(reference);
         }
-        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.passes_through);
+        let begun = self.pages.prefetch_leaves(&next, &self.pin, self.access);
         self.begun.extend(next.into_iter().zip(begun));
         true
     }

@@ -44,11 +44,12 @@ pub struct RunLimits {
     pub base_bytes_min: u64,
     /// Nor does one below this multiple of the flushed bytes, or a shard below this multiple of its memtable budget.
     pub size_ratio_min: u64,
-    /// Changes go straight into a leaf of the base if they have this share of its bytes or items.
+    /// Changes go straight into a leaf of the base if their stored size is this share of what that writes. Its inverse is
+    /// about how often a run's entry is written until it is folded.
     pub dense_percent: u64,
     /// Runs of one tier that are merged into one of the next.
     pub fan_in: usize,
-    /// A fold starts when the runs' weight is this share of the base's stored size.
+    /// A fold starts when the runs take this share of the base's space, or delete this share of its data.
     pub fold_percent: u64,
     /// The changes that are held in memory at a time, and the least that a compaction moves per flush.
     pub step_bytes: u64,
@@ -59,7 +60,7 @@ impl RunLimits {
     pub const DEFAULT: RunLimits = RunLimits {
         base_bytes_min: 4 << 20,
         size_ratio_min: 8,
-        dense_percent: 50,
+        dense_percent: 12,
         fan_in: 8,
         fold_percent: 25,
         step_bytes: 2 << 20,
@@ -68,7 +69,7 @@ impl RunLimits {
     pub const EAGER: RunLimits = RunLimits {
         base_bytes_min: 0,
         size_ratio_min: 0,
-        dense_percent: 300,
+        dense_percent: 150,
         fan_in: 2,
         fold_percent: 150,
         step_bytes: 2048,

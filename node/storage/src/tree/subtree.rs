@@ -1,6 +1,7 @@
 //! A page with the key range that its position in a tree gives it.
 
 use super::inner::{self, Child, STACK_LEVEL, Sums};
+use super::routes::Routes;
 use crate::space::RootReference;
 
 /// An unchanged subtree: a page, and the range of keys that it covers.
@@ -44,7 +45,7 @@ impl Subtree {
     pub(super) fn below(&self, page: &inner::InnerView<'_>) -> Vec<Subtree> {
         if self.is_stack() {
             let layer = |(index, (_, height))| Subtree::whole(page.child(index), height as usize);
-            return page.layers().enumerate().map(layer).collect();
+            return Routes::Complete(*page).layers().enumerate().map(layer).collect();
         }
         let bound = |index| if index < page.count() { page.separator(index) } else { self.upper.clone() };
         let each = |index| Subtree {

@@ -306,7 +306,7 @@ fn the_longest_keys_keep_a_tree_low() {
                 let family = world.random.below(1 + seed % 4) as usize;
                 let mut key = vec![family as u8; lengths[family] - 1];
                 key.push(world.random.bits() as u8);
-                (key, (!world.random.once_in(4)).then(|| vec![7; 40]))
+                (key, (!world.random.once_in(4)).then(|| vec![0; 40]))
             };
             let changes: Vec<_> = (0..count).map(|_| change()).collect();
             world.merge(&changes);

@@ -2,6 +2,7 @@
 
 pub mod mutant;
 pub mod shard;
+pub mod table;
 
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::{Ballot, ClusterId, Generation, NodeId, PartitionId, ShardId, Slot, Timestamp};

@@ -68,6 +68,7 @@ impl Shard {
                     engine.trees().checkpoint(id, b"").await.unwrap();
                 }
                 engine.committer().commit_checkpoint().await.unwrap();
+                engine.reclaimer().step().await.unwrap();
             }
         });
     }

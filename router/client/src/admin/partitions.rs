@@ -9,8 +9,8 @@ use evenkeel_model::{
     Ballot, Generation, MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId, Slot, TableId,
 };
 use evenkeel_wire::message::{
-    ArchivedCompareResponse, ArchivedMemberDifference, AskSettings, ComparePartition, CompareResponse,
-    KnownSettings, PartitionState, ReplicaState, named_leader,
+    ArchivedCompareResponse, ArchivedMemberDifference, AskRuns, AskSettings, ComparePartition,
+    CompareResponse, KnownSettings, PartitionState, ReplicaState, RunCount, named_leader,
 };
 use evenkeel_wire::{Frame, Kind, decode};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -236,6 +236,22 @@ impl Client {
     ) -> Result<(ReplicaReport, Vec<ReplicaDescriptor>), String> {
         let target = self.inner().address(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
         self.replica_state(&target, &PartitionState { partition, generation }).await
+    }
+
+    /// The number of sorted runs in front of one replica's tree.
+    ///
+    /// # Errors
+    /// If the replica does not respond, or runs release 0.2.0 or earlier.
+    pub async fn replica_runs(
+        &self,
+        partition: PartitionId,
+        generation: Generation,
+        at: ShardAddr,
+    ) -> Result<u64, String> {
+        let target = self.inner().address(at).ok_or_else(|| format!("the address of {at} is unknown"))?;
+        let frame =
+            self.inner().call_replica(&target, &AskRuns { partition, generation }, Kind::RunCount).await?;
+        Ok(decode::<RunCount>(&frame).map_err(|error| error.to_string())?.runs.into())
     }
 
     /// Resolves a leader's member list, full replicas first. Returns `None` if it is empty or a node is unknown.

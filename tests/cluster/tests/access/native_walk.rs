@@ -31,7 +31,7 @@ const BY_ROLE: [(&str, &str); 10] = [
     (
         "admin router node metadata",
         "AskPeerTrust PingRegion Watch CompareMaps AskLed PartitionState DescribeCluster DescribeHealth AskArchive AskSettings AskHeat \
-         AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit AskMembership",
+         AskClock AskVersions FindTrace AskSlowest ReadSamples AskEncryption AppendAudit AskMembership AskRuns",
     ),
     ("admin router", "RestoreTable CreateTableWithPolicy WithIndexSettings"),
     ("router", "RecordSample OnBehalf ForwardCall TakeCall FinishCall"),

@@ -155,6 +155,7 @@ impl fmt::Display for Description<'_> {
                 write!(f, "the page at block {} is wanted", page.extent.first_block)
             }
             Body::Page(bytes) => write!(f, "a page of {} bytes", bytes.len()),
+            Body::Room { bytes } => write!(f, "memtable room: {bytes:?}"),
             Body::Held { upto } => write!(f, "two members with trees hold everything up to {upto}"),
             Body::Crowded { behind, bytes, .. } => write!(f, "I hold {bytes} bytes behind {behind}"),
             Body::PieceRequest { number, .. } => write!(f, "piece {number} is wanted"),

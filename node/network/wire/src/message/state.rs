@@ -85,6 +85,22 @@ pub struct ReplicaState {
     pub redirect: Redirect,
 }
 
+/// Requests the number of sorted runs of a shard's replica. Unlike [`PartitionState`], it may read the disk.
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct AskRuns {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Its generation, as the sender knows it.
+    pub generation: Generation,
+}
+
+/// The response to [`AskRuns`].
+#[derive(Archive, Serialize, Clone, Debug)]
+pub struct RunCount {
+    /// The runs in front of the replica's tree.
+    pub runs: u64,
+}
+
 /// Asks a partition's leader to compare its replicas, or to report progress.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ComparePartition {

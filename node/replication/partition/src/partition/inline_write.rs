@@ -35,10 +35,13 @@ pub struct ProposedWrite {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// Whether a new write should wait for room in the memtables or the WAL.
+    /// Whether a new write should wait for room in the memtables or the WAL. A heavy one also waits for the
+    /// followers that the quorum needs, whose margin is left to the light ones.
     #[inline]
     pub fn is_congested(&self, demand: crate::WriteDemand) -> bool {
-        self.engine.is_congested(self.row.id, demand) && !self.is_closed()
+        let is_heavy = matches!(demand, crate::WriteDemand::Heavy(_));
+        (self.engine.is_congested(self.row.id, demand) || is_heavy && self.replication().quorum_lacks_room())
+            && !self.is_closed()
     }
 
     /// Checks, without any effect, that a write can be proposed now. If not, use [`Partition::write`].

@@ -235,6 +235,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.lifecycle.until(|| self.is_closed() || self.applied() > after).await;
     }
 
+    /// The number of this replica's sorted runs.
+    ///
+    /// # Errors
+    /// If its root page cannot be read.
+    pub async fn run_count(&self) -> Result<usize, ReadError> {
+        Ok(self.engine.reader().run_count(self.row.id).await?)
+    }
+
     /// How much the partition holds.
     pub fn counts(&self) -> Counts {
         let counts = self.engine.counts(self.row.id);

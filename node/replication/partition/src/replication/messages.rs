@@ -181,6 +181,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
                     self.handle_input(Input::Message { from, message, entries: &votes });
                 } else {
                     self.append_or_park(Append { from, message, entries, end });
+                    self.report_room();
                 }
             }
             Body::PieceRequest { base: None, .. } => self.partition.sender().start(from, None),
@@ -198,6 +199,7 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             Body::PageWanted { page, kind } => self.partition.scrub().send_page(from, page, kind),
             Body::Page(bytes) => self.partition.scrub().handle_page(bytes),
             Body::Differs => self.partition.scrub().handle_divergence(from),
+            Body::Room { bytes } => self.record_room(from, bytes),
             Body::Held { upto } => self.partition.retention().set_trim_slot(upto),
             Body::Crowded { behind, bytes, bytes_max } => {
                 self.partition.retention().handle_backlog_report(from, behind, bytes, bytes_max)

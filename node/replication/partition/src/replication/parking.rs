@@ -35,20 +35,20 @@ pub(crate) type ParkedMessages = Rc<RefCell<VecDeque<Append>>>;
 
 /// The size of the messages that all replicas of a core have parked.
 #[derive(Default)]
-pub(crate) struct ParkedBytes(Cell<usize>);
+pub(crate) struct ParkedBytes {
+    bytes: Cell<usize>,
+    /// How often a replica has begun to park messages.
+    pub stalls: Cell<u64>,
+}
 
 impl ParkedBytes {
-    fn park(&self, parked: &ParkedMessages, append: Append) {
-        let bytes = self.0.get() + append.bytes();
-        if bytes <= PARKED_BYTES_MAX {
-            self.0.set(bytes);
-            parked.borrow_mut().push_back(append);
-        }
+    pub fn bytes(&self) -> u64 {
+        self.bytes.get() as u64
     }
 
     fn release(&self, bytes: usize) {
-        assert!(bytes <= self.0.get(), "every parked message is counted");
-        self.0.update(|total| total - bytes);
+        assert!(bytes <= self.bytes.get(), "every parked message is counted");
+        self.bytes.update(|total| total - bytes);
     }
 
     fn discard(&self, parked: &ParkedMessages) {
@@ -99,19 +99,40 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         Some(rest)
     }
 
+    fn park(self, parked: &ParkedMessages, append: Append) {
+        let total = &self.hub().parked.bytes;
+        let bytes = total.get() + append.bytes();
+        if bytes > PARKED_BYTES_MAX {
+            return self.count_dropped(Some(&append));
+        }
+        total.set(bytes);
+        parked.borrow_mut().push_back(append);
+    }
+
+    /// Counts a message that is dropped for lack of space as a rejection.
+    fn count_dropped(self, append: Option<&Append>) {
+        if let Some(append) = append
+            && let Err(refused) = self.engine().admits_replicated(self.id(), &append.entries)
+        {
+            self.engine().count_refusal(refused);
+        }
+    }
+
     /// Appends the entries of a message, or parks it.
     pub(super) fn append_or_park(self, append: Append) {
         let parked = self.group.borrow().parked.upgrade();
         if let Some(parked) = parked {
             if parked.borrow().back().is_some_and(|last| append.follows(last)) {
-                return self.hub().parked.park(&parked, append);
+                return self.park(&parked, append);
             }
             // The leader has started again from an earlier slot.
+            self.count_dropped(parked.borrow().front());
             self.hub().parked.discard(&parked);
         }
         if let Some(refused) = self.append_what_fits(append) {
             let (this, hub, parked) = (self.partition.weak(), self.hub().clone(), ParkedMessages::default());
-            self.hub().parked.park(&parked, refused);
+            hub.parked.stalls.update(|count| count + 1);
+            self.park(&parked, refused);
             self.group.borrow_mut().parked = Rc::downgrade(&parked);
             self.partition.spawn(async move {
                 retry(this, &hub.runtime, &parked).await;
@@ -147,5 +168,6 @@ async fn retry<D: Disk, R: Runtime>(
             attempts = 0;
         }
     }
+    partition.upgrade()?.replication().count_dropped(parked.borrow().front());
     None
 }

@@ -148,6 +148,19 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.pages().cache_counts()
     }
 
+    /// The sorted runs of all replicas, and the most that one has. Changes are counted in the background for the next
+    /// call, so that a slow disk does not delay the caller.
+    pub fn poll_run_totals(&self) -> (u64, u64) {
+        let engine = self.core.engine.clone();
+        self.core.hub.runtime.spawn(async move { engine.count_runs().await });
+        self.core.engine.run_totals()
+    }
+
+    /// How often a follower has had to hold entries back for lack of space.
+    pub fn follower_stalls(&self) -> u64 {
+        self.core.hub.parked.stalls.get()
+    }
+
     /// Writes to the page file.
     pub fn write_counts(&self) -> evenkeel_storage::space::WriteCounts {
         self.core.engine.pages().write_counts()

@@ -2,7 +2,7 @@
 //!
 //! Flushes write pages in key order, so consecutive leaves are often adjacent on disk.
 
-use super::{PageCache, PageKind, PageRead, PageReference, PendingRead};
+use super::{Access, PageCache, PageKind, PageRead, PageReference, PendingRead};
 use crate::space::wait::Detached;
 use evenkeel_host::{Disk, FileId, Runtime};
 use std::{
@@ -17,24 +17,23 @@ type Missing<B> = (PageReference, PendingRead<B>);
 type Prefetch<B> = (Vec<PageRead<B>>, Vec<Missing<B>>);
 
 impl<D: Disk> PageCache<D> {
-    /// Looks up pages and starts reading the misses. `keep` lives until those reads complete. The caller bounds the
-    /// batch size. With `passes_through`, hits do not count as uses.
+    /// Looks up leaves and starts reading the misses. `keep` lives until those reads complete. The caller bounds the
+    /// batch size. Each leaf must be [expanded](Self::expand) for use.
     pub(in crate::space) fn prefetch_all<R: Runtime>(
         &self,
         runtime: &R,
         references: &[PageReference],
-        kind: PageKind,
-        passes_through: bool,
+        access: Access,
         keep: &(impl Clone + 'static),
     ) -> Vec<PageRead<D::Buffer>> {
-        let (begun, mut missing) = self.find_all(references, kind, passes_through);
+        let (begun, mut missing) = self.find_all(references, access);
         missing.sort_unstable_by_key(|(reference, _)| reference.extent.first_block);
         let adjoins = |(one, _): &Missing<D::Buffer>, (next, _): &Missing<D::Buffer>| {
             one.extent.first_block + u64::from(one.extent.blocks) == next.extent.first_block
         };
         let runs: Vec<_> = missing.chunk_by(adjoins).map(<[_]>::to_vec).collect();
         if !runs.is_empty() {
-            runtime.spawn(self.clone().read_runs(runtime.clone(), runs, kind, keep.clone()));
+            runtime.spawn(self.clone().read_runs(runtime.clone(), runs, access, keep.clone()));
         }
         begun
     }
@@ -44,10 +43,10 @@ impl<D: Disk> PageCache<D> {
         self,
         runtime: R,
         runs: Vec<Vec<Missing<D::Buffer>>>,
-        kind: PageKind,
+        access: Access,
         _keep: impl Sized,
     ) {
-        let read = |neighbours| Box::pin(self.read_neighbours(&runtime, neighbours, kind));
+        let read = |neighbours| Box::pin(self.read_neighbours(&runtime, neighbours, access));
         let mut reads: Vec<_> = runs.into_iter().map(read).collect();
         let mut together = Some(self.disk.together());
         poll_fn(|context| {
@@ -59,16 +58,11 @@ impl<D: Disk> PageCache<D> {
         .await;
     }
 
-    fn find_all(
-        &self,
-        references: &[PageReference],
-        kind: PageKind,
-        passes_through: bool,
-    ) -> Prefetch<D::Buffer> {
+    fn find_all(&self, references: &[PageReference], access: Access) -> Prefetch<D::Buffer> {
         let state = &mut *self.state.borrow_mut();
         let mut missing = Vec::new();
         let begun = references.iter().map(|reference| {
-            state.find_pending(reference, kind, passes_through).unwrap_or_else(|| {
+            state.find_pending(reference, PageKind::Leaf, access).unwrap_or_else(|| {
                 let reading = Detached::awaited();
                 state.reading.insert(*reference, reading.clone());
                 missing.push((*reference, reading.clone()));
@@ -82,7 +76,7 @@ impl<D: Disk> PageCache<D> {
         &self,
         runtime: &R,
         neighbours: Vec<Missing<D::Buffer>>,
-        kind: PageKind,
+        access: Access,
     ) {
         let mut buffers = self.read_coalesced(runtime, &neighbours).await.into_iter();
         for (reference, reading) in neighbours {
@@ -91,7 +85,7 @@ impl<D: Disk> PageCache<D> {
                 // The page has no neighbours, or the combined read failed, possibly because of another page.
                 None => self.read_from_device(runtime, reference).await,
             };
-            reading.end(self.keep(reference, kind, read));
+            reading.end(self.keep(reference, PageKind::Leaf, access, read));
         }
     }
 

@@ -79,7 +79,7 @@ impl<D: Disk, R: Runtime> Cursor<D, R> {
         }
         let mut range = DamagedRange::default();
         for (index, layer) in self.layers.iter_mut().enumerate() {
-            let Err(error) = layer.seek(wanted).await else { continue };
+            let Err(error) = layer.seek(wanted, self.item_bytes).await else { continue };
             layer.leaf = None;
             let at = layer.at.as_ref().expect("a seek begins at the root");
             let mut page = UnreadablePage::new(at, error, index);

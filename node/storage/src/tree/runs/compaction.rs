@@ -3,8 +3,8 @@
 //! A job proceeds from the least key, in proportion to what flushes add. A step changes no visible item, so it fails if
 //! it would change the partition's sums.
 
-use super::{Flush, Run, RunState, Stack};
-use crate::space::{DecodeError, Extent};
+use super::{Flush, Run, RunState, Stack, lookup::stored_bytes};
+use crate::space::{Access, DecodeError, Extent};
 use crate::tree::TreeLayout;
 use crate::tree::change::Change;
 use crate::tree::compare::KeyRange;
@@ -16,8 +16,10 @@ use crate::{memtable, mutants};
 use evenkeel_host::{Disk, Runtime};
 use std::{ops::Range, rc::Rc};
 
-/// A job moves this multiple of what a flush adds. A higher one leaves fewer runs, and makes flushes less even.
+/// A compaction moves this multiple of what a flush adds. A higher one leaves fewer runs, and makes flushes less even.
 const SPEED: u64 = 3;
+/// The same for a fold. It rewrites about four times what it moves, and the file must hold both copies until the commit.
+const FOLD_SPEED: u64 = 2;
 /// A purge moves at most this many steps.
 const PURGE_STEPS: u64 = 8;
 
@@ -30,13 +32,10 @@ pub(super) struct Job {
 }
 
 impl Stack {
-    /// Starts a fold or compactions, if they are due.
-    pub(super) fn start_jobs(&mut self, layout: TreeLayout, base_bytes: u64) {
+    /// Starts a fold if `folds`, and the compactions that are due.
+    pub(super) fn start_jobs(&mut self, layout: TreeLayout, folds: bool) {
         let limits = layout.limits.runs;
-        // Partitions that fill evenly would otherwise keep folding at the same time.
-        let due_weight = base_bytes * limits.fold_percent / 100 * (29 + layout.partition.0 % 7) / 32;
-        let is_folding = self.runs.first().is_some_and(|run| run.state == RunState::Folding);
-        if !is_folding && self.runs.iter().map(|run| run.weight).sum::<u64>() >= due_weight {
+        if folds {
             self.runs.iter_mut().for_each(|run| run.state = RunState::Folding);
         }
         let (mut draining_tier, mut above) = (None, None);
@@ -69,7 +68,8 @@ impl Stack {
             };
             // Small flushes can outnumber a large job's steps. Each further run then doubles its speed.
             let urgency = 1 << waiting.saturating_sub(limits.fan_in).min(16);
-            let budget = (SPEED * added).max(limits.step_bytes).saturating_mul(urgency);
+            let speed = if state == RunState::Folding { FOLD_SPEED } else { SPEED };
+            let budget = (speed * added).max(limits.step_bytes).saturating_mul(urgency);
             jobs.push(Job { inputs, is_fold: state == RunState::Folding, budget });
         }
         jobs
@@ -81,6 +81,25 @@ fn is_same_group(one: &Run, other: &Run) -> bool {
 }
 
 impl<D: Disk, R: Runtime> Flush<'_, D, R> {
+    /// Whether a fold should start. Each test compares sizes of one kind, so compression does not change how often that is.
+    pub(super) async fn is_fold_due(&self, stack: &Stack, base_bytes: u64) -> Result<bool, TreeError> {
+        let TreeLayout { partition, limits, .. } = self.layout;
+        // Partitions that fill evenly would otherwise keep folding at the same time.
+        let share_of = |bytes: u64| bytes * limits.runs.fold_percent / 100 * (29 + partition.0 % 7) / 32;
+        if stack.runs.first().is_none_or(|run| run.state == RunState::Folding) {
+            return Ok(false);
+        }
+        let item_bytes = stack.base.map_or(0, |base| base.item_bytes);
+        if item_bytes.saturating_sub(stack.sums().bytes) > share_of(item_bytes) {
+            return Ok(true);
+        }
+        let mut run_bytes = 0;
+        for run in &stack.runs {
+            run_bytes += stored_bytes(self.pages, Some(run.root)).await?;
+        }
+        Ok(run_bytes >= share_of(base_bytes))
+    }
+
     /// Takes a step of each job.
     pub(super) async fn advance_jobs(
         &mut self,
@@ -127,7 +146,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         let output = output.filter(|run| (run.state, run.tier) == (RunState::Filling, tier));
         let mut target = if job.is_fold { stack.base } else { output.map(|run| run.root) };
         let mut source = Source {
-            cursor: Cursor::of_runs(&self.read_ahead(), inputs.iter().map(|run| run.root)),
+            cursor: Cursor::of_runs(&self.read_ahead(Access::Scan), inputs.iter().map(|run| run.root)),
             next: Some(range.lower.clone()),
             taken: vec![None; inputs.len()],
             output_weight: output.map_or(0, |run| run.weight),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::memtable::MemtableEntry;
 use crate::pace::Pacer;
-use crate::space::{Batch, Pages, RootReference};
+use crate::space::{Access, Batch, Pages, RootReference};
 use crate::tree::change::Change;
 use crate::tree::compare::KeyRange;
 use crate::tree::filter::Probe;
@@ -19,11 +19,13 @@ use crate::tree::pages::{LeafPage, TreeError};
 use crate::tree::read_ahead::ReadAhead;
 use crate::tree::{TreeLayout, merge};
 use crate::{memtable, mutants};
-use evenkeel_host::{Disk, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use std::{cell::Cell, rc::Rc};
 
 /// Keys that are handled between two chances to yield.
 const KEYS_PER_PACE_CHECK: usize = 16;
+/// Changes whose leaves are read in the order of their blocks. That reads each leaf once, and neighbours together.
+const SORTED_CHANGES: usize = 512;
 
 /// A flush of one partition.
 pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
@@ -33,7 +35,7 @@ pub(crate) struct Flush<'a, D: Disk, R: Runtime> {
     pub pace: &'a Pacer<D, R>,
     /// Whether a partition without runs may get one.
     pub starts_runs: bool,
-    /// A range that is folded first, because its tombstones slow reads.
+    /// A range that is folded first, and whose changes go into the base, because its tombstones slow reads.
     pub purged: Option<KeyRange>,
     /// If it does not cover rewriting the base, all changes go into a run, even without `starts_runs`.
     pub budget: RewriteBudget,
@@ -72,7 +74,9 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             // Every leaf may split. A single one still takes less than a run.
             let changes_base =
                 stack.base.is_none_or(|base| base.height == 0) || self.budget.try_spend(2 * base_bytes);
-            let is_large = base_bytes > limits.base_bytes_min.max(changes.bytes() * limits.size_ratio_min);
+            // The changes are not compressed, so they are compared with the size of the items.
+            let plain_bytes = base_bytes.max(stack.base.map_or(0, |base| base.item_bytes));
+            let is_large = plain_bytes > limits.base_bytes_min.max(changes.bytes() * limits.size_ratio_min);
             if has_runs || !changes_base || self.starts_runs && is_large {
                 root.iter().filter(|_| has_runs).for_each(|root| self.batch.release(root.page.extent));
                 return Box::pin(self.run_on_stack(stack, base_bytes, changes_base, changes, passed)).await;
@@ -105,10 +109,10 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         changes: &memtable::Pinned,
         passed: &dyn Fn(),
     ) -> Result<Option<RootReference>, TreeError> {
-        if let Some(mut range) = self.purged.take() {
+        if let Some(mut range) = self.purged.clone() {
             self.purge(&mut stack, &mut range).await?;
         }
-        stack.start_jobs(self.layout, base_bytes);
+        stack.start_jobs(self.layout, self.is_fold_due(&stack, base_bytes).await?);
         let (mut rest, mut run, mut weight) = (changes.range(&[], None).peekable(), None, 0);
         while rest.peek().is_some() {
             let located = self.locate(&stack, &mut rest).await?;
@@ -176,14 +180,18 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         advance: &dyn Fn(),
     ) -> (memtable::Pinned, Vec<&'a Located<'a>>) {
         let (mut dense, mut sparse, mut count) = (memtable::Pinned::default(), Vec::new(), 0usize);
-        let reaches = |part: u64, whole: u64| part * 100 >= whole * self.layout.limits.runs.dense_percent;
-        for of_leaf in located.chunk_by(|one, other| one.in_base == other.in_base) {
-            let is_dense = of_leaf[0].in_base.is_none_or(|leaf| {
-                changes_base
-                    && (reaches(of_leaf.iter().map(Located::bytes).sum(), leaf.page.extent.bytes() as u64)
-                        || of_leaf.len() > 1 && reaches(of_leaf.len() as u64, leaf.items))
-            });
-            for one in of_leaf {
+        let parent = |one: &Located<'_>| one.in_base.and_then(|leaf| leaf.parent);
+        for of_parent in located.chunk_by(|one, other| parent(one) == parent(other)) {
+            let leaves = of_parent.chunk_by(|one, other| one.in_base == other.in_base);
+            let saved: Vec<u64> = leaves.clone().map(|of_leaf| self.bytes_saved(of_leaf)).collect();
+            // The leaves must also pay for their parent.
+            let pays =
+                saved.iter().sum::<u64>() >= parent(&of_parent[0]).map_or(0, |page| page.bytes() as u64);
+            let changes =
+                leaves.zip(saved).flat_map(|(of_leaf, saved)| of_leaf.iter().map(move |one| (one, saved)));
+            for (one, saved) in changes {
+                let is_purged = self.purged.as_ref().is_some_and(|range| range.contains(one.key));
+                let is_dense = one.in_base.is_none() || changes_base && (pays && saved > 0 || is_purged);
                 // A run's entry would hide a newer one in the base.
                 if is_dense && one.in_run.is_none() {
                     dense.push(Rc::clone(one.key), one.image.clone());
@@ -200,25 +208,69 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         (dense, sparse)
     }
 
-    /// Reads the images that changes replace. Returns their entries for a run, and the weight of those.
+    /// How much less is written if these changes go straight into their leaf of the base, instead of through runs.
+    fn bytes_saved(&self, changes: &[Located<'_>]) -> u64 {
+        let (Some(leaf), limits) = (changes[0].in_base, self.layout.limits) else { return 0 };
+        let leaf_bytes = leaf.page.extent.bytes() as u64;
+        // A tombstone counts as an average item. A single one may be for a key that the leaf lacks.
+        let deleted_bytes = if changes.len() > 1 { leaf_bytes / leaf.size.items.max(1) } else { 0 };
+        let movable = changes.iter().filter(|one| one.in_run.is_none());
+        let sizes =
+            movable.map(|one| one.image.as_ref().map_or(deleted_bytes, |image| leaf.stored_bytes_of(image)));
+        let saved = (sizes.sum::<u64>() * 100 / limits.runs.dense_percent).saturating_sub(leaf_bytes);
+        // A leaf that is rewritten alone may split, and leaves a gap. A small saving does not make up for that.
+        if saved > limits.leaf_bytes as u64 { saved } else { 0 }
+    }
+
+    /// The changes as entries of a run, and the weight of those.
     async fn run_entries(
         &self,
         stack: &Stack,
         changes: &[&Located<'_>],
         advance: &dyn Fn(),
     ) -> Result<(memtable::Pinned, u64), TreeError> {
-        let (mut ahead, mut last) = (self.read_ahead(), None);
-        let leaves = changes.iter().filter_map(|one| Some(one.candidate()?.page));
-        ahead.want(leaves.filter(|&page| last.replace(page) != Some(page)));
+        let replaced = self.read_replaced(stack, changes, advance).await?;
         let (mut entries, mut weight, mut buffer) = (memtable::Pinned::default(), 0, Vec::new());
-        let mut current: Option<LeafPage<D>> = None;
-        for one @ Located { key, image, in_run, .. } in changes {
-            let page = one.candidate().expect("a key without any leaf goes to the base").page;
+        for (index, (Located { key, image, .. }, replaced)) in changes.iter().zip(replaced).enumerate() {
+            let change = Change { image: image.as_deref(), replaced };
+            let is_dropped = image.is_none() && self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
+            if let Some(value) = change.encode(&mut buffer).filter(|_| !is_dropped) {
+                entries.push(Rc::clone(key), Some(value));
+                weight += change.weight(key);
+            }
+            if index.is_multiple_of(KEYS_PER_PACE_CHECK) || buffer.len() > BLOCK_BYTES {
+                self.pace.yield_if_due().await;
+            }
+        }
+        Ok((entries, weight))
+    }
+
+    /// The sums of the image that each change replaces.
+    async fn read_replaced(
+        &self,
+        stack: &Stack,
+        changes: &[&Located<'_>],
+        advance: &dyn Fn(),
+    ) -> Result<Vec<Option<Sums>>, TreeError> {
+        let page_of =
+            |index: usize| changes[index].candidate().expect("a key without any leaf goes to the base").page;
+        let (mut order, mut ahead, mut last) =
+            (Vec::from_iter(0..changes.len()), self.read_ahead(Access::Once), None);
+        for chunk in order.chunks_mut(SORTED_CHANGES) {
+            chunk.sort_by_cached_key(|&index| page_of(index).extent.first_block);
+            ahead.want(
+                chunk.iter().map(|&index| page_of(index)).filter(|&page| last.replace(page) != Some(page)),
+            );
+            self.pace.yield_if_due().await;
+        }
+        let (mut replaced, mut current) = (vec![None; changes.len()], None::<LeafPage<D>>);
+        for index in order {
+            let (Located { key, in_run, .. }, page) = (changes[index], page_of(index));
             let leaf = match current.take().filter(|leaf| leaf.0.reference == page) {
                 Some(leaf) => leaf,
                 None => ahead.leaf(page).await?,
             };
-            let replaced = match current.insert(leaf).view()?.find(key) {
+            replaced[index] = match current.insert(leaf).view()?.find(key) {
                 None if in_run.is_some() => {
                     let mut layers = stack.roots().rev().map(|root| (root.page, root.height));
                     let old = get_in(self.pages, &mut layers, key, Some(Probe::of_key(key))).await?;
@@ -226,22 +278,14 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 }
                 found => found.and_then(|old| old.image).map(|old| Sums::of_item(key, old)),
             };
-            let change = Change { image: image.as_deref(), replaced };
-            let is_dropped = image.is_none() && self.pages.mutant_enabled(mutants::TOMBSTONE_DROPPED);
-            if let Some(value) = change.encode(&mut buffer).filter(|_| !is_dropped) {
-                entries.push(Rc::clone(key), Some(value));
-                weight += change.weight(key);
-            }
             advance();
             self.pace.yield_if_due().await;
         }
-        Ok((entries, weight))
+        Ok(replaced)
     }
 
-    pub(super) fn read_ahead(&self) -> ReadAhead<D, R> {
-        let mut ahead = ReadAhead::new(self.pages.clone(), self.pages.pin_partition(self.layout.partition));
-        ahead.passes_through = true;
-        ahead
+    pub(super) fn read_ahead(&self, access: Access) -> ReadAhead<D, R> {
+        ReadAhead::new(self.pages.clone(), self.pages.pin_partition(self.layout.partition), access)
     }
 
     /// Merges entries into one layer. Its new pages can be read on return.

@@ -1,37 +1,60 @@
 //! Finds out, from inner pages, where a flush's keys are stored and how large a base is.
 
-use crate::space::{PageReference, Pages, RootReference};
+use crate::key_prefixes::head_of;
+use crate::space::{Extent, PageReference, Pages, RootReference};
 use crate::tree::filter::Probe;
-use crate::tree::pages::{InnerPage, TreeError, routing_page};
+use crate::tree::pages::{RoutingPage, TreeError, routing_page};
 use crate::tree::read::RangeHint;
+use crate::tree::routes::SizeHint;
 use crate::tree::subtree::Subtree;
 use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::item::{is_system_row, stored_item_bytes};
 
 /// Parents of leaves from which a tree's size is extrapolated.
 const SAMPLES: usize = 16;
+/// What a leaf holds per item beyond its recorded size: its header and a short key.
+const UNRECORDED_BYTES: u64 = 64;
 
 /// A leaf that may have a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub page: PageReference,
-    /// Its number of items.
-    pub items: u64,
+    pub size: SizeHint,
+    pub parent: Option<Extent>,
+}
+
+impl Candidate {
+    /// What an image would take in this leaf, if it compresses like the others.
+    pub fn stored_bytes_of(&self, image: &[u8]) -> u64 {
+        // The parent knows only recorded sizes, so the image is measured by that too.
+        let bytes = if is_system_row(image) { image.len() as u64 } else { stored_item_bytes(image) };
+        let (stored, all) =
+            (self.page.extent.bytes() as u64, self.size.bytes + self.size.items * UNRECORDED_BYTES);
+        // Up to a fifth of a leaf is padding, which a run would have too. More than that is taken for system rows.
+        (bytes + UNRECORDED_BYTES) * stored / all.max(stored - stored / 5)
+    }
 }
 
 /// Locates ascending keys in one tree, keeping the parent of the last leaf.
 pub(super) struct Locator<D: Disk> {
     root: RootReference,
-    parent: Option<(Subtree, InnerPage<D>)>,
+    parent: Option<(Subtree, RoutingPage<D>)>,
+    /// The last leaf's index there. Several keys in a row usually fall into one leaf of a run.
+    index: usize,
+    /// Keys with a lesser [head](head_of) are still in that leaf.
+    end_head: u64,
 }
 
 impl<D: Disk> Locator<D> {
     pub fn new(root: &RootReference) -> Self {
-        Locator { root: *root, parent: None }
+        Locator { root: *root, parent: None, index: 0, end_head: 0 }
     }
 
     /// Whether [`locate`](Self::locate) needs no [`seek`](Self::seek) for this key.
     pub fn covers(&self, key: &[u8]) -> bool {
-        self.root.height == 0 || self.parent.as_ref().is_some_and(|(parent, _)| parent.ends_after(key))
+        head_of(key) < self.end_head
+            || self.root.height == 0
+            || self.parent.as_ref().is_some_and(|(parent, _)| parent.ends_after(key))
     }
 
     pub async fn seek<R: Runtime>(&mut self, pages: &Pages<D, R>, key: &[u8]) -> Result<(), TreeError> {
@@ -42,14 +65,20 @@ impl<D: Disk> Locator<D> {
         Ok(())
     }
 
-    pub fn locate(&self, key: &[u8], probe: Probe) -> Result<Option<Candidate>, TreeError> {
+    pub fn locate(&mut self, key: &[u8], probe: Probe) -> Result<Option<Candidate>, TreeError> {
         let Some((_, parent)) = &self.parent else {
-            return Ok(Some(Candidate { page: self.root.page, items: self.root.item_count }));
+            let size = SizeHint { items: self.root.item_count, bytes: self.root.item_bytes };
+            return Ok(Some(Candidate { page: self.root.page, size, parent: None }));
         };
         let view = parent.view()?;
-        let index = view.find(key);
-        let passes = probe.passes(view.extra(index));
-        Ok(passes.then(|| Candidate { page: view.reference(index), items: view.size_hint(index).0 }))
+        if head_of(key) >= self.end_head {
+            self.index = view.find(key);
+            let end = (self.index + 1 < view.count()).then(|| view.separator(self.index + 1)).flatten();
+            self.end_head = end.map_or(0, |end| head_of(&end));
+        }
+        let index = self.index;
+        let (passes, parent) = (probe.passes(view.extra(index)), Some(parent.0.reference.extent));
+        Ok(passes.then(|| Candidate { page: view.reference(index), size: view.size_hint(index), parent }))
     }
 }
 

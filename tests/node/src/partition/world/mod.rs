@@ -117,6 +117,10 @@ impl Outbox for Link {
         self.reads_splits(to) && self.network.before_version_5.get().is_none_or(|old| place(old) != to)
     }
 
+    fn reads_room(&self, to: ShardAddr) -> bool {
+        self.reads_splits(to)
+    }
+
     fn lacks_packed_rows(&self, _: ShardAddr) -> bool {
         self.network.lacks_packed_rows.get()
     }
@@ -190,7 +194,7 @@ pub struct World {
     pub runtime: TestRuntime,
     pub random: Random,
     pub network: Rc<Network>,
-    disks: Vec<MemoryDisk>,
+    pub disks: Vec<MemoryDisk>,
     pub engines: Vec<Option<Engine<MemoryDisk, TestRuntime>>>,
     /// The runtimes of the running cores.
     runtimes: Vec<Option<TestRuntime>>,

@@ -1,0 +1,159 @@
+//! Slows a leader's writers before a follower that its quorum needs runs out of memtable space.
+//!
+//! A follower that is short of space reports the bytes that it can still take, like a TCP receive window. The leader keeps
+//! its shard's pending entries within that. These include the entries of other leaders in the copyset, which go to the
+//! same follower.
+//!
+//! One slow follower is left behind. But two followers of similar speed fill up in turn, and the quorum soon needs the
+//! one that it has just left behind. So if both have been full lately, the leader waits for each, as long as it keeps up.
+//!
+//! Reports only delay new writes. Replication and flushes never wait for them, so leaders cannot deadlock.
+
+use super::{Group, Replication};
+use crate::message::Body;
+use crate::mutants;
+use evenkeel_host::{Disk, Runtime};
+use evenkeel_model::Slot;
+use evenkeel_paxos::{MemberId, ReplicaRole, Time};
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// A report expires, because the one that lifts it may be lost.
+const REPORT_TTL_NS: u64 = 600_000_000;
+/// An unchanged report is repeated after this long.
+const REPEAT_NS: u64 = REPORT_TTL_NS / 3;
+/// A follower counts as saturated for this long after it had no room.
+const SATURATED_NS: u64 = 5_000_000_000;
+/// The longest wait for a follower that the quorum can do without.
+const GRACE_NS: u64 = 1_000_000_000;
+/// A follower without room checks for it as often as its shard's own writers do.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// A member's reports of memtable room.
+#[derive(Default)]
+pub(super) struct RoomReports {
+    received: RefCell<Vec<Follower>>,
+    sent: Option<Report>,
+    /// A task waits to report that there is room again.
+    is_watched: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Report {
+    /// The leader.
+    peer: MemberId,
+    bytes: u64,
+    at: Time,
+}
+
+/// What a leader knows from a follower's reports.
+struct Follower {
+    id: MemberId,
+    room_bytes: Option<u64>,
+    reported_at: Time,
+    /// The leader's chosen slot at that time.
+    chosen: Slot,
+    saturated_until: Time,
+    /// When it last had room and was not behind.
+    kept_up_at: Time,
+}
+
+impl<D: Disk, R: Runtime> Replication<'_, D, R> {
+    fn room(self) -> Option<u64> {
+        self.engine().room_for_leader(self.id(), self.hub().parked.bytes())
+    }
+
+    /// Reports this follower's room to its leader, if it is short or has ceased to be.
+    pub(super) fn report_room(self) {
+        let (room, mut group) = (self.room(), self.group.borrow_mut());
+        if room.is_none() && group.room.sent.is_none() || group.is_log_replica() {
+            return;
+        }
+        let ReplicaRole::Follower(Some(peer)) = group.replica.standing() else { return };
+        if !group.places.place(peer).is_some_and(|place| self.hub().config.outbox.reads_room(place)) {
+            return;
+        }
+        let at = self.hub().now();
+        let is_known =
+            |sent: Report| (sent.peer, Some(sent.bytes)) == (peer, room) && at < sent.at.after(REPEAT_NS);
+        if !group.room.sent.is_some_and(is_known) {
+            group.room.sent = room.map(|bytes| Report { peer, bytes, at });
+            self.send_body(&group, peer, Body::Room { bytes: room });
+        }
+        // With any room, the leader sends another entry, and that triggers the next report.
+        if room == Some(0) && !std::mem::replace(&mut group.room.is_watched, true) {
+            self.report_when_free(at.after(REPEAT_NS));
+        }
+    }
+
+    /// Reports again once there is room, or at the deadline.
+    fn report_when_free(self, deadline: Time) {
+        let (weak, hub) = (self.partition.weak(), self.hub().clone());
+        self.partition.spawn(async move {
+            // A core's groups wait for the same memory, so only the first one polls.
+            let _turn = hub.room_poll.acquire().await;
+            let live = || weak.upgrade().filter(|this| !this.lifecycle.is_over() && !this.is_split());
+            while hub.now() < deadline && live().is_some_and(|this| this.replication().room() == Some(0)) {
+                hub.runtime.sleep(POLL_INTERVAL).await;
+            }
+            if let Some(this) = live() {
+                this.group.borrow_mut().room.is_watched = false;
+                this.replication().report_room();
+            }
+        });
+    }
+
+    pub(super) fn record_room(self, id: MemberId, room_bytes: Option<u64>) {
+        let (group, now) = (self.group.borrow(), self.hub().now());
+        let Some(progress) = group.replica.replication(id) else { return };
+        let mut followers = group.room.received.borrow_mut();
+        let before = followers.iter().position(|one| one.id == id).map(|at| followers.swap_remove(at));
+        let is_full = room_bytes == Some(0);
+        let saturated_until = match &before {
+            _ if is_full => now.after(SATURATED_NS),
+            Some(before) => before.saturated_until,
+            None => now,
+        };
+        // A report precedes the acknowledgement of its entries, so the previous report's slot is the measure.
+        let behind = before.filter(|before| is_full || progress.matched < before.chosen);
+        let (kept_up_at, chosen) =
+            (behind.map_or(now, |before| before.kept_up_at), group.replica.chosen().slot);
+        followers.push(Follower { id, room_bytes, reported_at: now, chosen, saturated_until, kept_up_at });
+    }
+
+    /// Whether this leader's writers should wait for a follower that lacks room.
+    #[inline]
+    pub(crate) fn quorum_lacks_room(self) -> bool {
+        let group = self.group.borrow();
+        let has_reports = !group.room.received.borrow().is_empty();
+        has_reports && self.needs_full_follower(&group)
+    }
+
+    fn needs_full_follower(self, group: &Group) -> bool {
+        let (now, environment) = (self.hub().now(), self.partition.environment(&group.places));
+        let (members, mut followers) = (group.replica.configuration(), group.room.received.borrow_mut());
+        followers.retain(|one| members.contains(one.id) && now < one.reported_at.after(SATURATED_NS));
+        // A member that is down or catching up cannot stand in for another.
+        let has_quorum_without = |is_excluded: &dyn Fn(&Follower) -> bool| {
+            members.quorum(|id| {
+                group.replica.lags(id, Slot(0), now, &environment).is_some()
+                    && !followers.iter().any(|one| one.id == id && is_excluded(one))
+            })
+        };
+        let is_full = |one: &Follower| {
+            now < one.reported_at.after(REPORT_TTL_NS)
+                && one
+                    .room_bytes
+                    .is_some_and(|bytes| bytes == 0 || self.engine().has_pending_above(self.id(), bytes))
+        };
+        let is_saturated = |one: &Follower| is_full(one) || now < one.saturated_until;
+        let is_needed = |one: &Follower| {
+            !has_quorum_without(&is_full)
+                || now < one.kept_up_at.after(GRACE_NS) && !has_quorum_without(&is_saturated)
+                || self.mutant_enabled(mutants::PACED_BY_ANY_FOLLOWER)
+        };
+        group.leads()
+            && followers.iter().any(|one| is_full(one) && is_needed(one))
+            && !self.mutant_enabled(mutants::FOLLOWER_ROOM_IGNORED)
+    }
+}
