@@ -27,6 +27,8 @@ pub struct Batch<D: Disk, R: Runtime> {
     blocks: Rc<RefCell<Blocks>>,
     burst: Burst,
     writing: Option<Detached<Result<(), SpaceError>>>,
+    /// Bytes of the current burst that were written early, and are not synced yet.
+    unsynced_bytes: usize,
     /// Set by [`finish`](Batch::finish).
     is_finished: bool,
     key_lease: Option<Rc<u32>>,
@@ -62,6 +64,7 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
             blocks: Rc::default(),
             burst: Burst::default(),
             writing: None,
+            unsynced_bytes: 0,
             is_finished: false,
             key_lease,
             uses_headroom: false,
@@ -96,8 +99,8 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         assert!(!bytes.is_empty() && bytes.len().is_multiple_of(BLOCK_BYTES), "a page is whole blocks");
         let is_extended = self.key_lease.is_some() && !has_trailer_space(bytes);
         let stored_bytes = bytes.len() + usize::from(is_extended) * BLOCK_BYTES;
-        if self.burst.bytes.len() + stored_bytes > BURST_BYTES {
-            self.send().await?;
+        if self.unsynced_bytes + self.burst.bytes.len() + stored_bytes > BURST_BYTES {
+            self.send(true).await?;
         }
         let blocks = u32::try_from(stored_bytes / BLOCK_BYTES).expect("a page is far smaller than that");
         let inner = &self.pages.inner;
@@ -141,7 +144,13 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
 
     /// Makes everything written durable.
     pub async fn flush(&mut self) -> Result<(), SpaceError> {
-        self.send().await?;
+        self.send(true).await?;
+        self.wait().await
+    }
+
+    /// Makes everything written readable. The small steps of a flush can thus share one sync.
+    pub(crate) async fn make_readable(&mut self) -> Result<(), SpaceError> {
+        self.send(self.burst.bytes.len() >= BURST_BYTES).await?;
         self.wait().await
     }
 
@@ -161,15 +170,17 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         })
     }
 
-    async fn send(&mut self) -> Result<(), SpaceError> {
+    async fn send(&mut self, syncs: bool) -> Result<(), SpaceError> {
         self.wait().await?;
         self.pages.inner.check()?;
-        if !self.burst.bytes.is_empty() {
-            let chunks = self.burst.chunks(&self.pages.inner.disk);
-            let inner = Rc::clone(&self.pages.inner);
-            let writing = async move { inner.write_chunks(chunks).await.map_err(|error| inner.fail(error)) };
-            self.writing = Some(detach(&self.pages.inner.runtime, writing));
+        if self.burst.bytes.is_empty() && !(syncs && self.unsynced_bytes > 0) {
+            return Ok(());
         }
+        self.unsynced_bytes = if syncs { 0 } else { self.unsynced_bytes + self.burst.bytes.len() };
+        let (chunks, inner) = (self.burst.chunks(&self.pages.inner.disk), Rc::clone(&self.pages.inner));
+        let writing =
+            async move { inner.write_chunks(chunks, syncs).await.map_err(|error| inner.fail(error)) };
+        self.writing = Some(detach(&self.pages.inner.runtime, writing));
         Ok(())
     }
 
@@ -286,11 +297,15 @@ pub(super) fn cut<D: Disk>(disk: &D, extent: Extent, mut bytes: &[u8], chunks: &
 }
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
-    /// Writes the chunks in bursts, syncing each.
-    pub(super) async fn write_chunks(self: &Rc<Self>, chunks: Vec<Chunk<D>>) -> Result<(), DiskError> {
+    /// Writes the chunks in bursts. If `syncs`, each burst is synced, even a single empty one.
+    pub(super) async fn write_chunks(
+        self: &Rc<Self>,
+        chunks: Vec<Chunk<D>>,
+        syncs: bool,
+    ) -> Result<(), DiskError> {
         let mut chunks = chunks.into_iter().peekable();
         let mut writes = Vec::with_capacity(chunks.len());
-        while chunks.peek().is_some() {
+        loop {
             let mut bytes = 0;
             let together = self.disk.together();
             while let Some(chunk) =
@@ -306,14 +321,16 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 written = written.and(write.await.map(drop));
             }
             written?;
-            if !self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
+            if syncs && !self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
                 self.sync().await?;
             }
             self.count(|counts| {
-                counts.bursts += 1;
+                counts.bursts += u64::from(syncs);
                 counts.bytes += bytes as u64;
             });
+            if chunks.peek().is_none() {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }

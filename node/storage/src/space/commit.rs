@@ -252,9 +252,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) -> Result<(), DiskError> {
         if self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
             anchor::write(&self.disk, superblock).await?;
-            return self.write_chunks(chunks).await;
+            return self.write_chunks(chunks, true).await;
         }
-        self.write_chunks(chunks).await?;
+        self.write_chunks(chunks, true).await?;
         let pair_count = if self.runtime.mutant_enabled(mutants::ONE_PAIR) { 1 } else { 2 };
         for pair in &anchor::PAIRS[..pair_count] {
             anchor::write_unsynced(&self.disk, superblock, pair).await?;

@@ -162,7 +162,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         Pages { inner: Rc::new(Inner { disk, runtime, config, cipher, cache, space, counts }) }
     }
 
-    /// Reads a page from the cache or with one device read. It must have been synced, and the caller must keep it live,
+    /// Reads a page from the cache or with one device read. Its write must have completed, and the caller must keep it live,
     /// usually with a pin.
     pub async fn read(&self, reference: PageReference, kind: PageKind) -> Result<Page<D::Buffer>, PageError> {
         let page = self.read_as_cached(reference, kind).await?;

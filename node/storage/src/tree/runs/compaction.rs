@@ -181,7 +181,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
                 ..*run
             }));
         }
-        self.batch.flush().await?;
+        self.batch.make_readable().await?;
         let is_done = left.is_empty();
         match target {
             _ if job.is_fold => stack.base = target,

@@ -299,7 +299,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         let layout = TreeLayout { is_run, ..self.layout };
         let root = Box::pin(merge(self.pages, self.batch, layout, root, &entries, self.pace, passed)).await?;
         self.pace.free(entries.free()).await;
-        self.batch.flush().await?;
+        self.batch.make_readable().await?;
         Ok(root)
     }
 
