@@ -8,7 +8,7 @@ use crate::harness::on_core;
 use crate::machine;
 use crate::tally::{PhaseResult, Tally};
 use evenkeel_driver::{Core, CoreDisk, DiskConfig, SyncStrategy};
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Unpaced};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -59,7 +59,7 @@ where
         let opened = core.open_disk(&directory, DiskConfig { strategy }).await;
         let disk = opened.phase(PHASE)?;
         if disk.files().await.phase(PHASE)?.is_empty() {
-            disk.create(SEGMENT, SEGMENT_BYTES).await.phase(PHASE)?;
+            disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.phase(PHASE)?;
         }
         Ok(work(core, disk).await)
     })

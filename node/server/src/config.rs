@@ -179,6 +179,9 @@ pub struct StorageSection {
     /// Rate limit of snapshot transfers; 0 for none. Also written only if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes_per_second: Option<u64>,
+    /// Limit on the background I/O of each drive; 0 to measure the drive. Also written only if set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub background_bytes_per_second: Option<u64>,
     /// Whether files are sparse while the shard is small. Also written only if set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sparse_files: Option<bool>,
@@ -201,6 +204,7 @@ impl Default for StorageSection {
             index_fill_bytes_per_second: 16 << 20,
             partition_bytes_max: None,
             snapshot_bytes_per_second: None,
+            background_bytes_per_second: None,
             sparse_files: None,
         }
     }
@@ -342,6 +346,9 @@ impl NodeConfig {
         }
         if storage.snapshot_bytes_per_second.is_some_and(|rate| (1..1_000_000).contains(&rate)) {
             return Err(fault("storage.snapshot_bytes_per_second", "must be 0 or at least 1000000"));
+        }
+        if storage.background_bytes_per_second.is_some_and(|rate| (1..10_000_000).contains(&rate)) {
+            return Err(fault("storage.background_bytes_per_second", "must be 0 or at least 10000000"));
         }
         if (1..4096).contains(&storage.scrub_bytes_per_second) {
             return Err(fault("storage.scrub_bytes_per_second", "must be 0 or at least 4096"));

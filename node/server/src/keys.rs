@@ -251,6 +251,13 @@ const STORAGE: &[Key] = &[
     ).defaults_to("536870912")
     .live(),
     Key::optional(
+        "background_bytes_per_second",
+        ValueKind::Number,
+        "0",
+        "Limit on the background I/O of each drive, flushes included, for all its shards together. The default, \
+         0, allows half of the measured bandwidth, and more for urgent work.",
+    ).defaults_to("0"),
+    Key::optional(
         "sparse_files",
         ValueKind::Bool,
         "false",

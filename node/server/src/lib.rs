@@ -15,6 +15,7 @@
 
 mod archive;
 mod channels;
+mod background_io;
 pub mod config;
 mod core_types;
 mod dns;

@@ -1,6 +1,7 @@
 //! The node's threads: starts one core per shard, reports when all listen, and stops them gracefully.
 
 use crate::archive::{ArchiveError, ArchiveThread};
+use crate::background_io::drive_budgets;
 use crate::config::{ConfigError, NodeConfig};
 use crate::dns::DnsCache;
 use crate::encryption::NodeKeys;
@@ -191,6 +192,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
     };
     let topology = config.node.pin.then(|| config.topology());
     let (mut listening, measurements) = (Vec::new(), Measurements::default());
+    let budgets = drive_budgets(&store, config.storage.background_bytes_per_second.unwrap_or(0));
     for shard in (0..config.own().shards).map(ShardId) {
         let plan = ShardPlan {
             config: config.clone(),
@@ -199,6 +201,7 @@ pub fn start(config: NodeConfig, cancel: &AtomicBool) -> Result<NodeHandle, Node
             names: names.clone(),
             shard,
             store: store.clone(),
+            drive_budget: budgets[usize::from(shard.0)].clone(),
             record: record.clone(),
             keys: keys.clone(),
             health: health.clone(),

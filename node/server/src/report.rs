@@ -2,6 +2,7 @@
 //!
 //! The request path only increments plain cells. The metrics are defined in `metric_table.rs`.
 
+use crate::background_io::BackgroundReporter;
 use crate::core_types::{CoreService, CoreShard};
 use crate::global_metrics::{GlobalReporter, pause};
 use crate::latency::LatencyReporter;
@@ -34,6 +35,7 @@ pub struct Reporter {
     gauges: Vec<Gauge>,
     clock_offset: Gauge,
     latency: LatencyReporter,
+    background: BackgroundReporter,
     requests: [Counter; COUNTED.len()],
     refused: [Counter; COUNTED.len()],
     throttled: [Counter; Throttled::ALL.len()],
@@ -73,6 +75,7 @@ impl Reporter {
         Reporter {
             clock_offset: CLOCK_OFFSET.register_gauge(own.clone()),
             latency: LatencyReporter::new(core, &labels),
+            background: BackgroundReporter::new(&labels),
             counters: COUNTERS.iter().map(|(metric, _)| metric.register_counter(own.clone())).collect(),
             gauges: GAUGES.iter().map(|(metric, _)| metric.register_gauge(own.clone())).collect(),
             requests: COUNTED.map(|kind| REQUESTS.register_counter(with(&own, "kind", format!("{kind:?}")))),
@@ -142,6 +145,7 @@ impl Reporter {
         self.clock_offset.set(shard.clock().offset_ns() as f64 / 1e9);
         pause(&service.context.runtime).await;
         self.latency.report(service);
+        self.background.report(service);
         pause(&service.context.runtime).await;
         for (index, (_, seen, refused)) in service.context.counts.by_kind().enumerate() {
             self.requests[index].absolute(seen);

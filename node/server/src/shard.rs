@@ -1,5 +1,6 @@
 //! One shard on its core: opens what is on disk, then serves until it is told to stop.
 
+use crate::background_io::PhaseTracker;
 use crate::config::NodeConfig;
 use crate::core_types::{CoreService, CoreShard};
 use crate::dns::DnsCache;
@@ -30,8 +31,8 @@ use evenkeel_partition::{CoreConfig, CreateError, OUTCOME_TTL_NS, Shard, Stopped
 use evenkeel_quic::limits::CLIENT_CONNECTIONS_MIN;
 use evenkeel_quic::{Endpoint, EndpointConfig, EndpointLimits};
 use evenkeel_storage::{
-    Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, ScrubFault, WalConfig, WalFailed,
-    reject_newer,
+    DriveBudget, Engine, EngineConfig, Limits, OpenError, PageSettings, Recovery, ScrubFault, WalConfig,
+    WalFailed, reject_newer,
 };
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -97,6 +98,8 @@ pub struct ShardPlan {
     pub shard: ShardId,
     /// The node's drives.
     pub store: Arc<Store>,
+    /// The background I/O budget of the shard's drive.
+    pub drive_budget: Arc<DriveBudget>,
     /// How the node got its id.
     pub record: Record,
     /// The keys of an encrypted node.
@@ -226,13 +229,14 @@ async fn work(
     let (mut ready, mut was_full) = (Some(ready), false);
     let mut reporter = Reporter::new(core, plan.config.node.id, plan.shard, plan.config.stall_threshold());
     let mut sampler = Sampler::new(plan.measurements.clone());
-    let mut stop = plan.stop.clone();
+    let (mut stop, mut phase) = (plan.stop.clone(), PhaseTracker::default());
     let on_round = async |has_joined: bool| {
         if plan.shard == ShardId(0) {
             revocations::copy_from_catalogue(service);
         }
         reporter.report(service, links, endpoint.statistics(), room_bytes(plan, service)).await;
         pause(&service.context.runtime).await;
+        phase.update(service, &plan.config.own().zone);
         sampler.tick(service, || room_bytes(plan, service));
         pause(&service.context.runtime).await;
         plan.health.set_catching_up(plan.shard.0.into(), service.heartbeats.health().health.is_catching_up);
@@ -340,6 +344,7 @@ async fn open_engine(
         opened => opened,
     };
     let (engine, recovery) = opened.map_err(|source| ShardError::Engine { directory, source })?;
+    engine.background().share(plan.drive_budget.clone(), core.origin_ns());
     for gap in &recovery.gaps {
         tracing::error!(node = plan.config.node.id, shard = plan.shard.0, "disk corruption: {gap}");
     }

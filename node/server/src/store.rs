@@ -55,6 +55,8 @@ pub struct ShardStore {
     pub directory: PathBuf,
     /// See [`evenkeel_partition::CoreConfig::epoch`].
     pub epoch: u8,
+    /// The device number of its file system.
+    pub device: u64,
     /// How many of the node's shards share its file system, including itself.
     pub sharing_count: u64,
 }
@@ -207,8 +209,9 @@ impl Plan {
         let (mut shards, mut devices) = (Vec::new(), Vec::new());
         for (shard, entry) in self.next.shards.iter().enumerate() {
             let directory = self.directory(entry.drive, shard);
-            devices.push(fs::metadata(&directory).map_err(at(&directory))?.dev());
-            shards.push(ShardStore { directory, epoch: entry.epoch, sharing_count: 0 });
+            let device = fs::metadata(&directory).map_err(at(&directory))?.dev();
+            devices.push(device);
+            shards.push(ShardStore { directory, epoch: entry.epoch, device, sharing_count: 0 });
         }
         for (shard, device) in shards.iter_mut().zip(&devices) {
             shard.sharing_count = devices.iter().filter(|other| *other == device).count() as u64;

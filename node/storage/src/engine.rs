@@ -74,6 +74,7 @@ pub use types::{
 };
 pub use wal_tail::LogRead;
 
+use crate::background::BackgroundQueue;
 use crate::limits::SCRUB_SAVE_TIMEOUT;
 use crate::space::bookmarks::ScrubPosition;
 use crate::{
@@ -324,6 +325,11 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// The page file, with its usage, write and cache statistics.
     pub fn pages(&self) -> &Pages<D, R> {
         &self.inner.state.pages
+    }
+
+    /// The queue of all background I/O.
+    pub fn background(&self) -> &BackgroundQueue<R> {
+        self.inner.state.pages.background()
     }
 
     /// The error that stopped the WAL, if any.

@@ -9,6 +9,7 @@
 //! The crate is unaware of replication, user tables, sockets and the kernel.
 
 mod attribution;
+mod background;
 mod encryption;
 pub mod engine;
 mod entry;
@@ -31,6 +32,7 @@ pub mod wal;
 use evenkeel_model::log::bytes;
 
 pub use attribution::{Attribution, attributed};
+pub use background::{BackgroundQueue, DriveBudget, IoClass, IoCounts};
 pub use engine::congestion::WriteDemand;
 pub use engine::{
     CheckpointError, Child, Committer, ConsistencyPoint, ConsistencyTree, Counts, Damage, DamageTracker,

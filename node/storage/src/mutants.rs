@@ -73,3 +73,7 @@ pub const RUNS_REORDERED: Mutant = Mutant("older runs hide newer ones");
 pub const KEY_NOT_IN_FILTER: Mutant = Mutant("a filter has a false negative");
 /// A fold drops its runs after one step.
 pub const FOLD_INTERRUPTED: Mutant = Mutant("an unfinished fold drops its runs");
+/// Every background job submits its I/O as soon as it can.
+pub const BUDGET_IGNORED: Mutant = Mutant("background I/O ignores the drive's budget");
+/// All replicas zero-fill a segment as soon as it is wanted.
+pub const FILLED_AT_ONCE: Mutant = Mutant("a segment is filled before that is due");

@@ -1,4 +1,4 @@
-//! Pacing of flushes and checkpoints. A [`Slicer`] yields to requests after each time slice. A [`Pacer`] also pauses
+//! The CPU share of flushes and checkpoints. A [`Slicer`] yields to requests after each time slice. A [`Pacer`] also pauses
 //! between bursts of slices, the less the more urgent its work is.
 
 use evenkeel_host::{Disk, Runtime, Slicer, Urgency};

@@ -1,5 +1,6 @@
 //! All of the crate's tests in one binary, so that the generic code is compiled once.
 
+mod background;
 mod checkpoints;
 mod common;
 mod crash;

@@ -170,14 +170,13 @@ fn batched_entries_keep_the_queue_bounded() {
 }
 
 #[test]
-fn segment_creation_is_unpaced_only_if_records_wait() {
+fn records_wait_for_a_segment_that_is_being_created() {
     let (runtime, disk, engine) = started_with(config());
     runtime.run_ready();
     disk.set_automatic(false);
     disk.hold_all();
     let mut slot = 0;
     while engine.statistics().frames_queued == 0 {
-        assert_eq!(disk.hurried(), None, "so far the log has room");
         slot += 1;
         assert!(slot < 100, "no file is missing");
         drop(engine.append_next(P1, put(slot, "k", &[1; 6000])).unwrap());
@@ -187,12 +186,12 @@ fn segment_creation_is_unpaced_only_if_records_wait() {
             runtime.run_ready();
         }
     }
-    let awaited = disk.hurried().expect("the log says what it waits for");
-    assert!(!disk.file_ids().contains(&awaited));
+    // Time stands still, so the fill must not wait for a timer.
+    let files = disk.file_ids().len();
     while disk.complete_oldest() {
         runtime.run_ready();
     }
-    assert_eq!((disk.file_ids().contains(&awaited), engine.statistics().frames_queued), (true, 0));
+    assert_eq!((disk.file_ids().len() > files, engine.statistics().frames_queued), (true, 0));
 }
 
 #[test]

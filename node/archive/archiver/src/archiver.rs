@@ -14,7 +14,6 @@
 use crate::collector::Collector;
 use crate::context::{ArchiveContext, Settings};
 use crate::counts::Counts;
-use crate::pacer::Pacer;
 use crate::request::RebuildLimit;
 use crate::restore::Loads;
 use crate::shutdown::Shutdown;
@@ -66,7 +65,6 @@ impl<D: Disk, R: Runtime> Archiver<D, R> {
             log: RefCell::new(Collector::new(runtime.clone(), settings.every)),
             failed_ns: Cell::new(None),
             is_failing: Cell::new(false),
-            pacer: Pacer::new(runtime.clone()),
             closing: Shutdown::default(),
             runtime,
             settings,

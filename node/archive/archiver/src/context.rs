@@ -4,7 +4,6 @@ use crate::collector::{Buffering, Collector, PartitionInfo};
 use crate::counts::{Counts, add};
 use crate::limits::POLL_EVERY;
 use crate::names::Folder;
-use crate::pacer::Pacer;
 use crate::request::{RebuildError, RebuildLimit, RebuildRequest};
 use crate::shutdown::Shutdown;
 use crate::store_proxy::StoreProxy;
@@ -59,7 +58,6 @@ pub(crate) struct ArchiveContext<D: Disk, R: Runtime> {
     /// When the store last failed, and whether no request has succeeded since.
     pub failed_ns: Cell<Option<u64>>,
     pub is_failing: Cell<bool>,
-    pub pacer: Pacer<R>,
     pub closing: Shutdown,
 }
 

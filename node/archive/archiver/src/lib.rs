@@ -18,7 +18,6 @@ mod conversion;
 mod counts;
 mod gap_check;
 mod log_run;
-mod pacer;
 mod restore;
 mod shutdown;
 mod snapshot_writer;

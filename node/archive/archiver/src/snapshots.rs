@@ -14,7 +14,7 @@ use bytes::Bytes;
 use evenkeel_host::{Disk, ObjectError, Runtime};
 use evenkeel_model::{Generation, PartitionId, Slot, Timestamp};
 use evenkeel_partition::{Job, Partition};
-use evenkeel_storage::{KeyAndImage, Pinned, Position, ReadError, TooManyFrozen, attributed};
+use evenkeel_storage::{IoClass, KeyAndImage, Pinned, Position, ReadError, TooManyFrozen, attributed};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
@@ -151,8 +151,8 @@ impl<D: Disk, R: Runtime> Content<D, R> {
                 return Ok(Some(item));
             }
             let Some(lower) = self.next.take() else { return Ok(None) };
-            context.pacer.before(CONTENT_PAGE_BYTES).await;
-            let page = self.pinned.items_from(&lower, CONTENT_PAGE_BYTES).await?;
+            let read = self.pinned.items_from(&lower, CONTENT_PAGE_BYTES);
+            let page = context.engine.background().run_as(IoClass::Archive, read).await?;
             let last = page.items.last().filter(|_| page.more);
             self.next = last.map(|(key, _)| [&key[..], &[0]].concat());
             self.page = page.items.into_iter();

@@ -434,7 +434,6 @@ impl<D: Disk, R: Runtime> Uploader<D, R> {
         }
         while !rest.is_empty() {
             let bytes = first_records(rest, &self.context.runtime).await;
-            self.context.pacer.before(bytes).await;
             let buffer = self.object_buffers.borrow_mut().take(log_object_bytes(bytes)).unwrap_or_default();
             let (name, object) = encode_log_in(buffer, folder, generation, at, &rest[..bytes], || {
                 self.context.runtime.yield_if_due()

@@ -198,7 +198,7 @@ impl<D: Disk, R: Runtime> Ttl<'_, D, R> {
         let (_, upper) = self.partition.system.rows(SystemRow::Due);
         let (lower, upper) = (from.row(&self.partition.system), Some(upper));
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: usize::MAX };
-        let page = self.partition.read_rows(rows).await?;
+        let page = self.partition.read_rows_in_background(rows).await?;
         Ok(page.items.iter().filter_map(|(key, _)| ExpiredRow::parse(&self.partition.system, key)).collect())
     }
 

@@ -121,6 +121,11 @@ impl Core {
         CoreRuntime::new(self.queue, Priority::Foreground, self.origin_ns)
     }
 
+    /// The origin of this core's [clock](evenkeel_host::Runtime::now_ns), on a clock that all cores share.
+    pub fn origin_ns(&self) -> u64 {
+        self.origin_ns
+    }
+
     /// The executor for background tasks, which get a small share of the core while there are requests.
     pub fn background(&self) -> CoreRuntime {
         CoreRuntime::new(self.queue, Priority::Background, self.origin_ns)
@@ -134,7 +139,7 @@ impl Core {
 
     /// Opens a shard's data directory, creating it if needed.
     pub async fn open_disk(&self, directory: &Path, config: DiskConfig) -> Result<CoreDisk, OpenError> {
-        CoreDisk::open(Rc::clone(&self.reactor), self.background(), self.backend, directory, config).await
+        CoreDisk::open(Rc::clone(&self.reactor), self.backend, directory, config).await
     }
 
     /// Binds a UDP socket polled by this core.

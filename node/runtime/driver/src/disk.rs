@@ -11,24 +11,22 @@ use crate::{
     buffer::{BufferPool, IoBuffer},
     caching::Caching,
     files,
-    limits::{ZERO_SLICE_BYTES, ZERO_SLICES_IN_FLIGHT},
+    limits::SELF_TEST_FILE_BYTES,
     reactor::{OpenFile, Reactor, WriteMode},
-    runtime::CoreRuntime,
     self_test::{self, Effort, SelfTest},
     slabs::Slabs,
     sparse,
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime, runtime::yield_now};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, FillPace, runtime::yield_now};
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     fs::File,
     future::Future,
     io,
     ops::Range,
     path::{Path, PathBuf},
     rc::Rc,
-    time::Duration,
 };
 
 /// How an append becomes durable.
@@ -64,11 +62,8 @@ struct Inner {
     caching: Caching,
     pool: Rc<BufferPool>,
     slabs: Rc<Slabs>,
-    background: CoreRuntime,
     helper: BlockingThread,
     files: RefCell<BTreeMap<FileId, Rc<OpenFile>>>,
-    /// The last file whose creation a caller was blocked on.
-    hurried: Cell<Option<FileId>>,
     /// Whether new file space is left unallocated.
     is_sparse: Cell<bool>,
     /// False once the device has rejected a read of less than a block.
@@ -82,7 +77,6 @@ struct Inner {
 impl CoreDisk {
     pub(crate) async fn open(
         reactor: Rc<Reactor>,
-        background: CoreRuntime,
         backend: IoBackend,
         directory: &Path,
         config: DiskConfig,
@@ -94,7 +88,7 @@ impl CoreDisk {
             let lock = files::open_directory(&owned)?;
             let wal = files::wal(&owned);
             let caching = Caching::choose(backend, &wal);
-            match files::create_unnamed(&wal, ZERO_SLICE_BYTES as u64, caching) {
+            match files::create_unnamed(&wal, SELF_TEST_FILE_BYTES as u64, caching) {
                 Ok(scratch) => Ok((lock, caching, Some(scratch))),
                 // A node must start even on a full disk; it then skips the test.
                 Err(source) if source.kind() == io::ErrorKind::StorageFull => Ok((lock, caching, None)),
@@ -125,17 +119,15 @@ impl CoreDisk {
             SyncStrategy::Dsync => WriteMode::Dsync,
         };
         let directory = directory.to_owned();
-        let (slabs, files, hurried) = Default::default();
+        let (slabs, files) = Default::default();
         let inner = Inner {
             directory,
             reactor,
             caching,
             pool,
             slabs,
-            background,
             helper,
             files,
-            hurried,
             is_sparse: Cell::new(false),
             reads_sectors: Cell::new(true),
             append_mode,
@@ -187,20 +179,15 @@ impl Inner {
         Ok(self.is_sparse.get())
     }
 
-    async fn create(&self, file: FileId, bytes: u64) -> io::Result<()> {
+    async fn create(&self, file: FileId, bytes: u64, pace: &impl FillPace) -> io::Result<()> {
         if self.try_sparse(move |directory| sparse::create(directory, file, bytes)).await? {
             return self.file(file).map(drop);
         }
         let (directory, caching) = (self.directory.clone(), self.caching);
-        // Startup blocks on the first file. Later files are preallocated at lower priority than requests, unless the
-        // WAL fills faster.
-        let first = self.files.borrow().is_empty();
         let created =
             self.helper.call(move || files::create_temporary(&directory, file, bytes, caching)).await?;
         let created = self.reactor.file(created);
-        let is_awaited = || self.hurried.get() == Some(file);
-        let in_flight_max = if first { ZERO_SLICES_IN_FLIGHT } else { 1 };
-        self.fill_with_zeros(&created, 0..bytes, in_flight_max, is_awaited).await?;
+        self.fill_with_zeros(&created, 0..bytes, pace).await?;
         self.reactor.sync(&created).await?;
         let directory = self.directory.clone();
         self.helper.call(move || files::publish(&directory, file)).await?;
@@ -208,13 +195,13 @@ impl Inner {
         Ok(())
     }
 
-    async fn extend(&self, file: FileId, bytes: Range<u64>) -> io::Result<()> {
+    async fn extend(&self, file: FileId, bytes: Range<u64>, pace: &impl FillPace) -> io::Result<()> {
         self.file(file)?;
         let hole = bytes.clone();
         if self.try_sparse(move |directory| sparse::extend(directory, file, hole)).await? {
             return Ok(());
         }
-        self.fill(file, &[bytes]).await
+        self.fill(file, &[bytes], pace).await
     }
 
     async fn punch_holes(&self, file: FileId, ranges: Vec<Range<u64>>) -> io::Result<()> {
@@ -235,46 +222,32 @@ impl Inner {
     }
 
     /// Allocates and zeroes byte ranges.
-    async fn fill(&self, file: FileId, ranges: &[Range<u64>]) -> io::Result<()> {
+    async fn fill(&self, file: FileId, ranges: &[Range<u64>], pace: &impl FillPace) -> io::Result<()> {
         let open = self.file(file)?;
         for bytes in ranges.iter().filter(|bytes| !bytes.is_empty()) {
             let (directory, reserved) = (self.directory.clone(), bytes.clone());
             self.helper.call(move || files::reserve(&directory, file, reserved)).await?;
-            self.fill_with_zeros(&open, bytes.clone(), 1, || false).await?;
+            self.fill_with_zeros(&open, bytes.clone(), pace).await?;
         }
         Ok(())
     }
 
-    /// Writes every block, so later writes change no metadata. With one slice in flight, each write is followed by an
-    /// equally long pause, using at most half the device's time. Pacing stops while a caller waits for the file.
-    async fn fill_with_zeros(
+    /// Writes every block, so later writes change no metadata.
+    async fn fill_with_zeros<P: FillPace>(
         &self,
         file: &Rc<OpenFile>,
         bytes: Range<u64>,
-        in_flight_max: usize,
-        is_awaited: impl Fn() -> bool,
+        pace: &P,
     ) -> io::Result<()> {
-        let mut buffers: Vec<_> = (0..in_flight_max).map(|_| IoBuffer::owned(ZERO_SLICE_BYTES)).collect();
-        let mut in_flight = VecDeque::with_capacity(in_flight_max);
-        let mut offset = bytes.start;
-        loop {
-            while offset < bytes.end
-                && let Some(buffer) = buffers.pop()
-            {
-                let slice = (bytes.end - offset).min(ZERO_SLICE_BYTES as u64) as usize;
-                in_flight.push_back(self.reactor.write(file, offset, buffer, slice, WriteMode::Plain));
-                offset += slice as u64;
-            }
-            let Some(write) = in_flight.pop_front() else { return Ok(()) };
-            let start_ns = self.background.now_ns();
-            let (written, buffer) = write.await;
+        let mut zeros = IoBuffer::owned(P::SLICE_BYTES);
+        for offset in bytes.clone().step_by(P::SLICE_BYTES) {
+            let slice = (bytes.end - offset).min(P::SLICE_BYTES as u64) as usize;
+            let write = async move { self.reactor.write(file, offset, zeros, slice, WriteMode::Plain).await };
+            let (written, buffer) = pace.write(slice, write).await;
             written?;
-            buffers.push(buffer);
-            if in_flight_max == 1 && !is_awaited() {
-                let took = Duration::from_nanos(self.background.now_ns() - start_ns);
-                self.background.sleep(took).await;
-            }
+            zeros = buffer;
         }
+        Ok(())
     }
 
     /// Submits a write immediately.
@@ -315,21 +288,17 @@ impl Disk for CoreDisk {
         listed.map_err(|error| DiskError::new("list", None, 0, &error))
     }
 
-    async fn create(&self, file: FileId, bytes: u64) -> Result<(), DiskError> {
+    async fn create(&self, file: FileId, bytes: u64, pace: &impl FillPace) -> Result<(), DiskError> {
         check_aligned(bytes, 0);
-        let created = self.inner.create(file, bytes).await;
+        let created = self.inner.create(file, bytes, pace).await;
         created.map_err(|error| DiskError::new("create", Some(file), 0, &error))
     }
 
-    fn hurry(&self, file: FileId) {
-        self.inner.hurried.set(Some(file));
-    }
-
-    async fn extend(&self, file: FileId, from: u64, to: u64) -> Result<(), DiskError> {
+    async fn extend(&self, file: FileId, from: u64, to: u64, pace: &impl FillPace) -> Result<(), DiskError> {
         check_aligned(from, 0);
         check_aligned(to, 0);
         assert!(from <= to, "a file grows");
-        let extended = self.inner.extend(file, from..to).await;
+        let extended = self.inner.extend(file, from..to, pace).await;
         extended.map_err(|error| DiskError::new("extend", Some(file), from, &error))
     }
 
@@ -338,8 +307,13 @@ impl Disk for CoreDisk {
         punched.map_err(|error| DiskError::new("punch", Some(file), first_offset(ranges), &error))
     }
 
-    async fn fill_holes(&self, file: FileId, ranges: &[Range<u64>]) -> Result<(), DiskError> {
-        let filled = self.inner.fill(file, ranges).await;
+    async fn fill_holes(
+        &self,
+        file: FileId,
+        ranges: &[Range<u64>],
+        pace: &impl FillPace,
+    ) -> Result<(), DiskError> {
+        let filled = self.inner.fill(file, ranges, pace).await;
         filled.map_err(|error| DiskError::new("allocation", Some(file), first_offset(ranges), &error))
     }
 

@@ -44,10 +44,8 @@ pub const RING_BUFFER_BYTES: usize = 256 * 1024;
 /// Memory that the kernel pins for a core: its registered buffers, and those of the executor in each of three rings.
 pub const PINNED_BYTES: usize = RING_BUFFERS * RING_BUFFER_BYTES + 3 * EXECUTOR_MEMORY_BYTES;
 
-/// Size of one write of zeros when a file is created.
-pub const ZERO_SLICE_BYTES: usize = 256 * 1024;
-/// Concurrent zero-fill writes for a directory's first file, which blocks startup.
-pub const ZERO_SLICES_IN_FLIGHT: usize = 4;
+/// Size of the self-test's file.
+pub const SELF_TEST_FILE_BYTES: usize = 256 * 1024;
 
 /// Number of appends that the self-test makes with each strategy.
 pub const SELF_TEST_APPENDS: usize = 50;
@@ -74,7 +72,7 @@ pub const RECEIVE_BYTES: usize = 64 * 1024;
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 const _: () = assert!(RING_BUFFER_BYTES.is_multiple_of(BLOCK_BYTES));
-const _: () = assert!(ZERO_SLICE_BYTES.is_multiple_of(BLOCK_BYTES));
+const _: () = assert!(SELF_TEST_FILE_BYTES.is_multiple_of(BLOCK_BYTES));
 // All pinned memory of three cores and the executors fits the usual memlock limit, with room for the rings.
 const _: () = assert!(3 * PINNED_BYTES as u64 <= MEMLOCK_BYTES_DEFAULT / 2);
 const _: () = assert!(RING_COMPLETIONS.is_power_of_two() && RING_COMPLETIONS >= 2 * RING_ENTRIES);

@@ -7,7 +7,7 @@ use crate::{
     diagnostics::{self, Finding},
     disk::SyncStrategy,
     files::{self, nearest_existing},
-    limits::ZERO_SLICE_BYTES,
+    limits::SELF_TEST_FILE_BYTES,
     reactor::Reactor,
     self_test::{self, Effort},
     system, wake,
@@ -34,7 +34,7 @@ pub fn probe_core(directory: &Path, backend: IoBackend) -> Result<Vec<Finding>, 
 async fn measure(reactor: &Rc<Reactor>, directory: &Path, caching: Caching) -> io::Result<Vec<Finding>> {
     let wake_up = wake::self_test(reactor).await?;
     let mut found = vec![diagnostics::wake_ups(wake_up, &system::kernel_release())];
-    match files::create_unnamed(directory, ZERO_SLICE_BYTES as u64, caching) {
+    match files::create_unnamed(directory, SELF_TEST_FILE_BYTES as u64, caching) {
         Ok(scratch) => match self_test::run(reactor, &reactor.file(scratch.into()), Effort::THOROUGH).await {
             Ok(test) => {
                 let is_in_memory = system::is_memory_backed(directory);

@@ -7,7 +7,8 @@
 use crate::{
     disk::SyncStrategy,
     limits::{
-        SELF_TEST_APPENDS, SELF_TEST_TIME_MS, THOROUGH_TEST_APPENDS, THOROUGH_TEST_TIME_MS, ZERO_SLICE_BYTES,
+        SELF_TEST_APPENDS, SELF_TEST_FILE_BYTES, SELF_TEST_TIME_MS, THOROUGH_TEST_APPENDS,
+        THOROUGH_TEST_TIME_MS,
     },
     reactor::{OpenFile, Reactor, WriteMode},
     wake,
@@ -68,8 +69,9 @@ impl Effort {
 /// Fills the scratch file with zeros, then times appends into it.
 pub async fn run(reactor: &Rc<Reactor>, scratch: &Rc<OpenFile>, effort: Effort) -> io::Result<SelfTest> {
     let start = Instant::now();
-    let zeros = reactor.pool().buffer(ZERO_SLICE_BYTES);
-    let (written, mut buffer) = reactor.write(scratch, 0, zeros, ZERO_SLICE_BYTES, WriteMode::Linked).await;
+    let zeros = reactor.pool().buffer(SELF_TEST_FILE_BYTES);
+    let (written, mut buffer) =
+        reactor.write(scratch, 0, zeros, SELF_TEST_FILE_BYTES, WriteMode::Linked).await;
     written?;
     let mut samples: [Vec<u64>; 2] = std::array::from_fn(|_| Vec::with_capacity(effort.appends_max));
     for append in 0..effort.appends_max {
@@ -77,7 +79,7 @@ pub async fn run(reactor: &Rc<Reactor>, scratch: &Rc<OpenFile>, effort: Effort) 
             break;
         }
         for (mode, samples) in [WriteMode::Linked, WriteMode::Dsync].into_iter().zip(&mut samples) {
-            let offset = (append * BLOCK_BYTES % ZERO_SLICE_BYTES) as u64;
+            let offset = (append * BLOCK_BYTES % SELF_TEST_FILE_BYTES) as u64;
             let begin = Instant::now();
             let (written, back) = reactor.write(scratch, offset, buffer, BLOCK_BYTES, mode).await;
             written?;

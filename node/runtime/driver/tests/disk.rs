@@ -4,7 +4,7 @@ use crate::{directory, on_a_core};
 use evenkeel_driver::{
     Core, CoreDisk, DiskConfig, IoBackend, OpenError, SyncStrategy, limits::RING_BUFFER_BYTES,
 };
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Unpaced};
 use std::{
     future::{Future, poll_fn},
     path::Path,
@@ -44,7 +44,7 @@ fn appends_are_read_back_after_reopening(backend: IoBackend) {
             move |core| async move {
                 let disk = open(&core, &path, Some(strategy)).await;
                 assert_eq!(disk.strategy(), strategy);
-                disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
+                disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
                 let mut offset = 0;
                 for (number, blocks) in [(1u8, 1), (2, 2), (3, 63), (4, 64)] {
                     let mut buffer = disk.buffer(RING_BUFFER_BYTES);
@@ -76,7 +76,7 @@ fn appends_are_read_back_after_reopening(backend: IoBackend) {
 
 fn adjacent_buffers_of_any_lengths_are_filled_together(backend: IoBackend) {
     with_disk(backend, directory().path(), |disk| async move {
-        disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
+        disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
         let mut written = disk.page_buffer(16 * BLOCK_BYTES);
         written.copy_from_slice(&(0..16).flat_map(|number| block(number, 1)).collect::<Vec<_>>());
         disk.write(SEGMENT, 0, written).await.unwrap();
@@ -95,7 +95,7 @@ fn adjacent_buffers_of_any_lengths_are_filled_together(backend: IoBackend) {
 fn batched_operations_all_complete(backend: IoBackend) {
     const WRITES: usize = 200;
     with_disk(backend, directory().path(), |disk| async move {
-        disk.create(FileId::Pages, (WRITES * BLOCK_BYTES) as u64).await.unwrap();
+        disk.create(FileId::Pages, (WRITES * BLOCK_BYTES) as u64, &Unpaced).await.unwrap();
         let write = |number: usize| {
             let mut buffer = disk.page_buffer(BLOCK_BYTES);
             buffer.copy_from_slice(&block(number as u8, 1));
@@ -116,7 +116,7 @@ fn batched_operations_all_complete(backend: IoBackend) {
 
 fn concurrent_reads_all_complete(backend: IoBackend) {
     with_disk(backend, directory().path(), |disk| async move {
-        disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
+        disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
         for count in 1..20_u64 {
             let read = |number| {
                 Box::pin(disk.read(SEGMENT, number * BLOCK_BYTES as u64, disk.page_buffer(BLOCK_BYTES)))
@@ -144,7 +144,7 @@ fn appends_are_submitted_even_if_never_awaited(backend: IoBackend) {
     let path = directory.path().to_owned();
     on_a_core(backend, move |core| async move {
         let disk = open(&core, &path, None).await;
-        disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
+        disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
         let mut waiting = Vec::new();
         for number in 0..16u8 {
             let mut buffer = disk.buffer(BLOCK_BYTES);
@@ -173,7 +173,7 @@ fn appends_are_submitted_even_if_never_awaited(backend: IoBackend) {
 fn an_executor_may_end_with_appends_in_flight(backend: IoBackend) {
     let directory = directory();
     with_disk(backend, directory.path(), |disk| async move {
-        disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
+        disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
         for number in 0..8 {
             let mut buffer = disk.buffer(RING_BUFFER_BYTES);
             buffer.fill(7);
@@ -210,11 +210,11 @@ fn errors_name_the_operation_and_location(backend: IoBackend) {
     with_disk(backend, directory().path(), |disk| async move {
         let missing = disk.read(SEGMENT, 0, disk.buffer(BLOCK_BYTES)).await.unwrap_err();
         assert_eq!((missing.operation, missing.source.kind), ("read", std::io::ErrorKind::NotFound));
-        disk.create(SEGMENT, 2 * BLOCK_BYTES as u64).await.unwrap();
+        disk.create(SEGMENT, 2 * BLOCK_BYTES as u64, &Unpaced).await.unwrap();
         let past_the_end =
             disk.read(SEGMENT, BLOCK_BYTES as u64, disk.buffer(2 * BLOCK_BYTES)).await.unwrap_err();
         assert_eq!((past_the_end.file, past_the_end.offset), (Some(SEGMENT), BLOCK_BYTES as u64));
-        let again = disk.create(SEGMENT, BLOCK_BYTES as u64).await.unwrap_err();
+        let again = disk.create(SEGMENT, BLOCK_BYTES as u64, &Unpaced).await.unwrap_err();
         assert_eq!((again.operation, again.source.kind), ("create", std::io::ErrorKind::AlreadyExists));
     });
 }
@@ -230,10 +230,10 @@ fn the_self_test_chooses_a_strategy_and_reports_what_it_saw(backend: IoBackend) 
         assert_eq!(test.chosen, disk.strategy());
         assert!(test.appends > 0 && test.linked.p50_ns > 0 && test.dsync.tail_ns >= test.dsync.p50_ns);
         let start = Instant::now();
-        disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
+        disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
         let first = start.elapsed();
         let start = Instant::now();
-        disk.create(FileId::Segment(2), SEGMENT_BYTES).await.unwrap();
+        disk.create(FileId::Segment(2), SEGMENT_BYTES, &Unpaced).await.unwrap();
         println!("first file of 8 MiB made in {first:?}, second, paced, in {:?}", start.elapsed());
     });
 }
@@ -244,17 +244,17 @@ fn the_page_file_is_created_zero_extended_and_reopened(backend: IoBackend) {
     let step = 64 * BLOCK_BYTES as u64;
     on_a_core(backend, move |core| async move {
         let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
-        disk.create(SEGMENT, SEGMENT_BYTES).await.unwrap();
-        disk.create(FileId::Pages, step).await.unwrap();
+        disk.create(SEGMENT, SEGMENT_BYTES, &Unpaced).await.unwrap();
+        disk.create(FileId::Pages, step, &Unpaced).await.unwrap();
         let mut buffer = disk.page_buffer(BLOCK_BYTES);
         buffer.fill(7);
         disk.write(FileId::Pages, step - BLOCK_BYTES as u64, buffer).await.unwrap();
-        disk.extend(FileId::Pages, step, 3 * step).await.unwrap();
+        disk.extend(FileId::Pages, step, 3 * step, &Unpaced).await.unwrap();
         // The remains of an interrupted growth are overwritten with zeros.
         let mut buffer = disk.page_buffer(BLOCK_BYTES);
         buffer.fill(8);
         disk.write(FileId::Pages, 2 * step, buffer).await.unwrap();
-        disk.extend(FileId::Pages, 2 * step, 3 * step).await.unwrap();
+        disk.extend(FileId::Pages, 2 * step, 3 * step, &Unpaced).await.unwrap();
         drop(disk);
         let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
         let mut files = disk.files().await.unwrap();
@@ -282,17 +282,17 @@ fn a_hole_outlasts_growth_and_restarts_until_it_is_filled(backend: IoBackend) {
         let allocated_mib = || std::os::unix::fs::MetadataExt::blocks(&metadata()) * 512 / MIB;
         let holes = [0..MIB, 2 * MIB..3 * MIB];
         let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
-        disk.create(FileId::Pages, 3 * MIB).await.unwrap();
+        disk.create(FileId::Pages, 3 * MIB, &Unpaced).await.unwrap();
         let mut buffer = disk.page_buffer(BLOCK_BYTES);
         buffer.fill(7);
         let buffer = disk.write(FileId::Pages, MIB, buffer).await.unwrap();
         disk.punch_holes(FileId::Pages, &holes).await.unwrap();
         assert_eq!(disk.holes(FileId::Pages).await.unwrap(), holes);
-        disk.extend(FileId::Pages, 3 * MIB, 4 * MIB).await.unwrap();
+        disk.extend(FileId::Pages, 3 * MIB, 4 * MIB, &Unpaced).await.unwrap();
         drop(disk);
         let disk = open(&core, &path, Some(SyncStrategy::Linked)).await;
         assert_eq!((disk.holes(FileId::Pages).await.unwrap(), allocated_mib()), (holes.to_vec(), 2));
-        disk.fill_holes(FileId::Pages, &holes).await.unwrap();
+        disk.fill_holes(FileId::Pages, &holes, &Unpaced).await.unwrap();
         assert_eq!((disk.holes(FileId::Pages).await.unwrap(), allocated_mib()), (vec![], 4));
         assert_eq!(disk.read(FileId::Pages, MIB, buffer).await.unwrap()[..], [7; BLOCK_BYTES]);
     });
@@ -306,7 +306,7 @@ fn a_linked_write_reports_its_outcome_once(backend: IoBackend) {
             }
             let directory = directory();
             let disk = open(&core, directory.path(), Some(SyncStrategy::Linked)).await;
-            disk.create(SEGMENT, BLOCK_BYTES as u64).await.unwrap();
+            disk.create(SEGMENT, BLOCK_BYTES as u64, &Unpaced).await.unwrap();
             let append = |offset| disk.append(SEGMENT, offset, disk.buffer(BLOCK_BYTES), BLOCK_BYTES);
             for _ in 0..100 {
                 append(0).await.unwrap();

@@ -2,7 +2,7 @@
 
 use crate::{directory, on_a_core};
 use evenkeel_driver::{Core, DiskConfig, IoBackend, Readiness, ReceiveBatch, SyncStrategy};
-use evenkeel_host::{Disk, FileId, Runtime, Urgency};
+use evenkeel_host::{Disk, FileId, Runtime, Unpaced, Urgency};
 use std::{
     cell::{Cell, RefCell},
     future::poll_fn,
@@ -78,7 +78,7 @@ fn a_core_that_never_sleeps_polls_sockets_disks_mailboxes_and_timers(backend: Io
         // Files are opened on another thread, which answers through the mailbox.
         let (directory, config) = (directory(), DiskConfig { strategy: Some(SyncStrategy::Linked) });
         let disk = core.open_disk(directory.path(), config).await.unwrap();
-        disk.create(FileId::Pages, 4096).await.unwrap();
+        disk.create(FileId::Pages, 4096, &Unpaced).await.unwrap();
     });
 }
 

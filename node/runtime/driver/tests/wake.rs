@@ -2,7 +2,7 @@
 
 use crate::{directory, on_a_core};
 use evenkeel_driver::{DiskConfig, IoBackend};
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Unpaced};
 use std::time::Duration;
 
 const WAKE_UPS: usize = 100;
@@ -30,7 +30,7 @@ fn a_write_after_a_packet_wakes_a_sleeping_core(backend: IoBackend) {
     on_a_core(backend, |core| async move {
         let (directory, mut alarm) = (directory(), core.alarm().unwrap());
         let disk = core.open_disk(directory.path(), DiskConfig::default()).await.unwrap();
-        disk.create(FileId::Pages, BLOCK_BYTES as u64).await.unwrap();
+        disk.create(FileId::Pages, BLOCK_BYTES as u64, &Unpaced).await.unwrap();
         let measure = async || {
             let sent = alarm.ring().await.unwrap();
             disk.write(FileId::Pages, 0, disk.buffer(BLOCK_BYTES)).await.unwrap();

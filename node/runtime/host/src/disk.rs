@@ -41,6 +41,27 @@ impl fmt::Display for FileId {
     }
 }
 
+/// Decides when each slice of a zero-fill is written.
+pub trait FillPace {
+    /// The size of a slice.
+    const SLICE_BYTES: usize = BURST_BYTES;
+
+    /// Runs the write of one slice, which must submit nothing before it is polled.
+    fn write<T>(&self, bytes: usize, write: impl Future<Output = T>) -> impl Future<Output = T>;
+}
+
+/// Fills at the device's full speed, for a shard that serves no requests yet.
+#[derive(Clone, Copy, Debug)]
+pub struct Unpaced;
+
+impl FillPace for Unpaced {
+    const SLICE_BYTES: usize = 4 * BURST_BYTES;
+
+    fn write<T>(&self, _: usize, write: impl Future<Output = T>) -> impl Future<Output = T> {
+        write
+    }
+}
+
 /// The files of one shard. Offsets and lengths are bytes and multiples of [`BLOCK_BYTES`].
 pub trait Disk: Clone + 'static {
     /// Owned memory, aligned to [`BLOCK_BYTES`].
@@ -58,17 +79,25 @@ pub trait Disk: Clone + 'static {
 
     /// Creates a file of `bytes` zeros, by real writes in paced slices. File and directory entry are durable when the
     /// future resolves; until then the file is not among [`files`](Disk::files).
-    fn create(&self, file: FileId, bytes: u64) -> impl Future<Output = Result<(), DiskError>>;
-
-    /// Disables pacing for a file being [created](Disk::create), because a caller is waiting for it.
-    fn hurry(&self, _file: FileId) {}
+    fn create(
+        &self,
+        file: FileId,
+        bytes: u64,
+        pace: &impl FillPace,
+    ) -> impl Future<Output = Result<(), DiskError>>;
 
     /// Fills `file` with zeros from byte `from` to byte `to`, by real writes in paced slices, and makes it longer if it
     /// ends before `to`. Zeros and length are durable after the next [`sync`](Disk::sync). A crash before that may
     /// leave any length in between, and the same call completes the work.
     ///
     /// It must not sync by itself: Linux reports a lost write to only one sync, which the file's owner has to see.
-    fn extend(&self, file: FileId, from: u64, to: u64) -> impl Future<Output = Result<(), DiskError>>;
+    fn extend(
+        &self,
+        file: FileId,
+        from: u64,
+        to: u64,
+        pace: &impl FillPace,
+    ) -> impl Future<Output = Result<(), DiskError>>;
 
     /// Returns byte ranges of `file` to the file system. They must be [filled](Disk::fill_holes) before they are written.
     /// After a crash or an error, any part of them may be a hole; after [`io::ErrorKind::Unsupported`], none is.
@@ -82,10 +111,15 @@ pub trait Disk: Clone + 'static {
 
     /// Allocates and zeroes byte ranges inside `file`, so that writes to them succeed on a full disk. Like
     /// [`extend`](Disk::extend), it does not sync.
-    fn fill_holes(&self, file: FileId, ranges: &[Range<u64>]) -> impl Future<Output = Result<(), DiskError>> {
+    fn fill_holes(
+        &self,
+        file: FileId,
+        ranges: &[Range<u64>],
+        pace: &impl FillPace,
+    ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
             for range in ranges {
-                self.extend(file, range.start, range.end).await?;
+                self.extend(file, range.start, range.end, pace).await?;
             }
             Ok(())
         }

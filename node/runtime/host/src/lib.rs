@@ -16,7 +16,9 @@ pub mod random;
 pub mod runtime;
 mod slicer;
 
-pub use disk::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, SECTOR_BYTES, SystemError};
+pub use disk::{
+    BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, FillPace, SECTOR_BYTES, SystemError, Unpaced,
+};
 pub use histogram::{Histogram, HistogramSnapshot};
 pub use objects::{ObjectError, ObjectInfo, ObjectListing, Objects};
 pub use runtime::{Mutant, Runtime, Urgency};

@@ -23,6 +23,7 @@ use super::consistency_trees::ConsistencyTrees;
 use super::damage::{ContentVersion, DamageTracker};
 use super::scrub::Scrubber;
 use super::state::{EngineState, write_state};
+use crate::background::IoClass;
 use crate::partition::frozen::{ConsistencyPoint, Frozen};
 use crate::partitions::Partitions;
 use crate::{
@@ -102,7 +103,8 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         async move {
             let (flushing, of, in_flight) = begun?;
             let writer = &in_flight.writer;
-            let flushed = attributed(id, writer.run_flush(flushing)).await;
+            let flush = writer.state.pages.background().run_as(IoClass::Flush, writer.run_flush(flushing));
+            let flushed = attributed(id, flush).await;
             if let Some(error) = flushed.as_ref().err().and_then(CheckpointError::unreadable) {
                 writer.damage.on_error(of, error);
                 in_flight.back_off();

@@ -5,6 +5,7 @@
 
 use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
+use crate::background::IoClass;
 use crate::limits::{RECLAIM_PAUSE_NS_MAX, SPACE_POLL_INTERVAL};
 use evenkeel_host::{BLOCK_BYTES, Disk, Runtime};
 use std::{cell::Cell, ops::Range, rc::Rc, time::Duration};
@@ -87,7 +88,11 @@ impl<D: Disk, R: Runtime> Defragmenter<D, R> {
             }
             let Some(mut rewrite) = self.trees.begin_rewrite(id) else { continue };
             let root = rewrite.root;
-            let moved = crate::attributed(id, rewrite.flush(0).move_out_of(root, &window)).await;
+            let moved = crate::attributed(
+                id,
+                state.pages.background().run_as(IoClass::Fold, rewrite.flush(0).move_out_of(root, &window)),
+            )
+            .await;
             let moved = moved.inspect_err(|error| rewrite.on_error(error))?;
             if moved != Some(root) {
                 rewrite.install(moved, u64::MAX).await?;

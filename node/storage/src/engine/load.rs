@@ -8,6 +8,7 @@ use super::checkpoint::TreeWriter;
 use super::checkpoint::error::CheckpointError;
 use super::state::write_state;
 use super::{KeyAndImage, Position};
+use crate::background::IoClass;
 use crate::{
     space::{Batch, LogPosition, ManifestRow, RootReference},
     tree::{self, LoadFault},
@@ -135,10 +136,14 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let place = self.layout(id);
         let state = Rc::clone(&self.state);
         let pace = self.state.pace(move || state.pressure().max(LOAD_PRESSURE));
-        let root = tree::load(&mut batch, place, &pace, next).await.map_err(|fault| match fault {
-            LoadFault::OutOfOrder(key) => LoadError::OutOfOrder { key: Box::from(&*key) },
-            LoadFault::Space(error) => CheckpointError::from(error).into(),
-        })?;
+        let load = tree::load(&mut batch, place, &pace, next);
+        let root =
+            self.state.pages.background().run_as(IoClass::Snapshot, load).await.map_err(
+                |fault| match fault {
+                    LoadFault::OutOfOrder(key) => LoadError::OutOfOrder { key: Box::from(&*key) },
+                    LoadFault::Space(error) => CheckpointError::from(error).into(),
+                },
+            )?;
         Ok(Content { batch, root })
     }
 

@@ -19,7 +19,7 @@ use crate::wal::recovery::{End, Identity, RecoveredWal, recover, recover_from};
 use crate::wal::salvage::salvage;
 use crate::wal::segment::SegmentRing;
 use crate::wal::{WalConfig, writer};
-use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime, Unpaced};
 use std::{cell::RefCell, io, rc::Rc};
 
 /// Space for the first frame of a run, the frame that covers it, and one that releases segments.
@@ -112,11 +112,13 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
         let started = log.commits.wait(found.last + 1);
         let log = Rc::new(RefCell::new(log));
         log.borrow_mut().records.set_budget(partitions.bytes_max());
-        runtime.spawn(writer::run(disk, runtime.clone(), Rc::clone(&log)));
+        runtime.spawn(writer::run(disk, runtime.clone(), Rc::clone(pages.background()), Rc::clone(&log)));
         let partitions = RefCell::new(partitions);
         let (refusals, flush_counts, was_full) = Default::default();
         let state = EngineState { runtime, log, partitions, pages, limits, refusals, flush_counts, was_full };
         let engine = Engine::assemble(Rc::new(state), bookmarks.scrub);
+        let state = Rc::downgrade(&engine.inner.state);
+        engine.background().follow_pressure(move || state.upgrade().map_or(1.0, |state| state.pressure()));
         engine.inner.key_rotation.start_key_rotation();
         engine.inner.reclaimer.watch();
         match started.await {
@@ -205,7 +207,7 @@ async fn find_space<D: Disk>(
     let end = found.end.filter(|end| end.offset + RESUME_BYTES_MIN <= wal.segment_bytes);
     // Even a full WAL gets a segment: without space nothing could be dropped.
     let file = FileId::Segment(found.file_next);
-    let Err(error) = disk.create(file, wal.segment_bytes).await else {
+    let Err(error) = disk.create(file, wal.segment_bytes, &Unpaced).await else {
         found.file_next += 1;
         found.free.push(file);
         return Ok(None);

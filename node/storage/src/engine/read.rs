@@ -14,6 +14,7 @@ use super::damage::DamageTracker;
 use super::scans::Scans;
 use super::state::EngineState;
 use super::{LatestImage, Page, RangeQuery, damage::ContentVersion};
+use crate::background::IoClass;
 use crate::{
     error::{ReadError, TooManyFrozen},
     key_bounds::KeyBounds,
@@ -288,6 +289,11 @@ impl<D: Disk, R: Runtime> Pinned<D, R> {
     /// # Errors
     /// A page could not be read.
     pub async fn items_from(&self, lower: &[u8], memory_bytes: usize) -> Result<Page, ReadError> {
+        let queue = self.reader.state.pages.background();
+        queue.run_as(queue.current().unwrap_or(IoClass::Snapshot), self.read_page(lower, memory_bytes)).await
+    }
+
+    async fn read_page(&self, lower: &[u8], memory_bytes: usize) -> Result<Page, ReadError> {
         let mut rest = RemainingRange { lower: lower.to_vec(), upper: None, reverse: false, leaf: None };
         rest.clip_to(self.memtable.clip());
         let mut page = PageBuilder::new(usize::MAX, u64::MAX, memory_bytes);

@@ -14,6 +14,7 @@ use super::checkpoint::schedule::Schedule;
 use super::damage::{ContentVersion, DamageTracker};
 use super::frames::frame_at;
 use super::state::EngineState;
+use crate::background::IoClass;
 use crate::{
     attribution::attributed,
     limits::{
@@ -341,11 +342,15 @@ impl<'a, D: Disk, R: Runtime, P: Fn() -> u64, F: FnMut(&ScrubFault)> Round<'a, D
         self.found.insert(place, fault);
     }
 
-    /// Applies the rate limit to bytes just read. A rate of 0 ends the walk, which would otherwise pin obsolete pages.
+    /// Charges bytes just read to the drive's budget and the rate limit. A rate of 0 ends the walk, which would otherwise
+    /// pin obsolete pages.
     async fn throttle(&mut self, bytes: usize) -> Option<()> {
         self.scrubber.progress.borrow_mut().counts.bytes += bytes as u64;
+        let began_ns = self.scrubber.state.runtime.now_ns();
+        self.scrubber.state.pages.background().admit(IoClass::Scrub, bytes).await;
+        let waited_ns = self.scrubber.state.runtime.now_ns().saturating_sub(began_ns);
         let cost_ns = (bytes as u128 * 1_000_000_000).checked_div((self.bytes_per_second)().into())? as u64;
-        self.owed_ns = self.owed_ns.saturating_add(cost_ns);
+        self.owed_ns = self.owed_ns.saturating_add(cost_ns).saturating_sub(waited_ns);
         if self.owed_ns >= SCRUB_SLEEP_NS_MIN {
             return self.settle().await;
         }

@@ -16,6 +16,7 @@ use super::checkpoint::{FlushGuard, ReclaimGuard, TreeWriter};
 use super::damage::ContentVersion;
 use super::freeze::freeze;
 use super::state::write_state;
+use crate::background::IoClass;
 use crate::partition::frozen::Frozen;
 use crate::{
     attribution::attributed,
@@ -89,7 +90,12 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
             let (splitting, whole, _parts) = begun?;
             let (writer, incarnation) = (&whole.writer, whole.incarnation);
             // The parent is gone, so work on the shared tree is attributed to its first child.
-            let cut = attributed(splitting.parts[0].of.id, writer.run_split(splitting)).await;
+            let queue = writer.state.pages.background();
+            let cut = attributed(
+                splitting.parts[0].of.id,
+                queue.run_as(IoClass::Flush, writer.run_split(splitting)),
+            )
+            .await;
             if cut.as_ref().is_err_and(|error| error.unreadable().is_some()) {
                 let until_ns = writer.state.runtime.now_ns().saturating_add(FLUSH_RETRY_NS);
                 writer.state.partitions.borrow_mut().defer_split(incarnation, until_ns);

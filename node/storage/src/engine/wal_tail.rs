@@ -10,6 +10,7 @@
 //! A reader that keeps up can be served from an in-memory buffer (`wal::tail_cache`) without disk reads.
 
 use super::frames::{Frames, Records, WalReader};
+use crate::background::IoClass;
 use crate::limits::{SCRUB_READ_BYTES, TAIL_READ_BYTES};
 use crate::wal::record::RecordView;
 use crate::wal::tail_cache::{Batch, TailCache};
@@ -89,6 +90,7 @@ impl<D: Disk, R: Runtime> WalReader<D, R> {
                     visit(frame, &record);
                 }
             }
+            self.state.pages.background().admit(IoClass::Archive, frame_bytes as usize).await;
             pace.yield_if_due().await;
         }
         // At most an empty frame follows `end`.

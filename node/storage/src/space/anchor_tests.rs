@@ -2,6 +2,7 @@
 
 use super::{super::superblock::tests, *};
 use crate::space::HEAD_BLOCKS;
+use evenkeel_host::Unpaced;
 use evenkeel_host::memory::{Faults, MemoryDisk, TestRuntime};
 
 const HEAD_BYTES: u64 = HEAD_BLOCKS * BLOCK_BYTES as u64;
@@ -17,7 +18,7 @@ fn superblock(sequence: u64) -> Superblock {
 fn anchored(sequence: u64) -> MemoryDisk {
     let disk = MemoryDisk::faulty(Faults::default());
     let runtime = TestRuntime::new(1);
-    runtime.block_on(&disk, disk.create(FileId::Pages, HEAD_BYTES)).unwrap();
+    runtime.block_on(&disk, disk.create(FileId::Pages, HEAD_BYTES, &Unpaced)).unwrap();
     runtime.block_on(&disk, write(&disk, &superblock(sequence))).unwrap();
     disk
 }
@@ -167,7 +168,7 @@ fn damage_to_one_copy_while_a_checkpoint_is_cut_is_survived_or_reported() {
 fn a_file_with_no_superblock_or_a_torn_first_one_is_new() {
     let disk = MemoryDisk::faulty(Faults::default());
     let runtime = TestRuntime::new(1);
-    runtime.block_on(&disk, disk.create(FileId::Pages, HEAD_BYTES)).unwrap();
+    runtime.block_on(&disk, disk.create(FileId::Pages, HEAD_BYTES, &Unpaced)).unwrap();
     assert_eq!(read_back(&disk), Ok(None));
     let first = Superblock { pieces: Vec::new(), manifest_bytes: 0, ..tests::superblock(0, 0) };
     runtime.block_on(&disk, write_copies(&disk, &first, &[0])).unwrap();

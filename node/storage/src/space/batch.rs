@@ -14,6 +14,7 @@ use super::{
     pins::Origin,
     wait::{Detached, detach},
 };
+use crate::background::IoClass;
 use crate::{encryption::has_trailer_space, mutants};
 use evenkeel_host::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, Runtime};
 use evenkeel_model::PartitionId;
@@ -178,8 +179,9 @@ impl<D: Disk, R: Runtime> Batch<D, R> {
         }
         self.unsynced_bytes = if syncs { 0 } else { self.unsynced_bytes + self.burst.bytes.len() };
         let (chunks, inner) = (self.burst.chunks(&self.pages.inner.disk), Rc::clone(&self.pages.inner));
+        let class = inner.background.current().unwrap_or(IoClass::Flush);
         let writing =
-            async move { inner.write_chunks(chunks, syncs).await.map_err(|error| inner.fail(error)) };
+            async move { inner.write_chunks(class, chunks, syncs).await.map_err(|error| inner.fail(error)) };
         self.writing = Some(detach(&self.pages.inner.runtime, writing));
         Ok(())
     }
@@ -300,30 +302,20 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     /// Writes the chunks in bursts. If `syncs`, each burst is synced, even a single empty one.
     pub(super) async fn write_chunks(
         self: &Rc<Self>,
+        class: IoClass,
         chunks: Vec<Chunk<D>>,
         syncs: bool,
     ) -> Result<(), DiskError> {
         let mut chunks = chunks.into_iter().peekable();
-        let mut writes = Vec::with_capacity(chunks.len());
         loop {
-            let mut bytes = 0;
-            let together = self.disk.together();
+            let (mut burst, mut bytes) = (Vec::new(), 0);
             while let Some(chunk) =
                 chunks.next_if(|chunk| bytes == 0 || bytes + chunk.buffer.len() <= BURST_BYTES)
             {
                 bytes += chunk.buffer.len();
-                writes.push(self.disk.write(FileId::Pages, chunk.offset, chunk.buffer));
+                burst.push(chunk);
             }
-            drop(together);
-            // Await every write even after a failure, so that none stays in flight.
-            let mut written = Ok(());
-            for write in writes.drain(..) {
-                written = written.and(write.await.map(drop));
-            }
-            written?;
-            if syncs && !self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
-                self.sync().await?;
-            }
+            self.background.admit(class, bytes).await.measure(self.write_burst(burst, syncs)).await?;
             self.count(|counts| {
                 counts.bursts += u64::from(syncs);
                 counts.bytes += bytes as u64;
@@ -332,5 +324,24 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 return Ok(());
             }
         }
+    }
+
+    async fn write_burst(self: &Rc<Self>, burst: Vec<Chunk<D>>, syncs: bool) -> Result<(), DiskError> {
+        let together = self.disk.together();
+        let writes: Vec<_> = burst
+            .into_iter()
+            .map(|chunk| self.disk.write(FileId::Pages, chunk.offset, chunk.buffer))
+            .collect();
+        drop(together);
+        // Await every write even after a failure, so that none stays in flight.
+        let mut written = Ok(());
+        for write in writes {
+            written = written.and(write.await.map(drop));
+        }
+        written?;
+        if syncs && !self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
+            self.sync().await?;
+        }
+        Ok(())
     }
 }

@@ -411,6 +411,16 @@ impl<D: Disk> PageCache<D> {
         Ok(self.expand(reference, begun.page().await?, Access::Lookup))
     }
 
+    /// Whether reading a page would start a device read.
+    pub(crate) fn lacks(&self, reference: &PageReference, kind: PageKind) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        state
+            .pages(kind)
+            .peek(&reference.extent.first_block)
+            .is_none_or(|entry| entry.reference != *reference)
+            && !state.reading.contains_key(reference)
+    }
+
     /// Decompresses a prefetched leaf.
     pub(crate) fn expand(
         &self,

@@ -13,6 +13,7 @@ use super::{
     superblock::{PIECES_MAX, Superblock},
     wait::detach,
 };
+use crate::background::IoClass;
 use crate::{encryption::PAGE_FILE, limits::MANIFEST_PIECE_BLOCKS_MAX, mutants};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, Runtime, Slicer};
 use std::{collections::VecDeque, iter::repeat_n, rc::Rc};
@@ -252,9 +253,9 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     ) -> Result<(), DiskError> {
         if self.runtime.mutant_enabled(mutants::SUPERBLOCK_FIRST) {
             anchor::write(&self.disk, superblock).await?;
-            return self.write_chunks(chunks, true).await;
+            return self.write_chunks(IoClass::Checkpoint, chunks, true).await;
         }
-        self.write_chunks(chunks, true).await?;
+        self.write_chunks(IoClass::Checkpoint, chunks, true).await?;
         let pair_count = if self.runtime.mutant_enabled(mutants::ONE_PAIR) { 1 } else { 2 };
         for pair in &anchor::PAIRS[..pair_count] {
             anchor::write_unsynced(&self.disk, superblock, pair).await?;

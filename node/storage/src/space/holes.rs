@@ -10,6 +10,7 @@ use super::{
     pins::Origin,
     wait::{Detached, detach},
 };
+use crate::background::IoClass;
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{io, ops::Range, rc::Rc, time::Duration};
 
@@ -20,8 +21,6 @@ const HOLE_BLOCKS_MIN: u64 = 4;
 const HOLES_PER_STEP: usize = 64;
 /// Free space beyond 1/N of the used space is returned too: flushes of the dropped partitions have left it.
 const SPARE_PART: u64 = 8;
-/// Punching blocks other I/O on the file, so each step is followed by a pause this many times as long.
-const PAUSE_TO_STEP: u64 = 3;
 /// Polling interval while a snapshot pins the pages of a dropped partition.
 const PINNED_POLL: Duration = Duration::from_secs(1);
 
@@ -121,9 +120,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         }
         let (runs, began_ns) = (self.take_surplus(), inner.runtime.now_ns());
         if !runs.is_empty() && self.punch(runs).await {
-            return Some(Duration::from_nanos(
-                inner.runtime.now_ns().saturating_sub(began_ns) * PAUSE_TO_STEP,
-            ));
+            let took_ns = inner.runtime.now_ns().saturating_sub(began_ns);
+            return Some(inner.background.charge_time(IoClass::Punch, took_ns));
         }
         let extents = &mut inner.space.borrow_mut().extents;
         extents.surplus_blocks = 0;
@@ -173,7 +171,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if runs.is_empty() {
             return Ok(false);
         }
-        let filled = match self.disk.fill_holes(FileId::Pages, &byte_ranges(&runs)).await {
+        let filled = match self.disk.fill_holes(FileId::Pages, &byte_ranges(&runs), &*self.background).await {
             Ok(()) => self.sync().await,
             failed => failed,
         };

@@ -19,7 +19,7 @@ use crate::{
     mutants,
 };
 use evenkeel_cipher::DataKeys;
-use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, FileId, Runtime, Unpaced};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -83,7 +83,7 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         let length = match length {
             Some(length) => length,
             None => {
-                disk.create(FileId::Pages, config.first_bytes).await?;
+                disk.create(FileId::Pages, config.first_bytes, &Unpaced).await?;
                 config.first_bytes
             }
         };

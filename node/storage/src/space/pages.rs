@@ -23,6 +23,7 @@ use super::{
     pins::PinKey,
     wait::{Detached, detach},
 };
+use crate::background::{BackgroundQueue, IoClass};
 use crate::encryption::{BlockLayout, Cipher};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, HistogramSnapshot, Runtime, Slicer, Urgency};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardId};
@@ -107,6 +108,7 @@ impl<D: Disk, R: Runtime> Clone for Pages<D, R> {
 pub(super) struct Inner<D: Disk, R: Runtime> {
     pub(super) disk: D,
     pub(super) runtime: R,
+    pub(super) background: Rc<BackgroundQueue<R>>,
     pub(super) config: PagesConfig,
     pub(super) cipher: Option<Rc<Cipher>>,
     pub(super) cache: PageCache<D>,
@@ -159,7 +161,8 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         };
         let cache = PageCache::new(disk.clone(), config.cache_bytes).with_cipher(cipher.clone());
         let (space, counts) = (RefCell::new(space), Cell::default());
-        Pages { inner: Rc::new(Inner { disk, runtime, config, cipher, cache, space, counts }) }
+        let background = Rc::new(BackgroundQueue::new(runtime.clone()));
+        Pages { inner: Rc::new(Inner { disk, runtime, background, config, cipher, cache, space, counts }) }
     }
 
     /// Reads a page from the cache or with one device read. Its write must have completed, and the caller must keep it live,
@@ -177,7 +180,22 @@ impl<D: Disk, R: Runtime> Pages<D, R> {
         reference: PageReference,
         kind: PageKind,
     ) -> Result<Page<D::Buffer>, PageError> {
+        if let Some(class) = self.inner.background.current()
+            && self.inner.cache.lacks(&reference, kind)
+        {
+            self.admit_reads(class, reference.extent.bytes()).await;
+        }
         self.inner.cache.read(&self.inner.runtime, reference, kind).await
+    }
+
+    /// Waits for a background job's turn. That must come before its reads are announced to the cache, or a request for the
+    /// same page would wait too. Boxed, to keep the futures of requests small.
+    pub(crate) async fn admit_reads(&self, class: IoClass, bytes: usize) {
+        Box::pin(self.inner.background.admit(class, bytes)).await;
+    }
+
+    pub(crate) fn background(&self) -> &Rc<BackgroundQueue<R>> {
+        &self.inner.background
     }
 
     pub(crate) fn mutant_enabled(&self, mutant: evenkeel_host::Mutant) -> bool {
@@ -477,7 +495,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if !can_extend {
             return Err(self.full());
         }
-        self.disk.extend(FileId::Pages, from, to).await.map_err(failed)?;
+        self.disk.extend(FileId::Pages, from, to, &*self.background).await.map_err(failed)?;
         self.sync().await.map_err(failed)?;
         self.space.borrow_mut().extents.grow(to / block_bytes);
         self.count(|counts| counts.growths += 1);

@@ -3,7 +3,7 @@
 //! A traversal announces the leaves it will need, in order. It may read others in between.
 
 use super::pages::{LeafPage, TreeError, TreePage, leaf_page};
-use crate::space::{Access, PageRead, PageReference, Pages, Pin};
+use crate::space::{Access, PageKind, PageRead, PageReference, Pages, Pin};
 use evenkeel_host::{BURST_BYTES, Disk, Runtime};
 use std::collections::VecDeque;
 
@@ -70,13 +70,23 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
             return None;
         }
         let beyond = self.beyond.take()?;
-        self.prefetch_more();
+        // A background job must wait for its turn first.
+        if self.pages.background().current().is_none() {
+            self.prefetch_more();
+        }
         Some(beyond)
     }
 
     /// The next leaf, whether it was announced or not.
     pub(super) async fn leaf(&mut self, reference: PageReference) -> Result<LeafPage<D>, TreeError> {
         let is_first = self.begun.is_empty();
+        if let Some(class) = self.pages.background().current() {
+            let missing = self.due().filter(|leaf| self.pages.cache().lacks(leaf, PageKind::Leaf));
+            let bytes = missing.map(|leaf| leaf.extent.bytes()).sum::<usize>();
+            if bytes > 0 {
+                self.pages.admit_reads(class, bytes).await;
+            }
+        }
         if self.prefetch_more() && !is_first {
             // Yield, or a long, fully cached range would starve other tasks.
             self.pages.disk().yield_now().await;
@@ -89,18 +99,25 @@ impl<D: Disk, R: Runtime> ReadAhead<D, R> {
         Ok(LeafPage(TreePage { reference, page }))
     }
 
-    /// Starts more reads once half the window is consumed; returns whether it did.
+    /// The leaves that refill the window, once half of it is consumed.
+    fn due(&self) -> impl Iterator<Item = PageReference> {
+        let mut room = if self.begun_bytes > AHEAD_BYTES / 2 { 0 } else { AHEAD_BYTES - self.begun_bytes };
+        self.wanted.iter().copied().take_while(move |leaf| {
+            let has_room = room > 0;
+            room = room.saturating_sub(leaf.extent.bytes());
+            has_room
+        })
+    }
+
+    /// Starts the reads that are due; returns whether there were any.
     fn prefetch_more(&mut self) -> bool {
-        if self.wanted.is_empty() || self.begun_bytes > AHEAD_BYTES / 2 {
+        let next: Vec<_> = self.due().collect();
+        if next.is_empty() {
             return false;
         }
-        let mut next = Vec::new();
-        while self.begun_bytes < AHEAD_BYTES
-            && let Some(reference) = self.wanted.pop_front()
-        {
+        for reference in self.wanted.drain(..next.len()) {
             self.wanted_bytes -= reference.extent.bytes();
             self.begun_bytes += reference.extent.bytes();
-            next.push(reference);
         }
         let begun = self.pages.prefetch_leaves(&next, &self.pin, self.access);
         self.begun.extend(next.into_iter().zip(begun));

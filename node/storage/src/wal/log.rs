@@ -9,6 +9,7 @@
 
 mod versions;
 
+use super::fill::WaitingFill;
 use super::recovery::Identity;
 use super::{
     WalConfig,
@@ -114,6 +115,7 @@ pub(crate) struct Log<D: Disk> {
     finished: bool,
     writer: Option<Waker>,
     closers: Vec<Waker>,
+    pub(super) waiting_fill: Option<WaitingFill>,
     statistics: EngineStatistics,
     /// When the write in each lane was submitted.
     submitted_ns: [u64; 2],
@@ -158,6 +160,7 @@ impl<D: Disk> Log<D> {
             finished: false,
             writer: None,
             closers: Vec::new(),
+            waiting_fill: None,
             statistics: EngineStatistics {
                 startup_read_bytes: found.read_bytes,
                 ..EngineStatistics::default()

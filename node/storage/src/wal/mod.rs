@@ -8,6 +8,7 @@
 //! The WAL sees partitions only as ids and does not interpret entries.
 
 pub(crate) mod commit;
+mod fill;
 pub mod frame;
 pub(crate) mod index;
 pub(crate) mod log;

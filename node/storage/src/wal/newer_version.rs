@@ -71,7 +71,7 @@ mod tests {
 
     fn refused(content: Vec<u8>) -> Option<OpenError> {
         let (disk, runtime) = (MemoryDisk::automatic(), TestRuntime::new(1));
-        runtime.block_on(&disk, disk.create(FILE, FILE_BYTES as u64)).unwrap();
+        runtime.block_on(&disk, disk.create(FILE, FILE_BYTES as u64, &evenkeel_host::Unpaced)).unwrap();
         disk.set_content(FILE, content.clone());
         let result = runtime.block_on(&disk, reject_newer(&disk));
         assert!(disk.content(FILE) == content, "it was changed");

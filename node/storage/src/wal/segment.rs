@@ -67,6 +67,8 @@ pub(crate) struct SegmentRing {
     recycled: u64,
     /// The file that is being created.
     preparing: Option<FileId>,
+    /// Whether this run has had all its spare files at some point.
+    was_ready: bool,
     /// File creation failed on a full disk and is being retried.
     starved: bool,
     held: Option<RetainedSegments>,
@@ -294,12 +296,23 @@ impl SegmentRing {
 
     /// The next file to create, so that it is ready before the present segment is full.
     pub(crate) fn wanted(&mut self) -> Option<FileId> {
+        self.was_ready |= self.free.len() >= READY_FILES;
         if self.preparing.is_some() || self.free.len() >= READY_FILES || self.files() >= self.files_max {
             return None;
         }
         self.preparing = Some(FileId::Segment(self.file_next));
         self.file_next = self.file_next.checked_add(1).expect("2^32 files outlast the device");
         self.preparing
+    }
+
+    /// Whether the next file should not wait for its schedule: at a start, without a spare one, and after a full disk.
+    pub(crate) fn needs_file_soon(&self) -> bool {
+        !self.was_ready || self.free.is_empty() || self.starved
+    }
+
+    /// Bytes of all frames so far.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.written
     }
 
     /// Records that the file was created.

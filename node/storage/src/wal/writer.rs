@@ -4,8 +4,9 @@
 //! frame. While the maximum number of frames is in flight, records accumulate in the next, so device latency sets the
 //! batch size. The only timer is for the empty frame that covers an idle WAL's last frame.
 
+use super::fill::{self, SegmentFill};
 use super::log::{Log, Write};
-use crate::{error::WalFailed, mutants};
+use crate::{background::BackgroundQueue, error::WalFailed, mutants};
 use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
 use std::{
     cell::RefCell,
@@ -20,7 +21,12 @@ use std::{
 const PREPARE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Writes `log` until it is closed or fails.
-pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCell<Log<D>>>) {
+pub(crate) async fn run<D: Disk, R: Runtime>(
+    disk: D,
+    runtime: R,
+    queue: Rc<BackgroundQueue<R>>,
+    log: Rc<RefCell<Log<D>>>,
+) {
     let (even, odd) = (pin!(None), pin!(None));
     let mut lanes = [even, odd];
     let mut timer = pin!(None);
@@ -36,7 +42,7 @@ pub(crate) async fn run<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCel
         log.borrow_mut().set_writer(context.waker());
         loop {
             drive(&mut lanes, &log, &mut woken, || runtime.now_ns(), submit, ignore_error, context);
-            prepare_segment(&disk, &runtime, &log);
+            prepare_segment(&disk, &runtime, &queue, &log);
             if log.borrow().ended() {
                 return Poll::Ready(());
             }
@@ -114,21 +120,29 @@ fn poll_timer<F: Future<Output = ()>>(
     Poll::Ready(())
 }
 
-/// Preallocates the next segment file in the background, unpaced if records are waiting for it.
-fn prepare_segment<D: Disk, R: Runtime>(disk: &D, runtime: &R, log: &Rc<RefCell<Log<D>>>) {
+/// Preallocates the next segment file in the background.
+fn prepare_segment<D: Disk, R: Runtime>(
+    disk: &D,
+    runtime: &R,
+    queue: &Rc<BackgroundQueue<R>>,
+    log: &Rc<RefCell<Log<D>>>,
+) {
     let wanted = log.borrow_mut().wanted_file();
     if let Some(file) = wanted {
-        runtime.spawn(create_segment(disk.clone(), runtime.clone(), Rc::clone(log), file));
+        runtime.spawn(create_segment(disk.clone(), runtime.clone(), Rc::clone(queue), Rc::clone(log), file));
     }
-    let awaited = log.borrow().awaited_file();
-    if let Some(file) = awaited {
-        disk.hurry(file);
-    }
+    fill::wake_if_due(log);
 }
 
-async fn create_segment<D: Disk, R: Runtime>(disk: D, runtime: R, log: Rc<RefCell<Log<D>>>, file: FileId) {
+async fn create_segment<D: Disk, R: Runtime>(
+    disk: D,
+    runtime: R,
+    queue: Rc<BackgroundQueue<R>>,
+    log: Rc<RefCell<Log<D>>>,
+    file: FileId,
+) {
     let bytes = log.borrow().config().segment_bytes;
-    while let Err(error) = disk.create(file, bytes).await {
+    while let Err(error) = disk.create(file, bytes, &SegmentFill::new(&log, &queue, &runtime)).await {
         let mut woken = Vec::new();
         {
             let mut log = log.borrow_mut();

@@ -4,7 +4,7 @@
 //! not crashes: the next commit's first sync covers it.
 
 use evenkeel_host::{
-    BLOCK_BYTES, Disk, DiskError, FileId,
+    BLOCK_BYTES, Disk, DiskError, FileId, FillPace,
     memory::{MemoryBuffer, MemoryDisk},
 };
 use evenkeel_storage::space::{anchor::COPY_BLOCKS, manifest::MANIFEST_MAGIC};
@@ -68,12 +68,23 @@ impl Disk for MutantDisk {
         self.disk.files()
     }
 
-    fn create(&self, file: FileId, bytes: u64) -> impl Future<Output = Result<(), DiskError>> {
-        self.disk.create(file, bytes)
+    fn create(
+        &self,
+        file: FileId,
+        bytes: u64,
+        pace: &impl FillPace,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        self.disk.create(file, bytes, pace)
     }
 
-    fn extend(&self, file: FileId, from: u64, to: u64) -> impl Future<Output = Result<(), DiskError>> {
-        self.disk.extend(file, from, to)
+    fn extend(
+        &self,
+        file: FileId,
+        from: u64,
+        to: u64,
+        pace: &impl FillPace,
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        self.disk.extend(file, from, to, pace)
     }
 
     fn read(

@@ -405,6 +405,21 @@ const STORAGE: &[Panel] = &[
             ("sum by (node) (evenkeel_damaged_partitions) > 0", "node {{node}}: replicas"),
         ],
     ),
+    panel(
+        "Background I/O by class",
+        "Bytes read and written. WAL writes and the reads of requests are not included.",
+        "Bps",
+        &[("sum by (class) (rate(evenkeel_background_io_bytes_total[$__rate_interval]))", "{{class}}")],
+    ),
+    panel(
+        "Background I/O wait by class",
+        "The share of time that the worst shard waits for its turn. Near 100 %, the drive's budget limits that work.",
+        "percentunit",
+        &[(
+            "max by (class) (rate(evenkeel_background_io_wait_microseconds_total[$__rate_interval])) / 1000000",
+            "{{class}}",
+        )],
+    ),
 ];
 
 const ARCHIVE: &[Panel] = &[

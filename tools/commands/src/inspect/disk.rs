@@ -2,7 +2,7 @@
 //!
 //! Reads are blocking, which suffices offline.
 
-use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, Runtime};
+use evenkeel_host::{BLOCK_BYTES, Disk, DiskError, FileId, FillPace, Runtime};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -84,11 +84,11 @@ impl Disk for ReadOnlyDisk {
         self.list().map_err(|error| DiskError::new("list", None, 0, &error))
     }
 
-    async fn create(&self, _: FileId, _: u64) -> Result<(), DiskError> {
+    async fn create(&self, _: FileId, _: u64, _: &impl FillPace) -> Result<(), DiskError> {
         Ok(())
     }
 
-    async fn extend(&self, _: FileId, _: u64, _: u64) -> Result<(), DiskError> {
+    async fn extend(&self, _: FileId, _: u64, _: u64, _: &impl FillPace) -> Result<(), DiskError> {
         Ok(())
     }
 

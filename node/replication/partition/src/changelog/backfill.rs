@@ -137,7 +137,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         }
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
         let rows = RangeQuery { lower, upper, reverse: false, items_max: most, bytes_max: PAGE_BYTES_MAX };
-        let page = self.partition.read_rows(rows).await?;
+        let page = self.partition.read_rows_in_background(rows).await?;
         let next = match page.items.last().filter(|_| page.more) {
             Some((last, _)) => Some([&last[..], &[0]].concat()),
             None => is_before.then_some(end),

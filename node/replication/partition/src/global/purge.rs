@@ -111,7 +111,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         }
         let query =
             RangeQuery { lower, upper: Some(upper), reverse: false, items_max, bytes_max: usize::MAX };
-        let page = self.partition.read_rows(query).await.map_err(WriteError::from_read)?;
+        let page = self.partition.read_rows_in_background(query).await.map_err(WriteError::from_read)?;
         let rows = page.items.iter().filter_map(|(key, _)| parse_schedule_key(system, key));
         Ok(SchedulePage {
             rows: rows.map(|(time, key)| (time, Rc::from(key))).collect(),

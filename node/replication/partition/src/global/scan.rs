@@ -98,7 +98,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
                     items_max: rows_max.max(1),
                     bytes_max: bytes_max.max(1),
                 };
-                let read = self.partition.read_rows(query).await?;
+                let read = self.partition.read_rows_in_background(query).await?;
                 page.items.extend(read.items);
                 page.more = read.more;
             }

@@ -125,6 +125,14 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         if request.reverse { [Some(behind), Some(before)] } else { [Some(before), Some(behind)] }
     }
 
+    /// Like [`read_rows`](Self::read_rows), within the drive's background budget. The caller must hold no latch.
+    pub(crate) async fn read_rows_in_background(
+        &self,
+        query: storage::RangeQuery,
+    ) -> Result<storage::Page, ReadError> {
+        self.engine.background().run_as(storage::IoClass::Backfill, self.read_rows(query)).await
+    }
+
     /// Applied rows of any kind, system rows included.
     pub(crate) async fn read_rows(&self, query: storage::RangeQuery) -> Result<storage::Page, ReadError> {
         let page = self

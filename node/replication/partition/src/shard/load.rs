@@ -118,6 +118,11 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.requests.get()
     }
 
+    /// The queue of all background I/O.
+    pub fn background(&self) -> &evenkeel_storage::BackgroundQueue<R> {
+        self.core.engine.background()
+    }
+
     /// Latencies of WAL writes, from submission until they are durable.
     pub fn wal_sync_latency(&self) -> HistogramSnapshot {
         self.core.engine.wal_sync_latency()

@@ -11,7 +11,7 @@ use super::{
     media::{File, SECTOR_BYTES},
     operations::{State, Work, failure},
 };
-use crate::disk::{BLOCK_BYTES, Disk, DiskError, FileId};
+use crate::disk::{BLOCK_BYTES, BURST_BYTES, Disk, DiskError, FileId, FillPace};
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -95,11 +95,6 @@ impl MemoryDisk {
         }
     }
 
-    /// The last file whose creation a caller [waited for](Disk::hurry).
-    pub fn hurried(&self) -> Option<FileId> {
-        self.state.borrow().hurried
-    }
-
     /// Replaces the fault configuration, keeping the seed.
     pub fn set_faults(&self, faults: Faults) {
         self.state.borrow_mut().faults.config = faults;
@@ -152,6 +147,23 @@ impl MemoryDisk {
     /// Whether an in-flight operation is a read.
     pub fn is_read(&self, id: u64) -> bool {
         matches!(self.state.borrow().operations[&id].work, Work::Read { .. })
+    }
+
+    /// Whether an in-flight operation is an append.
+    pub fn is_append(&self, id: u64) -> bool {
+        matches!(self.state.borrow().operations[&id].work, Work::Append { .. })
+    }
+
+    /// The bytes that an in-flight operation moves. Every slice of a zero-fill counts as a whole one.
+    pub fn operation_bytes(&self, id: u64) -> usize {
+        let state = self.state.borrow();
+        match &state.operations[&id].work {
+            Work::Append { index, .. } => state.history[*index].bytes.len(),
+            Work::Write { bytes, .. } => bytes.len(),
+            Work::Read { bytes, .. } => *bytes,
+            Work::Zeros | Work::Create { .. } | Work::Extend { .. } => BURST_BYTES,
+            Work::Sync { .. } | Work::Punch { .. } => 0,
+        }
     }
 
     /// Completes an in-flight operation.
@@ -302,6 +314,16 @@ impl MemoryDisk {
         MemoryDisk { state: Rc::new(RefCell::new(state)) }
     }
 
+    /// Runs a zero-fill, in slices if operations take time on this disk.
+    async fn fill(&self, work: Work, bytes: u64, pace: &impl FillPace) -> Result<(), DiskError> {
+        let mut left = bytes as usize;
+        while left > BURST_BYTES && self.state.borrow().holds_all {
+            pace.write(BURST_BYTES, async { self.submit(Work::Zeros, None).await }).await?;
+            left -= BURST_BYTES;
+        }
+        pace.write(left, async { self.submit(work, None).await }).await.map(drop)
+    }
+
     fn submit(&self, work: Work, buffer: Option<MemoryBuffer>) -> PendingOperation {
         let id = self.state.borrow_mut().submit(work);
         PendingOperation { state: Rc::clone(&self.state), id, polled: false, buffer }
@@ -393,18 +415,14 @@ impl Disk for MemoryDisk {
         ready(Ok(state.files.iter().map(|(&id, file)| (id, file.durable.len() as u64)).collect()))
     }
 
-    async fn create(&self, file: FileId, bytes: u64) -> Result<(), DiskError> {
-        self.submit(Work::Create { file, bytes }, None).await.map(drop)
+    async fn create(&self, file: FileId, bytes: u64, pace: &impl FillPace) -> Result<(), DiskError> {
+        self.fill(Work::Create { file, bytes }, bytes, pace).await
     }
 
-    fn hurry(&self, file: FileId) {
-        self.state.borrow_mut().hurried = Some(file);
-    }
-
-    async fn extend(&self, file: FileId, from: u64, to: u64) -> Result<(), DiskError> {
+    async fn extend(&self, file: FileId, from: u64, to: u64, pace: &impl FillPace) -> Result<(), DiskError> {
         check_aligned(from, 0);
         check_aligned(to, 0);
-        self.submit(Work::Extend { file, from, to }, None).await.map(drop)
+        self.fill(Work::Extend { file, from, to }, to - from, pace).await
     }
 
     async fn punch_holes(&self, file: FileId, ranges: &[Range<u64>]) -> Result<(), DiskError> {

@@ -27,6 +27,8 @@ pub(super) enum Work {
         file: FileId,
         flushed: Sectors,
     },
+    /// A slice of a zero-fill. It only takes time: the last slice has the whole effect.
+    Zeros,
     Create {
         file: FileId,
         bytes: u64,
@@ -77,8 +79,6 @@ pub(super) struct State {
     pub(super) full: bool,
     /// Every append and sync fails.
     pub(super) broken: bool,
-    /// The last file whose creation a caller was blocked on.
-    pub(super) hurried: Option<FileId>,
     pub(super) faults: FaultState,
 }
 
@@ -96,7 +96,6 @@ impl State {
             lying: false,
             full: false,
             broken: false,
-            hurried: None,
             faults,
         }
     }
@@ -124,7 +123,7 @@ impl State {
     pub(super) fn finish(&mut self, id: u64) {
         let operation = self.operations.get_mut(&id).expect("operations in flight are kept");
         assert!(operation.outcome.is_none(), "an operation completes once");
-        let work = mem::replace(&mut operation.work, Work::Create { file: FileId::Pages, bytes: 0 });
+        let work = mem::replace(&mut operation.work, Work::Zeros);
         let outcome = self.execute(work);
         let operation = self.operations.get_mut(&id).expect("it was there");
         operation.outcome = Some(outcome);
@@ -148,6 +147,7 @@ impl State {
             Work::Write { file, offset, bytes, effect } => self.land(file, offset, &bytes, effect, false),
             Work::Read { file, offset, bytes } => self.read(file, offset, bytes),
             Work::Sync { file, flushed } => self.sync(file, &flushed),
+            Work::Zeros => Ok(Vec::new()),
             Work::Create { file, bytes } => {
                 self.check_space("create", file, bytes, bytes)?;
                 let zeros = vec![0; position(bytes)];

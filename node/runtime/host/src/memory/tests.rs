@@ -1,6 +1,7 @@
 //! Each fault by itself does what its description says and nothing else, and is counted.
 
 use super::{CERTAIN_PPM, DamageKind, FaultCounts, Faults, MemoryDisk, Random, SECTOR_BYTES, TestRuntime};
+use crate::Unpaced;
 use crate::disk::{BLOCK_BYTES, Disk, FileId};
 use std::io::ErrorKind;
 
@@ -10,7 +11,7 @@ const BLOCKS: u64 = 16;
 fn setup(faults: Faults) -> (TestRuntime, MemoryDisk) {
     let (runtime, disk) =
         (TestRuntime::new(1), MemoryDisk::faulty(Faults { seed: faults.seed, ..Faults::default() }));
-    runtime.block_on(&disk, disk.create(FILE, BLOCKS * BLOCK_BYTES as u64)).unwrap();
+    runtime.block_on(&disk, disk.create(FILE, BLOCKS * BLOCK_BYTES as u64, &Unpaced)).unwrap();
     disk.set_faults(faults);
     (runtime, disk)
 }
@@ -149,11 +150,11 @@ fn operations_fail_at_their_configured_rates() {
     disk.set_faults(Faults { sync_error_ppm: CERTAIN_PPM, ..Faults::default() });
     assert_eq!(runtime.block_on(&disk, disk.sync(FILE)).unwrap_err().operation, "sync");
     disk.set_faults(Faults { no_space_ppm: CERTAIN_PPM, ..Faults::default() });
-    let full = runtime.block_on(&disk, disk.extend(FILE, at(BLOCKS), at(BLOCKS + 1))).unwrap_err();
+    let full = runtime.block_on(&disk, disk.extend(FILE, at(BLOCKS), at(BLOCKS + 1), &Unpaced)).unwrap_err();
     assert_eq!((full.operation, full.source.kind), ("extend", ErrorKind::StorageFull));
     disk.set_faults(Faults { capacity_bytes: Some(at(BLOCKS + 1)), ..Faults::default() });
-    runtime.block_on(&disk, disk.extend(FILE, at(BLOCKS), at(BLOCKS + 1))).unwrap();
-    let over = runtime.block_on(&disk, disk.extend(FILE, at(BLOCKS + 1), at(BLOCKS + 2)));
+    runtime.block_on(&disk, disk.extend(FILE, at(BLOCKS), at(BLOCKS + 1), &Unpaced)).unwrap();
+    let over = runtime.block_on(&disk, disk.extend(FILE, at(BLOCKS + 1), at(BLOCKS + 2), &Unpaced));
     assert_eq!(over.unwrap_err().source.kind, ErrorKind::StorageFull);
     let expected = FaultCounts {
         read_errors: 1,
@@ -213,13 +214,13 @@ fn growth_cut_by_power_loss_leaves_any_length_and_can_be_retried() {
     let mut lengths = std::collections::BTreeSet::new();
     for seed in 0..40 {
         let (_, disk) = setup(Faults { seed, ..Faults::default() });
-        let mut growing = std::pin::pin!(disk.extend(FILE, at(BLOCKS), at(BLOCKS + 4)));
+        let mut growing = std::pin::pin!(disk.extend(FILE, at(BLOCKS), at(BLOCKS + 4), &Unpaced));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         assert!(growing.as_mut().poll(&mut context).is_pending());
         let after = disk.power_off();
         lengths.insert(after.content(FILE).len() as u64 / BLOCK_BYTES as u64 - BLOCKS);
         let runtime = TestRuntime::new(2);
-        runtime.block_on(&after, after.extend(FILE, at(BLOCKS), at(BLOCKS + 4))).unwrap();
+        runtime.block_on(&after, after.extend(FILE, at(BLOCKS), at(BLOCKS + 4), &Unpaced)).unwrap();
         assert_eq!(after.content(FILE).len() as u64, at(BLOCKS + 4));
     }
     assert_eq!(lengths.into_iter().collect::<Vec<_>>(), [0, 1, 2, 3, 4]);

@@ -2,6 +2,7 @@
 
 use super::error::CheckpointError;
 use super::schedule::{Schedule, Trim};
+use crate::background::IoClass;
 use crate::engine::scrub::Scrubber;
 use crate::engine::state::EngineState;
 use crate::history::History;
@@ -116,7 +117,8 @@ impl<D: Disk, R: Runtime> Committer<D, R> {
         let committer = self.clone();
         let committing = detach(&self.state.runtime, async move {
             committer.state.runtime.set_task_name("checkpoint");
-            let checkpointed = committer.commit_now().await;
+            let checkpointed =
+                committer.state.pages.background().run_as(IoClass::Checkpoint, committer.commit_now()).await;
             committer.state.count_failure(&checkpointed);
             *committer.committing.borrow_mut() = None;
             checkpointed

@@ -16,6 +16,8 @@ use std::{collections::BTreeSet, future::poll_fn, task::Poll};
 
 /// Partitions examined between two chances to yield.
 const PARTITIONS_PER_STEP: usize = 64;
+/// Each phase flushes 1/N of the memtable budget earlier than the one before, so that replicas drift apart.
+const PHASE_OFFSET_PART: u64 = 32;
 
 /// The flushes and commits that are due, and the task that waits for them.
 pub struct Schedule<D: Disk, R: Runtime> {
@@ -158,11 +160,15 @@ impl<D: Disk, R: Runtime> Schedule<D, R> {
         }
     }
 
-    /// Whether the memtables and the WAL are each more than half full.
+    /// Whether the memtables and the WAL are each more than about half full.
     fn under_pressure(&self) -> (bool, bool) {
         let log = self.state.log.borrow();
         let (bytes, budget) = self.flushable_bytes();
-        (bytes > pace::due(budget), log.ring.live_count() > pace::due(log.ring.files_max() as u64) as usize)
+        let offset = self.state.pages.background().phase() * (budget / PHASE_OFFSET_PART);
+        (
+            bytes > pace::due(budget) - offset,
+            log.ring.live_count() > pace::due(log.ring.files_max() as u64) as usize,
+        )
     }
 
     /// The memtables' bytes and their budget, which a full disk lowers.

@@ -4,6 +4,7 @@
 //! it would change the partition's sums.
 
 use super::{Flush, Run, RunState, Stack, lookup::stored_bytes};
+use crate::background::IoClass;
 use crate::space::{Access, DecodeError, Extent};
 use crate::tree::TreeLayout;
 use crate::tree::change::Change;
@@ -112,8 +113,8 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             if self.budget.is_spent() {
                 break;
             }
-            let is_done =
-                self.step(stack, job, &mut KeyRange { lower: Vec::new(), upper: None }, passed).await?;
+            let (queue, mut all) = (self.pages.background(), KeyRange { lower: Vec::new(), upper: None });
+            let is_done = queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, passed)).await?;
             self.pages.count(|counts| match job.is_fold {
                 true => counts.folds += u64::from(is_done),
                 false => counts.compactions += u64::from(is_done),
@@ -127,7 +128,7 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
         if !stack.runs.is_empty() && !self.budget.is_spent() {
             let budget = PURGE_STEPS * self.layout.limits.runs.step_bytes;
             let job = Job { inputs: 0..stack.runs.len(), is_fold: true, budget };
-            self.step(stack, &job, range, &|| ()).await?;
+            self.pages.background().run_as(IoClass::Fold, self.step(stack, &job, range, &|| ())).await?;
         }
         Ok(())
     }

@@ -1,0 +1,69 @@
+//! Connects a shard's background I/O queue to the rest of the node: its drive, its zone and its metrics.
+
+use crate::core_types::CoreService;
+use crate::store::Store;
+use evenkeel_model::NodeStatus;
+use evenkeel_process::Metric;
+use evenkeel_storage::{DriveBudget, IoClass};
+use metrics::{Counter, Label};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Bytes and waiting time, by class.
+pub const METRICS: [Metric; 2] = [
+    Metric::counter(
+        "evenkeel_background_io_bytes_total",
+        "Bytes that background work has read and written, by class.",
+    ),
+    Metric::counter(
+        "evenkeel_background_io_wait_microseconds_total",
+        "Time that background work has waited for its turn on the drive, by class.",
+    ),
+];
+
+/// The budget of each shard's drive, by shard number. Directories on one file system count as one drive.
+pub fn drive_budgets(store: &Store, bytes_per_second: u64) -> Vec<Arc<DriveBudget>> {
+    let (mut drives, new) = (BTreeMap::new(), || Arc::new(DriveBudget::new(bytes_per_second)));
+    store.shards.iter().map(|shard| Arc::clone(drives.entry(shard.device).or_insert_with(new))).collect()
+}
+
+/// Keeps a shard's phase at the rank of its zone, in which the replicas of a group differ.
+#[derive(Default)]
+pub struct PhaseTracker {
+    map_version: u64,
+}
+
+impl PhaseTracker {
+    /// Follows a change of the cluster map.
+    pub fn update(&mut self, service: &CoreService, own_zone: &str) {
+        let map = service.context.identity.nodes.map();
+        if std::mem::replace(&mut self.map_version, map.version) != map.version {
+            let members = map.nodes.iter().filter(|node| node.life != NodeStatus::Gone);
+            let lower: BTreeSet<&str> =
+                members.map(|node| &*node.address.zone).filter(|zone| *zone < own_zone).collect();
+            service.context.shard.background().set_phase(lower.len() as u64);
+        }
+    }
+}
+
+/// Publishes one shard's [`METRICS`].
+pub struct BackgroundReporter([(IoClass, [Counter; 2]); IoClass::ALL.len()]);
+
+impl BackgroundReporter {
+    /// Registers the handles.
+    pub fn new(own: &[Label]) -> Self {
+        BackgroundReporter(IoClass::ALL.map(|(class, name)| {
+            let labels = [own, &[Label::new("class", name)]].concat();
+            (class, METRICS.map(|metric| metric.register_counter(labels.clone())))
+        }))
+    }
+
+    /// Publishes the current values.
+    pub fn report(&self, service: &CoreService) {
+        for (class, [bytes, waited]) in &self.0 {
+            let counts = service.context.shard.background().counts(*class);
+            bytes.absolute(counts.bytes);
+            waited.absolute(counts.waited_ns / 1000);
+        }
+    }
+}
