@@ -13,6 +13,7 @@ use evenkeel_model::units::write_units;
 use evenkeel_model::{PartitionId, Units};
 use evenkeel_partition::{Partition, Sizes};
 use evenkeel_wire::RefusalCode;
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// An admitted request's reservation, or `None` if it is free.
@@ -42,13 +43,15 @@ pub struct Admission<D: Disk, R: Runtime> {
     pub meters: Meters<R>,
     /// The writes that wait for room.
     pub pacing: Pacing,
+    /// Whether this shard is so slow that leaders would serve its reads faster.
+    pub(crate) sheds_reads: Cell<bool>,
 }
 
 impl<D: Disk, R: Runtime> Admission<D, R> {
     pub(crate) fn new(context: Rc<ShardContext<D, R>>) -> Self {
         let (node, core) = (&context.node, context.identity.place.shard.0.into());
         let meters = Meters::new(context.runtime.clone(), node.settings.clone(), node.headroom.clone(), core);
-        Self { meters, pacing: Pacing::default(), context }
+        Self { meters, pacing: Pacing::default(), sheds_reads: Cell::default(), context }
     }
 
     /// Admits a request with this estimated cost.
@@ -118,7 +121,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             return Ok(None);
         }
         // A slow follower leaves even eventually consistent reads to the leader.
-        if self.context.shard.is_slow() && partition.term().is_none() && partition.is_led() {
+        if self.sheds_reads.get() && partition.term().is_none() && partition.is_led() {
             return Err(self.context.add_route(
                 session,
                 partition,

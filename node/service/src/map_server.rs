@@ -13,7 +13,6 @@ use crate::transport::host_port;
 use bytes::BytesMut;
 use evenkeel_control::metadata::MapUpdater;
 use evenkeel_host::{Disk, Runtime};
-use evenkeel_model::catalogue::stretched::STRETCHED_SETTING;
 use evenkeel_model::{NodeId, PartitionId, ShardAddr, ShardId};
 use evenkeel_partition::{Partition, Shard};
 use evenkeel_wire::message::{AskLed, AskMetadata, MetadataServer, MetadataState};
@@ -147,10 +146,8 @@ impl<D: Disk, R: Runtime> MapServer<D, R> {
             requests: self.context.counts.items(),
             ..map
         };
-        let is_stretched =
-            self.context.directory.get().is_some_and(|known| known.security.get(STRETCHED_SETTING).is_some());
         let (hint, mut response) =
-            (if is_stretched { MetadataState::STRETCHED } else { &[] }, BytesMut::new());
+            (if self.context.is_stretched() { MetadataState::STRETCHED } else { &[] }, BytesMut::new());
         encode_with_hint(&mut response, hint, &state, frame.header.request_id, 0);
         Ok(response.freeze())
     }

@@ -27,3 +27,5 @@ pub const SLOWNESS_IGNORED: Mutant = Mutant("service: a slow shard keeps its wor
 pub const WRITES_NOT_PACED: Mutant = Mutant("service: writes do not wait for room");
 /// A wiped node finds its name among the initial members, and creates the catalogue again.
 pub const INITIAL_MEMBER_BY_NAME: Mutant = Mutant("service: a wiped node is still an initial member");
+/// A region with lossy links sends its eventually consistent reads across them.
+pub const LOSS_SHEDS_READS: Mutant = Mutant("service: packet loss between regions moves reads");

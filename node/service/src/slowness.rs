@@ -9,7 +9,7 @@ mod verdict;
 use crate::admission::Admission;
 use crate::context::ShardContext;
 use crate::map_server::MapServer;
-use crate::mutants::SLOWNESS_IGNORED;
+use crate::mutants::{LOSS_SHEDS_READS, SLOWNESS_IGNORED};
 use crate::response::{Response, reply};
 use crate::rounds::{REPORTS_PHASE, until_phase};
 use crate::session::{Session, only_from};
@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use verdict::{LOSS_PERCENT_MIN, READ_US_MIN, Verdict, WRITE_US_MIN, loss_to, outlier};
+use verdict::{LOSS_PERCENT_MIN, READ_US_MIN, Verdict, WRITE_US_MIN, drive_outlier, loss_outlier, loss_to};
 
 const ROUND: Duration = Duration::from_secs(1);
 /// How long a round waits for its peers' figures.
@@ -59,7 +59,7 @@ pub(crate) struct SlownessDetector<D: Disk, R: Runtime> {
     is_accused: Cell<bool>,
     probe: Cell<Probe>,
     probe_wanted: Notify,
-    /// Whether this shard is slow, and another metadata server is not.
+    /// Whether this shard sheds reads, and another metadata server is not slow.
     pub sheds_lookups: Cell<bool>,
 }
 
@@ -85,6 +85,7 @@ impl<D: Disk, R: Runtime> SlownessDetector<D, R> {
     pub(crate) async fn detect_slowness(&self) {
         let report = self.context.shard.health().retry(Job::Slow, None);
         let (mut before, mut verdict, mut was_reading) = (Totals::default(), Verdict::default(), false);
+        let mut drive_verdict = Verdict::default();
         while !self.context.runtime.mutant_enabled(SLOWNESS_IGNORED) {
             until_phase(&self.context.runtime, ROUND, REPORTS_PHASE).await;
             let totals = self.totals();
@@ -111,12 +112,25 @@ impl<D: Disk, R: Runtime> SlownessDetector<D, R> {
             };
             // A saturated core sees all its I/O complete late.
             if self.admission.meters.watch.room() != Headroom::None {
-                verdict.record(outlier(self.context.identity.place.node, &own, &peers));
+                let drive = drive_outlier(&own, &peers);
+                drive_verdict.record(drive.clone());
+                verdict
+                    .record(drive.or_else(|| loss_outlier(self.context.identity.place.node, &own, &peers)));
             }
             report.record(&verdict.reason().map_or(Ok(()), Err));
             self.context.shard.set_slow(self.context.identity.place, verdict.reason().is_some());
-            self.sheds_lookups.set(verdict.reason().is_some() && self.maps.has_other_metadata_server());
+            // Between regions, a read that left would cross the very links that lose packets.
+            let sheds =
+                verdict.reason().is_some() && (drive_verdict.reason().is_some() || !self.are_peers_remote());
+            self.admission.sheds_reads.set(sheds);
+            self.sheds_lookups.set(sheds && self.maps.has_other_metadata_server());
         }
+    }
+
+    /// Whether the other replicas are in other regions, by declaration or by measurement.
+    fn are_peers_remote(&self) -> bool {
+        (self.context.is_stretched() || self.context.shard.round_trip_ns() > 0)
+            && !self.context.runtime.mutant_enabled(LOSS_SHEDS_READS)
     }
 
     fn totals(&self) -> Totals {

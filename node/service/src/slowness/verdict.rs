@@ -29,12 +29,8 @@ pub(super) fn loss_to(from: &Performance, node: NodeId) -> u8 {
     from.loss.iter().find(|(to, _)| *to == node).map_or(0, |(_, percent)| *percent)
 }
 
-/// Why a shard of `node` is an outlier in this round, if it is.
-pub(super) fn outlier(
-    node: NodeId,
-    own: &Performance,
-    peers: &BTreeMap<NodeId, Performance>,
-) -> Option<String> {
+/// Why a shard's drive is an outlier in this round, if it is.
+pub(super) fn drive_outlier(own: &Performance, peers: &BTreeMap<NodeId, Performance>) -> Option<String> {
     let latency = |what: &str, least_us: u64, figure: fn(&Performance) -> Option<u64>| {
         let (own_us, usual_us) = (figure(own)?, median(peers.values().filter_map(figure))?);
         (own_us >= least_us.max(usual_us.saturating_mul(FACTOR))).then(|| {
@@ -45,20 +41,24 @@ pub(super) fn outlier(
             )
         })
     };
-    let loss = || {
-        let best = |peer: &Performance| {
-            peer.loss.iter().filter(|path| path.0 != node).map(|path| path.1.into()).min()
-        };
-        let usual = median(peers.values().filter_map(best))?;
-        let least = (usual * FACTOR).max(LOSS_PERCENT_MIN.into());
-        let paths = peers.iter().map(|(id, peer)| u64::from(loss_to(own, *id).max(loss_to(peer, node))));
-        let lossy: Vec<u64> = paths.filter(|percent| *percent >= least).collect();
-        let percent = median(lossy.iter().copied()).filter(|_| lossy.len() * 2 > peers.len())?;
-        Some(format!("it loses {percent}% of its packets, against {usual}% between other nodes"))
-    };
     latency("drive reads", READ_US_MIN, |of| of.read_us)
         .or_else(|| latency("WAL writes", WRITE_US_MIN, |of| of.write_us))
-        .or_else(loss)
+}
+
+/// The same for the network of a shard of `node`.
+pub(super) fn loss_outlier(
+    node: NodeId,
+    own: &Performance,
+    peers: &BTreeMap<NodeId, Performance>,
+) -> Option<String> {
+    let best =
+        |peer: &Performance| peer.loss.iter().filter(|path| path.0 != node).map(|path| path.1.into()).min();
+    let usual = median(peers.values().filter_map(best))?;
+    let least = (usual * FACTOR).max(LOSS_PERCENT_MIN.into());
+    let paths = peers.iter().map(|(id, peer)| u64::from(loss_to(own, *id).max(loss_to(peer, node))));
+    let lossy: Vec<u64> = paths.filter(|percent| *percent >= least).collect();
+    let percent = median(lossy.iter().copied()).filter(|_| lossy.len() * 2 > peers.len())?;
+    Some(format!("it loses {percent}% of its packets, against {usual}% between other nodes"))
 }
 
 /// Whether a shard counts as slow.
@@ -100,7 +100,8 @@ mod tests {
 
     fn evaluate(nodes: impl IntoIterator<Item = Performance>) -> Option<String> {
         let mut peers: BTreeMap<_, _> = (0..).map(NodeId).zip(nodes).collect();
-        outlier(NodeId(0), &peers.remove(&NodeId(0)).unwrap(), &peers)
+        let own = peers.remove(&NodeId(0)).unwrap();
+        drive_outlier(&own, &peers).or_else(|| loss_outlier(NodeId(0), &own, &peers))
     }
 
     #[test]
