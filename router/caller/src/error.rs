@@ -4,6 +4,8 @@ use crate::{GiveUpReason, StoredItem};
 use evenkeel_wire::RefusalCode;
 use std::fmt;
 
+const ISOLATED: &str = "this region is isolated and has no quorum; use another region";
+
 /// Why an operation failed. It had no effect unless a variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -253,6 +255,12 @@ impl Error {
     #[doc(hidden)]
     pub fn invalid(message: impl Into<String>) -> Error {
         Error::Invalid { message: message.into() }
+    }
+
+    /// The error for a request that an isolated region cannot serve.
+    #[doc(hidden)]
+    pub fn isolated() -> Error {
+        Error::Unavailable { message: ISOLATED.to_owned() }
     }
 
     /// The error for a final rejection.

@@ -15,6 +15,7 @@ mod coordinator;
 mod credit;
 mod error;
 mod hedge;
+mod isolation;
 mod item;
 mod join;
 pub mod mutants;
@@ -44,6 +45,7 @@ pub use coordinator::{
 pub use credit::{Credit, CreditPermit};
 pub use error::{Blame, Error, Quota, SeedFailure};
 pub use hedge::{HedgePolicy, Hedging};
+pub use isolation::Isolation;
 pub use item::{ItemFault, NUMBER, StoredItem, stored, stored_number};
 pub use join::join_all;
 pub use operations::{Change, Consistency, GetItem, WriteItem, Written};

@@ -19,3 +19,11 @@ pub const CANCELLATION_NOT_FINAL: Mutant = Mutant("client: the cancellation of a
 /// Recovery deletes the row without finishing the transaction.
 pub const PARTICIPANTS_NOT_RECORDED: Mutant =
     Mutant("client: a spare ledger row is committed without participants");
+/// Requests in an isolated region wait for their deadlines.
+pub const ISOLATION_IGNORED: Mutant = Mutant("client: isolation is never detected");
+/// A client that reaches one region fails, although that region's nodes would pass its requests on.
+pub const ISOLATED_DESPITE_DETOUR: Mutant =
+    Mutant("client: a follower's live leader does not count as contact");
+/// A long election of the catalogue fails the requests for all partitions.
+pub const ISOLATED_DESPITE_MAJORITY: Mutant =
+    Mutant("client: responses from two regions do not count as contact");

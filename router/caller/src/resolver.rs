@@ -184,6 +184,9 @@ impl<T: Transport> Caller<'_, T> {
             return Box::pin(self.0.lookup_in_catalogue(query, deadline)).await;
         }
         loop {
+            if mode.is_consistent() {
+                self.0.state().isolation.check()?;
+            }
             let failure =
                 match self.0.lookup_result(&self.0.start_lookup(mode, query, deadline), deadline).await {
                     Ok(answered) => return Ok(answered),

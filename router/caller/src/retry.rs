@@ -28,6 +28,8 @@ pub struct CallerState {
     pub zone: Option<String>,
     /// Whether the cluster's zones are regions.
     pub is_stretched: AtomicBool,
+    /// Whether the client is confined to one of them.
+    pub isolation: crate::Isolation,
     /// Ledger rows for later transactions, in such a cluster.
     pub spare_rows: crate::SpareRows,
     /// Present if slow eventually consistent gets are hedged.
@@ -98,6 +100,7 @@ impl<'t, T: Transport> Caller<'t, T> {
                 .inspect_err(|_| self.end_call(&progress.timer, write, &route, None))?;
         }
         let answer = self.retry_loop(write, &mut progress).await.inspect_err(count)?;
+        self.0.state().isolation.record_contact();
         permit.complete_on_path(self.0.microseconds(self.0.now()), self.is_stretched());
         Ok(answer)
     }
@@ -107,6 +110,7 @@ impl<'t, T: Transport> Caller<'t, T> {
         request: &Q,
         mut options: Options<'o, T>,
     ) -> Result<Progress<'o, T>, Error> {
+        self.check_quorum(request)?;
         let mut call = self.new_call(request.effect(), options.deadline);
         let mut timer = self.start_timer(*options.now.get_or_insert_with(|| self.0.now()));
         let resolved = self.resolve(&request.destination(), &mut options, &mut call).await;
@@ -116,6 +120,11 @@ impl<'t, T: Transport> Caller<'t, T> {
         let resolved = resolved?;
         check_payload(request.payload_bytes())?;
         Ok(Progress { call, resolved, options, hint: Hint::default(), timer })
+    }
+
+    /// Rejects a request that needs a leader, if the client is isolated.
+    fn check_quorum(self, request: &(impl Request + ?Sized)) -> Result<(), Error> {
+        if request.is_eventual() { Ok(()) } else { self.0.state().isolation.check() }
     }
 
     /// Like [`call`](Self::call), but a read that takes longer than usual is also sent to a second replica.
@@ -226,6 +235,12 @@ impl<'t, T: Transport> Caller<'t, T> {
         let (to, Progress { call, resolved, options, hint, .. }) = (request.destination(), &mut *progress);
         if request.is_eventual() && matches!(failure.outcome, Outcome::Redirect { .. }) {
             self.0.avoid_for_reads(link);
+        }
+        // A write that may have arrived keeps trying, because only a response can make its outcome known.
+        let is_unsent =
+            matches!(failure.outcome, Outcome::Redirect { .. } | Outcome::ConnectionLost { sent: false });
+        if is_unsent && (request.effect() == Effect::Read || !call.is_uncertain()) {
+            self.check_quorum(request)?;
         }
         if let Some(owner) = hint.owner.take().filter(|owner| to.is_at(owner)) {
             resolved.route = owner;

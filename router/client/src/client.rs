@@ -11,6 +11,7 @@ use crate::file::ClientFileError;
 use crate::limits::{CATALOGUE_READ_TIMEOUT, TIMEOUT_MAX};
 use crate::routing::catalogue::CatalogueReplicas;
 use crate::routing::fan_out_cache::FanOutCache;
+use crate::routing::isolation::run_isolation_detector;
 use crate::routing::lookups::Lookups;
 use crate::routing::metadata_servers::run_discovery;
 use crate::telemetry::availability::{AvailabilityRecorder, run_reporter};
@@ -21,8 +22,8 @@ use crate::transport::connection::{Dialer, quic_config};
 use crate::transport::endpoint::Endpoint;
 use crate::transport::links::Links;
 use evenkeel_caller::{
-    Caller, CallerState, ClientStatistics, Counters, Error, Hedging, Options, PrefetchedRoute, Request,
-    RetryBudget, Tokens,
+    Caller, CallerState, ClientStatistics, Consistency, Counters, Error, Hedging, Options, PrefetchedRoute,
+    Request, RetryBudget, Tokens,
 };
 use std::path::Path;
 use std::pin::pin;
@@ -50,6 +51,8 @@ pub struct Client {
     pub(crate) prefetched: Option<Arc<PrefetchedRoute>>,
     /// Whether table look-ups must be consistent.
     pub(crate) is_strong: bool,
+    /// How rows of the catalogue are read.
+    pub(crate) catalogue_consistency: Consistency,
     /// The user for whom a router makes changes.
     pub(crate) delegation: Option<Arc<Delegation>>,
 }
@@ -145,6 +148,7 @@ impl Client {
                     budget: Mutex::new(RetryBudget::new(config.retry_budget, 0)),
                     zone: config.zone.clone(),
                     is_stretched: AtomicBool::new(false),
+                    isolation: Default::default(),
                     spare_rows: Default::default(),
                     hedging,
                     tokens: Tokens::new(u128::from(random()) << 64 | u128::from(random())),
@@ -168,6 +172,9 @@ impl Client {
                 tokio::spawn(poll_revocations(inner.clone())),
                 tokio::spawn(run_sender(inner.clone())),
             ];
+            if inner.detects_isolation() {
+                tasks.push(tokio::spawn(run_isolation_detector(inner.clone())));
+            }
             if inner.config.follow_users {
                 tasks.push(tokio::spawn(run_refresher(inner.clone())));
                 tasks.push(tokio::spawn(run_watcher(inner.clone())));
@@ -182,7 +189,15 @@ impl Client {
     }
 
     fn of(owner: Arc<Owner>) -> Client {
-        Client { owner, trace: None, max_wait: None, prefetched: None, is_strong: false, delegation: None }
+        Client {
+            owner,
+            trace: None,
+            max_wait: None,
+            prefetched: None,
+            is_strong: false,
+            catalogue_consistency: Consistency::Strong,
+            delegation: None,
+        }
     }
 
     /// A weak handle that returns the client while any clone exists.
@@ -304,8 +319,15 @@ impl Inner {
     async fn begin(&self) -> Result<(), Error> {
         // Unresponsive seeds may take longer than the timeout for reading a row.
         self.catalogue(None).await?;
-        let leader = self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await?;
-        self.find_servers(leader.version).await;
+        match self.find_leader(Instant::now() + CATALOGUE_READ_TIMEOUT).await {
+            Ok(leader) => self.find_servers(leader.version).await,
+            Err(error) => {
+                if !self.start_isolated().await {
+                    return Err(error);
+                }
+                tracing::warn!(%error, "starting in an isolated region; tables and users may be stale");
+            }
+        }
         if self.config.follow_users { self.load_users().await } else { Ok(()) }
     }
 

@@ -7,7 +7,7 @@ use crate::admin::control::control_requests;
 use crate::api::table_lookup::name_of;
 use crate::client::Client;
 use crate::routing::catalogue::catalogue_table;
-use evenkeel_caller::{Consistency, Error};
+use evenkeel_caller::Error;
 pub use evenkeel_wire::message::REPLICA_DENIED;
 use evenkeel_wire::message::{AskCatchUp, CatchUp, ChangeReplicas, ExpelReplica, GlobalTable};
 use evenkeel_wire::{DecodeError, Frame, decode};
@@ -22,7 +22,7 @@ impl Client {
     /// The local row of a table that is or was global.
     pub async fn replica_row(&self, table: &str) -> Result<Option<GlobalTableRow>, Error> {
         let key = global_table_key(name_of(table));
-        let stored = self.get_encoded(catalogue_table(), &key, Consistency::Strong).await?;
+        let stored = self.get_encoded(catalogue_table(), &key, self.catalogue_consistency).await?;
         stored.map(|stored| decode_row(&stored)).transpose().map_err(Error::internal)
     }
 

@@ -93,6 +93,8 @@ pub const SERVERS_ASKED_EVERY: Duration = Duration::from_secs(10);
 pub const SERVERS_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum nodes tried per refresh.
 pub const NODES_ASKED_MAX: usize = 8;
+/// Nodes of each region that must be silent before a client counts as isolated.
+pub(crate) const PROBED_NODES_PER_REGION: usize = 3;
 
 /// Minimum interval between the starts of two polls for user changes.
 pub const CATALOGUE_READ_INTERVAL: Duration = Duration::from_millis(20);

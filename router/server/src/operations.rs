@@ -214,9 +214,27 @@ async fn dispatch(call: &Call<'_>, scratch: &mut Scratch) -> Result<ApiResponse,
     }
 }
 
+/// The operations that an isolated region answers from its own replica of the catalogue.
+const DESCRIPTIONS: [Operation; 4] = [
+    Operation::DescribeTable,
+    Operation::DescribeTimeToLive,
+    Operation::ListTables,
+    Operation::ListTagsOfResource,
+];
+
 /// Boxed, so that a connection's task is not as large as the largest operation.
 #[inline(never)]
 fn general<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiResponse, ApiError>> + 'a>> {
+    if DESCRIPTIONS.contains(&call.operation)
+        && let Some(client) = call.client.with_local_catalogue()
+    {
+        return Box::pin(async move { routed(&Call { client: &client, ..*call }).await });
+    }
+    routed(call)
+}
+
+/// Executes an operation in the region that it addresses.
+fn routed<'a>(call: &'a Call<'_>) -> Pin<Box<dyn Future<Output = Result<ApiResponse, ApiError>> + 'a>> {
     if FORWARDABLE.contains(&call.operation) { Box::pin(forwarding::route(call)) } else { local(call) }
 }
 

@@ -190,6 +190,9 @@ pub fn of_retry(error: ApiError) -> ApiError {
 /// The caller-visible message of an error.
 pub fn error_text(error: &Error) -> String {
     let text = match error {
+        Error::Unavailable { .. } if *error == Error::isolated() => {
+            "This region is isolated; nothing was done, use another region"
+        }
         Error::Unavailable { .. }
         | Error::Expired { .. }
         | Error::Closed

@@ -238,8 +238,13 @@ impl Client {
     /// # Errors
     /// [`Error::TableNotFound`], and read errors.
     pub async fn describe_table(&self, name: &str) -> Result<TableRow, Error> {
-        match self.get_encoded(catalogue_table(), &table_key(name_of(name)), Consistency::Strong).await? {
+        match self
+            .get_encoded(catalogue_table(), &table_key(name_of(name)), self.catalogue_consistency)
+            .await?
+        {
             Some(row) => table_row(&row),
+            // A caller such as Terraform would take the table for deleted.
+            None if self.catalogue_consistency == Consistency::Eventual => Err(Error::isolated()),
             None => Err(Error::TableNotFound { table: name.to_owned() }),
         }
     }
@@ -253,7 +258,7 @@ impl Client {
         let mut rest = RangeRequest {
             upper: successor(&prefix),
             lower: after.map_or(prefix, |name| [&table_key(name)[..], &[0]].concat()),
-            consistency: Consistency::Strong,
+            consistency: self.catalogue_consistency,
             reverse: false,
             items_max: 0,
             bytes_max: u32::MAX,
@@ -292,7 +297,7 @@ impl Client {
         let mut rest = RangeRequest {
             upper: successor(&prefix),
             lower: prefix,
-            consistency: Consistency::Strong,
+            consistency: self.catalogue_consistency,
             reverse: false,
             items_max: u32::MAX,
             bytes_max: u32::MAX,
@@ -334,11 +339,15 @@ impl Client {
     ) -> BoxFuture<'a, Result<Vec<(u64, u64)>, Error>> {
         Box::pin(async move {
             let table = Arc::new(table.clone());
+            let is_eventual = self.catalogue_consistency == Consistency::Eventual;
             call_each(|key| {
-            let (client, table) = (self.clone(), table.clone());
-            async move { client.inner().call(&CountPartition { table: &table, key: &key }, deadline).await }
-        })
-        .await
+                let (client, table) = (self.clone(), table.clone());
+                async move {
+                    let request = CountPartition { table: &table, key: &key, is_eventual };
+                    client.inner().call(&request, deadline).await
+                }
+            })
+            .await
         })
     }
 }
@@ -371,6 +380,7 @@ control_requests!(
 struct CountPartition<'a> {
     table: &'a TableRow,
     key: &'a [u8],
+    is_eventual: bool,
 }
 
 impl Request for CountPartition<'_> {
@@ -378,6 +388,10 @@ impl Request for CountPartition<'_> {
 
     fn effect(&self) -> Effect {
         Effect::Read
+    }
+
+    fn is_eventual(&self) -> bool {
+        self.is_eventual
     }
 
     fn destination(&self) -> Destination<'_> {

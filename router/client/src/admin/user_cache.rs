@@ -141,12 +141,17 @@ impl Inner {
         if !self.config.follow_users {
             return Ok(());
         }
+        self.state.isolation.check()?;
         let late = |_| Error::Expired { message: "timed out loading the user list".to_owned() };
         timeout_at(deadline, self.user_cache.refresh()).await.map_err(late)?
     }
 
     /// Loads all users initially. Catalogue replicas may still be loading their maps.
     pub(crate) async fn load_users(&self) -> Result<(), Error> {
+        if self.state.isolation.is_isolated() {
+            // The region's replica has the users that its running routers have.
+            return self.sync_once(false).await.map(drop);
+        }
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         loop {
             match self.sync_users(false).await {

@@ -39,6 +39,8 @@ pub(crate) struct Servers {
     /// Whether the leader of the catalogue is of a version without metadata servers.
     are_missing: AtomicBool,
     refresh: Notify,
+    /// Signals each new list, which also says whether the cluster is stretched.
+    pub(crate) refreshed: Notify,
     /// By the dialer's clock.
     pinned_until_us: AtomicU64,
 }
@@ -83,7 +85,15 @@ impl KnownServers {
 impl Servers {
     pub(crate) fn new(links: Arc<Links>, random: u64) -> Servers {
         let (known, are_missing, refresh) = (ArcSwap::default(), AtomicBool::new(false), Notify::new());
-        Servers { links, random, known, are_missing, refresh, pinned_until_us: AtomicU64::new(0) }
+        Servers {
+            links,
+            random,
+            known,
+            are_missing,
+            refresh,
+            refreshed: Notify::new(),
+            pinned_until_us: AtomicU64::new(0),
+        }
     }
 
     /// Whether the cluster's version predates metadata servers.
@@ -233,8 +243,8 @@ impl Inner {
         }
         nodes.extend(self.links.dialer().nodes().iter().filter_map(|node| Target::of(node, ShardId(0))));
         let zone = self.config.zone.as_deref();
-        if self.state.is_stretched.load(Ordering::Relaxed) {
-            // Each region's nodes may list their own standalone servers.
+        if version.is_none() || self.state.is_stretched.load(Ordering::Relaxed) {
+            // Each region's nodes may list their own standalone servers. Without a leader, the others may be unreachable.
             let local =
                 nodes.iter().position(|node| Some(&*node.zone) == zone && !self.links.is_suspected(node));
             local.into_iter().for_each(|at| nodes[..=at].rotate_right(1));
@@ -244,6 +254,7 @@ impl Inner {
             if let Some((state, is_stretched)) = state.filter(|(state, _)| !state.servers.is_empty()) {
                 self.state.is_stretched.store(is_stretched, Ordering::Relaxed);
                 servers.take(state.servers, zone.filter(|_| is_stretched));
+                servers.refreshed.notify_one();
                 break;
             }
         }

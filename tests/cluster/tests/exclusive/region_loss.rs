@@ -1,12 +1,13 @@
 //! Each region of a stretched cluster is cut off in turn, while clients in all regions read and increment counters.
 
-use evenkeel_cluster_tests::http::create_table;
+use evenkeel_cluster_tests::http::{access_key, create_table};
 use evenkeel_cluster_tests::regions::{self, Region};
-use evenkeel_cluster_tests::{binary, data_directory, until};
+use evenkeel_cluster_tests::{Router, binary, data_directory, until};
 use evenkeel_history::{Consistency, History, Limits, Request, check};
 use evenkeel_load::history::{dynamodb_outcome, dynamodb_request, unanswered};
 use serde_json::json;
 use std::cell::{Cell, RefCell};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::{JoinSet, LocalSet};
@@ -67,6 +68,7 @@ async fn no_write_is_lost_with_any_region() {
     let (_turn, directory) = (super::take_turn(module_path!()).await, data_directory());
     let flags = ["--stretched", "--processes", "--region-delay", "30ms"];
     let (dev, regions) = regions::start(directory.path(), ["a", "b", "c"], &flags).await;
+    let key = access_key(&dev.json_of(&["user", "create", "ann"]));
     regions[0].call("CreateTable", &create_table("counters", &[("pk", "S")])).await;
     regions[0].until_replicas("counters", &[]).await;
     let (history, written, is_stopped) = (History::new().into(), Default::default(), false.into());
@@ -77,7 +79,54 @@ async fn no_write_is_lost_with_any_region() {
     }
     let verdict = check(&load.history.borrow(), Limits::default());
     assert!(verdict.is_linearizable(), "{verdict:?}");
+    check_isolation(&Region { key, ..load.regions[0].clone() }, directory.path()).await;
     assert!(dev.stop().status.success());
+}
+
+/// Isolates the first region, and checks its router and one that starts meanwhile and verifies signatures.
+async fn check_isolation(running: &Region, data: &Path) {
+    running.link("cut").await;
+    let variables = [
+        ("EVENKEEL__HTTP__LISTEN", "127.0.0.1:0"),
+        ("EVENKEEL__ADMIN__LISTEN", "127.0.0.1:0"),
+        ("EVENKEEL__AUTHENTICATION__MODE", "enforce"),
+    ];
+    let table = json!({ "TableName": "counters" });
+    let key = |key: usize| json!({ "pk": { "S": key.to_string() } });
+    let item = |at: usize| json!({ "TableName": "counters", "Key": key(at) });
+    let each = |action: &str| json!({ "TransactItems": Vec::from_iter((0..KEYS).map(|at| json!({ action: item(at) }))) });
+    let strong = json!({ "TableName": "counters", "ConsistentRead": true });
+    until!(running.send("Scan", &strong).await.text().contains("is isolated"));
+    let router = Router::start_with(data, &variables);
+    let started = Region { address: router.address().to_owned(), ..running.clone() };
+    let batch = json!({ "RequestItems": { "counters": [{ "PutRequest": { "Item": key(0) } }] } });
+    let rejected = [
+        ("DeleteItem", item(0)),
+        ("Scan", strong),
+        ("BatchWriteItem", batch),
+        ("TransactWriteItems", each("Delete")),
+        ("TransactGetItems", each("Get")),
+        ("DeleteTable", table.clone()),
+        ("DescribeTable", json!({ "TableName": "unknown" })),
+        ("Scan", json!({ "TableName": "unknown" })),
+    ];
+    for region in [running, &started] {
+        for (operation, body) in &rejected {
+            // A request that had waited for its deadline would report a timeout instead.
+            let answer = region.send(operation, body).await;
+            assert!(
+                answer.status == 503 && answer.text().contains("is isolated"),
+                "{operation}: {}",
+                answer.text()
+            );
+        }
+        assert_eq!(region.call("Scan", &table).await["Count"], KEYS);
+        assert_eq!(region.describe("counters").await["ItemCount"], KEYS);
+    }
+    running.link("restore").await;
+    for region in [running, &started] {
+        until!(region.send("DeleteItem", &item(0)).await.status.is_success());
+    }
 }
 
 async fn cut_each_region(load: &Rc<Load>) {

@@ -133,6 +133,7 @@ impl SimTransport {
             counters: Arc::default(),
             closed: false.into(),
             is_stretched: env.shape.round_trips_ms.is_some().into(),
+            isolation: Default::default(),
             spare_rows: Default::default(),
             waiting_writes: Arc::default(),
         };

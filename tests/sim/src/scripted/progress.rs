@@ -1,5 +1,7 @@
 //! Scenes in which clients must make progress while a fault lasts.
 
+pub mod isolation;
+
 use super::ScriptedCluster;
 use crate::client::ClientEvent;
 use crate::client::operation::Operation;
