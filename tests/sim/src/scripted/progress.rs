@@ -207,8 +207,13 @@ impl Scene {
         let (client, period) = (self.new_client(), self.period.clone());
         self.env.runtime.spawn(async move {
             let Environment { runtime, shape, .. } = &*client.env;
-            while runtime.now_ns() < end_ns {
-                let (key, began_ns) = (runtime.random() as usize % shape.key_count(), runtime.now_ns());
+            for turn in (client.id as usize..).take_while(|_| runtime.now_ns() < end_ns) {
+                let (mut key, began_ns) = (runtime.random() as usize % shape.key_count(), runtime.now_ns());
+                // A client notices a lost node only by using it. With a few requests per second and random partitions,
+                // chance would decide when that is.
+                if shape.round_trips_ms.is_some() {
+                    key = turn % shape.partitions * shape.keys + key % shape.keys;
+                }
                 let is_ok = matches!(
                     Operation::new(shape, key, request, 0).run(&client, false).await,
                     Outcome::Ok { .. }
