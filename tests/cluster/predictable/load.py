@@ -67,7 +67,15 @@ class Load:
     """The constructor returns one second into the measurement, after the fill and the warm-up."""
 
     def __init__(
-        self, cluster: Cluster, name: str, options: str, seconds: int, *, native: bool = False, warm_up: float = 0
+        self,
+        cluster: Cluster,
+        name: str,
+        options: str,
+        seconds: int,
+        *,
+        native: bool = False,
+        warm_up: float = 0,
+        start_timeout: int = TIMEOUT_SECONDS,
     ) -> None:
         self.log, self.report = (cluster.bed.logs / f"{name}.{suffix}" for suffix in ("log", "json"))
         self.seconds = seconds
@@ -76,7 +84,7 @@ class Load:
         command += [cluster.option] if native else [f"--target={cluster.url}"]
         # On the router's machine, a native client has the router's network faults.
         self.child = cluster.bed.spawn(self.log, command, cluster.router.host if native else None)
-        wait_until(f"the load `{name}`", self.has_begun, TIMEOUT_SECONDS, pause=0.05)
+        wait_until(f"the load `{name}`", self.has_begun, start_timeout, pause=0.05)
         # A stage's heading is printed with the results of its first second.
         self.began = time.monotonic() - 1
 

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+from background import background_work
 from cases import Row, Rows, all_cases
 from testbed import StepError, Testbed, isolate
 
@@ -40,6 +41,7 @@ def main() -> int:
     if arguments.outage_seconds < 10:
         parser.error("the outage must last at least 10 seconds")
     cases = all_cases(arguments.outage_seconds)
+    cases["background"] = ("Ten minutes at a third of capacity", background_work)
     for wanted in arguments.cases:
         if not any(name.startswith(wanted) for name in cases):
             parser.error(f"unknown case {wanted}; choose from {', '.join(cases)}")

@@ -1,0 +1,86 @@
+"""Latency per second while every kind of background work runs, with ten times as much data as memory."""
+
+import re
+import signal
+import statistics
+from typing import Any
+
+from cases import Row, Rows
+from deployment import MIB, Cluster, Server
+from load import TABLE, Load, latency_ms
+from testbed import Testbed
+
+SECONDS = 600
+MEMORY_BYTES = 160 * MIB
+ITEM_BYTES = 1024
+ITEMS = 10 * MEMORY_BYTES // ITEM_BYTES
+MIX = f"--workload get=50,put=50 --keys uniform --items {ITEMS} --item-bytes {ITEM_BYTES}"
+FILL_SECONDS_MAX = 1200
+EVENTS = {
+    "WAL segments": "wal_segments_live",
+    "folds": "run_folds_total",
+    "scrub rounds": "scrub_rounds_total",
+    "splits": "partition_splits_total",
+}
+
+
+def set_storage(node: Server, key: str, value: int) -> None:
+    """Changes the configuration file, and has a running node reload it."""
+    text = re.sub(rf"(?m)^{key} =.*\n", "", node.config.read_text())
+    if not re.search(r"(?m)^\[storage\]$", text):
+        text += "\n[storage]\n"
+    node.config.write_text(re.sub(r"(?m)^\[storage\]$", f"[storage]\n{key} = {value}", text))
+    if node.child:
+        node.process().send_signal(signal.SIGHUP)
+
+
+def count_events(cluster: Cluster) -> dict[str, float]:
+    return {name: sum(sum(node.metric(metric)) for node in cluster.nodes) for name, metric in EVENTS.items()}
+
+
+def describe_medians(turns: list[Any], kind: str) -> str:
+    def median_ms(turn: Any) -> float:
+        own = {name: figures for name, figures in turn["operations"].items() if name == kind}
+        return latency_ms({"operations": own}, "p50", "intended")
+
+    usual = statistics.median(map(median_ms, turns))
+    slow = [turn for turn in turns if median_ms(turn) > 2 * usual]
+    stalled = sum(turn["machine_stalls"]["count"] > 0 for turn in slow)
+    return (
+        f"usually {usual:.2f} ms, at worst {max(map(median_ms, turns)):.1f} ms; "
+        f"{len(slow)} of {len(turns)} exceed it, {stalled} of them with a stall of the machine"
+    )
+
+
+def background_work(bed: Testbed) -> Rows:
+    (bed.data / "archive").mkdir()
+    archive: dict[str, object] = {"archive.url": (bed.data / "archive").as_uri()}
+    # The WAL grows to half of its budget. This one still needs new segments after the fill.
+    cluster = Cluster(bed, archive | {"node.memory_bytes": MEMORY_BYTES, "storage.wal_bytes_max": 6144 * MIB})
+    cluster.router.settings |= archive
+    for node in cluster.nodes:
+        # A round over the empty node would postpone the next one by an hour.
+        set_storage(node, "scrub_bytes_per_second", 0)
+    with cluster:
+        closed = Load(cluster, "capacity", f"{MIX} --rate max", 30, warm_up=10, start_timeout=FILL_SECONDS_MAX)
+        rate = round(closed.results().per_second / 3)
+        options = f"{MIX} --no-fill --rate {rate} --html={bed.logs / 'background.html'}"
+        load, before = Load(cluster, "background", options, SECONDS, warm_up=10), count_events(cluster)
+        load.sleep_until(60)
+        for node in cluster.nodes:
+            set_storage(node, "scrub_bytes_per_second", 16 * MIB)
+        load.sleep_until(180)
+        backup = cluster.api("CreateBackup", TableName=TABLE, BackupName="during")["BackupDetails"]["BackupArn"]
+        load.sleep_until(420)
+        for node in cluster.nodes:
+            set_storage(node, "partition_bytes_max", ITEMS * ITEM_BYTES // 4)
+        results = load.results()
+        events = {name: count - before[name] for name, count in count_events(cluster).items()}
+        details = cluster.api("DescribeBackup", BackupArn=backup)["BackupDescription"]["BackupDetails"]
+        events["backups"] = details["BackupStatus"] == "AVAILABLE"
+        described = ", ".join(f"{name}: {count:.0f}" for name, count in events.items())
+        yield Row("every kind of work occurs", described, min(events.values()) > 0)
+        yield Row(f"no request fails at {rate:,} per second", results.describe_failures(), results.failures == 0)
+        for kind in ("get", "put"):
+            target = f"target: no second's median {kind} exceeds twice the usual one"
+            yield Row(target, describe_medians(results.window, kind), None)
