@@ -507,6 +507,11 @@ pub const GAUGES: &[(Metric, Read)] = &[
         |s| s.shard.transfer_counts().in_flight_bytes_max,
     ),
     gauge("evenkeel_links", "Links to other cores that are up.", |s| s.links.up_count() as u64),
+    gauge(
+        "evenkeel_link_queued_bytes",
+        "Bytes of replication messages that wait for bandwidth on links to other cores.",
+        |s| s.links.queued_bytes(),
+    ),
     gauge("evenkeel_wal_bytes", "Disk space of WAL segments in use.", |s| s.engine.wal_bytes),
     gauge("evenkeel_wal_bytes_max", "WAL size limit (wal_bytes_max).", |s| s.engine.wal_bytes_max),
     gauge("evenkeel_wal_segments_live", "WAL segments in use.", |s| s.engine.segments_live),

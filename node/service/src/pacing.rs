@@ -2,10 +2,13 @@
 //!
 //! Each partition's writes wait in order, and partitions take turns. Heavy writers stop short of the engine's limits.
 //! That leaves room for followers' entries, and for each table's small allowance, which bypasses the queue.
+//!
+//! Before that, a write waits while its table has a backlog on the links that its quorum needs.
 
 pub(crate) mod queues;
 
 use crate::admission::Admission;
+use crate::item_request::leader_timeout;
 use crate::mutants::WRITES_NOT_PACED;
 use crate::response::Rejection;
 use evenkeel_control::DropGuard;
@@ -22,11 +25,24 @@ const TASK_BYTES: u64 = 4096;
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a partition's first write checks for room.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// A link sees a write only at the end of the event loop turn, so admission pauses after this many bytes.
+const LINK_BURST_BYTES: u64 = 32 * 1024;
+
+/// A write may spend half of its timeout before it is admitted, and a quarter in the link's queue.
+#[inline]
+fn lacks_bandwidth<D: Disk, R: Runtime>(partition: &Partition<D, R>, header: &FrameHeader) -> bool {
+    partition.lacks_bandwidth(leader_timeout(header) / 2)
+}
 
 impl<D: Disk, R: Runtime> Admission<D, R> {
     /// Whether a write must go through [`Self::pace`].
     #[inline]
     pub(crate) fn must_pace(&self, partition: &Partition<D, R>, header: &FrameHeader, units: Units) -> bool {
+        self.lacks_room(partition, header, units) || lacks_bandwidth(partition, header)
+    }
+
+    #[inline]
+    fn lacks_room(&self, partition: &Partition<D, R>, header: &FrameHeader, units: Units) -> bool {
         let has_queue = self.pacing.queues.borrow().contains_key(&partition.row().id);
         (has_queue || !self.has_room(partition, WriteDemand::Heavy(header.body_bytes.into()), units))
             && !self.context.runtime.mutant_enabled(WRITES_NOT_PACED)
@@ -45,7 +61,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         partition: &Partition<D, R>,
         header: &FrameHeader,
         units: Units,
-        max_wait: Duration,
+        mut max_wait: Duration,
     ) -> Result<(), Rejection> {
         let (pacing, row, began_ns) = (&self.pacing, partition.row(), self.context.runtime.now_ns());
         let (bytes, waits) = (u64::from(header.body_bytes), self.context.shard.waits());
@@ -55,6 +71,12 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
                 "too many writes to this table are waiting; retry shortly",
             )
         })?;
+        let waits_for_links = lacks_bandwidth(partition, header);
+        if waits_for_links {
+            waits.during(Wait::Pacing, self.wait_for_links(partition, header, max_wait)).await?;
+            let waited_ns = self.context.runtime.now_ns().saturating_sub(began_ns);
+            max_wait = max_wait.saturating_sub(Duration::from_nanos(waited_ns));
+        }
         let until_room = async |demand| {
             while !self.has_room(partition, demand, units) {
                 self.context.runtime.sleep(POLL_INTERVAL).await;
@@ -64,7 +86,7 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             let room = waits.during(Wait::Pacing, until_room(WriteDemand::Light(bytes)));
             self.context.runtime.within(max_wait, room).await;
         } else {
-            pacing.delayed.update(|count| count + 1);
+            pacing.delayed.update(|count| count + u64::from(!waits_for_links));
             let queue = pacing.queues.borrow_mut().entry(row.id).or_default().clone();
             let _leave = DropGuard(|| {
                 if Rc::strong_count(&queue) == 2 {
@@ -82,6 +104,32 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
             true => Err(Rejection::new(RefusalCode::Expired, "the write timed out while it waited for room")),
             false => Ok(()),
         }
+    }
+
+    /// A table's partitions draw on one share of a link, so their writes wait in one queue.
+    async fn wait_for_links(
+        &self,
+        partition: &Partition<D, R>,
+        header: &FrameHeader,
+        max_wait: Duration,
+    ) -> Result<(), Rejection> {
+        self.pacing.delayed.update(|count| count + 1);
+        let queue =
+            self.pacing.tables.borrow_mut().entry(partition.row().table).or_default().link_queue.clone();
+        let in_turn = async {
+            let mut admitted_bytes = queue.lock().await;
+            while *admitted_bytes >= LINK_BURST_BYTES || lacks_bandwidth(partition, header) {
+                self.context.runtime.sleep(POLL_INTERVAL).await;
+                *admitted_bytes = 0;
+            }
+            *admitted_bytes += u64::from(header.body_bytes);
+        };
+        self.context.runtime.within(max_wait, in_turn).await.ok_or_else(|| {
+            Rejection::new(
+                RefusalCode::Overloaded,
+                "the network links to the other replicas are saturated; retry shortly",
+            )
+        })
     }
 }
 

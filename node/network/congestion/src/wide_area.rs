@@ -18,7 +18,7 @@ const WINDOW_BYTES_MIN: u64 = 16 << 10;
 const LOSS_PERCENT_MAX: u64 = 2;
 /// In a small round, the loss of two packets may still be random.
 const LOST_BYTES_IGNORED: u64 = 3000;
-/// Queueing delay is tolerated up to half of the path's round trip, plus this.
+/// Queueing delay is tolerated up to a quarter of the path's round trip, plus this. Every small message suffers it.
 const DELAY_TOLERANCE: Duration = Duration::from_millis(10);
 /// The window grows to this multiple of its use. It sets the pacing rate, so a tight window would delay bursts.
 const HEADROOM: u64 = 4;
@@ -93,7 +93,7 @@ impl WideArea {
             self.base_round_trip = round.round_trip_min;
         }
         let is_used = round.acknowledged_bytes * HEADROOM >= self.window_bytes;
-        let is_delayed = round.round_trip_min > self.base_round_trip * 3 / 2 + DELAY_TOLERANCE;
+        let is_delayed = round.round_trip_min > self.base_round_trip * 5 / 4 + DELAY_TOLERANCE;
         // The pacer releases 2 ms of the window per wakeup. A core that wakes late thus uses little of any window, and
         // still needs a larger one.
         let is_backlogged = !round.is_app_limited && round.acknowledged_bytes >= BURST_BYTES_MIN;

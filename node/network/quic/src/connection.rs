@@ -4,6 +4,7 @@
 //! a connection's state outlives a method of this module, so handlers may call any of them.
 
 use crate::{
+    limits::CONNECTION_UNACKNOWLEDGED_BYTES_MAX,
     shared::{Work, count},
     tls::Roles,
     transport::CloseCode,
@@ -13,13 +14,14 @@ use evenkeel_congestion::ConnectionClass;
 use evenkeel_model::NodeId;
 use evenkeel_trust::Fingerprint;
 use evenkeel_wire::{FrameDecoder, SendBuffer};
-use quinn_proto::{ConnectionHandle, Dir, StreamId};
+use quinn_proto::{ConnectionHandle, Dir, StreamId, WriteError};
 use rustc_hash::FxHashMap;
 use std::{
     cell::{Cell, RefCell},
     fmt,
     net::SocketAddr,
     rc::Rc,
+    slice,
     time::Duration,
 };
 
@@ -178,6 +180,17 @@ impl Connection {
         (quic.congestion_state().window() as f64 * within.div_duration_f64(quic.rtt())) as usize
     }
 
+    /// Limits the bytes that it takes from its lanes to the current congestion window, plus what it sends in `extra`.
+    /// Returns its rate in bytes per second.
+    pub fn limit_buffering(&self, extra: Duration) -> usize {
+        let mut quic = self.state.quic.borrow_mut();
+        let window = quic.congestion_state().window().min(CONNECTION_UNACKNOWLEDGED_BYTES_MAX);
+        let rate = window * 1_000_000 / (quic.rtt().as_micros() as u64).max(1);
+        let bytes = window + rate * extra.as_micros() as u64 / 1_000_000;
+        quic.set_send_window(bytes.min(CONNECTION_UNACKNOWLEDGED_BYTES_MAX));
+        rate as usize
+    }
+
     /// Its totals of packets and bytes.
     pub fn statistics(&self) -> quinn_proto::ConnectionStats {
         self.state.quic.borrow().stats()
@@ -310,6 +323,12 @@ impl Lane {
         }
     }
 
+    /// Hands the bytes that were [sent](Lane::send) to the connection, and returns whether it took them all. If not,
+    /// [`Handler::flush`](crate::Handler::flush) is called when it has room again.
+    pub fn write_now(&self) -> bool {
+        self.outgoing_bytes() == 0 || self.write().is_ok()
+    }
+
     /// Bytes queued and not yet handed to the connection.
     pub fn outgoing_bytes(&self) -> usize {
         self.state.outgoing.borrow().len()
@@ -351,10 +370,6 @@ impl Lane {
         &self.state.decoder
     }
 
-    pub(crate) fn outgoing(&self) -> &RefCell<SendBuffer> {
-        &self.state.outgoing
-    }
-
     /// Marks the lane as readable.
     pub(crate) fn queue_read(&self) {
         if !self.state.in_readable.replace(true) {
@@ -382,12 +397,18 @@ impl Lane {
         self.state.in_writable.set(false);
     }
 
-    /// Resumes reading if a write has taken the queue from `bytes_before` to below its limit.
-    pub(crate) fn written(&self, bytes_before: usize) {
+    /// Moves queued bytes into the stream, and resumes reading if that takes the queue below its limit.
+    pub(crate) fn write(&self) -> Result<(), WriteError> {
+        let bytes_before = self.outgoing_bytes();
+        let written = self.state.outgoing.borrow_mut().drain(|chunk| {
+            let mut quic = self.state.connection.quic.borrow_mut();
+            quic.send_stream(self.state.stream).write_chunks(slice::from_mut(chunk)).map(drop)
+        });
         let limit = self.state.connection.lane_outgoing_bytes_max;
         if bytes_before > limit && self.outgoing_bytes() <= limit {
             self.resume_read();
         }
+        written
     }
 
     fn resume_read(&self) {

@@ -37,7 +37,8 @@ pub trait Handler {
         let _ = (connection, frame);
     }
 
-    /// A connection is about to send, after [`Connection::request_flush`]. What is queued now leaves in this turn.
+    /// A connection is about to send, after [`Connection::request_flush`] or because a lane has room again. What is
+    /// queued now leaves in this turn.
     fn flush(&self, connection: ConnectionId) {
         let _ = connection;
     }

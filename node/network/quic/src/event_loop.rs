@@ -28,7 +28,7 @@ use quinn_proto::{
     ConnectionError, DatagramEvent, Dir, EcnCodepoint, Event, Incoming, ReadError, StreamEvent, StreamId,
     VarInt, WriteError,
 };
-use std::{cell::Cell, future::poll_fn, mem, rc::Rc, slice, task::Poll, time::Instant};
+use std::{cell::Cell, future::poll_fn, mem, rc::Rc, task::Poll, time::Instant};
 
 pub struct EventLoop<H: Handler> {
     state: Rc<EndpointState>,
@@ -312,7 +312,10 @@ impl<H: Handler> EventLoop<H> {
                 connection.lane(stream).queue_read();
             },
             Event::Stream(StreamEvent::Readable { id }) => with_lane(connection, id, Lane::queue_read),
-            Event::Stream(StreamEvent::Writable { id }) => with_lane(connection, id, Lane::queue_write),
+            Event::Stream(StreamEvent::Writable { id }) => {
+                connection.wants_flush.set(true);
+                with_lane(connection, id, Lane::queue_write);
+            }
             Event::Stream(StreamEvent::Stopped { id, .. }) => {
                 with_lane(connection, id, |lane| self.end_lane(connection, lane));
             }
@@ -468,7 +471,8 @@ impl<H: Handler> EventLoop<H> {
         let lanes = mem::take(&mut *connection.writable.borrow_mut());
         for lane in &lanes {
             lane.begin_write();
-            if self.write_lane(connection, lane).is_err() {
+            // An event signals when a blocked stream is writable again.
+            if !matches!(lane.write(), Ok(()) | Err(WriteError::Blocked)) {
                 self.end_lane(connection, lane);
             }
         }
@@ -477,24 +481,6 @@ impl<H: Handler> EventLoop<H> {
         for datagram in datagrams.drain(..) {
             // A full queue drops the oldest datagrams. One larger than the path MTU is dropped too.
             let _ = connection.quic.borrow_mut().datagrams().send(datagram, true);
-        }
-    }
-
-    fn write_lane(&self, connection: &ConnectionState, lane: &Lane) -> Result<(), WriteError> {
-        let bytes_before = lane.outgoing_bytes();
-        let written = lane.outgoing().borrow_mut().drain(|chunk| {
-            connection
-                .quic
-                .borrow_mut()
-                .send_stream(lane.stream())
-                .write_chunks(slice::from_mut(chunk))
-                .map(drop)
-        });
-        lane.written(bytes_before);
-        match written {
-            // An event signals when the stream is writable again.
-            Err(WriteError::Blocked) => Ok(()),
-            written => written,
         }
     }
 

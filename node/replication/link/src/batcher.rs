@@ -102,4 +102,4 @@ impl Batcher {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -12,7 +12,7 @@ use evenkeel_wire::message::{Members, NodeAddress};
 use rkyv::with::{InlineAsBox, Map};
 use rkyv::{Archive, Serialize};
 
-/// Larger bodies are sent in chunks of this size. It fits a busy group's batch, about fifty 1 KB items, because
+/// Larger bodies are sent in chunks of at most this size. It fits a busy group's batch, about fifty 1 KB items, because
 /// chunking costs an extra copy and checksum on each side.
 pub const CHUNK_BYTES: usize = 64 * 1024;
 

@@ -28,7 +28,7 @@ const ACCEPT: u8 = 1;
 const VOTE: u8 = 2;
 const COMMIT: u8 = 3;
 /// The longest record without entries.
-const FIXED_BYTES_MAX: usize = 89;
+pub(crate) const FIXED_BYTES_MAX: usize = 89;
 const ENTRY_HEAD_BYTES: usize = 13;
 
 /// An upper bound of the size of a message's record; `None` if the message needs its own frame.
@@ -36,9 +36,12 @@ pub(crate) fn bytes_max(message: &GroupMessage) -> Option<usize> {
     let Body::Consensus { message, entries, .. } = &message.body else { return None };
     let is_frequent =
         matches!(message, Message::Accept { .. } | Message::Accepted { .. } | Message::Commit { .. });
-    let entry_bytes = |entry: &Entry| ENTRY_HEAD_BYTES + payload_bytes(&entry.operations, &entry.note);
-    let bytes = FIXED_BYTES_MAX + entries.iter().map(entry_bytes).sum::<usize>();
+    let bytes = FIXED_BYTES_MAX + entries_bytes(entries);
     (is_frequent && bytes <= CHUNK_BYTES).then_some(bytes)
+}
+
+pub(crate) fn entries_bytes(entries: &[Entry]) -> usize {
+    entries.iter().map(|entry| ENTRY_HEAD_BYTES + payload_bytes(&entry.operations, &entry.note)).sum()
 }
 
 /// Appends a message for which [`bytes_max`] has a size.

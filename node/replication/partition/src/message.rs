@@ -5,19 +5,35 @@
 
 use crate::format::membership::Membership;
 use crate::hub::witness::WalReport;
-use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, Timestamp};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, TableId, Timestamp};
 use evenkeel_paxos::{Anchor, MemberId, Message, Support, Vote};
 use evenkeel_storage::space::{PageKind, PageReference, RootReference};
 use evenkeel_storage::{ConsistencyPoint, Entry, Operation};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// A core's outgoing transport.
 pub trait Outbox {
     /// Queues a message for another core. Must not call back before returning.
     fn send(&self, to: ShardAddr, message: CoreMessage);
 
+    /// The same within a table's share of the link.
+    fn send_for(&self, _table: TableId, to: ShardAddr, message: CoreMessage) {
+        self.send(to, message);
+    }
+
+    /// About how long a new entry of a table would wait for the link to a core.
+    fn backlog(&self, _to: ShardAddr, _table: TableId) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Whether an entry has waited for the link to a core at some time after `since_ns`. Brief waits may be omitted.
+    fn has_delayed(&self, _to: ShardAddr, _partition: PartitionId, _slot: Slot, _since_ns: u64) -> bool {
+        false
+    }
+
     /// The measured round trip to a core in another region. Timeouts follow it; leases never do.
-    fn long_round_trip(&self, _to: ShardAddr) -> Option<std::time::Duration> {
+    fn long_round_trip(&self, _to: ShardAddr) -> Option<Duration> {
         None
     }
 

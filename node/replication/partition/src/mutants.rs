@@ -187,3 +187,7 @@ pub const CUT_FOLLOWER_SERVES: Mutant =
 pub const FOLLOWER_ROOM_IGNORED: Mutant = Mutant("partition: a leader ignores its followers' room");
 /// A leader paces its writers for a follower that its quorum does not need.
 pub const PACED_BY_ANY_FOLLOWER: Mutant = Mutant("partition: one slow follower slows the writers");
+/// The resend timer runs while an entry waits for its link, as up to release 0.2.0.
+pub const QUEUED_ENTRIES_RESENT: Mutant = Mutant("partition: entries that wait for their link are resent");
+/// A leader admits and sends entries regardless of its links, as up to release 0.2.0.
+pub const LINK_BACKLOG_IGNORED: Mutant = Mutant("partition: a leader ignores its links' backlog");

@@ -422,7 +422,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 
     pub(crate) fn environment<'a>(&'a self, places: &'a MemberAddresses) -> ReplicaEnvironment<'a, R> {
         let row = self.row();
-        ReplicaEnvironment { hub: &self.hub, places, id: row.id, generation: row.generation }
+        ReplicaEnvironment {
+            hub: &self.hub,
+            places,
+            table: row.table,
+            id: row.id,
+            generation: row.generation,
+        }
     }
 
     /// The time, if this group needs it: a single-member group has no lease.

@@ -34,6 +34,10 @@ impl Replica {
             peer.sent = peer.sent.max(chosen);
             return;
         }
+        if peer.matched.max(chosen) == peer.known && peer.awaits_link(step) {
+            // The member polls for the chosen slot, or lacks just the entries that are on their way.
+            return;
+        }
         let is_ahead = chosen > peer.known;
         if peer.rewound && !is_ahead {
             return;

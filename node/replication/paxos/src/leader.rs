@@ -119,6 +119,11 @@ impl Peer {
         few && self.known < self.last_from.min(self.sent) && now < self.last_at.after(settings.batch_wait_ns)
     }
 
+    /// Whether the first unacknowledged entry has not yet had a full timeout since it left the link's queue.
+    pub fn awaits_link<F: Environment>(&self, step: &Step<'_, F>) -> bool {
+        self.known < self.sent && step.env.is_delayed(self.member.id, self.known.next(), step.resend_ns())
+    }
+
     /// Whether replication to the member is paused.
     fn is_paused(&self) -> bool {
         self.loading || self.copying
@@ -382,6 +387,10 @@ impl Replica {
             if peer.is_paused() || peer.sent >= end || is_full || peer.is_batching(step.now, end, settings) {
                 return;
             }
+            // The vote for what is in flight resumes replication, or else the resend timer does.
+            if in_flight > 0 && step.env.is_link_full(to) {
+                return;
+            }
             let after = peer.sent;
             if after < chosen {
                 peer.loading = true;
@@ -476,6 +485,7 @@ impl Replica {
         let stuck = due
             && peer.known < end
             && peer.known == peer.seen
+            && !peer.awaits_link(step)
             && (peer.is_paused() || peer.backoff.is_due(step.env.settings().resend_backoff_max));
         peer.seen = peer.known;
         // Assume that entries in flight when support lapsed were lost.

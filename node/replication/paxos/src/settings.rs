@@ -2,6 +2,7 @@
 
 use crate::configuration::MemberId;
 use crate::entry::{Anchor, EntryKind};
+use evenkeel_model::Slot;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Nanoseconds of a clock that never stops, not even while the machine is paused (CLOCK_BOOTTIME). Clocks of two
@@ -91,6 +92,16 @@ pub trait Environment {
     /// The longest round trip to another region, or 0. It extends timeouts, and has no effect on safety.
     fn round_trip_ns(&self) -> u64 {
         0
+    }
+
+    /// Whether the link to `member` has such a backlog that further entries should stay in the log.
+    fn is_link_full(&self, _member: MemberId) -> bool {
+        false
+    }
+
+    /// Whether an entry has waited on the link to `member` at some time in the last `within_ns`.
+    fn is_delayed(&self, _member: MemberId, _slot: Slot, _within_ns: u64) -> bool {
+        false
     }
 
     /// The support that the core of `member` gives this core, counted from the time of the request.

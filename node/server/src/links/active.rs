@@ -1,15 +1,16 @@
 //! A link that is up: puts messages on its lanes, and reads the peer's frames.
 
-use super::chunks::{Incoming, Outgoing};
-use super::limits::{BULK_BYTES_MAX, BULK_PRIORITY, LANE_BYTES_MAX};
+use super::limits::{BUFFER_TIME, LANE_BYTES_MAX};
 use bytes::Bytes;
 use evenkeel_driver::CoreRuntime;
 use evenkeel_host::Runtime;
+use evenkeel_link::chunks::Incoming;
 use evenkeel_link::message::{Chunk, ChunksTaken};
 use evenkeel_link::record::RECORDS_FROM;
-use evenkeel_link::{Batcher, decode_frame, encode_group, encode_support};
-use evenkeel_partition::{Body, CoreMessage, GroupMessage};
-use evenkeel_paxos::{Message, Support};
+use evenkeel_link::{Batcher, Offer, Part, Scheduler, decode_frame, encode_group, encode_support};
+use evenkeel_model::TableId;
+use evenkeel_partition::{CoreMessage, GroupMessage};
+use evenkeel_paxos::Support;
 use evenkeel_quic::{Closed, Connection, Lane};
 use evenkeel_wire::{Frame, Kind, decode, encode};
 use std::cell::Cell;
@@ -28,7 +29,7 @@ pub struct ActiveLink {
     batcher: Batcher,
     /// When the timer for waiting records fires, or last fired.
     timer_ns: u64,
-    outgoing: Outgoing,
+    pub scheduler: Scheduler,
     incoming: Incoming,
     /// Whether anything has arrived since `input_ns`, which only heartbeats update.
     has_input: bool,
@@ -44,7 +45,8 @@ impl ActiveLink {
     ) -> Result<Self, Closed> {
         let connection = lane.connection();
         let bulk = connection.open_lane()?;
-        bulk.set_priority(BULK_PRIORITY);
+        let mut scheduler = Scheduler::default();
+        scheduler.bytes_per_second = connection.limit_buffering(BUFFER_TIME);
         Ok(ActiveLink {
             connection,
             runtime,
@@ -54,7 +56,7 @@ impl ActiveLink {
             reads_records: log_version >= RECORDS_FROM,
             batcher: Batcher::default(),
             timer_ns: 0,
-            outgoing: Outgoing::default(),
+            scheduler,
             incoming: Incoming::default(),
             has_input: false,
             input_ns: runtime.now_ns(),
@@ -73,9 +75,9 @@ impl ActiveLink {
     pub fn read(&mut self, mut frame: Frame, messages: &mut Vec<CoreMessage>) -> Result<(), Box<dyn Error>> {
         self.has_input = true;
         if frame.header.kind == Kind::ChunksTaken as u16 {
-            self.outgoing.path_bytes = self.connection.long_path().map_or(0, |path| path.window_bytes);
-            self.outgoing.ack(decode::<ChunksTaken>(&frame)?.bytes.into());
-            self.send_chunks();
+            let path_bytes = self.connection.long_path().map_or(0, |path| path.window_bytes);
+            self.scheduler.window.ack(decode::<ChunksTaken>(&frame)?.bytes.into(), path_bytes);
+            self.connection.request_flush();
             return Ok(());
         }
         if frame.header.kind == Kind::Chunk as u16 {
@@ -108,39 +110,36 @@ impl ActiveLink {
         } else {
             self.lane.send(frame)
         };
-        rest.iter().for_each(|message| self.send_group(message));
+        // Like those in the datagram, these commit notices may overtake their entries.
+        rest.iter().for_each(|message| self.send_now(message));
     }
 
-    /// Queues a message, unless its lane is full.
-    pub fn send_group(&mut self, message: &GroupMessage) {
-        let is_bulk = is_bulk(&message.body);
-        let (lane, bytes_max) =
-            if is_bulk { (&self.bulk, BULK_BYTES_MAX) } else { (&self.lane, LANE_BYTES_MAX) };
-        if lane.outgoing_bytes() > bytes_max {
+    /// Sends or queues a message, unless the link is full.
+    pub fn send_group(&mut self, table: TableId, message: &GroupMessage) {
+        match self.scheduler.offer(table, message, || self.runtime.now_ns()) {
+            Offer::Immediate => self.send_now(message),
+            Offer::Queued => self.connection.request_flush(),
+            Offer::Dropped => add(&self.counts.dropped),
+        }
+    }
+
+    fn send_now(&mut self, message: &GroupMessage) {
+        if self.lane.outgoing_bytes() > LANE_BYTES_MAX {
             return add(&self.counts.dropped);
         }
-        if self.reads_records
-            && self.outgoing.is_immediate(message.partition, 0)
-            && self.batcher.push(message)
-        {
+        self.connection.request_flush();
+        if self.reads_records && self.batcher.push(message) {
             add(&self.counts.records);
-            return match self.batcher.is_full() {
-                true => self.send_records(self.runtime.now_ns()),
-                false => self.connection.request_flush(),
-            };
+            if self.batcher.is_full() {
+                self.send_records(self.runtime.now_ns());
+                // The rest of a burst must not pile up in the lane, where leaders cannot see it.
+                self.write_lanes();
+            }
+        } else {
+            // A group's messages stay in order.
+            self.send_records(self.runtime.now_ns());
+            self.send_frame(encode_group(message));
         }
-        add(&self.counts.sent);
-        let frame = encode_group(message);
-        if is_bulk {
-            let _ = self.bulk.send(frame);
-            return;
-        }
-        // A group's messages stay in order.
-        self.send_records(self.runtime.now_ns());
-        if let Some(frame) = self.outgoing.offer(message.partition, frame) {
-            let _ = self.lane.send(frame);
-        }
-        self.send_chunks();
     }
 
     pub fn send_frame(&self, frame: Bytes) {
@@ -148,8 +147,38 @@ impl ActiveLink {
         let _ = self.lane.send(frame);
     }
 
-    /// Sends the waiting records if they are due, or else sets a timer.
+    /// Sends the records that are due, and as much of the queue as QUIC takes.
     pub fn flush(&mut self) {
+        self.scheduler.bytes_per_second = self.connection.limit_buffering(BUFFER_TIME);
+        self.flush_records();
+        let mut parts = Vec::new();
+        while self.write_lanes() && self.scheduler.bytes() > 0 {
+            let now_ns = self.runtime.now_ns();
+            if !self.scheduler.turn(now_ns, &mut parts) {
+                return;
+            }
+            // A chunk must not overtake its group's records.
+            self.send_records(now_ns);
+            for part in parts.drain(..) {
+                match part {
+                    Part::Message(message) => self.send_now(&message),
+                    Part::Chunk(frame) => _ = self.lane.send(frame),
+                    Part::Bulk(bytes) => _ = self.bulk.send(bytes),
+                }
+            }
+            self.send_records(now_ns);
+            self.counts.sent.update(|count| count + std::mem::take(&mut self.scheduler.sliced_count));
+        }
+    }
+
+    /// Hands both lanes' bytes to QUIC, and returns whether it took them all.
+    fn write_lanes(&mut self) -> bool {
+        self.scheduler.is_blocked = !(self.lane.write_now() && self.bulk.write_now());
+        !self.scheduler.is_blocked
+    }
+
+    /// Sends the waiting records if they are due, or else sets a timer.
+    fn flush_records(&mut self) {
         let Some(due_ns) = self.batcher.due_ns() else { return };
         let now_ns = self.runtime.now_ns();
         if due_ns <= now_ns {
@@ -171,23 +200,6 @@ impl ActiveLink {
         if let Some(frame) = self.batcher.take(now_ns) {
             self.send_frame(frame);
         }
-    }
-
-    /// Sends as many chunks as flow control allows.
-    fn send_chunks(&mut self) {
-        while let Some(frame) = self.outgoing.next() {
-            let _ = self.lane.send(frame);
-        }
-    }
-}
-
-/// Whether a message uses the low-priority lane.
-fn is_bulk(body: &Body) -> bool {
-    match body {
-        // One without items tells a log replica where to begin.
-        Body::Piece(piece) => !piece.items.is_empty() || piece.delta.is_some(),
-        Body::Page(_) | Body::Consensus { message: Message::Entries { .. }, .. } => true,
-        _ => false,
     }
 }
 

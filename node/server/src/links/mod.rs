@@ -3,8 +3,8 @@
 //! - The core with the lower shard address connects, and retries with backoff while it has messages to send. The other
 //!   connects itself after a timeout, since only it knows its new address if it has moved. The catalogue's shards know
 //!   every node's address. If both connect, the first join wins, or the lower address if the joins cross.
-//! - Support heartbeats use datagrams, so they never queue. Group messages share one lane; large ones are chunked and
-//!   interleaved (`chunks.rs`). Snapshots and old entries use a second, lower-priority lane.
+//! - Support heartbeats use datagrams, so they never queue. Group messages share one lane, and snapshots use a second.
+//! - QUIC buffers little more than its congestion window. The rest waits in the link's `Scheduler`.
 //! - A link is closed once its cores share no group.
 //! - Nothing is queued while a link is down, and the queue is bounded while it is up: consensus retransmits.
 //! - A joining core must present the certificate of the node it claims to be. The two use the lower of their WAL format
@@ -13,7 +13,6 @@
 //! `node/replication/link` defines the frames.
 
 mod active;
-mod chunks;
 mod headroom;
 mod limits;
 #[cfg(test)]
@@ -28,7 +27,7 @@ use evenkeel_driver::Core;
 use evenkeel_host::Runtime;
 use evenkeel_link::encode_wal_report;
 use evenkeel_link::message::{self, Join, Joined};
-use evenkeel_model::ShardAddr;
+use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_node_service::transport::{encoder, refusal_text};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_quic::{ANY_NODE, CloseCode, Connection, ConnectionId, Lane, Role};
@@ -57,7 +56,7 @@ pub struct Links {
     log_version: Cell<u16>,
     counts: Rc<LinkCounts>,
     /// The last message with entries. The next follower usually gets the same.
-    last_accept: RefCell<Option<GroupMessage>>,
+    last_accept: RefCell<Option<(TableId, GroupMessage)>>,
     /// A reusable buffer for the messages of a frame.
     decoded: RefCell<Vec<CoreMessage>>,
     /// The cores without CPU headroom, and when they reported it.
@@ -119,6 +118,15 @@ impl Links {
         self.joined.borrow().len()
     }
 
+    /// The size of the messages that wait for bandwidth.
+    pub fn queued_bytes(&self) -> u64 {
+        self.joined
+            .borrow()
+            .values()
+            .map(|link| self.inspect(link.to, |up| up.scheduler.bytes() as u64))
+            .sum()
+    }
+
     /// The connection error of a link that is still needed, if any.
     pub fn fault(&self) -> Option<String> {
         let links = self.links.borrow();
@@ -157,7 +165,7 @@ impl Links {
         self.decoded.replace(messages);
     }
 
-    /// Sends the records that are due on a connection.
+    /// Sends what is due on a connection.
     pub fn flush(&self, connection: ConnectionId) {
         if let Some(link) = self.joined.borrow().get(&connection) {
             link.up.borrow_mut().iter_mut().for_each(ActiveLink::flush);
@@ -336,6 +344,11 @@ impl Links {
         Ok(log_version)
     }
 
+    /// Reads the state of a link. Returns the default if it is down.
+    fn inspect<T: Default>(&self, to: ShardAddr, read: impl FnOnce(&ActiveLink) -> T) -> T {
+        self.links.borrow().get(&to).and_then(|link| link.up.borrow().as_ref().map(read)).unwrap_or_default()
+    }
+
     /// Whether a core's WAL is known to use at least this version.
     fn reads(&self, to: ShardAddr, log_version: u16) -> bool {
         self.links.borrow().get(&to).is_some_and(|link| link.log_version.get() >= log_version)
@@ -367,7 +380,15 @@ impl Outbox for Links {
     }
 
     fn long_round_trip(&self, to: ShardAddr) -> Option<Duration> {
-        Some(self.links.borrow().get(&to)?.up.borrow().as_ref()?.connection.long_path()?.round_trip)
+        self.inspect(to, |up| Some(up.connection.long_path()?.round_trip))
+    }
+
+    fn backlog(&self, to: ShardAddr, table: TableId) -> Duration {
+        self.inspect(to, |up| up.scheduler.backlog(table))
+    }
+
+    fn has_delayed(&self, to: ShardAddr, partition: PartitionId, slot: Slot, since_ns: u64) -> bool {
+        self.inspect(to, |up| up.scheduler.has_delayed(partition, slot, since_ns))
     }
 
     fn reads_splits(&self, to: ShardAddr) -> bool {
@@ -407,17 +428,22 @@ impl Outbox for Links {
             _ => None,
         };
         let (link, mut last) = (self.link(to), self.last_accept.borrow_mut());
-        let Some(last) = last.as_mut().filter(|last| identity(last) == identity(outline)) else {
+        let Some((table, last)) = last.as_mut().filter(|(_, last)| identity(last) == identity(outline))
+        else {
             return false;
         };
         let mut up = link.up.borrow_mut();
         let Some(up) = up.as_mut().filter(|up| up.connection.is_open()) else { return false };
         last.to = outline.to;
-        up.send_group(last);
+        up.send_group(*table, last);
         true
     }
 
     fn send(&self, to: ShardAddr, message: CoreMessage) {
+        self.send_for(TableId::CATALOGUE, to, message);
+    }
+
+    fn send_for(&self, table: TableId, to: ShardAddr, message: CoreMessage) {
         let link = self.link(to);
         let mut up = link.up.borrow_mut();
         let Some(up) = up.as_mut().filter(|up| up.connection.is_open()) else {
@@ -433,9 +459,9 @@ impl Outbox for Links {
         }
         match message {
             CoreMessage::Group(message) => {
-                up.send_group(&message);
+                up.send_group(table, &message);
                 if matches!(&message.body, Body::Consensus { entries, .. } if !entries.is_empty()) {
-                    *self.last_accept.borrow_mut() = Some(message);
+                    *self.last_accept.borrow_mut() = Some((table, message));
                 }
             }
             CoreMessage::Log(report) => up.send_frame(encode_wal_report(report)),

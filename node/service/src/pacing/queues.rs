@@ -28,6 +28,8 @@ pub(super) struct TableShare {
     pub waiting_bytes: u64,
     /// When its allowance is full again.
     pub refilled_ns: u64,
+    /// The queue of its writes that wait for links. It counts the bytes admitted since the last pause.
+    pub link_queue: Rc<Mutex<u64>>,
 }
 
 impl Pacing {

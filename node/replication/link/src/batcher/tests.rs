@@ -9,7 +9,7 @@ use evenkeel_partition::CoreMessage;
 use evenkeel_storage::Entry;
 use evenkeel_wire::Frame;
 
-fn accept(partition: u64, slot: u64, bytes: usize) -> GroupMessage {
+pub fn accept(partition: u64, slot: u64, bytes: usize) -> GroupMessage {
     let (generation, chosen) = (Generation(4), Slot(slot - 1));
     let message = Message::Accept { ballot: BALLOT, generation, after: anchor(slot - 1), chosen };
     let entries = vec![Entry { ballot: BALLOT, chosen, ..entry(slot, vec![put(b"key", bytes)]) }];
@@ -17,7 +17,7 @@ fn accept(partition: u64, slot: u64, bytes: usize) -> GroupMessage {
     GroupMessage { partition: PartitionId(partition), ..group(body) }
 }
 
-fn vote(partition: u64, slot: u64) -> GroupMessage {
+pub fn vote(partition: u64, slot: u64) -> GroupMessage {
     let message = Message::Accepted { ballot: BALLOT, upto: Slot(slot), epoch: 3 };
     GroupMessage { partition: PartitionId(partition), ..group(plain(message)) }
 }

@@ -17,7 +17,7 @@ use crate::mutants;
 use crate::scrub::verifier::Verifier;
 use crate::sessions::OUTCOMES_BYTES_MAX;
 use evenkeel_host::Runtime;
-use evenkeel_model::{NodeId, ShardAddr, ShardId};
+use evenkeel_model::{NodeId, ShardAddr, ShardId, TableId};
 use evenkeel_paxos::{Grant, Settings, Support, SupportSettings, SupportTable, Time};
 use evenkeel_storage::LogEnd;
 use std::cell::{Cell, Ref, RefCell};
@@ -403,9 +403,11 @@ impl<R: Runtime> Peers<R> {
 
     /// Sends a group message to a core that has confirmed the local WAL is not stale. Requests that confirmation if it
     /// has not yet done so.
-    pub fn send(&self, core: Option<usize>, to: ShardAddr, message: GroupMessage) {
+    pub fn send(&self, core: Option<usize>, to: ShardAddr, table: TableId, message: GroupMessage) {
         let core = core.filter(|&core| !self.witness.borrow().may_send_to(core));
-        let Some(core) = core else { return self.config.outbox.send(to, CoreMessage::Group(message)) };
+        let Some(core) = core else {
+            return self.config.outbox.send_for(table, to, CoreMessage::Group(message));
+        };
         self.send_wal_report(core, to, None);
     }
 

@@ -1,12 +1,15 @@
 //! Member addresses, and the environment that consensus queries.
 
+use super::flow_control::LINK_BACKLOG_MAX;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::format::membership::Membership;
 use crate::hub::Hub;
+use crate::mutants;
 use evenkeel_host::Runtime;
-use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot};
+use evenkeel_model::{Generation, PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_paxos::{Anchor, Configuration, EntryKind, Environment, Grant, MemberId, Settings, Time};
 use evenkeel_storage::Entry;
+use std::time::Duration;
 
 /// The address and damage state of each known member, including this one.
 #[derive(Default)]
@@ -31,6 +34,7 @@ struct KnownMember {
 pub(crate) struct ReplicaEnvironment<'a, R> {
     pub hub: &'a Hub<R>,
     pub places: &'a MemberAddresses,
+    pub table: TableId,
     pub id: PartitionId,
     pub generation: Generation,
 }
@@ -136,6 +140,14 @@ impl MemberAddresses {
     }
 }
 
+impl<R: Runtime> ReplicaEnvironment<'_, R> {
+    /// Whether a new entry would wait longer than this for the link to a member.
+    pub fn has_backlog(&self, member: MemberId, above: Duration) -> bool {
+        self.places.place(member).is_some_and(|to| self.hub.config.outbox.backlog(to, self.table) > above)
+            && !self.hub.runtime.mutant_enabled(mutants::LINK_BACKLOG_IGNORED)
+    }
+}
+
 impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
     fn settings(&self) -> &Settings {
         &self.hub.config.settings
@@ -143,6 +155,17 @@ impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
 
     fn round_trip_ns(&self) -> u64 {
         self.hub.peers.round_trip_ns()
+    }
+
+    /// Admission keeps the links that the quorum needs below this, so it holds back only a follower that lags.
+    fn is_link_full(&self, member: MemberId) -> bool {
+        self.has_backlog(member, 2 * LINK_BACKLOG_MAX)
+    }
+
+    fn is_delayed(&self, member: MemberId, slot: Slot, within_ns: u64) -> bool {
+        let (outbox, since_ns) = (&self.hub.config.outbox, self.hub.now().0.saturating_sub(within_ns));
+        self.places.place(member).is_some_and(|to| outbox.has_delayed(to, self.id, slot, since_ns))
+            && !self.hub.runtime.mutant_enabled(mutants::QUEUED_ENTRIES_RESENT)
     }
 
     fn received(&self, member: MemberId) -> Grant {

@@ -1,4 +1,4 @@
-//! Slows a leader's writers before a follower that its quorum needs runs out of memtable space.
+//! Slows a leader's writers before a follower that its quorum needs runs out of memtable space or bandwidth.
 //!
 //! A follower that is short of space reports the bytes that it can still take, like a TCP receive window. The leader keeps
 //! its shard's pending entries within that. These include the entries of other leaders in the copyset, which go to the
@@ -12,12 +12,15 @@
 use super::{Group, Replication};
 use crate::message::Body;
 use crate::mutants;
+use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
 use evenkeel_paxos::{MemberId, ReplicaRole, Time};
 use std::cell::RefCell;
 use std::time::Duration;
 
+/// The longest backlog that a table's writers may build up on a link. It absorbs bursts, and delays no other table.
+pub(super) const LINK_BACKLOG_MAX: Duration = Duration::from_millis(500);
 /// A report expires, because the one that lifts it may be lost.
 const REPORT_TTL_NS: u64 = 600_000_000;
 /// An unchanged report is repeated after this long.
@@ -56,6 +59,25 @@ struct Follower {
     saturated_until: Time,
     /// When it last had room and was not behind.
     kept_up_at: Time,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Whether a new write should wait, because this leader has no quorum without a link whose backlog exceeds
+    /// `tolerated` or the general limit.
+    #[inline]
+    pub fn lacks_bandwidth(&self, tolerated: Duration) -> bool {
+        let group = self.group.borrow();
+        let (members, environment) = (group.replica.configuration(), self.environment(&group.places));
+        let is_backlogged = |id| environment.has_backlog(id, tolerated.min(LINK_BACKLOG_MAX));
+        // A member that is down or catching up cannot stand in for another.
+        let keeps_up = |id| {
+            !is_backlogged(id) && group.replica.lags(id, Slot(0), self.hub.now(), &environment).is_some()
+        };
+        members.ids().iter().any(|&id| is_backlogged(id))
+            && group.leads()
+            && !self.is_closed()
+            && (!members.quorum(keeps_up) || self.hub.runtime.mutant_enabled(mutants::PACED_BY_ANY_FOLLOWER))
+    }
 }
 
 impl<D: Disk, R: Runtime> Replication<'_, D, R> {

@@ -11,7 +11,7 @@ use crate::hub::{Hub, semaphore::Semaphore};
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ShardAddr, Slot};
-use evenkeel_paxos::{Input, MemberId, Output, Vote};
+use evenkeel_paxos::{Environment, Input, MemberId, Output, Vote};
 use evenkeel_storage::{Entry, Operation, Position, ReadBack};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -261,7 +261,7 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         let unanswered = self.known()?..last;
         while unanswered.contains(&self.known()?) {
             let deadline_ns = *self.partition()?.group.borrow().reading.in_flight.get(&(self.to, last))?;
-            if self.hub.runtime.now_ns() >= deadline_ns {
+            if self.hub.runtime.now_ns() >= deadline_ns && !self.awaits_link(last)? {
                 self.partition()?.group.borrow_mut().reading.timed_out = Some(self.to);
                 return None;
             }
@@ -269,6 +269,13 @@ impl<D: Disk, R: Runtime> QueuedLoad<D, R> {
         }
         self.partition()?.group.borrow_mut().reading.timed_out.take_if(|member| *member == self.to);
         Some(())
+    }
+
+    /// Whether a message is still queued on the link, or has only just left.
+    fn awaits_link(&self, last: Slot) -> Option<bool> {
+        let this = self.partition()?;
+        let within_ns = self.hub.config.settings.resend_ns + 2 * self.hub.peers.round_trip_ns();
+        Some(this.environment(&this.group.borrow().places).is_delayed(self.to, last, within_ns))
     }
 
     /// The member's position, while this replica leads it and it is reachable.

@@ -72,7 +72,8 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
 
     pub(crate) fn send_body(self, group: &Group, to: MemberId, body: Body) {
         let Some(place) = group.places.place(to) else { return };
-        self.hub().peers.send(group.places.core(to), place, self.message(group, to, body));
+        let table = self.partition.row().table;
+        self.hub().peers.send(group.places.core(to), place, table, self.message(group, to, body));
     }
 
     pub(crate) fn message(self, group: &Group, to: MemberId, body: Body) -> GroupMessage {
