@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
+import wan
 from deployment import FAULTY_NODE, MEMORY_MIB, MIB, Cluster
 from load import TABLE, Load, Results
 from testbed import StepError, Testbed, wait_until
@@ -242,6 +243,63 @@ def region_outage(bed: Testbed, seconds: int) -> Rows:
         yield Row("under 5 % of local puts fail", results.describe_failures(), results.failed_percent < 5)
 
 
+def stretched(bed: Testbed, megabits: list[float]) -> Cluster:
+    """Nodes with these bandwidths, 40 ms apart."""
+    cluster = Cluster(bed)
+    wan.connect(bed, {node.host: rate for node, rate in zip(cluster.nodes, megabits, strict=True)}, 40)
+    return cluster
+
+
+def create_home_tables(cluster: Cluster) -> None:
+    """Creates a table of 16 partitions and a quiet one, which are led in the router's zone."""
+    options = ["--partition-key=pk", "--sort-key=sk", f"--leader-zone=z{FAULTY_NODE}"]
+    cluster.run("table", "create", TABLE, *options, "--read-units=1", "--write-units=15900")
+    cluster.run("table", "create", "quiet", *options)
+    wait_until("the leaders to move", lambda: sum(cluster.faulty.metric("leaders")) >= 16 + 3)
+
+
+def bulk_writers(cluster: Cluster, count: int) -> Load:
+    options = f"{LARGE_PUTS} --rate max --concurrency {count} --timeout 10s"
+    return Load(cluster, f"writers-{count}", options, OVERLOAD_SECONDS, warm_up=3)
+
+
+def describe_goodput(results: Results) -> str:
+    return f"{results.per_second * 0.8:.1f} Mbit/s"
+
+
+def narrow_links(bed: Testbed) -> Rows:
+    cluster = stretched(bed, [20, 20, 20])
+    options = "--table quiet --workload put=1 --rate 20 --no-fill"
+    with cluster:
+        create_home_tables(cluster)
+        alone = Load(cluster, "alone", options, 5, warm_up=1).results()
+        few = bulk_writers(cluster, 4).results()
+        many = bulk_writers(cluster, 48).results()
+        yield Row("48 writers: under 1 % fail", many.describe_failures(), many.failed_percent < 1)
+        unknown = "may or may not" in str(many.step["faults"])
+        yield Row("no outcome is unknown", "some are" if unknown else "none is", not unknown)
+        ratio = many.per_second / few.per_second
+        goodput = f"{ratio:.2f}: {describe_goodput(many)} against {describe_goodput(few)}"
+        yield Row("0.9 of the goodput of 4 writers", goodput, ratio >= 0.9)
+        load = bulk_writers(cluster, 64)
+        quiet = Load(cluster, "quiet", options, OVERLOAD_SECONDS - 5).results()
+        ratio = quiet.latency_ms("p50") / alone.latency_ms("p50")
+        latency = f"{ratio:.2f}: {quiet.describe_latency()} (alone: {alone.describe_latency()})"
+        yield Row("target: a quiet table's median is 1.5 times as long beside 64 writers", latency, None)
+        yield Row("none of its puts fail", quiet.describe_failures(), quiet.failures == 0)
+        results = load.results()
+        yield Row("the 64 writers", f"{results.describe_failures()}; {describe_goodput(results)}", None)
+
+
+def one_narrow_link(bed: Testbed) -> Rows:
+    cluster = stretched(bed, [40, 40, 5])
+    with cluster:
+        create_home_tables(cluster)
+        results = bulk_writers(cluster, 16).results()
+        yield none_fail(results)
+        yield Row("writers get 75 % of the wider link", describe_goodput(results), results.per_second * 0.8 >= 30)
+
+
 def all_cases(outage_seconds: int) -> dict[str, tuple[str, Callable[[Testbed], Rows]]]:
     """Title and function by name."""
     large = partial(open_loop, puts=LARGE_PUTS, writers=12, required_percent=80)
@@ -260,4 +318,6 @@ def all_cases(outage_seconds: int) -> dict[str, tuple[str, Callable[[Testbed], R
         "6b": ("128 batch writers in a closed loop", partial(closed_loop, puts=BATCHES, writers=128)),
         "7": ("A quiet table beside 128 batch writers", noisy_neighbour),
         "8": (f"A region outage of {outage_seconds} s, 30 KB items", partial(region_outage, seconds=outage_seconds)),
+        "9a": ("100 KB puts over links of 20 Mbit/s and 40 ms", narrow_links),
+        "9b": ("One follower has 5 Mbit/s, the other 40", one_narrow_link),
     }

@@ -91,6 +91,8 @@ pub struct Shape {
     pub is_encrypted: bool,
     /// If the zones are regions, the round trip between each zone's two others.
     pub round_trips_ms: Option<[u64; REPLICAS]>,
+    /// The bandwidth of each zone's replication links, if it is limited. A link has that of its slower end.
+    pub link_bytes_per_second: Option<[usize; REPLICAS]>,
     /// Its position among several regions, if there are any.
     pub region: Option<(usize, Rc<Setup>)>,
 }

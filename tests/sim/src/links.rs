@@ -1,22 +1,29 @@
 //! Replication links over the simulated network, which loses, duplicates and reorders whole frames.
 
-use crate::cluster::Outbox;
+mod narrow;
+
+use crate::cluster::{Outbox, Shape, Start};
 use crate::names::core_of;
 use crate::replicas::message_tap::{Envelope, Payload};
 use crate::replicas::transport::open_frame;
 use bytes::Bytes;
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::TestRuntime;
-use evenkeel_link::{Batcher, decode_frame, encode_group, encode_support, encode_wal_report};
-use evenkeel_model::ShardAddr;
-use evenkeel_partition::{CoreMessage, GroupMessage};
+use evenkeel_link::{Batcher, Offer, Part, decode_frame, encode_group, encode_support, encode_wal_report};
+use evenkeel_model::{PartitionId, ShardAddr, Slot, TableId};
+use evenkeel_partition::{Body, CoreMessage, GroupMessage};
+use evenkeel_storage::wal::record::payload_bytes;
 use evenkeel_wire::Frame;
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use narrow::NarrowLink;
+use std::cell::{RefCell, RefMut};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 const DATAGRAM_BYTES: usize = 1200;
+/// The events of giving a narrow link an entry that exceeds a datagram.
+pub const ENTRY_SENT: &str = "large entry sent";
+pub const ENTRY_RESENT: &str = "large entry resent";
 
 /// The links of one core.
 pub struct FramedLinks {
@@ -24,6 +31,9 @@ pub struct FramedLinks {
     runtime: TestRuntime,
     outbox: Outbox<Envelope>,
     batchers: RefCell<BTreeMap<ShardAddr, Batcher>>,
+    shape: Rc<Shape>,
+    narrow: RefCell<BTreeMap<ShardAddr, NarrowLink>>,
+    large_entries: RefCell<BTreeSet<(ShardAddr, PartitionId, Slot)>>,
 }
 
 /// The messages in a frame.
@@ -34,13 +44,24 @@ pub fn messages(frame: &Frame) -> Vec<CoreMessage> {
 }
 
 impl FramedLinks {
-    pub fn new(own: ShardAddr, runtime: TestRuntime, outbox: Outbox<Envelope>) -> Rc<FramedLinks> {
-        Rc::new(FramedLinks { own, runtime, outbox, batchers: RefCell::default() })
+    pub fn new(own: ShardAddr, start: &Start<Envelope>) -> Rc<FramedLinks> {
+        let (runtime, outbox, shape) = (start.runtime.clone(), start.outbox.clone(), start.shape.clone());
+        let (batchers, narrow, large_entries) = Default::default();
+        Rc::new(FramedLinks { own, runtime, outbox, batchers, shape, narrow, large_entries })
     }
 
-    pub fn send(self: &Rc<Self>, to: ShardAddr, message: CoreMessage) {
+    /// The link to a core, if its bandwidth is limited.
+    pub fn narrow(&self, to: ShardAddr) -> Option<RefMut<'_, NarrowLink>> {
+        let rates = self.shape.link_bytes_per_second?;
+        let [own, other] = [self.own, to].map(|end| rates[self.shape.zone(core_of(end).node)]);
+        let mut link = RefMut::map(self.narrow.borrow_mut(), |links| links.entry(to).or_default());
+        link.scheduler.bytes_per_second = own.min(other);
+        Some(link)
+    }
+
+    pub fn send(self: &Rc<Self>, table: TableId, to: ShardAddr, message: CoreMessage) {
         match message {
-            CoreMessage::Group(message) => self.send_group(to, &message),
+            CoreMessage::Group(message) => self.offer(table, to, &message),
             CoreMessage::Log(report) => self.transmit(to, Some(encode_wal_report(report))),
             CoreMessage::Support { support, chosen } => {
                 let (frame, rest) = encode_support(&support, chosen, DATAGRAM_BYTES);
@@ -58,6 +79,52 @@ impl FramedLinks {
             }
         }
         messages
+    }
+
+    fn offer(self: &Rc<Self>, table: TableId, to: ShardAddr, message: &GroupMessage) {
+        let offer = self.narrow(to).map(|mut link| {
+            self.count_entries(to, message);
+            link.scheduler.offer(table, message, || self.runtime.now_ns())
+        });
+        match offer {
+            None | Some(Offer::Immediate) => self.send_group(to, message),
+            Some(Offer::Queued | Offer::Dropped) => self.pull(to),
+        }
+    }
+
+    fn count_entries(&self, to: ShardAddr, message: &GroupMessage) {
+        let Body::Consensus { entries, .. } = &message.body else { return };
+        for entry in entries.iter().filter(|one| payload_bytes(&one.operations, &one.note) > DATAGRAM_BYTES) {
+            let is_new = self.large_entries.borrow_mut().insert((to, message.partition, entry.slot));
+            self.outbox.note(if is_new { ENTRY_SENT } else { ENTRY_RESENT });
+        }
+    }
+
+    /// Gives a narrow link its next slice, if it is idle.
+    fn pull(self: &Rc<Self>, to: ShardAddr) {
+        let (now_ns, mut parts) = (self.runtime.now_ns(), Vec::new());
+        let link = || self.narrow(to).expect("only a narrow link queues");
+        if link().idle_ns > now_ns {
+            return;
+        }
+        link().scheduler.is_blocked = false;
+        if !link().scheduler.turn(now_ns, &mut parts) {
+            return;
+        }
+        let send_records = || self.update(to, |batcher| self.transmit(to, batcher.take(now_ns)));
+        send_records();
+        for part in parts {
+            let (bytes, frame) = match part {
+                Part::Message(message) => {
+                    self.send_group(to, &message);
+                    continue;
+                }
+                Part::Chunk(bytes) => (bytes.len(), link().join_chunk(bytes)),
+                Part::Bulk(bytes) => (bytes.len(), link().join_bulk(bytes)),
+            };
+            self.carry(to, bytes, frame);
+        }
+        send_records();
     }
 
     fn send_group(self: &Rc<Self>, to: ShardAddr, message: &GroupMessage) {
@@ -90,12 +157,26 @@ impl FramedLinks {
         self.transmit(peer, batcher.and_then(|batcher| batcher.take(self.runtime.now_ns())));
     }
 
-    fn transmit(&self, to: ShardAddr, frame: Option<Bytes>) {
+    fn transmit(self: &Rc<Self>, to: ShardAddr, frame: Option<Bytes>) {
         if let Some(frame) = frame {
-            self.outbox.send(
-                core_of(to),
-                Envelope { from: self.own, to, payload: Payload::Link(open_frame(frame)) },
-            );
+            self.carry(to, frame.len(), Some(open_frame(frame)));
+        }
+    }
+
+    /// Sends bytes, and then the frame that they complete.
+    fn carry(self: &Rc<Self>, to: ShardAddr, bytes: usize, frame: Option<Frame>) {
+        let Some(mut link) = self.narrow(to) else { return self.post(to, frame) };
+        let (this, delay_ns) = (Rc::clone(self), link.occupy(bytes, self.runtime.now_ns()));
+        self.runtime.spawn(async move {
+            this.runtime.sleep(Duration::from_nanos(delay_ns)).await;
+            this.post(to, frame);
+            this.pull(to);
+        });
+    }
+
+    fn post(&self, to: ShardAddr, frame: Option<Frame>) {
+        if let Some(frame) = frame {
+            self.outbox.send(core_of(to), Envelope { from: self.own, to, payload: Payload::Link(frame) });
         }
     }
 }

@@ -124,6 +124,8 @@ pub(crate) fn config(
     let (segment_bytes, segments) = shape.segments;
     let (segment_bytes, frame_bytes_max, table_bytes_max) = match &shape.items {
         Some(_) => WITH_INDEXES,
+        // Small memtables would limit the entries in flight before a link does.
+        None if shape.link_bytes_per_second.is_some() => (16 * segment_bytes, 24 * 1024, 32 << 20),
         None => (segment_bytes, 24 * 1024, 64 * 1024),
     };
     // The largest frame takes another block for its seals.

@@ -210,6 +210,7 @@ fn run_unguarded<C: Core>(plan: &Plan) -> Result<Report, Violation> {
         items: None,
         is_encrypted: plan.is_encrypted(),
         round_trips_ms: plan.round_trips_ms(),
+        link_bytes_per_second: None,
         region: None,
         throttle: Throttle::None,
     };

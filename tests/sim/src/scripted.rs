@@ -61,6 +61,7 @@ fn shape(nodes: usize) -> Shape {
         items: None,
         is_encrypted: false,
         round_trips_ms: None,
+        link_bytes_per_second: None,
         region: None,
         throttle: crate::cluster::Throttle::None,
     }

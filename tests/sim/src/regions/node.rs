@@ -13,7 +13,7 @@ use evenkeel_control::{Nodes, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 use evenkeel_model::catalogue::pairing::{Gateway, LocalRegion, Pairings, PeerRegion};
-use evenkeel_model::{ClusterId, ShardAddr};
+use evenkeel_model::{ClusterId, ShardAddr, TableId};
 use evenkeel_node_service::archive::ShardArchive;
 use evenkeel_node_service::gateway::{LinkReply, RegionLink};
 use evenkeel_node_service::transport::{Encoder, accept_welcome, encoder, hello};
@@ -159,7 +159,7 @@ impl Core for RegionCore {
             region,
             nodes: Rc::new(Nodes::new(addresses(&start.shape, &start.incarnations), holders)),
             calls: Calls::new(place(start.place, 0), start.runtime.clone(), start.outbox.clone()),
-            framed: FramedLinks::new(place(start.place, 0), start.runtime.clone(), start.outbox.clone()),
+            framed: FramedLinks::new(place(start.place, 0), &start),
             remote_calls: RefCell::default(),
             start,
         });
@@ -230,7 +230,7 @@ impl Core for RegionCore {
 
 impl Outbox for Links {
     fn send(&self, to: ShardAddr, message: CoreMessage) {
-        self.framed.send(to, message);
+        self.framed.send(TableId::CATALOGUE, to, message);
     }
 }
 

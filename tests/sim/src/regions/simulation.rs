@@ -143,6 +143,7 @@ impl Simulation {
             throttle: Throttle::None,
             is_encrypted: false,
             round_trips_ms: None,
+            link_bytes_per_second: None,
             region: Some((number, setup.clone())),
         };
         let shapes = setup.sizes.iter().enumerate().map(shape);

@@ -7,7 +7,7 @@ use crate::names::partition_number;
 use crate::watch::PromiseChecker;
 use evenkeel_model::catalogue::{PartitionRow, partitions_prefix};
 use evenkeel_model::compact::Item;
-use evenkeel_model::{ItemView, MemberKind, PartitionId, ShardAddr};
+use evenkeel_model::{ItemView, MemberKind, PartitionId, ShardAddr, Slot, TableId};
 use evenkeel_partition::{Body, CoreMessage, GroupMessage, Outbox};
 use evenkeel_paxos::Message;
 use evenkeel_storage::Operation;
@@ -45,13 +45,25 @@ pub struct ObservedOutbox {
 
 impl Outbox for ObservedOutbox {
     fn send(&self, to: ShardAddr, message: CoreMessage) {
+        self.send_for(TableId::CATALOGUE, to, message);
+    }
+
+    fn send_for(&self, table: TableId, to: ShardAddr, message: CoreMessage) {
         record_promises(self.outbox.watch(), &message);
         record_rows(self.outbox.watch(), &message);
         if self.is_old && matches!(message, CoreMessage::Group(_)) {
             let from = self.from;
             self.outbox.watch().report(format!("{from} takes part with an older copy of its disk"));
         }
-        self.links.send(to, message);
+        self.links.send(table, to, message);
+    }
+
+    fn backlog(&self, to: ShardAddr, table: TableId) -> std::time::Duration {
+        self.links.narrow(to).map(|link| link.scheduler.backlog(table)).unwrap_or_default()
+    }
+
+    fn has_delayed(&self, to: ShardAddr, partition: PartitionId, slot: Slot, since_ns: u64) -> bool {
+        self.links.narrow(to).is_some_and(|link| link.scheduler.has_delayed(partition, slot, since_ns))
     }
 
     fn long_round_trip(&self, _to: ShardAddr) -> Option<std::time::Duration> {

@@ -103,7 +103,7 @@ impl Node {
         let (runtime, outbox) = (start.runtime.clone(), start.outbox.clone());
         let archive = start.archive.as_ref().map(|archive| connect(archive, &runtime));
         let archive = ShardArchive::new(archive, start.node.settings.clone(), &engine, runtime.clone());
-        let links = FramedLinks::new(own, runtime.clone(), outbox.clone());
+        let links = FramedLinks::new(own, &start);
         let round_trip =
             (0..start.shape.nodes).filter_map(|other| start.shape.round_trip(start.place.node, other)).max();
         let mut config = super::core_config(
@@ -117,6 +117,10 @@ impl Node {
             },
         );
         config.epoch = start.epoch;
+        if start.shape.link_bytes_per_second.is_some() {
+            // As in production, a follower may lag by seconds without needing a snapshot.
+            config.tail_bytes_max = 4 << 20;
+        }
         config.verifier = archive.verifier();
         let shard = Shard::open(engine.clone(), runtime.clone(), config, &recovery);
         let shard = Rc::new(shard.expect("what was written can be read"));

@@ -1,5 +1,6 @@
 //! Scenes in which clients must make progress while a fault lasts.
 
+pub mod bandwidth;
 pub mod isolation;
 
 use super::ScriptedCluster;

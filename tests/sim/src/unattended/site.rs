@@ -323,6 +323,7 @@ fn shape() -> Shape {
         throttle: Throttle::None,
         is_encrypted: false,
         round_trips_ms: None,
+        link_bytes_per_second: None,
         region: None,
     }
 }

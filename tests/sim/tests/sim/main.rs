@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod archive;
+mod bandwidth;
 mod isolation;
 mod models;
 mod mutations;

@@ -18,6 +18,7 @@ fn shape() -> Shape {
         items: None,
         is_encrypted: false,
         round_trips_ms: None,
+        link_bytes_per_second: None,
         region: None,
         throttle: evenkeel_sim::cluster::Throttle::None,
     }
