@@ -298,7 +298,7 @@ impl Model {
 
     async fn recover(&self, disk: &MemoryDisk) {
         while disk.files().await.expect("no disk breaks").is_empty() {
-            if disk.create(LOG, LOG_BLOCKS * BLOCK_BYTES as u64).await.is_err() {
+            if disk.create(LOG, LOG_BLOCKS * BLOCK_BYTES as u64, &evenkeel_host::Unpaced).await.is_err() {
                 self.runtime.sleep(RETRY).await;
             }
         }
