@@ -5,6 +5,7 @@
 //!
 //! Before that, a write waits while its table has a backlog on the links that its quorum needs.
 
+mod link_queue;
 pub(crate) mod queues;
 
 use crate::admission::Admission;
@@ -25,8 +26,6 @@ const TASK_BYTES: u64 = 4096;
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The interval at which a partition's first write checks for room.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// A link sees a write only at the end of the event loop turn, so admission pauses after this many bytes.
-const LINK_BURST_BYTES: u64 = 32 * 1024;
 
 /// A write may spend half of its timeout before it is admitted, and a quarter in the link's queue.
 #[inline]
@@ -116,20 +115,15 @@ impl<D: Disk, R: Runtime> Admission<D, R> {
         self.pacing.delayed.update(|count| count + 1);
         let queue =
             self.pacing.tables.borrow_mut().entry(partition.row().table).or_default().link_queue.clone();
-        let in_turn = async {
-            let mut admitted_bytes = queue.lock().await;
-            while *admitted_bytes >= LINK_BURST_BYTES || lacks_bandwidth(partition, header) {
-                self.context.runtime.sleep(POLL_INTERVAL).await;
-                *admitted_bytes = 0;
-            }
-            *admitted_bytes += u64::from(header.body_bytes);
-        };
-        self.context.runtime.within(max_wait, in_turn).await.ok_or_else(|| {
-            Rejection::new(
-                RefusalCode::Overloaded,
-                "the network links to the other replicas are saturated; retry shortly",
-            )
-        })
+        queue
+            .wait(&self.context.runtime, header, max_wait, || lacks_bandwidth(partition, header))
+            .await
+            .ok_or_else(|| {
+                Rejection::new(
+                    RefusalCode::Overloaded,
+                    "the network links to the other replicas are saturated; retry shortly",
+                )
+            })
     }
 }
 

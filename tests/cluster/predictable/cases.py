@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import wan
 from deployment import FAULTY_NODE, MEMORY_MIB, MIB, Cluster
-from load import TABLE, Load, Results
+from load import TABLE, Load, Results, count
 from testbed import StepError, Testbed, wait_until
 
 MIXED = "--workload get=40,get-any=10,put=50 --rate 500 --timeout 2s"
@@ -258,13 +258,19 @@ def create_home_tables(cluster: Cluster) -> None:
     wait_until("the leaders to move", lambda: sum(cluster.faulty.metric("leaders")) >= 16 + 3)
 
 
-def bulk_writers(cluster: Cluster, count: int) -> Load:
-    options = f"{LARGE_PUTS} --rate max --concurrency {count} --timeout 10s"
-    return Load(cluster, f"writers-{count}", options, OVERLOAD_SECONDS, warm_up=3)
+def bulk_writers(cluster: Cluster, writers: int) -> Load:
+    options = f"{LARGE_PUTS} --rate max --concurrency {writers} --timeout 10s"
+    return Load(cluster, f"writers-{writers}", options, OVERLOAD_SECONDS, warm_up=3)
+
+
+def goodput_megabits(results: Results) -> float:
+    """Without the last second, which also counts the puts that were still in flight."""
+    turns = results.turns[:-1]
+    return 0.8 * count(turns, "successes") / float(sum(turn["seconds"] for turn in turns))
 
 
 def describe_goodput(results: Results) -> str:
-    return f"{results.per_second * 0.8:.1f} Mbit/s"
+    return f"{goodput_megabits(results):.1f} Mbit/s"
 
 
 def narrow_links(bed: Testbed) -> Rows:
@@ -278,7 +284,7 @@ def narrow_links(bed: Testbed) -> Rows:
         yield Row("48 writers: under 1 % fail", many.describe_failures(), many.failed_percent < 1)
         unknown = "may or may not" in str(many.step["faults"])
         yield Row("no outcome is unknown", "some are" if unknown else "none is", not unknown)
-        ratio = many.per_second / few.per_second
+        ratio = goodput_megabits(many) / goodput_megabits(few)
         goodput = f"{ratio:.2f}: {describe_goodput(many)} against {describe_goodput(few)}"
         yield Row("0.9 of the goodput of 4 writers", goodput, ratio >= 0.9)
         load = bulk_writers(cluster, 64)
@@ -297,7 +303,7 @@ def one_narrow_link(bed: Testbed) -> Rows:
         create_home_tables(cluster)
         results = bulk_writers(cluster, 16).results()
         yield none_fail(results)
-        yield Row("writers get 75 % of the wider link", describe_goodput(results), results.per_second * 0.8 >= 30)
+        yield Row("writers get 75 % of the wider link", describe_goodput(results), goodput_megabits(results) >= 30)
 
 
 def all_cases(outage_seconds: int) -> dict[str, tuple[str, Callable[[Testbed], Rows]]]:

@@ -1,8 +1,8 @@
 //! Shares a link among tables while it cannot send everything at once.
 //!
 //! Each table has a *flow* of small messages and one of large messages, and all snapshots share another. Flows take
-//! turns to send one *slice*, about 2 ms of the link's time. Within a flow, groups take turns by message. A group's
-//! messages stay in order, except that those for the bulk lane have their own order.
+//! turns to send one *slice*, about 2 ms of the link's time. A table's flow sends its oldest message first, and
+//! snapshots take turns. A group's messages stay in order, except that those for the bulk lane have their own order.
 //!
 //! The transport asks for a turn only when it has room, so the backlog is here, where leaders can see it. The queue is
 //! bounded and drops on overflow: consensus retransmits.
@@ -23,6 +23,8 @@ use std::time::Duration;
 const SLICES_PER_SECOND: usize = 500;
 /// A chunk's headers take about 3 % of this.
 const SLICE_BYTES_MIN: usize = 2 * 1024;
+/// A link with room takes a message of this many slices whole, which saves a copy.
+const WHOLE_SLICES_MAX: usize = 4;
 /// Queued bytes of all tables. Beyond this, each table may still queue one chunk's worth.
 const QUEUE_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// The same for the bulk lane, which must take the windows that the receiver of snapshots announces.
@@ -96,7 +98,8 @@ struct Queued {
 
 struct Flow {
     class: Class,
-    groups: VecDeque<PartitionId>,
+    /// In sending order, each with the time at which its first message was queued.
+    groups: VecDeque<(u64, PartitionId)>,
     /// The first group's first message, while it is sent in slices.
     started: Option<Started>,
 }
@@ -112,7 +115,8 @@ impl Scheduler {
     pub fn offer(&mut self, table: TableId, message: &GroupMessage, now_ns: impl FnOnce() -> u64) -> Offer {
         let (bytes, is_bulk) = (size(&message.body), is_bulk(&message.body));
         let key = (message.partition, is_bulk);
-        let may_pass = bytes <= CHUNK_BYTES && (!self.is_blocked || slots(message).is_none());
+        let may_pass = bytes <= CHUNK_BYTES.min(WHOLE_SLICES_MAX * self.slice_bytes())
+            && (!self.is_blocked || slots(message).is_none());
         let class = match self.queues.get(&key) {
             None if may_pass && !is_bulk => return Offer::Immediate,
             Some(queue) if is_bulk && queue.iter().any(|one| is_same_piece(&one.message, message)) => {
@@ -135,10 +139,12 @@ impl Scheduler {
             self.table_bytes.insert(table, table_bytes);
             self.queued_bytes += bytes;
         }
+        // Equal times make a flow round-robin, so that no snapshot times out behind the windows of the others.
+        let since_ns = if is_bulk { 0 } else { now_ns() };
         let queue = self.queues.entry(key).or_default();
-        queue.push_back(Queued { message: message.clone(), class, bytes, since_ns: now_ns() });
+        queue.push_back(Queued { message: message.clone(), class, bytes, since_ns });
         if queue.len() == 1 {
-            self.enlist(class, message.partition);
+            self.enlist(class, (since_ns, message.partition));
         }
         Offer::Queued
     }
@@ -201,9 +207,12 @@ impl Scheduler {
         (self.bytes_per_second / SLICES_PER_SECOND).clamp(SLICE_BYTES_MIN, CHUNK_BYTES)
     }
 
-    fn enlist(&mut self, class: Class, group: PartitionId) {
+    fn enlist(&mut self, class: Class, group: (u64, PartitionId)) {
         match self.flows.iter_mut().find(|flow| flow.class == class) {
-            Some(flow) => flow.groups.push_back(group),
+            Some(flow) => {
+                let at = flow.groups.iter().rposition(|other| other.0 <= group.0).map_or(0, |at| at + 1);
+                flow.groups.insert(at.max(usize::from(flow.started.is_some())), group);
+            }
             None => self.flows.push_back(Flow { class, groups: [group].into(), started: None }),
         }
     }
@@ -214,7 +223,7 @@ impl Scheduler {
         let is_bulk = flow.class == Class::Bulk;
         let Started { number, frame, offset } = flow.started.take().unwrap_or_else(|| Started {
             number: self.window.next_number(),
-            frame: encode_group(&self.queues[&(flow.groups[0], is_bulk)][0].message),
+            frame: encode_group(&self.queues[&(flow.groups[0].1, is_bulk)][0].message),
             offset: 0,
         });
         let content = if is_bulk { &frame[..] } else { &frame[HEADER_BYTES..] };
@@ -235,12 +244,12 @@ impl Scheduler {
     /// Removes the first flow's first message.
     fn pop(&mut self, now_ns: u64) -> Queued {
         let flow = &mut self.flows[0];
-        let group = flow.groups.pop_front().expect("a flow has a group");
+        let (_, group) = flow.groups.pop_front().expect("a flow has a group");
         let key = (group, flow.class == Class::Bulk);
         let queue = self.queues.get_mut(&key).expect("a listed group has a queue");
         let queued = queue.pop_front().expect("no queue is empty");
-        match queue.front().map(|next| next.class) {
-            Some(class) => self.enlist(class, group),
+        match queue.front().map(|next| (next.class, next.since_ns)) {
+            Some((class, since_ns)) => self.enlist(class, (since_ns, group)),
             None => drop(self.queues.remove(&key)),
         }
         let (Class::Small(table) | Class::Large(table)) = queued.class else {

@@ -16,6 +16,9 @@ use crate::settings::{Environment, Settings, Time, trap};
 use evenkeel_model::{Ballot, Slot};
 use std::collections::VecDeque;
 
+/// With this backlog on a link, further entries stay in the log. Admission keeps the quorum's links at half of it.
+const LINK_FULL_NS: u64 = 1_000_000_000;
+
 /// The state of a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leadership {
@@ -384,11 +387,16 @@ impl Replica {
             let to = peer.member.id;
             let in_flight = usize::try_from(peer.sent.0 - peer.known.0).unwrap_or(usize::MAX);
             let is_full = in_flight >= settings.entries_in_flight_max;
-            if peer.is_paused() || peer.sent >= end || is_full || peer.is_batching(step.now, end, settings) {
+            if peer.is_paused() || peer.sent >= end || is_full {
+                return;
+            }
+            // Batching would hide a burst from admission, which sees only the link's queue.
+            if peer.is_batching(step.now, end, settings) && !step.env.has_backlog(to, settings.batch_wait_ns)
+            {
                 return;
             }
             // The vote for what is in flight resumes replication, or else the resend timer does.
-            if in_flight > 0 && step.env.is_link_full(to) {
+            if in_flight > 0 && step.env.has_backlog(to, LINK_FULL_NS) {
                 return;
             }
             let after = peer.sent;

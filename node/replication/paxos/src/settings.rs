@@ -94,8 +94,8 @@ pub trait Environment {
         0
     }
 
-    /// Whether the link to `member` has such a backlog that further entries should stay in the log.
-    fn is_link_full(&self, _member: MemberId) -> bool {
+    /// Whether a new entry would wait longer than `above_ns` for the link to `member`.
+    fn has_backlog(&self, _member: MemberId, _above_ns: u64) -> bool {
         false
     }
 

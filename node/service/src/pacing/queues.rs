@@ -1,5 +1,6 @@
 //! The memory and the allowances of waiting writes.
 
+use super::link_queue::LinkQueue;
 use crate::limits::WAITING_WRITES_BYTES_MAX;
 use evenkeel_control::DropGuard;
 use evenkeel_model::{PartitionId, TableId};
@@ -28,8 +29,7 @@ pub(super) struct TableShare {
     pub waiting_bytes: u64,
     /// When its allowance is full again.
     pub refilled_ns: u64,
-    /// The queue of its writes that wait for links. It counts the bytes admitted since the last pause.
-    pub link_queue: Rc<Mutex<u64>>,
+    pub link_queue: Rc<LinkQueue>,
 }
 
 impl Pacing {

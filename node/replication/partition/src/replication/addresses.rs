@@ -1,6 +1,5 @@
 //! Member addresses, and the environment that consensus queries.
 
-use super::flow_control::LINK_BACKLOG_MAX;
 use crate::format::entry_metadata::EntryMetadata;
 use crate::format::membership::Membership;
 use crate::hub::Hub;
@@ -140,14 +139,6 @@ impl MemberAddresses {
     }
 }
 
-impl<R: Runtime> ReplicaEnvironment<'_, R> {
-    /// Whether a new entry would wait longer than this for the link to a member.
-    pub fn has_backlog(&self, member: MemberId, above: Duration) -> bool {
-        self.places.place(member).is_some_and(|to| self.hub.config.outbox.backlog(to, self.table) > above)
-            && !self.hub.runtime.mutant_enabled(mutants::LINK_BACKLOG_IGNORED)
-    }
-}
-
 impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
     fn settings(&self) -> &Settings {
         &self.hub.config.settings
@@ -157,9 +148,10 @@ impl<R: Runtime> Environment for ReplicaEnvironment<'_, R> {
         self.hub.peers.round_trip_ns()
     }
 
-    /// Admission keeps the links that the quorum needs below this, so it holds back only a follower that lags.
-    fn is_link_full(&self, member: MemberId) -> bool {
-        self.has_backlog(member, 2 * LINK_BACKLOG_MAX)
+    fn has_backlog(&self, member: MemberId, above_ns: u64) -> bool {
+        let above = Duration::from_nanos(above_ns);
+        self.places.place(member).is_some_and(|to| self.hub.config.outbox.backlog(to, self.table) > above)
+            && !self.hub.runtime.mutant_enabled(mutants::LINK_BACKLOG_IGNORED)
     }
 
     fn is_delayed(&self, member: MemberId, slot: Slot, within_ns: u64) -> bool {

@@ -15,12 +15,12 @@ use crate::mutants;
 use crate::partition::Partition;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::Slot;
-use evenkeel_paxos::{MemberId, ReplicaRole, Time};
+use evenkeel_paxos::{Environment, MemberId, ReplicaRole, Time};
 use std::cell::RefCell;
 use std::time::Duration;
 
 /// The longest backlog that a table's writers may build up on a link. It absorbs bursts, and delays no other table.
-pub(super) const LINK_BACKLOG_MAX: Duration = Duration::from_millis(500);
+const LINK_BACKLOG_MAX: Duration = Duration::from_millis(500);
 /// A report expires, because the one that lifts it may be lost.
 const REPORT_TTL_NS: u64 = 600_000_000;
 /// An unchanged report is repeated after this long.
@@ -68,7 +68,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     pub fn lacks_bandwidth(&self, tolerated: Duration) -> bool {
         let group = self.group.borrow();
         let (members, environment) = (group.replica.configuration(), self.environment(&group.places));
-        let is_backlogged = |id| environment.has_backlog(id, tolerated.min(LINK_BACKLOG_MAX));
+        let is_backlogged =
+            |id| environment.has_backlog(id, tolerated.min(LINK_BACKLOG_MAX).as_nanos() as u64);
         // A member that is down or catching up cannot stand in for another.
         let keeps_up = |id| {
             !is_backlogged(id) && group.replica.lags(id, Slot(0), self.hub.now(), &environment).is_some()
