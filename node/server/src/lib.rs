@@ -14,8 +14,8 @@
 //! This crate knows nothing of HTTP, DynamoDB's JSON or client routing.
 
 mod archive;
-mod channels;
 mod background_io;
+mod channels;
 pub mod config;
 mod core_types;
 mod dns;
