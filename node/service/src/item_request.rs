@@ -124,6 +124,7 @@ impl<'a> WriteRequest<'a> {
             token,
             is_repeated,
             term: None,
+            waited_ms: 0,
         })
     }
 }

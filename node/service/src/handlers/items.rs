@@ -17,7 +17,7 @@ use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::compact::Format;
 use evenkeel_model::item::stored_item_bytes;
 use evenkeel_model::units::read_units;
-use evenkeel_partition::{Change, Partition, PendingWrites, WriteError};
+use evenkeel_partition::{Change, Partition, PendingWrites, WriteError, WriteOptions};
 use evenkeel_wire::message::{Get, GetResponse};
 use evenkeel_wire::{Frame, FrameHeader, Kind, decode};
 use std::rc::Rc;
@@ -89,11 +89,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         self.context.counts.count_access(target.id);
         let (owner, terms) = (self.context.owner(target)?, request.options()?);
         let began_ns = self.context.runtime.now_ns();
-        let wait_left = || {
-            leader_timeout(target.header)
-                .min(WAIT_MAX)
-                .saturating_sub(Duration::from_nanos(self.context.runtime.now_ns().saturating_sub(began_ns)))
-        };
+        let waited = || Duration::from_nanos(self.context.runtime.now_ns().saturating_sub(began_ns));
+        let wait_left = || leader_timeout(target.header).min(WAIT_MAX).saturating_sub(waited());
         if self.is_paced(session, &owner, &request) {
             Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await?;
         }
@@ -120,7 +117,8 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             admitted => admitted?,
         };
         let write = async |owner: &Partition<D, R>| loop {
-            match owner.write(target.key, change, terms).await {
+            let waited_ms = waited().as_millis().try_into().unwrap_or(u16::MAX);
+            match owner.write(target.key, change, WriteOptions { waited_ms, ..terms }).await {
                 // Others have taken the room while this write read its item.
                 Err(WriteError::Refused(refused))
                     if refused.retry_after().is_some()

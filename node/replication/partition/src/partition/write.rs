@@ -134,6 +134,8 @@ pub struct WriteOptions<'a> {
     pub is_repeated: bool,
     /// Fences the write to this leader term ([`Partition::term`]), so that reads from that term are still valid.
     pub term: Option<u64>,
+    /// How long the write has already been delayed at this leader.
+    pub waited_ms: u16,
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
@@ -189,7 +191,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         change: Change<'_>,
         terms: WriteOptions<'_>,
     ) -> Result<Outcome, WriteError> {
-        self.retention().apply_backpressure().await?;
+        self.retention().apply_backpressure_after(terms.waited_ms).await?;
         // Boxed, because few tables need them.
         if self.locks.are_any() {
             Box::pin(self.transactions().until_unlocked(key)).await?;

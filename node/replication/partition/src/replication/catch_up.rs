@@ -178,6 +178,10 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
     /// Delays a write while a backlog is near its limit, and returns whether it did. The catalogue is exempt, because all
     /// repairs depend on it.
     pub(crate) async fn delay_write(self) -> bool {
+        self.delay_write_after(0).await
+    }
+
+    async fn delay_write_after(self, waited_ms: u16) -> bool {
         let pressure = self.backlog_pressure(BACKLOG_TIMEOUT_NS).unwrap_or(0.0);
         if pressure <= 0.0
             || self.id() == PartitionId::CATALOGUE
@@ -185,16 +189,18 @@ impl<D: Disk, R: Runtime> CatchUp<'_, D, R> {
         {
             return false;
         }
-        self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64(pressure * pressure)).await;
+        let waited = Duration::from_millis(waited_ms.into());
+        self.hub().runtime.sleep(WRITE_DELAY_MAX.mul_f64(pressure * pressure).saturating_sub(waited)).await;
         true
     }
 
-    /// Delays a write as [`Self::delay_write`] does.
+    /// Delays a write as [`Self::delay_write`] does, less the time that it has already waited.
     ///
     /// # Errors
     /// [`WriteError::CatchingUp`] if the backlog is still at its limit afterwards.
-    pub(super) async fn throttle_write(self) -> Result<(), WriteError> {
-        let is_full = self.delay_write().await && self.backlog_pressure(STALLED_NS) >= Some(1.0);
+    pub(super) async fn throttle_write(self, waited_ms: u16) -> Result<(), WriteError> {
+        let is_full =
+            self.delay_write_after(waited_ms).await && self.backlog_pressure(STALLED_NS) >= Some(1.0);
         if is_full { Err(WriteError::CatchingUp) } else { Ok(()) }
     }
 }

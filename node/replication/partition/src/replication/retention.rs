@@ -218,8 +218,13 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
     /// # Errors
     /// [`WriteError::CatchingUp`] or [`WriteError::LacksReplica`]; nothing was done.
     pub(crate) async fn apply_backpressure(self) -> Result<(), WriteError> {
+        self.apply_backpressure_after(0).await
+    }
+
+    /// The same for a write that has already waited. That counts, or the delays together could use up its timeout.
+    pub(crate) async fn apply_backpressure_after(self, waited_ms: u16) -> Result<(), WriteError> {
         let delay = async {
-            self.partition.catch_up().throttle_write().await?;
+            self.partition.catch_up().throttle_write(waited_ms).await?;
             self.wait_for_log_replica().await
         };
         self.hub().waits.during(crate::Wait::Pacing, delay).await
