@@ -3,23 +3,22 @@
 use crate::core_types::CoreService;
 use crate::store::Store;
 use evenkeel_model::NodeStatus;
-use evenkeel_process::Metric;
+use evenkeel_process::{HistogramHandle, Metric};
 use evenkeel_storage::{DriveBudget, IoClass};
 use metrics::{Counter, Label};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+const BYTES: Metric = Metric::counter(
+    "evenkeel_background_io_bytes_total",
+    "Bytes that background work has read and written, by class.",
+);
+const WAITS: Metric = Metric::histogram(
+    "evenkeel_background_io_wait_seconds",
+    "Time that background work waits for a turn on its drive, by node and class.",
+);
 /// Bytes and waiting time, by class.
-pub const METRICS: [Metric; 2] = [
-    Metric::counter(
-        "evenkeel_background_io_bytes_total",
-        "Bytes that background work has read and written, by class.",
-    ),
-    Metric::counter(
-        "evenkeel_background_io_wait_microseconds_total",
-        "Time that background work has waited for its turn on the drive, by class.",
-    ),
-];
+pub const METRICS: [Metric; 2] = [BYTES, WAITS];
 
 /// The budget of each shard's drive, by shard number. Directories on one file system count as one drive.
 pub fn drive_budgets(store: &Store, bytes_per_second: u64) -> Vec<Arc<DriveBudget>> {
@@ -47,23 +46,24 @@ impl PhaseTracker {
 }
 
 /// Publishes one shard's [`METRICS`].
-pub struct BackgroundReporter([(IoClass, [Counter; 2]); IoClass::ALL.len()]);
+pub struct BackgroundReporter([(IoClass, Counter, HistogramHandle); IoClass::ALL.len()]);
 
 impl BackgroundReporter {
-    /// Registers the handles.
-    pub fn new(own: &[Label]) -> Self {
+    /// Registers the handles. The histograms have no `shard` label, which would add 12,000 series on 64 cores.
+    pub fn new([node, shard]: &[Label; 2]) -> Self {
         BackgroundReporter(IoClass::ALL.map(|(class, name)| {
-            let labels = [own, &[Label::new("class", name)]].concat();
-            (class, METRICS.map(|metric| metric.register_counter(labels.clone())))
+            let label = Label::new("class", name);
+            let bytes = BYTES.register_counter(vec![node.clone(), shard.clone(), label.clone()]);
+            (class, bytes, HistogramHandle::new(WAITS, &[node.clone(), label]))
         }))
     }
 
     /// Publishes the current values.
     pub fn report(&self, service: &CoreService) {
-        for (class, [bytes, waited]) in &self.0 {
+        for (class, bytes, waits) in &self.0 {
             let counts = service.context.shard.background().counts(*class);
             bytes.absolute(counts.bytes);
-            waited.absolute(counts.waited_ns / 1000);
+            waits.publish(counts.waits);
         }
     }
 }

@@ -9,7 +9,7 @@ mod budget;
 pub use budget::DriveBudget;
 
 use crate::mutants;
-use evenkeel_host::{BURST_BYTES, FillPace, Runtime};
+use evenkeel_host::{BURST_BYTES, FillPace, Histogram, HistogramSnapshot, Runtime};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -71,14 +71,14 @@ impl IoClass {
 pub struct IoCounts {
     /// Bytes read and written.
     pub bytes: u64,
-    /// Time spent waiting for turns.
-    pub waited_ns: u64,
+    /// The waits for its turns.
+    pub waits: HistogramSnapshot,
 }
 
 #[derive(Default)]
 struct Account {
     bytes: Cell<u64>,
-    waited_ns: Cell<u64>,
+    waits: Histogram,
     /// Bytes since the class's last turn.
     unpaid_bytes: Cell<u64>,
 }
@@ -127,7 +127,7 @@ impl<R: Runtime> BackgroundQueue<R> {
     /// A class's totals.
     pub fn counts(&self, class: IoClass) -> IoCounts {
         let account = &self.accounts[class as usize];
-        IoCounts { bytes: account.bytes.get(), waited_ns: account.waited_ns.get() }
+        IoCounts { bytes: account.bytes.get(), waits: account.waits.snapshot() }
     }
 
     /// Runs a job whose page reads and writes belong to `class`. Tasks that it spawns do not inherit that. Allocates once.
@@ -185,7 +185,7 @@ impl<R: Runtime> BackgroundQueue<R> {
                 self.runtime.sleep(Duration::from_nanos(pause_ns.min(RECHECK_NS))).await;
             }
             let now_ns = self.now_ns();
-            account.waited_ns.update(|waited_ns| waited_ns + now_ns.saturating_sub(queued_ns));
+            account.waits.record(now_ns.saturating_sub(queued_ns));
             // A small write shows the drive's latency, and an urgent one the other shards' writes, instead of its bandwidth.
             turn.began_ns = (bytes >= TURN_BYTES && urgency() < 1.0).then_some(now_ns);
         }
@@ -196,7 +196,7 @@ impl<R: Runtime> BackgroundQueue<R> {
     /// Charges an operation whose cost is known only afterwards. Returns the pause before the job's next one.
     pub(crate) fn charge_time(&self, class: IoClass, took_ns: u64) -> Duration {
         let pause_ns = self.drive.borrow().reserve_time(self.now_ns(), took_ns);
-        self.accounts[class as usize].waited_ns.update(|waited_ns| waited_ns + pause_ns);
+        self.accounts[class as usize].waits.record(pause_ns);
         Duration::from_nanos(pause_ns)
     }
 }

@@ -413,12 +413,9 @@ const STORAGE: &[Panel] = &[
     ),
     panel(
         "Background I/O wait by class",
-        "The share of time that the worst shard waits for its turn. Near 100 %, the drive's budget limits that work.",
-        "percentunit",
-        &[(
-            "max by (class) (rate(evenkeel_background_io_wait_microseconds_total[$__rate_interval])) / 1000000",
-            "{{class}}",
-        )],
+        "Seconds of waiting per second, on the worst node. Near its shard count, the drive's budget limits that work.",
+        "s",
+        &[("max by (class) (rate(evenkeel_background_io_wait_seconds_sum[$__rate_interval]))", "{{class}}")],
     ),
 ];
 
