@@ -4,7 +4,7 @@
 
 use super::{assert_same, expected, items_of, scanned, stored, unpack};
 use crate::disaster_recovery::survivor;
-use evenkeel_cluster_tests::archive::restore_backup;
+use evenkeel_cluster_tests::archive::{poll_until, restore_backup};
 use evenkeel_cluster_tests::binary::printed;
 use evenkeel_cluster_tests::regions::{Region, replica_update, start};
 use evenkeel_cluster_tests::{Dev, data_directory, native, until};
@@ -41,6 +41,9 @@ async fn mix_formats(dev: &Dev, orders: &BTreeSet<String>) {
     let backup = http.call("CreateBackup", json!({ "TableName": TABLE, "BackupName": "mixed" })).await;
     restore_backup(http, &backup["BackupDetails"]["BackupArn"], "restored").await;
     assert_same(&items_of(http, "restored", TABLE).await, orders, "in the backup");
+    // A restored table is active before its global index is, and cannot be deleted until then.
+    let has_index = |answer: &Value| answer["Table"]["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE";
+    poll_until(http, "DescribeTable", &json!({ "TableName": "restored" }), has_index).await;
     http.delete_table("restored").await;
     dev.text_of(&["partition", "scrub", TABLE]);
 }
