@@ -64,19 +64,18 @@ pub fn run(arguments: &BudgetArguments) -> Result<(), BenchError> {
         directory.path().display(),
         arguments.rate
     );
-    let (puts, gets) = match arguments.target.is_empty() {
-        false => {
-            let client_layer = |address: &Address| ClientLayer {
-                name: address.to_string(),
-                address: address.clone(),
-                access: arguments.access.clone(),
-                servers: Vec::new(),
-            };
-            measure(directory.path(), arguments.target.iter().map(client_layer).collect(), arguments)?
-        }
-        true => with_cluster(multi_process(&directory.path().join("cluster")), |cluster| {
+    let (puts, gets) = if arguments.target.is_empty() {
+        with_cluster(multi_process(&directory.path().join("cluster")), |cluster| {
             measure(directory.path(), ClientLayer::of_cluster(cluster, &arguments.access).into(), arguments)
-        })?,
+        })?
+    } else {
+        let client_layer = |address: &Address| ClientLayer {
+            name: address.to_string(),
+            address: address.clone(),
+            access: arguments.access.clone(),
+            servers: Vec::new(),
+        };
+        measure(directory.path(), arguments.target.iter().map(client_layer).collect(), arguments)?
     };
     let about = |address| crate::target::about(address, &arguments.access);
     let descriptions: Vec<String> = arguments.target.iter().flat_map(about).collect();

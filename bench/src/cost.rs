@@ -268,9 +268,10 @@ impl Plan<'_> {
             for (case, rounds) in self.cases.iter().zip(rounds) {
                 eprintln!("counting: {}, {} in flight", case.request, case.in_flight);
                 let waves = (ROUND_REQUESTS / case.in_flight).min(WAVES_MAX) / self.wave_divisor;
-                let load = match self.counts_in_waves {
-                    true => Load::Waves(waves.div_ceil(case.request.weight())),
-                    false => Load::ClosedLoop(self.round_duration),
+                let load = if self.counts_in_waves {
+                    Load::Waves(waves.div_ceil(case.request.weight()))
+                } else {
+                    Load::ClosedLoop(self.round_duration)
                 };
                 let mut workers = meter.connect(*case).await?;
                 for _ in 0..self.rounds {

@@ -87,9 +87,10 @@ pub(crate) fn run(arguments: &EngineArguments) -> Result<(), BenchError> {
     }
     let faults = report.faults(arguments.check);
     BenchError::check(faults)?;
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(BenchError::PeersMissing { engines: missing, file: arguments.peers.clone() }),
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(BenchError::PeersMissing { engines: missing, file: arguments.peers.clone() })
     }
 }
 
@@ -115,9 +116,10 @@ impl Plan {
             let reason = format!("unknown engine {other}; available: {}", ENGINES.join(", "));
             return Err(BenchError::Argument { flag: "--engines", reason });
         }
-        let (memory_mib, seconds, rounds, overwrite_seconds) = match quick {
-            true => (QUICK_MEMORY_MIB, QUICK_SECONDS, 1, QUICK_OVERWRITE_SECONDS),
-            false => (arguments.memory_mib, arguments.seconds, arguments.rounds, arguments.overwrite_seconds),
+        let (memory_mib, seconds, rounds, overwrite_seconds) = if quick {
+            (QUICK_MEMORY_MIB, QUICK_SECONDS, 1, QUICK_OVERWRITE_SECONDS)
+        } else {
+            (arguments.memory_mib, arguments.seconds, arguments.rounds, arguments.overwrite_seconds)
         };
         check_span(seconds, rounds)?;
         check_seconds("--overwrite-seconds", overwrite_seconds)?;

@@ -108,9 +108,10 @@ pub fn run(arguments: &HealArguments) -> Result<(), BenchError> {
 
 impl Plan {
     fn new(arguments: &HealArguments) -> Result<Plan, BenchError> {
-        let (partitions, gigabytes, settling, before, max_wait) = match arguments.quick {
-            true => (QUICK_PARTITIONS, QUICK_GIGABYTES, 1, 5, 60),
-            false => (arguments.partitions, arguments.gigabytes, 20, 60, 600),
+        let (partitions, gigabytes, settling, before, max_wait) = if arguments.quick {
+            (QUICK_PARTITIONS, QUICK_GIGABYTES, 1, 5, 60)
+        } else {
+            (arguments.partitions, arguments.gigabytes, 20, 60, 600)
         };
         let refuse = |flag, reason| Err(BenchError::Argument { flag, reason });
         if partitions == 0 {

@@ -68,10 +68,8 @@ const PHASES: [Phase; 15] = [
 
 /// Runs it and prints the report.
 pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
-    let (seconds, rounds) = match arguments.check {
-        true => (CHECK_SECONDS, 1),
-        false => (arguments.seconds, arguments.rounds),
-    };
+    let (seconds, rounds) =
+        if arguments.check { (CHECK_SECONDS, 1) } else { (arguments.seconds, arguments.rounds) };
     check_span(seconds, rounds)?;
     let directory = temporary_directory(arguments.data.parent.as_deref())?;
     let lasts = Duration::from_secs_f64(seconds);
@@ -94,9 +92,10 @@ pub fn run(arguments: &QuickArguments) -> Result<(), BenchError> {
         aims: aims(&rows),
         rows,
     };
-    match arguments.json {
-        true => println!("{}", crate::harness::report_json(&report)?),
-        false => print!("{report}"),
+    if arguments.json {
+        println!("{}", crate::harness::report_json(&report)?);
+    } else {
+        print!("{report}")
     }
     if arguments.check { check(&measured, arguments.json) } else { Ok(()) }
 }

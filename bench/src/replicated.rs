@@ -284,9 +284,10 @@ fn print(Figures { measured, others, gaps }: &Figures) {
     for (phase, rounds) in PHASES.iter().zip(measured) {
         let Row { name, in_flight, p50_us, p99_us, per_second, .. } =
             Row::new(phase.name, phase.in_flight, rounds);
-        match rounds.is_empty() {
-            true => println!("{name:<34} {in_flight:>9} {:>9}", "NOT RUN"),
-            false => println!("{name:<34} {in_flight:>9} {p50_us:>9.0} {p99_us:>9.0} {per_second:>10.0}"),
+        if rounds.is_empty() {
+            println!("{name:<34} {in_flight:>9} {:>9}", "NOT RUN");
+        } else {
+            println!("{name:<34} {in_flight:>9} {p50_us:>9.0} {p99_us:>9.0} {per_second:>10.0}");
         }
     }
     print_peers(others);

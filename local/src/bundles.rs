@@ -189,16 +189,15 @@ impl Bundles {
 
 /// The certificates in a file, or in the `*.pem` files of a directory and its subdirectories.
 pub fn find(path: &Path) -> Result<Vec<(PathBuf, Certificate)>, BundleError> {
-    let paths = match path.is_dir() {
-        false => vec![path.to_owned()],
-        true => {
-            let (directories, mut here): (Vec<_>, Vec<_>) =
-                entries(path)?.into_iter().partition(|path| path.is_dir());
-            for directory in directories {
-                here.extend(entries(&directory)?);
-            }
-            here.into_iter().filter(|path| is_pem(path)).collect()
+    let paths = if path.is_dir() {
+        let (directories, mut here): (Vec<_>, Vec<_>) =
+            entries(path)?.into_iter().partition(|path| path.is_dir());
+        for directory in directories {
+            here.extend(entries(&directory)?);
         }
+        here.into_iter().filter(|path| is_pem(path)).collect()
+    } else {
+        vec![path.to_owned()]
     };
     let mut found = Vec::new();
     for path in paths {

@@ -189,9 +189,10 @@ pub fn prepare(config: &LocalConfig) -> Result<StoredSettings, LocalError> {
     }
     let mut saved: StoredSettings = read_toml(&file)?;
     if saved.regions != config.regions() {
-        let flags = match saved.regions.is_empty() {
-            true => "without --stretched".to_owned(),
-            false => format!("with --regions {} --stretched", saved.regions.join(",")),
+        let flags = if saved.regions.is_empty() {
+            "without --stretched".to_owned()
+        } else {
+            format!("with --regions {} --stretched", saved.regions.join(","))
         };
         return Err(LocalError::Regions { data: config.data.clone(), flags });
     }

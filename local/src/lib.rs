@@ -225,12 +225,11 @@ impl LocalCluster {
             warn(finding);
         }
         programs(&config, saved.nodes).iter().try_for_each(Program::await_previous)?;
-        let (routers, parts) = match config.processes {
-            true => start_processes(&config, saved, &storage)?,
-            false => {
-                let threads = Threads::start(&config, saved, &storage)?;
-                (threads.addresses(), Components::Threads(threads))
-            }
+        let (routers, parts) = if config.processes {
+            start_processes(&config, saved, &storage)?
+        } else {
+            let threads = Threads::start(&config, saved, &storage)?;
+            (threads.addresses(), Components::Threads(threads))
         };
         let node_count = match &parts {
             Components::Threads(threads) => threads.node_count(),

@@ -55,9 +55,10 @@ impl Cgroup {
 
     /// User and kernel time of all its processes, including those that have exited.
     pub fn cpu_us(&self) -> Option<u64> {
-        match self.is_v2() {
-            true => number(&self.cpu.join("cpu.stat"), "usage_usec "),
-            false => number(&self.cpu.join("cpuacct.usage"), "").map(|ns| ns / 1000),
+        if self.is_v2() {
+            number(&self.cpu.join("cpu.stat"), "usage_usec ")
+        } else {
+            number(&self.cpu.join("cpuacct.usage"), "").map(|ns| ns / 1000)
         }
     }
 
@@ -105,9 +106,10 @@ impl Cgroup {
         for directory in [&child.memory, &child.cpu] {
             fs::create_dir_all(directory).map_err(at(directory))?;
         }
-        let (limit, swap) = match self.is_v2() {
-            true => ("memory.max", "memory.swap.max"),
-            false => ("memory.limit_in_bytes", "memory.swappiness"),
+        let (limit, swap) = if self.is_v2() {
+            ("memory.max", "memory.swap.max")
+        } else {
+            ("memory.limit_in_bytes", "memory.swappiness")
         };
         write(&child.memory.join(limit), &memory_bytes.to_string())?;
         // A kernel without swap has no such file.

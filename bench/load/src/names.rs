@@ -118,9 +118,10 @@ impl FromStr for Sizes {
     fn from_str(text: &str) -> Result<Sizes, String> {
         if let Some((least, most)) = text.split_once("..") {
             let (least, most) = (size(least)?, size(most)?);
-            return match least <= most {
-                true => Ok(Sizes::Between(least, most)),
-                false => Err(format!("{least} is more than {most}")),
+            return if least <= most {
+                Ok(Sizes::Between(least, most))
+            } else {
+                Err(format!("{least} is more than {most}"))
             };
         }
         if !text.contains(':') {
@@ -133,18 +134,20 @@ impl FromStr for Sizes {
             Ok((size(bytes)?, number(weight)?))
         });
         let sizes = sizes.collect::<Result<Vec<(u32, u32)>, String>>()?;
-        match sizes.iter().all(|(_, weight)| *weight == 0) {
-            true => Err("all weights are 0".to_owned()),
-            false => Ok(Sizes::Weighted(sizes)),
+        if sizes.iter().all(|(_, weight)| *weight == 0) {
+            Err("all weights are 0".to_owned())
+        } else {
+            Ok(Sizes::Weighted(sizes))
         }
     }
 }
 
 fn size(text: &str) -> Result<u32, String> {
     let given = number(text)?;
-    match (1..=ITEM_BYTES_MAX).contains(&given) {
-        true => Ok(given),
-        false => Err(format!("items have 1 to {ITEM_BYTES_MAX} bytes, not {given}")),
+    if (1..=ITEM_BYTES_MAX).contains(&given) {
+        Ok(given)
+    } else {
+        Err(format!("items have 1 to {ITEM_BYTES_MAX} bytes, not {given}"))
     }
 }
 

@@ -75,10 +75,7 @@ impl Session for RedisSession {
             Operation::Update { item, version } => {
                 let mut update = cmd("EVAL");
                 update.arg(UPDATE).arg(1).arg(self.records.key(item)).arg(records::version(version));
-                match self.ask(&update).await? {
-                    true => Ok(()),
-                    false => self.records.missing(item),
-                }
+                if self.ask(&update).await? { Ok(()) } else { self.records.missing(item) }
             }
             Operation::ReadModifyWrite { item, version, bytes } => {
                 self.get(item).await?;

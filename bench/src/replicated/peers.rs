@@ -17,11 +17,14 @@ pub(super) struct Peers(Vec<(System, Result<Peer, String>)>);
 impl Peers {
     /// Starts those of the systems that can be started, in directories of their names.
     pub(super) fn start(program: &Path, directory: &Path, systems: &[System]) -> Peers {
-        Peers::of(systems, |system| match program.is_file() {
-            true => Peer::start(
-                Command::new(program).arg(system.to_string()).arg(directory.join(system.to_string())),
-            ),
-            false => Err(BenchError::build(program, MANIFEST)),
+        Peers::of(systems, |system| {
+            if program.is_file() {
+                Peer::start(
+                    Command::new(program).arg(system.to_string()).arg(directory.join(system.to_string())),
+                )
+            } else {
+                Err(BenchError::build(program, MANIFEST))
+            }
         })
     }
 

@@ -246,11 +246,10 @@ impl Cluster {
             format!("{{ id = {id}, zone = 'z{zone}', host = '{HOST}', port = {port}, shards = {shards} }},")
         };
         let members: String = (1..nodes).chain([node.max(nodes)]).map(member).collect();
-        let (replaces, bootstrap) = match node > nodes {
-            true => (format!("replaces = {nodes}"), String::new()),
-            false => {
-                (String::new(), format!("catalogue_nodes = [1, 2, 3]\nform = {}", !self.data(node).exists()))
-            }
+        let (replaces, bootstrap) = if node > nodes {
+            (format!("replaces = {nodes}"), String::new())
+        } else {
+            (String::new(), format!("catalogue_nodes = [1, 2, 3]\nform = {}", !self.data(node).exists()))
         };
         let name = certificates::node(node.into());
         format!(

@@ -104,9 +104,10 @@ pub fn run(arguments: &LargeArguments) -> Result<(), BenchError> {
 
 impl Plan {
     fn new(arguments: &LargeArguments) -> Result<Plan, BenchError> {
-        let (gigabytes, memory_mib, down_seconds) = match arguments.quick {
-            true => (QUICK_GIGABYTES, Some(QUICK_MEMORY_MIB), 0),
-            false => (arguments.gigabytes, arguments.memory_mib, arguments.down_seconds),
+        let (gigabytes, memory_mib, down_seconds) = if arguments.quick {
+            (QUICK_GIGABYTES, Some(QUICK_MEMORY_MIB), 0)
+        } else {
+            (arguments.gigabytes, arguments.memory_mib, arguments.down_seconds)
         };
         if !GIGABYTES.contains(&gigabytes) {
             let reason =

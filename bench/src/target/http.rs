@@ -337,9 +337,10 @@ impl HttpSession {
     /// cost more than the request.
     fn check(&self, item: u64, answer: &[u8]) -> Result<(), Fault> {
         let name = self.requests.item_marker.as_bytes();
-        match answer.windows(name.len()).any(|window| window[0] == name[0] && window == name) {
-            true => Ok(()),
-            false => items::missing(&self.dataset, item),
+        if answer.windows(name.len()).any(|window| window[0] == name[0] && window == name) {
+            Ok(())
+        } else {
+            items::missing(&self.dataset, item)
         }
     }
 }

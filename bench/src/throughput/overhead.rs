@@ -23,10 +23,8 @@ pub fn run(against: &Path, data: &DataDirectory, has_index: bool) -> Result<(), 
     const COUNTS: &[&str] = &["--throttle"];
     let before = if has_index { COUNTS } else { &[] };
     let sides = Sides::start(against, data, before, COUNTS)?;
-    let (operations, overhead_max) = match has_index {
-        true => (&OPERATIONS[1..], INDEX_OVERHEAD_MAX),
-        false => (&OPERATIONS[..], OVERHEAD_MAX),
-    };
+    let (operations, overhead_max) =
+        if has_index { (&OPERATIONS[1..], INDEX_OVERHEAD_MAX) } else { (&OPERATIONS[..], OVERHEAD_MAX) };
     if has_index {
         sides.add_index()?;
     }

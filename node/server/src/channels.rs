@@ -102,9 +102,10 @@ impl LaneChannel {
     /// A response to look-ups that the client does not wait for leaves with the next response on its lane, or after a
     /// moment, which saves the client wake-ups.
     fn flush(&self, request: &FrameHeader) {
-        match request.kind == Kind::LookUps as u16 && request.timeout_us == LOOKUPS_BACKGROUND_US {
-            true => self.delayed.add(self.lane.clone()),
-            false => self.lane.flush(),
+        if request.kind == Kind::LookUps as u16 && request.timeout_us == LOOKUPS_BACKGROUND_US {
+            self.delayed.add(self.lane.clone())
+        } else {
+            self.lane.flush()
         }
     }
 }

@@ -86,9 +86,10 @@ impl Health {
     /// Records a shard's current state. Each shard calls this once per second.
     pub fn observe(&self, index: usize, shard: &CoreShard, links: &Links) {
         self.pulse.beat(index, Instant::now());
-        match shard.is_disk_full() {
-            true => self.lock()[index] = LastObserved::DiskFull,
-            false => self.update(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault()),
+        if shard.is_disk_full() {
+            self.lock()[index] = LastObserved::DiskFull
+        } else {
+            self.update(index, shard.partition_count() > 0, shard.is_any_led(), || links.fault())
         }
     }
 

@@ -221,10 +221,11 @@ impl Peers {
         let (host, port) = self.nodes.address(place).ok_or(CallError::Unknown { place })?;
         let local = self.endpoint.local_addr().ip();
         let resolve = || async {
-            match place.node == self.own {
+            if place.node == self.own {
                 // Its own host name may resolve locally to an address it does not listen on.
-                true => Ok(local_address(local)),
-                false => dns::find(&self.names, &self.core, &host, local).await,
+                Ok(local_address(local))
+            } else {
+                dns::find(&self.names, &self.core, &host, local).await
             }
         };
         let connect = async |address: Option<IpAddr>| {

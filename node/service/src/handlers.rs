@@ -126,12 +126,10 @@ impl<D: Disk, R: Runtime> Service<D, R> {
             let access = service.auditor.audited_access(channel.session(), &frame);
             // Boxed here, because spawning moves a future several times.
             let (context, session) = (&service.context, channel.session());
-            let (result, times) = match service.auditor.is_management(kind) {
-                true => (
-                    Box::pin(service.auditor.dispatch_management(session, &frame)).await,
-                    NodeTimes::default(),
-                ),
-                false => context.measure_waits(Box::pin(service.dispatch(session, kind, &frame))).await,
+            let (result, times) = if service.auditor.is_management(kind) {
+                (Box::pin(service.auditor.dispatch_management(session, &frame)).await, NodeTimes::default())
+            } else {
+                context.measure_waits(Box::pin(service.dispatch(session, kind, &frame))).await
             };
             service.auditor.audit_response(session, &frame, access, &result);
             let (response, took_ns) = (

@@ -30,9 +30,10 @@ pub(crate) fn look_up_inline<R: Runtime>(
     answered.set(answered.get() + lookups.asked.len() as u64);
     map_updater.read(|map| {
         let response = BUFFERS.with_borrow_mut(|buffers| map.look_up_in(lookups, buffers));
-        match lookups.knows(frame, &response) {
-            true => channel.reply(&frame.header, &RoutesUnchanged {}),
-            false => channel.reply(&frame.header, &response),
+        if lookups.knows(frame, &response) {
+            channel.reply(&frame.header, &RoutesUnchanged {})
+        } else {
+            channel.reply(&frame.header, &response)
         }
         BUFFERS.with_borrow_mut(|buffers| buffers.recycle(response));
     });

@@ -144,9 +144,10 @@ impl<'a, D: Disk, R: Runtime> RebuildPoller<'a, D, R> {
             return None;
         }
         let state = ClusterState::from(decode::<ClusterState>(&reply).ok()?);
-        Some(match may_lack_replicas(&state, request) {
-            true => Verdict::Wait("partitions may still lack replicas".to_owned()),
-            false => Verdict::Complete,
+        Some(if may_lack_replicas(&state, request) {
+            Verdict::Wait("partitions may still lack replicas".to_owned())
+        } else {
+            Verdict::Complete
         })
     }
 

@@ -30,9 +30,10 @@ pub async fn register<D: Disk, R: Runtime>(host: &ControlHost<D, R>) -> Result<(
     };
     let (own, message) = (host.context.identity.place, &message);
     let ask = |place: ShardAddr| async move {
-        match place == own {
-            true => register_local(host, message).await,
-            false => host.context.transport.ask(place, message).await.map_or(Registration::Silent, read),
+        if place == own {
+            register_local(host, message).await
+        } else {
+            host.context.transport.ask(place, message).await.map_or(Registration::Silent, read)
         }
     };
     let waits = |silent: &[ShardAddr]| {

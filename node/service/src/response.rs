@@ -210,12 +210,13 @@ pub fn damage_message(copy: &BrokenReplica) -> String {
     let BrokenReplica { id, missing, .. } = copy;
     let continues =
         format!("run `evenkeel partition recover {id} --accept-loss` to continue without the lost data");
-    match copy.is_only {
-        true => format!("the only replica of partition {id} has lost {missing}; {continues}"),
-        false => format!(
+    if copy.is_only {
+        format!("the only replica of partition {id} has lost {missing}; {continues}")
+    } else {
+        format!(
             "this replica of partition {id} has lost {missing} and will be rebuilt from the other replicas. \
              If there are none, {continues}"
-        ),
+        )
     }
 }
 

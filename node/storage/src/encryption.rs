@@ -170,9 +170,10 @@ impl Cipher {
         let (content, bounds, seal) = split_trailer(bytes);
         let start = if u32_at(content, 0) == PAGE_MAGIC { CLEAR_PAGE_BYTES } else { 0 };
         // The length of a compressed leaf would reveal how alike its items are.
-        let end = match crate::tree::compression::is_compressed(content) {
-            true => content.len(),
-            false => content.len().min((last_step.unwrap_or(0) + 1) * PADDING_STEP_BYTES),
+        let end = if crate::tree::compression::is_compressed(content) {
+            content.len()
+        } else {
+            content.len().min((last_step.unwrap_or(0) + 1) * PADDING_STEP_BYTES)
         };
         bounds[..4].copy_from_slice(&(start as u32).to_le_bytes());
         bounds[4..].copy_from_slice(&u32::try_from(end).expect("extents are below 4 GiB").to_le_bytes());

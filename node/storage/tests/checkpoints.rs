@@ -19,9 +19,10 @@ fn a_checkpoint_recycles_the_wal_and_is_recovered() {
         let key = format!("k{:03}", slot * 7 % 150);
         let entry =
             if slot % 5 == 0 { delete(slot, &key) } else { put(slot, &key, &slot.to_le_bytes().repeat(100)) };
-        match slot % 5 == 0 {
-            true => drop(model.remove(key.as_bytes())),
-            false => drop(model.insert(key.into_bytes(), slot.to_le_bytes().repeat(100))),
+        if slot % 5 == 0 {
+            drop(model.remove(key.as_bytes()))
+        } else {
+            drop(model.insert(key.into_bytes(), slot.to_le_bytes().repeat(100)))
         }
         runtime.block_on(&disk, engine.append_next(P1, entry).unwrap()).unwrap();
         engine.apply_to(P1, Slot(slot));

@@ -115,10 +115,7 @@ fn a_range_reads_the_leaves_ahead_that_it_needs_and_no_others() {
     for number in (1..=ITEMS).step_by(30) {
         runtime.block_on(&disk, engine.reader().get(P1, key(number).as_bytes())).unwrap();
     }
-    let all = |from: u64, reverse| match reverse {
-        false => (key(from), None),
-        true => (String::new(), Some(key(from))),
-    };
+    let all = |from: u64, reverse| if reverse { (String::new(), Some(key(from))) } else { (key(from), None) };
     let one = |from: u64| (key(from), Some(key(from + 1)));
     for ((lower, upper), reverse, items_max, expected) in [
         (all(35, false), false, 1, 1..=2),

@@ -166,9 +166,10 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
                 self.claim.date
             ));
         }
-        match faults.is_empty() {
-            true => Ok(()),
-            false => Err(AuthenticationError::Invalid(faults.concat().trim_end().to_owned())),
+        if faults.is_empty() {
+            Ok(())
+        } else {
+            Err(AuthenticationError::Invalid(faults.concat().trim_end().to_owned()))
         }
     }
 
@@ -215,10 +216,7 @@ impl<'r, H: RequestHead> SignedRequest<'r, H> {
             is_of(None, &signature)
                 || host_without_port(self.head).is_some_and(|host| is_of(Some(host), &signature))
         });
-        match verified {
-            true => Ok(()),
-            false => Err(AuthenticationError::Invalid(MISMATCH.to_owned())),
-        }
+        if verified { Ok(()) } else { Err(AuthenticationError::Invalid(MISMATCH.to_owned())) }
     }
 }
 

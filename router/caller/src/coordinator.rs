@@ -250,10 +250,11 @@ impl<'a, H: TransactionHost> Coordinator<'a, H> {
             Some(rejection) => Err(rejection),
             None => self.claim_and_run(&mut claim).await,
         };
-        let outcome = match self.needs_marker(&outcome) {
+        let outcome = if self.needs_marker(&outcome) {
             // Boxed, because retries are rare.
-            true => Box::pin(self.make_final(outcome)).await,
-            false => outcome,
+            Box::pin(self.make_final(outcome)).await
+        } else {
+            outcome
         };
         let may_be_written = matches!(
             outcome,

@@ -34,9 +34,10 @@ impl Target {
     /// A shard that the cluster has named, even if the node's known shard count is lower.
     pub(crate) fn at(node: &NodeAddress, shard: ShardId) -> Option<Target> {
         let port = node.port_base.checked_add(shard.0)?;
-        let address = match node.host.contains(':') {
-            true => format!("[{}]:{port}", node.host),
-            false => format!("{}:{port}", node.host),
+        let address = if node.host.contains(':') {
+            format!("[{}]:{port}", node.host)
+        } else {
+            format!("{}:{port}", node.host)
         };
         let zone = node.zone.as_str().into();
         let place = ShardAddr { node: node.id, shard };

@@ -283,13 +283,10 @@ impl<T: Transport> Caller<'_, T> {
             }
         }
         loop {
-            let answered = match self.0.has_metadata_servers() {
-                true => self
-                    .0
-                    .lookup_result(&self.0.start_lookup(mode, to.query(), deadline), deadline)
-                    .await
-                    .ok(),
-                false => self.0.lookup_in_catalogue(to.query(), deadline).await.ok(),
+            let answered = if self.0.has_metadata_servers() {
+                self.0.lookup_result(&self.0.start_lookup(mode, to.query(), deadline), deadline).await.ok()
+            } else {
+                self.0.lookup_in_catalogue(to.query(), deadline).await.ok()
             };
             // Without a newer route, the retry goes to another replica of the old one.
             let Some(answered) = answered else { return Ok(stale) };

@@ -250,9 +250,12 @@ impl<'t, T: Transport> Caller<'t, T> {
         if let Some(owner) = hint.owner.take().filter(|owner| to.is_at(owner)) {
             resolved.route = owner;
         }
-        let encode = |out: RequestWriter<'_>| match call.is_uncertain() {
-            false => request.encode(&resolved.route, out),
-            true => request.encode_retry(&resolved.route, out),
+        let encode = |out: RequestWriter<'_>| {
+            if call.is_uncertain() {
+                request.encode_retry(&resolved.route, out)
+            } else {
+                request.encode(&resolved.route, out)
+            }
         };
         match self.detour(link, hint, request.lane(), encode, options.deadline).await.unwrap_or(Err(failure))
         {
@@ -270,9 +273,8 @@ impl<'t, T: Transport> Caller<'t, T> {
     ) -> impl Future<Output = Result<Frame, Failure>> {
         self.piggyback_lookup(link, request.effect(), &request.destination(), resolved, options.deadline);
         let (route, is_repeated, trace) = (&*resolved.route, call.is_uncertain(), options.trace);
-        let untraced = move |out: RequestWriter<'_>| match is_repeated {
-            false => request.encode(route, out),
-            true => request.encode_retry(route, out),
+        let untraced = move |out: RequestWriter<'_>| {
+            if is_repeated { request.encode_retry(route, out) } else { request.encode(route, out) }
         };
         let encode = move |out: RequestWriter<'_>| match trace {
             Some(trace) => T::trace_frame(trace, out, untraced),

@@ -204,9 +204,10 @@ fn binary<E: Error>(text: &str) -> Result<Vec<u8>, E> {
 }
 
 fn null<E: Error>(value: bool) -> Result<AttributeValue, E> {
-    match value {
-        true => Ok(AttributeValue::Null),
-        false => Err(invalid_values("Null attribute value types must have the value of true")),
+    if value {
+        Ok(AttributeValue::Null)
+    } else {
+        Err(invalid_values("Null attribute value types must have the value of true"))
     }
 }
 
@@ -255,10 +256,7 @@ fn binary_set<E: Error>(texts: &[String]) -> Result<AttributeValue, E> {
 fn sorted_set<T: Ord + Clone, E: Error>(sent: Vec<T>, fault: impl Fn(&[T]) -> String) -> Result<Vec<T>, E> {
     let mut members = sent.clone();
     members.sort_unstable();
-    match members.windows(2).any(|pair| pair[0] == pair[1]) {
-        true => Err(invalid(fault(&sent))),
-        false => Ok(members),
-    }
+    if members.windows(2).any(|pair| pair[0] == pair[1]) { Err(invalid(fault(&sent))) } else { Ok(members) }
 }
 
 /// Orders members like DynamoDB's duplicate error: sorted up to the duplicate, then as sent.

@@ -29,9 +29,10 @@ impl ApiError {
             Some(units) => Rates { read_units: Some(units.read_units), write_units: Some(units.write_units) },
             None => table.settings.on_demand_max,
         };
-        let (access, unit, limit) = match operation.is_read_only() {
-            true => ("Read", "read", read_units),
-            false => ("Write", "write", write_units),
+        let (access, unit, limit) = if operation.is_read_only() {
+            ("Read", "read", read_units)
+        } else {
+            ("Write", "write", write_units)
         };
         let limit = limit.map(|limit| format!(": {limit} {unit} units per second")).unwrap_or_default();
         let of_index = is_hidden(&table.name);

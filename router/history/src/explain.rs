@@ -127,10 +127,7 @@ impl Contradiction {
     fn of(spans: Vec<Span>, until: u64) -> Contradiction {
         let plays =
             |span: &Span| span.invoked <= until && (span.ended.is_some() || !span.claim.is_read_only());
-        let late = |span: Span| match span.invoked <= until {
-            true => span,
-            false => Span { claim: NOTHING, ..span },
-        };
+        let late = |span: Span| if span.invoked <= until { span } else { Span { claim: NOTHING, ..span } };
         let shown = spans.iter().map(plays).collect();
         Contradiction { spans: spans.into_iter().map(late).collect(), shown }
     }

@@ -58,9 +58,12 @@ pub fn unwritten(history: &History) -> Vec<UnwrittenRead> {
     let of_key = |key: &std::rc::Rc<str>| {
         let mut events: Vec<_> = history.of_key(key).collect();
         // Sort writes by invocation and reads by response: a read can see any write that started before it ended.
-        events.sort_by_key(|operation| match operation.request.writes() {
-            true => (operation.invoked, false),
-            false => (operation.ended().unwrap_or(u64::MAX), true),
+        events.sort_by_key(|operation| {
+            if operation.request.writes() {
+                (operation.invoked, false)
+            } else {
+                (operation.ended().unwrap_or(u64::MAX), true)
+            }
         });
         let mut written = Written::default();
         let wrong = |operation: &&Operation| {

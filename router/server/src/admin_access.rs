@@ -40,11 +40,12 @@ fn authorize(users: &UserSource, visit: &Visit<'_>) -> Result<(), AccessDenied> 
     let client = users.get().ok_or(AccessDenied::NotReady)?;
     let user = client.known_user(name);
     let user = user.filter(|user| user.pass == Some(hash_password(pass))).ok_or(AccessDenied::Unknown)?;
-    match user.rights.allow_everywhere(Permission::Read)
+    if user.rights.allow_everywhere(Permission::Read)
         && !shows_denied_keys(&client.known_security(), name, visit)
     {
-        true => Ok(()),
-        false => Err(AccessDenied::Forbidden),
+        Ok(())
+    } else {
+        Err(AccessDenied::Forbidden)
     }
 }
 

@@ -529,9 +529,10 @@ mod tests {
                         let name = "localhost".try_into().unwrap();
                         let mut stream = connector(pem).connect(name, stream).await.unwrap();
                         stream.write_all(request.as_bytes()).await.unwrap();
-                        match sends_close_notify {
-                            true => stream.shutdown().await.unwrap(),
-                            false => stream.get_mut().0.shutdown().await.unwrap(),
+                        if sends_close_notify {
+                            stream.shutdown().await.unwrap()
+                        } else {
+                            stream.get_mut().0.shutdown().await.unwrap()
                         }
                         let read = stream.read_to_end(&mut answer).await;
                         assert!(read.is_ok() || !sends_close_notify, "{read:?}");

@@ -78,11 +78,10 @@ pub async fn serve<A: Handler>(
         partial_since: None,
     };
     let exit = loop {
-        let until = match connection.input.is_empty() {
-            true => connection.idle_since + idle_timeout,
-            false => {
-                *connection.partial_since.get_or_insert_with(Instant::now) + REST_TIMEOUT.min(idle_timeout)
-            }
+        let until = if connection.input.is_empty() {
+            connection.idle_since + idle_timeout
+        } else {
+            *connection.partial_since.get_or_insert_with(Instant::now) + REST_TIMEOUT.min(idle_timeout)
         };
         if let Some(exit) = connection.read(wait_until(timer.as_mut(), until), stopping.as_mut()).await? {
             break exit;

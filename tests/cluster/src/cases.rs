@@ -36,10 +36,7 @@ async fn run_step_once(http: &mut Http, step: &Value) -> Result<(), String> {
         return Err(format!("refused with {}", answer.text()));
     }
     let found = if answer.body.is_empty() { Value::Null } else { answer.json() };
-    match matches(&step["gives"], &found) {
-        true => Ok(()),
-        false => Err(format!("answered {found}")),
-    }
+    if matches(&step["gives"], &found) { Ok(()) } else { Err(format!("answered {found}")) }
 }
 
 /// Whether a response is what is expected, where `"*"` is anything.

@@ -17,9 +17,10 @@ const NEW: &str = "harbours";
 
 /// Enables or disables TTL and point-in-time recovery.
 async fn set_features(client: &Client, is_on: bool) {
-    let (expiry, recovery) = match is_on {
-        true => (ExpiryChange::On("until".to_owned()), RecoveryChange::On(None)),
-        false => (ExpiryChange::Off, RecoveryChange::Off),
+    let (expiry, recovery) = if is_on {
+        (ExpiryChange::On("until".to_owned()), RecoveryChange::On(None))
+    } else {
+        (ExpiryChange::Off, RecoveryChange::Off)
     };
     let change = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
     let (others, settings) = (TableChange::default(), SettingsChange::default());

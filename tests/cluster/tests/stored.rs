@@ -216,9 +216,10 @@ fn content(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory).expect("it is there") {
         let path = entry.expect("it can be listed").path();
-        match path.is_dir() {
-            true => found.extend(content(&path)),
-            false => drop(found.insert(path.clone(), fs::read(&path).expect("it can be read"))),
+        if path.is_dir() {
+            found.extend(content(&path))
+        } else {
+            drop(found.insert(path.clone(), fs::read(&path).expect("it can be read")))
         }
     }
     found

@@ -239,8 +239,5 @@ async fn a_cluster_upgrades_and_rolls_back_under_load_until_finalized() {
     upgraded.serve_through(&former).await;
     upgraded.use_vector_index().await;
     upgraded.exchange(present).await;
-    match has_new_format {
-        true => upgraded.expect_refusal_by(&former).await,
-        false => upgraded.exchange(&former).await,
-    }
+    if has_new_format { upgraded.expect_refusal_by(&former).await } else { upgraded.exchange(&former).await }
 }

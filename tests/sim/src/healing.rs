@@ -52,9 +52,10 @@ fn check_replaced<C: Core>(world: &mut World<C>, catalogue: &Catalogue, node: us
     }
     world.trace(|| format!("every group has taken in the new members of node {node}"));
     let has_rotted = world.disk_fault == Some(DiskDamage { node, kind: DiskDamageKind::Frame });
-    world.seen.note(match has_rotted {
-        true => "members whole again after a rotten frame",
-        false => "every group has taken in a replaced node",
+    world.seen.note(if has_rotted {
+        "members whole again after a rotten frame"
+    } else {
+        "every group has taken in a replaced node"
     });
     world.disk_fault = None;
 }

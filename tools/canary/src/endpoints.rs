@@ -114,9 +114,10 @@ fn instance(target: &str, own: &str) -> String {
     let target = target.trim_start_matches("https://");
     let (host, port) = target.rsplit_once(':').unwrap_or((target, ""));
     let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
-    match host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
-        true => format!("{own}:{port}"),
-        false => target.to_owned(),
+    if host == "localhost" || address.is_ok_and(|address| address.is_loopback()) {
+        format!("{own}:{port}")
+    } else {
+        target.to_owned()
     }
 }
 

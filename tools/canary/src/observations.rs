@@ -95,9 +95,10 @@ impl SharedObservations {
             return Err(reason.clone());
         }
         let Observations { asked, lost, last_fault, .. } = self.recent.last(now, HEALTH_WINDOW);
-        match asked > lost {
-            true => Ok(()),
-            false => Err(last_fault.unwrap_or_else(|| "no router has answered yet".to_owned())),
+        if asked > lost {
+            Ok(())
+        } else {
+            Err(last_fault.unwrap_or_else(|| "no router has answered yet".to_owned()))
         }
     }
 }

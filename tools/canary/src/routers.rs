@@ -84,9 +84,10 @@ impl Router {
         body: String,
         headers: &HeaderMap,
     ) -> Result<Answer, Fault> {
-        match is_new {
-            true => Connections::lazy(self.endpoint.clone(), 1).send_with(operation, body, headers).await,
-            false => self.pool.send_with(operation, body, headers).await,
+        if is_new {
+            Connections::lazy(self.endpoint.clone(), 1).send_with(operation, body, headers).await
+        } else {
+            self.pool.send_with(operation, body, headers).await
         }
     }
 }

@@ -231,9 +231,10 @@ fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsEr
         let renewed = bundles.renew(machine, Validity::Days(days))?;
         print(&renewed.iter().map(|path| format!("{}\n", path.display())).collect::<String>())?;
     }
-    eprint(match machines.is_empty() {
-        true => "no machine has certificates yet",
-        false => "copy these files to their machines; running processes reload them automatically",
+    eprint(if machines.is_empty() {
+        "no machine has certificates yet"
+    } else {
+        "copy these files to their machines; running processes reload them automatically"
     });
     warn_of_expiry(&bundles, days);
     Ok(())
@@ -257,10 +258,7 @@ fn show(paths: &[PathBuf], output: Output) -> Result<(), CertsError> {
 
 fn list(found: &[(PathBuf, Certificate)], now_s: i64) -> String {
     let row = |(path, certificate): &(PathBuf, Certificate)| {
-        let subject = match certificate.is_ca {
-            true => "authority".to_owned(),
-            false => certificate.names.join(" "),
-        };
+        let subject = if certificate.is_ca { "authority".to_owned() } else { certificate.names.join(" ") };
         let left = match u64::try_from(certificate.ends_s - now_s) {
             Ok(_) if now_s < certificate.begins_s => format!("valid from {}", day(certificate.begins_s)),
             Ok(left_s) => span(left_s.saturating_mul(1000)),

@@ -183,9 +183,10 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
     };
     before.data.check().map_err(InitError::Data)?;
     let list = canaries::List::read(directory)?;
-    let mut settings = match arguments.add {
-        true => Settings::inherit(directory, &before)?,
-        false => Settings::new(&arguments.archive)?.with_admin_tls(arguments.admin_tls),
+    let mut settings = if arguments.add {
+        Settings::inherit(directory, &before)?
+    } else {
+        Settings::new(&arguments.archive)?.with_admin_tls(arguments.admin_tls)
     };
     if arguments.canaries {
         let hosts = canaries::missing(directory, &before);
@@ -307,9 +308,10 @@ impl Files<'_> {
             let config = self.cluster.router_file(machine);
             self.settings.write(&directory.join("router.toml"), evenkeel_router::KEYS, config)?;
         }
-        match machine.gets_all_files() {
-            true => canaries::write_file(self.directory, self.cluster, self.settings, host),
-            false => Ok(()),
+        if machine.gets_all_files() {
+            canaries::write_file(self.directory, self.cluster, self.settings, host)
+        } else {
+            Ok(())
         }
     }
 }

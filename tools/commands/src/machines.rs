@@ -52,12 +52,11 @@ pub fn members(path: &Path, state: &ClusterState) -> Result<Fleet, FleetError> {
         }
         is_member
     });
-    match fleet.machines().is_empty() {
-        true => {
-            let reason = "none of its machines belongs to this cluster".to_owned();
-            Err(FleetError::Malformed { path: path.to_owned(), reason })
-        }
-        false => Ok(fleet),
+    if fleet.machines().is_empty() {
+        let reason = "none of its machines belongs to this cluster".to_owned();
+        Err(FleetError::Malformed { path: path.to_owned(), reason })
+    } else {
+        Ok(fleet)
     }
 }
 

@@ -84,10 +84,7 @@ pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
                 }
                 return Err(error.into());
             }
-            let state = match wait {
-                true => until_empty(client, &ids).await?,
-                false => client.cluster_state().await?,
-            };
+            let state = if wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
             print_changed(&state, &ids, cluster.output)
         }),
         NodesCommand::Remove { node, cluster } => cluster.ask(async |client| {

@@ -258,9 +258,10 @@ impl FileArgument {
         let path =
             self.file.to_str().and_then(|path| path.strip_prefix("file://")).map_or(&*self.file, Path::new);
         let mut bytes = Vec::new();
-        let read = match path == Path::new("-") {
-            true => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
-            false => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)),
+        let read = if path == Path::new("-") {
+            io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes)
+        } else {
+            File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         };
         read.map_err(|error| PolicyCommandError::Read(path.to_owned(), error))?;
         document_in_file(&bytes).map_err(|error| self.invalid(error))

@@ -72,9 +72,10 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
             tokio::select! {
                 () = signals.received() => break,
                 _ = tick.tick() => manager.tick(router.check_live(), router.health()),
-                is_wanted = reload.received() => match is_wanted {
-                    true => report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new))),
-                    false => break,
+                is_wanted = reload.received() => if is_wanted {
+                    report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new)))
+                } else {
+                    break;
                 },
             }
         }

@@ -228,9 +228,10 @@ impl Delivery {
                 }
             }
         }
-        match failures.is_empty() {
-            true => Ok(()),
-            false => self.object(format!("{}\nRepeat the command to resume", failures.join("\n"))),
+        if failures.is_empty() {
+            Ok(())
+        } else {
+            self.object(format!("{}\nRepeat the command to resume", failures.join("\n")))
         }
     }
 

@@ -187,9 +187,10 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
                     readiness.set(server.health());
                     manager.tick(status.check_live(), server.health());
                 }
-                is_wanted = reload.received() => match is_wanted {
-                    true => report_reload(file, load().and_then(|new| server.reload(&new))),
-                    false => break,
+                is_wanted = reload.received() => if is_wanted {
+                    report_reload(file, load().and_then(|new| server.reload(&new)))
+                } else {
+                    break;
                 },
             }
         }

@@ -39,9 +39,10 @@ where
         writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        match IS_JSON.load(Ordering::Relaxed) {
-            true => self.json.format_event(context, writer, event),
-            false => self.text.format_event(context, writer, event),
+        if IS_JSON.load(Ordering::Relaxed) {
+            self.json.format_event(context, writer, event)
+        } else {
+            self.text.format_event(context, writer, event)
         }
     }
 }

@@ -225,12 +225,13 @@ fn table_of_alarms(seen: &Observations, checked: &[AlarmResult]) -> Part {
 }
 
 fn violations(seen: &Observations) -> Part {
-    let text = match seen.violations.is_empty() {
-        true => format!(
+    let text = if seen.violations.is_empty() {
+        format!(
             "None. The client history is linearizable, and {} keys hold their last written value.",
             seen.keys
-        ),
-        false => "These responses violate consistency. The full history is in history.jsonl.".to_owned(),
+        )
+    } else {
+        "These responses violate consistency. The full history is in history.jsonl.".to_owned()
     };
     let rows = seen.violations.iter().map(|violation| vec![violation.clone()]).collect();
     Part { title: "Lost writes and violations", text, head: vec!["what"], rows }

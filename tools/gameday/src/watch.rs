@@ -116,9 +116,10 @@ impl RouterCounts {
 
     /// The increase since `before`. A restart resets the counters.
     fn since(self, before: RouterCounts) -> Counts {
-        let before = match self.done < before.done || self.failed < before.failed {
-            true => RouterCounts { done: 0.0, failed: 0.0 },
-            false => before,
+        let before = if self.done < before.done || self.failed < before.failed {
+            RouterCounts { done: 0.0, failed: 0.0 }
+        } else {
+            before
         };
         let (done, failed) = ((self.done - before.done) as u64, (self.failed - before.failed) as u64);
         Counts { done, failed, slowest: Duration::ZERO }

@@ -245,15 +245,12 @@ pub fn start_clients(
         for at in 0..CLIENTS {
             let (number, mut random) = (clients.len(), Random(random.bits()));
             let record = Rc::clone(record);
-            clients.push(match at < CLIENTS / 2 {
-                true => {
-                    let transport = natives[number % natives.len()].clone();
-                    spawn_local(run_client(record, number as u64, partition, random, transport))
-                }
-                false => {
-                    let transport = over_http(Random(random.bits()));
-                    spawn_local(run_client(record, number as u64, partition, random, transport))
-                }
+            clients.push(if at < CLIENTS / 2 {
+                let transport = natives[number % natives.len()].clone();
+                spawn_local(run_client(record, number as u64, partition, random, transport))
+            } else {
+                let transport = over_http(Random(random.bits()));
+                spawn_local(run_client(record, number as u64, partition, random, transport))
             });
         }
     }

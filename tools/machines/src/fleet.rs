@@ -122,9 +122,10 @@ fn is_plain(text: &str) -> bool {
 
 fn plain<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
     let text = String::deserialize(from)?;
-    match is_plain(&text) {
-        true => Ok(text),
-        false => Err(D::Error::custom(format!("{text:?} is used in commands and may contain only {PLAIN}"))),
+    if is_plain(&text) {
+        Ok(text)
+    } else {
+        Err(D::Error::custom(format!("{text:?} is used in commands and may contain only {PLAIN}")))
     }
 }
 
@@ -204,9 +205,12 @@ impl Fleet {
 
     /// The URLs of the API on all machines that have a router.
     pub fn endpoints(&self) -> Vec<String> {
-        let url = |machine: &Machine| match machine.host.contains(':') {
-            true => format!("https://[{}]:{HTTP_PORT}", machine.host),
-            false => format!("https://{}:{HTTP_PORT}", machine.host),
+        let url = |machine: &Machine| {
+            if machine.host.contains(':') {
+                format!("https://[{}]:{HTTP_PORT}", machine.host)
+            } else {
+                format!("https://{}:{HTTP_PORT}", machine.host)
+            }
         };
         self.machines.iter().filter(|machine| machine.has_router()).map(url).collect()
     }

@@ -27,9 +27,12 @@ pub fn run(workspace: &Workspace) -> Result<(), Failure> {
 fn check_reasons(direct: &BTreeSet<&str>, policy: &str) -> Vec<String> {
     let reasons = policy.lines().filter_map(|line| line.trim().strip_prefix("# reason: ")?.split_once(" — "));
     let explained: BTreeSet<&str> = reasons.map(|(name, _)| name).collect();
-    let describe = |name: &&str| match direct.contains(name) {
-        true => format!("{name} needs a `# reason:` line in deny.toml"),
-        false => format!("{name} has a reason, but is not a direct dependency"),
+    let describe = |name: &&str| {
+        if direct.contains(name) {
+            format!("{name} needs a `# reason:` line in deny.toml")
+        } else {
+            format!("{name} has a reason, but is not a direct dependency")
+        }
     };
     direct.symmetric_difference(&explained).map(describe).collect()
 }

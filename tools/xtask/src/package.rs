@@ -153,9 +153,10 @@ fn build_binary(workspace: &Workspace, target: &Path, arguments: &Arguments) -> 
     let has_tools = || Call::new("bash tools/package/pgo.sh --check").run(&workspace.root).is_ok();
     let pgo = arguments.pgo || !arguments.no_pgo && has_tools();
     println!("package: building {} profile-guided optimisation", if pgo { "with" } else { "without" });
-    let (call, binary) = match pgo {
-        true => (Call::new("bash tools/package/pgo.sh").path(&target.join("pgo")), "pgo/evenkeel"),
-        false => (Call::new("cargo build --profile dist"), "dist/evenkeel"),
+    let (call, binary) = if pgo {
+        (Call::new("bash tools/package/pgo.sh").path(&target.join("pgo")), "pgo/evenkeel")
+    } else {
+        (Call::new("cargo build --profile dist"), "dist/evenkeel")
     };
     call.with(COMMIT_VARIABLE, commit_of_checkout(&workspace.root)?).run(&workspace.root)?;
     crate::build_checks::client_is_compiled_once(&target.join(binary))?;

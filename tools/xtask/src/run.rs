@@ -149,10 +149,7 @@ impl Call {
     }
 
     fn check_status(&self, status: std::process::ExitStatus) -> Result<(), Failure> {
-        match status.success() {
-            true => Ok(()),
-            false => Err(Failure::Command { command: self.line(), status }),
-        }
+        if status.success() { Ok(()) } else { Err(Failure::Command { command: self.line(), status }) }
     }
 }
 

@@ -132,9 +132,10 @@ impl<O: Objects> EncryptedStore<O> {
         name: &str,
         content: Bytes,
     ) -> Result<(), ObjectError> {
-        let name = match has_checksums(name) {
-            true => key.encrypt_name(&with_key(split_key(name).0.to_owned(), Some(key.id))),
-            false => name.to_owned(),
+        let name = if has_checksums(name) {
+            key.encrypt_name(&with_key(split_key(name).0.to_owned(), Some(key.id)))
+        } else {
+            name.to_owned()
         };
         self.inner.put(&name, key.encrypt(&name, content).await?).await
     }

@@ -169,9 +169,12 @@ pub fn is_on<Key: AsRef<str>>(settings: &[(Key, String)], name: &str) -> bool {
 }
 
 fn check_credentials<Key: AsRef<str>>(cloud: &Cloud, settings: &[(Key, String)]) -> bool {
-    let has = |name: &str| match name.ends_with("skip_signature") {
-        true => is_on(settings, name),
-        false => value(settings, name).is_some_and(|value| !value.is_empty()),
+    let has = |name: &str| {
+        if name.ends_with("skip_signature") {
+            is_on(settings, name)
+        } else {
+            value(settings, name).is_some_and(|value| !value.is_empty())
+        }
     };
     let asks_machine = ["managed_identity", "azure_cli"];
     let is_left_to_machine =

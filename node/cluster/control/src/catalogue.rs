@@ -87,9 +87,10 @@ impl Catalogue {
     /// # Errors
     /// Another member leads, or has led since.
     pub fn check(&self, term: Term) -> Result<(), ControlError> {
-        match self.term()? == term {
-            true => Ok(()),
-            false => Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into()),
+        if self.term()? == term {
+            Ok(())
+        } else {
+            Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into())
         }
     }
 

@@ -93,10 +93,7 @@ impl<'a> GroupController<'a> {
                 let _end = control.begin_work();
                 let _one = control.groups().permit().await;
                 // The node may have become unreachable while this was queued.
-                let done = match control.is_offline(node) {
-                    true => Err(StepError::Away(node)),
-                    false => run.await,
-                };
+                let done = if control.is_offline(node) { Err(StepError::Away(node)) } else { run.await };
                 // The receiver may be gone.
                 let _ = sender.send((member, done));
             });

@@ -189,9 +189,10 @@ impl Reporter {
                 // It is reported as long as that is so, and once more after that.
                 led.known = 0;
             }
-            match group.members_version() == led.known {
-                true => ack.push(id),
-                false => changed.push(led.describe(&group, now_ns)),
+            if group.members_version() == led.known {
+                ack.push(id)
+            } else {
+                changed.push(led.describe(&group, now_ns))
             }
         }
         self.unacked.retain(|id| ack.binary_search(id).is_err());

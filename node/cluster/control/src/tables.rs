@@ -372,9 +372,10 @@ impl TableController<'_> {
             let name = Rc::clone(&name);
             async move { control.tables().propagate_and_activate(term, id, &name).await }
         };
-        match self.control.until_done(term, &what, open).await {
-            true => Ok(()),
-            false => Err(StepError::Waiting(format!("{what}: left to the next catalogue leader"))),
+        if self.control.until_done(term, &what, open).await {
+            Ok(())
+        } else {
+            Err(StepError::Waiting(format!("{what}: left to the next catalogue leader")))
         }
     }
 

@@ -85,10 +85,7 @@ impl UserController<'_> {
 
 fn user_name(wanted: &str) -> Result<&str, ControlError> {
     let text = "a user name must have 1 to 64 characters from a-z, A-Z, 0-9, +, =, comma, ., @, _ and -";
-    match is_user_name(wanted) {
-        true => Ok(wanted),
-        false => Err(ControlError::Invalid(text.to_owned())),
-    }
+    if is_user_name(wanted) { Ok(wanted) } else { Err(ControlError::Invalid(text.to_owned())) }
 }
 
 fn access_key(request: &ArchivedNewAccessKey, created_ms: u64) -> Result<AccessKeyRow, ControlError> {

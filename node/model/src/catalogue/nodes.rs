@@ -79,10 +79,7 @@ impl NodeRow {
             port_base: row.integer("port")?,
             shards: row.integer("shards")?,
             store: u128::from_be_bytes(store),
-            replaces: match row.has("replaces") {
-                true => Some(NodeId(row.integer("replaces")?)),
-                false => None,
-            },
+            replaces: if row.has("replaces") { Some(NodeId(row.integer("replaces")?)) } else { None },
             // Rows of earlier builds lack both.
             life: row.has("life").then(|| row.text("life").and_then(status)).transpose()?.unwrap_or_default(),
             since_ms: row.integer_if_any("since_ms")?.unwrap_or_default(),

@@ -59,9 +59,10 @@ impl Reader<'_> {
 
     /// Numbers of members; none if the attribute is absent.
     pub fn members_if_any(&self, attribute: &'static str) -> Result<Vec<MemberId>, RowError> {
-        match self.has(attribute) {
-            true => self.list(attribute, |value| integer_in(value).map(MemberId)),
-            false => Ok(Vec::new()),
+        if self.has(attribute) {
+            self.list(attribute, |value| integer_in(value).map(MemberId))
+        } else {
+            Ok(Vec::new())
         }
     }
 

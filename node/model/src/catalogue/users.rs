@@ -125,9 +125,10 @@ impl UserRow {
             AttributeValue::S(word) => Some(word.parse::<Grant>().ok()),
             _ => None,
         };
-        let rights = match limited {
-            true => Permissions::Only(BTreeSet::from_iter(row.list("rights", word)?.into_iter().flatten())),
-            false => Permissions::All,
+        let rights = if limited {
+            Permissions::Only(BTreeSet::from_iter(row.list("rights", word)?.into_iter().flatten()))
+        } else {
+            Permissions::All
         };
         let pass = row.has("pass").then(|| row.binary("pass")).transpose()?;
         Ok(UserRow {

@@ -63,9 +63,10 @@ impl Number {
         let (greater, less) =
             if super::compare_magnitude(self, other).is_ge() { (self, other) } else { (other, self) };
         let mut digits = Digits::of(greater);
-        match greater.negative == less.negative {
-            true => digits.add(&Digits::of(less)),
-            false => digits.subtract(&Digits::of(less)),
+        if greater.negative == less.negative {
+            digits.add(&Digits::of(less))
+        } else {
+            digits.subtract(&Digits::of(less))
         }
         digits.number(greater.negative)
     }

@@ -50,9 +50,10 @@ impl FrameDecoder {
             }
             if self.announced == Some(self.partial.len()) {
                 self.announced = None;
-                frame(match self.partial.capacity() <= BLOCK_BYTES_MAX {
-                    true => self.partial.split().freeze(),
-                    false => mem::take(&mut self.partial).freeze(),
+                frame(if self.partial.capacity() <= BLOCK_BYTES_MAX {
+                    self.partial.split().freeze()
+                } else {
+                    mem::take(&mut self.partial).freeze()
                 });
             }
         }

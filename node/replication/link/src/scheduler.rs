@@ -228,9 +228,10 @@ impl Scheduler {
         });
         let content = if is_bulk { &frame[..] } else { &frame[HEADER_BYTES..] };
         let end = content.len().min(offset + slice_bytes);
-        let part = match is_bulk {
-            true => Part::Bulk(frame.slice(offset..end)),
-            false => Part::Chunk(self.window.encode(number, content, offset..end)),
+        let part = if is_bulk {
+            Part::Bulk(frame.slice(offset..end))
+        } else {
+            Part::Chunk(self.window.encode(number, content, offset..end))
         };
         if end < content.len() {
             flow.started = Some(Started { number, frame, offset: end });

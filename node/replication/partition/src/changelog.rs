@@ -141,9 +141,12 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
     /// Whether all members' cores are known to support table features.
     pub fn reads_features(self) -> bool {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let reads = |&place: &ShardAddr| match place == own {
-            true => self.engine().log_version() >= FEATURES_FROM,
-            false => outbox.reads_features(place),
+        let reads = |&place: &ShardAddr| {
+            if place == own {
+                self.engine().log_version() >= FEATURES_FROM
+            } else {
+                outbox.reads_features(place)
+            }
         };
         self.partition.redirect().members.places.iter().all(reads)
     }

@@ -336,9 +336,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let led = poll_fn(|context| {
             let redirect = self.redirect();
             // A replaced member never learns the leader.
-            let has_ended = match self.is_split() {
-                true => self.lifecycle.has_children() || self.is_closed(),
-                false => self.lifecycle.is_over() || self.lifecycle.is_removed(),
+            let has_ended = if self.is_split() {
+                self.lifecycle.has_children() || self.is_closed()
+            } else {
+                self.lifecycle.is_over() || self.lifecycle.is_removed()
             };
             if redirect.leader.is_some()
                 || has_ended

@@ -179,9 +179,10 @@ impl Group {
             return self.meta.without_sessions().encode(self.retained.members());
         }
         let membership = self.places.membership(self.replica.configuration());
-        match with_outcomes {
-            true => self.meta.encode(&membership),
-            false => self.meta.without_sessions().encode(&membership),
+        if with_outcomes {
+            self.meta.encode(&membership)
+        } else {
+            self.meta.without_sessions().encode(&membership)
         }
     }
 }

@@ -204,9 +204,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
 
     /// The key of a request's token row.
     fn token_row_key(self, first: &[u8], token: u128) -> Vec<u8> {
-        match self.mutant_enabled(mutants::TOKEN_LEFT_BEHIND) {
-            true => self.partition.system.key(SystemRow::Token, &token.to_be_bytes()),
-            false => behind_item(first, SystemRow::Token, &token.to_be_bytes()),
+        if self.mutant_enabled(mutants::TOKEN_LEFT_BEHIND) {
+            self.partition.system.key(SystemRow::Token, &token.to_be_bytes())
+        } else {
+            behind_item(first, SystemRow::Token, &token.to_be_bytes())
         }
     }
 }

@@ -178,9 +178,10 @@ impl Replica {
         // the vote of one that lags.
         let has_learned = |member: &Member| leading.durable(self.id(), member.id) >= chosen;
         let added = change.added();
-        let have_learned = match trap!(step.env, GrowthBeforeLearned) {
-            true => added.iter().any(has_learned),
-            false => added.iter().all(has_learned),
+        let have_learned = if trap!(step.env, GrowthBeforeLearned) {
+            added.iter().any(has_learned)
+        } else {
+            added.iter().all(has_learned)
         };
         let has_log_replica = added.iter().any(|member| member.kind == MemberKind::Log);
         let has_tail = !has_log_replica

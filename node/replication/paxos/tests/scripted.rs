@@ -80,9 +80,12 @@ impl Group {
 
     /// Three replicas. Those that are not initial members may join.
     fn bootstrapped(initial: Configuration) -> Group {
-        let replica = |member: Member| match initial.contains(member.id) {
-            true => Replica::first(member.id, Generation(1), initial),
-            false => Replica::joining(member, Generation(1), initial),
+        let replica = |member: Member| {
+            if initial.contains(member.id) {
+                Replica::first(member.id, Generation(1), initial)
+            } else {
+                Replica::joining(member, Generation(1), initial)
+            }
         };
         let replicas = (1..=3).map(|id| replica(storage(id))).collect();
         Group { replicas, env: TestEnvironment::new(None), now: Time(1) }

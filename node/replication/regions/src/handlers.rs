@@ -29,9 +29,10 @@ impl<D: Disk, R: Runtime> Leader<D, R> {
         request: &ArchivedMergeRows<'_>,
     ) -> Result<RowsMerged, RequestError> {
         let link = ReplicaLink::from(&request.link);
-        let state = match self.core.runtime.mutant_enabled(EPOCH_IGNORED) {
-            true => self.state()?,
-            false => self.admit(region, link)?,
+        let state = if self.core.runtime.mutant_enabled(EPOCH_IGNORED) {
+            self.state()?
+        } else {
+            self.admit(region, link)?
         };
         let rows = request.rows.iter().map(|row| RemoteRow {
             key: &row.key,

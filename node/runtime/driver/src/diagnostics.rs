@@ -198,10 +198,7 @@ pub fn socket_buffers(receive_bytes: usize, send_bytes: usize) -> Finding {
 /// Checks the allowed CPUs and the cgroup CPU quota against the shards, which need one CPU each.
 pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
     let has_quota = granted < allowed;
-    let there = match has_quota {
-        true => format!("{allowed}, with a quota of {granted}"),
-        false => allowed.to_string(),
-    };
+    let there = if has_quota { format!("{allowed}, with a quota of {granted}") } else { allowed.to_string() };
     let wanted = match shards {
         0 => String::new(),
         1 => ", for 1 shard".to_owned(),
@@ -211,9 +208,10 @@ pub fn processors(allowed: usize, granted: usize, shards: usize) -> Finding {
     if shards <= granted {
         return found;
     }
-    let remedy = match has_quota {
-        true => format!("Raise the quota to {shards}: CPUQuota= of a systemd unit, --cpus of a container"),
-        false => format!("Use a machine with {shards} CPUs, or create a new node with fewer shards"),
+    let remedy = if has_quota {
+        format!("Raise the quota to {shards}: CPUQuota= of a systemd unit, --cpus of a container")
+    } else {
+        format!("Use a machine with {shards} CPUs, or create a new node with fewer shards")
     };
     found.poor("Shards compete for CPUs, which delays requests", remedy)
 }
@@ -285,10 +283,11 @@ pub(crate) fn exhausted(error: &io::Error) -> String {
 /// A directory that supports direct I/O.
 pub fn data_directory(directory: &Path, is_in_memory: bool) -> Finding {
     let directory = directory.display();
-    match is_in_memory {
-        false => Finding::good("data directory", format!("{directory} supports direct I/O")),
-        true => Finding::good("data directory", format!("{directory} is in memory"))
-            .poor("Its data is lost on power failure", "Choose a directory on a disk"),
+    if is_in_memory {
+        Finding::good("data directory", format!("{directory} is in memory"))
+            .poor("Its data is lost on power failure", "Choose a directory on a disk")
+    } else {
+        Finding::good("data directory", format!("{directory} supports direct I/O"))
     }
 }
 

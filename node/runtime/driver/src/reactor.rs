@@ -233,9 +233,10 @@ impl Reactor {
             slot.progress.results[part] = result;
             slot.progress.outstanding -= 1;
             if slot.progress.outstanding == 0 {
-                match slot.abandoned {
-                    true => released.push(slots.remove(index as usize)),
-                    false => woken.extend(slot.waker.take()),
+                if slot.abandoned {
+                    released.push(slots.remove(index as usize))
+                } else {
+                    woken.extend(slot.waker.take())
                 }
             }
         };

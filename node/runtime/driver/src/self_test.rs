@@ -95,9 +95,10 @@ pub async fn run(reactor: &Rc<Reactor>, scratch: &Rc<OpenFile>, effort: Effort) 
 
 /// Compares medians: the tail of a few dozen writes is noise from other activity.
 fn choose(linked: Latency, dsync: Latency) -> SyncStrategy {
-    match dsync.p50_ns > SLOWDOWN_MAX.saturating_mul(linked.p50_ns) {
-        true => SyncStrategy::Linked,
-        false => SyncStrategy::Dsync,
+    if dsync.p50_ns > SLOWDOWN_MAX.saturating_mul(linked.p50_ns) {
+        SyncStrategy::Linked
+    } else {
+        SyncStrategy::Dsync
     }
 }
 

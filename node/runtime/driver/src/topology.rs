@@ -52,9 +52,10 @@ impl Topology {
     #[must_use]
     pub fn share(&self, index: usize, count: usize) -> Topology {
         let each = self.cores.len() / count;
-        match self.is_restricted {
-            true => self.clone(),
-            false => Topology { cores: self.cores[index * each..][..each].to_vec(), ..*self },
+        if self.is_restricted {
+            self.clone()
+        } else {
+            Topology { cores: self.cores[index * each..][..each].to_vec(), ..*self }
         }
     }
 

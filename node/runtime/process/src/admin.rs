@@ -88,9 +88,10 @@ fn page(admin: &Admin, request: &RequestHead) -> Response<Full<Bytes>> {
     let (status, body) = match (&request.method, request.uri.path()) {
         (&Method::GET, "/metrics") => {
             let text = usage::render(admin.readiness.get().is_ok()) + &(admin.metrics)();
-            match admin.legacy_metrics {
-                true => (StatusCode::OK, with_legacy_metrics(text)),
-                false => (StatusCode::OK, without_legacy_metrics(&text)),
+            if admin.legacy_metrics {
+                (StatusCode::OK, with_legacy_metrics(text))
+            } else {
+                (StatusCode::OK, without_legacy_metrics(&text))
             }
         }
         (&Method::GET, "/livez") => match admin.status.check_live() {

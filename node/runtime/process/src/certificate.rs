@@ -77,10 +77,7 @@ impl Certificate {
     /// # Errors
     /// [`UnusableCertificate::OutOfPeriod`].
     pub fn check_time(&self, now_s: i64) -> Result<(), UnusableCertificate> {
-        match (self.begins_s..=self.ends_s).contains(&now_s) {
-            true => Ok(()),
-            false => Err(self.period_error()),
-        }
+        if (self.begins_s..=self.ends_s).contains(&now_s) { Ok(()) } else { Err(self.period_error()) }
     }
 
     fn period_error(&self) -> UnusableCertificate {

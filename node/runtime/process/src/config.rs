@@ -196,9 +196,10 @@ pub fn read<C: DeserializeOwned>(
 pub fn read_secret(file: &Path) -> Result<String, String> {
     let text = fs::read_to_string(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let secret = text.trim_start_matches('\u{FEFF}').trim();
-    match secret.len() >= 16 && secret.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
-        true => Ok(secret.to_owned()),
-        false => Err(format!("{} must have one line of at least 16 ASCII characters", file.display())),
+    if secret.len() >= 16 && secret.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
+        Ok(secret.to_owned())
+    } else {
+        Err(format!("{} must have one line of at least 16 ASCII characters", file.display()))
     }
 }
 

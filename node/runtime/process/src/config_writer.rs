@@ -53,10 +53,7 @@ pub fn at<'v>(values: &'v Table, path: &str) -> Option<&'v Value> {
 
 fn head(text: &mut String, section: &Section, mark: &str) {
     let name = section.name;
-    text.push_str(&match section.is_list {
-        true => format!("{mark}[[{name}]]\n"),
-        false => format!("{mark}[{name}]\n"),
-    });
+    text.push_str(&if section.is_list { format!("{mark}[[{name}]]\n") } else { format!("{mark}[{name}]\n") });
 }
 
 /// Writes a section's keys; `values` is `None` if the section is absent.

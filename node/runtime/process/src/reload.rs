@@ -52,9 +52,12 @@ impl fmt::Display for Changes {
 /// The full paths of keys that differ. For a repeated section, only the section name.
 fn differing(sections: &[Section], one: &Table, other: &Table) -> Vec<String> {
     let differs = |path: &String| at(one, path) != at(other, path);
-    let paths = sections.iter().flat_map(|section| match section.is_list {
-        true => vec![section.name.to_owned()],
-        false => section.keys.iter().map(|key| section.path(key.name)).collect(),
+    let paths = sections.iter().flat_map(|section| {
+        if section.is_list {
+            vec![section.name.to_owned()]
+        } else {
+            section.keys.iter().map(|key| section.path(key.name)).collect()
+        }
     });
     paths.filter(differs).collect()
 }

@@ -180,10 +180,7 @@ impl<Take: FnMut(&Pem) -> Result<(), String>> Watch<Take> {
             (urgency(ends_s - now_s, ends_s - begins_s), expiry_text(&self.file, ends_s, now_s));
         self.urgency.set(urgency as f64);
         if urgency > self.reported {
-            match urgency < URGENT {
-                true => tracing::warn!("{text}"),
-                false => tracing::error!("{text}"),
-            }
+            if urgency < URGENT { tracing::warn!("{text}") } else { tracing::error!("{text}") }
         }
         self.reported = urgency;
         (urgency > 0).then_some(text)
@@ -208,13 +205,12 @@ fn expiry_text(file: &str, ends_s: i64, now_s: i64) -> String {
         0 | 1 => format!("{} hours", left_s / 3600),
         days => format!("{days} days"),
     };
-    match left_s < 0 {
-        true => format!(
+    if left_s < 0 {
+        format!(
             "the certificate {file} expired on {day}: new connections with it fail; renew it (`evenkeel certs renew`)"
-        ),
-        false => {
-            format!("the certificate {file} expires in {left}, on {day}; renew it (`evenkeel certs renew`)")
-        }
+        )
+    } else {
+        format!("the certificate {file} expires in {left}, on {day}; renew it (`evenkeel certs renew`)")
     }
 }
 
@@ -270,12 +266,13 @@ mod tests {
     #[test]
     fn persistently_invalid_files_are_reported_and_valid_ones_loaded() {
         let (used, renewed, taken) = (pem(2030), pem(2032), RefCell::new(0));
-        let take = |pem: &Pem| match pem.key == renewed.key {
-            true => {
+        let take = |pem: &Pem| {
+            if pem.key == renewed.key {
                 *taken.borrow_mut() += 1;
                 Ok(())
+            } else {
+                Err("the key belongs to another certificate".to_owned())
             }
-            false => Err("the key belongs to another certificate".to_owned()),
         };
         let mut watch = Watch::new(Path::new("node.pem"), copy(&used), take);
         let half = || Ok(Pem { certificate: renewed.certificate.clone(), ..copy(&used) });

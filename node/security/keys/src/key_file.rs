@@ -98,9 +98,10 @@ impl KeyFile {
 }
 
 fn parse(line: &str) -> Option<Secret> {
-    let bytes = match line.len() == 2 * KEY_BYTES {
-        true => data_encoding::HEXLOWER_PERMISSIVE.decode(line.as_bytes()).ok(),
-        false => BASE64_STANDARD.decode(line).ok(),
+    let bytes = if line.len() == 2 * KEY_BYTES {
+        data_encoding::HEXLOWER_PERMISSIVE.decode(line.as_bytes()).ok()
+    } else {
+        BASE64_STANDARD.decode(line).ok()
     };
     secret(&Zeroizing::new(bytes?))
 }

@@ -165,9 +165,10 @@ fn extract(url: String, status: StatusCode, body: &Value, field: &str) -> Result
     }
     let message = body["errors"][0].as_str().unwrap_or("not a response of the transit engine");
     let reason = format!("{} ({status})", message.split_whitespace().collect::<Vec<_>>().join(" "));
-    match status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-        true => Err(KeyError::VaultUnavailable { url, reason }),
-        false => Err(KeyError::VaultRejected { url, reason }),
+    if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+        Err(KeyError::VaultUnavailable { url, reason })
+    } else {
+        Err(KeyError::VaultRejected { url, reason })
     }
 }
 

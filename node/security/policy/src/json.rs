@@ -56,11 +56,12 @@ pub(crate) fn list<'a>(name: &str, json: &'a str) -> Result<Vec<&'a str>, String
 
 /// One or more strings, numbers or booleans, as text.
 pub(crate) fn texts(name: &str, json: &str) -> Result<Vec<String>, String> {
-    let text = |json: &str| match json.starts_with(['"', '{', '[', 'n']) {
-        true => {
+    let text = |json: &str| {
+        if json.starts_with(['"', '{', '[', 'n']) {
             serde_json::from_str(json).map_err(|_| format!("{name} must be a string or a list of strings"))
+        } else {
+            Ok(json.to_owned())
         }
-        false => Ok(json.to_owned()),
     };
     list(name, json)?.into_iter().map(text).collect()
 }

@@ -215,9 +215,10 @@ impl Links {
             tracing::debug!(peer = %link.to, "link lost");
             let unused_ns =
                 link.used_ns.get().map(|used_ns| self.core.runtime().now_ns().saturating_sub(used_ns));
-            match unused_ns.is_some_and(|unused_ns| Duration::from_nanos(unused_ns) < IDLE_TIMEOUT) {
-                true => self.dial(&link),
-                false => link.used_ns.set(None),
+            if unused_ns.is_some_and(|unused_ns| Duration::from_nanos(unused_ns) < IDLE_TIMEOUT) {
+                self.dial(&link)
+            } else {
+                link.used_ns.set(None)
             }
         }
     }

@@ -84,9 +84,10 @@ impl Snapshot {
         next.audited = Selection::new(&security);
         next.pairings = Arc::new(Pairings::from_rows(&security));
         next.is_enforced = security.is_enforced();
-        (next.policies, next.security) = match security == *self.security {
-            true => (self.policies.clone(), self.security.clone()),
-            false => (Arc::new(self.policies.updated(&security)), Arc::new(security)),
+        (next.policies, next.security) = if security == *self.security {
+            (self.policies.clone(), self.security.clone())
+        } else {
+            (Arc::new(self.policies.updated(&security)), Arc::new(security))
         };
         next
     }

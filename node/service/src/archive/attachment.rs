@@ -116,9 +116,10 @@ impl Attachment {
         if exists(store, &marker).await? {
             return Ok(true);
         }
-        let is_archive = match self.is_on_demand {
-            true => exists(store, &names::switch(self.cluster)).await?,
-            false => may_create || !store.list(&names::tables(self.cluster), "").await?.objects.is_empty(),
+        let is_archive = if self.is_on_demand {
+            exists(store, &names::switch(self.cluster)).await?
+        } else {
+            may_create || !store.list(&names::tables(self.cluster), "").await?.objects.is_empty()
         };
         if is_archive {
             store.put(&marker, Bytes::new()).await?;

@@ -46,9 +46,10 @@ impl Bootstrap {
         let (address, initial_members) = self.plan(nodes)?;
         let request = FormCluster { cluster: seeds.cluster(), initial_members };
         let response = seeds.request(address, &encoder(&request)).await?;
-        Err(match response.header.kind == Kind::Done as u16 {
-            true => "the first node is starting".to_owned(),
-            false => refusal_text(&response),
+        Err(if response.header.kind == Kind::Done as u16 {
+            "the first node is starting".to_owned()
+        } else {
+            refusal_text(&response)
         })
     }
 

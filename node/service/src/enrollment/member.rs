@@ -66,9 +66,10 @@ pub(crate) async fn enroll<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame:
 async fn forward<D: Disk, R: Runtime>(context: &ShardContext<D, R>, node: NamedNode) -> Enrolled {
     let request = &Enroll { cluster: context.identity.cluster, node, forward: false };
     let ask = |place: ShardAddr| async move {
-        match place == context.identity.place {
-            true => context.serve_sibling(encode(request, 0, 0)).await,
-            false => context.transport.ask(place, request).await.ok(),
+        if place == context.identity.place {
+            context.serve_sibling(encode(request, 0, 0)).await
+        } else {
+            context.transport.ask(place, request).await.ok()
         }
     };
     // The local replica may not know that it was replaced, or who has joined since.

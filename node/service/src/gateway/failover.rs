@@ -84,11 +84,10 @@ mod tests {
         let (runtime, failover) = (TestRuntime::new(1), Failover::<u8>::default());
         let call = |gateways: &[u8], dead: u8, isolated: u8| {
             let attempt = |gateway: u8| async move {
-                match gateway == dead {
-                    true => Attempt::failed(RegionError::Unreachable("dead".to_owned())),
-                    false => {
-                        Attempt { result: Ok(Bytes::from(vec![gateway])), is_isolated: gateway == isolated }
-                    }
+                if gateway == dead {
+                    Attempt::failed(RegionError::Unreachable("dead".to_owned()))
+                } else {
+                    Attempt { result: Ok(Bytes::from(vec![gateway])), is_isolated: gateway == isolated }
                 }
             };
             let (sender, mut result) = oneshot::channel();

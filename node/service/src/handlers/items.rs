@@ -48,9 +48,12 @@ impl<D: Disk, R: Runtime> Items<D, R> {
             .admission
             .admit(session, &owner, AccessKind::Read, read_units(0, target.leader_only))
             .await?;
-        let read = async |owner: &Partition<D, R>| match target.leader_only {
-            true => owner.get(target.key).await,
-            false => owner.get_eventual(target.key).await,
+        let read = async |owner: &Partition<D, R>| {
+            if target.leader_only {
+                owner.get(target.key).await
+            } else {
+                owner.get_eventual(target.key).await
+            }
         };
         let is_guarded = is_user_in_ledger(&self.context, session, &owner);
         let image = self.context.call_owner(session, &target, owner, read).await?;
@@ -94,17 +97,16 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         if self.is_paced(session, &owner, &request) {
             Box::pin(self.admission.pace(&owner, target.header, request.units_min(), wait_left())).await?;
         }
-        let stamped = match is_user_in_ledger(&self.context, session, &owner) {
-            true => {
-                Box::pin(check_ledger_write(
-                    &self.context,
-                    session,
-                    Kind::from_number(frame.header.kind),
-                    &request,
-                ))
-                .await?
-            }
-            false => None,
+        let stamped = if is_user_in_ledger(&self.context, session, &owner) {
+            Box::pin(check_ledger_write(
+                &self.context,
+                session,
+                Kind::from_number(frame.header.kind),
+                &request,
+            ))
+            .await?
+        } else {
+            None
         };
         let change = stamped.as_deref().map_or(change, Change::Put);
         let bill = match self.admission.admit(session, &owner, AccessKind::Write, request.units_min()).await {

@@ -68,9 +68,10 @@ pub(super) fn check_ledger_read<D: Disk, R: Runtime>(
     session: &Session,
     row: &[u8],
 ) -> Result<(), Rejection> {
-    match Item::read(row).is_ok_and(|row| is_own(session, &row)) {
-        true => Ok(()),
-        false => Err(not_owner(context, session, Some(Kind::Get))),
+    if Item::read(row).is_ok_and(|row| is_own(session, &row)) {
+        Ok(())
+    } else {
+        Err(not_owner(context, session, Some(Kind::Get)))
     }
 }
 

@@ -32,9 +32,8 @@ struct Span<'a> {
 impl<D: Disk, R: Runtime> Items<D, R> {
     pub(super) async fn range(&self, session: &Session, frame: &Frame) -> Response {
         let range = decode::<Range>(frame)?;
-        let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| match range.consistent {
-            true => owner.range(request).await,
-            false => owner.range_eventual(request).await,
+        let read = async |owner: &Partition<D, R>, request: RangeRequest<'_>| {
+            if range.consistent { owner.range(request).await } else { owner.range_eventual(request).await }
         };
         self.span(session, frame, range, read).await
     }

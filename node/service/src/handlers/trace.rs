@@ -120,9 +120,10 @@ async fn follow<D: Disk, R: Runtime, T>(
 /// Stores a trace from another process.
 pub(super) fn keep_trace<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     let keep = decode::<KeepTrace>(frame)?;
-    match context.node.traces.keep(&keep.id, (&keep.part).into()) {
-        true => Ok(reply(&frame.header, &Done {})),
-        false => Err(Rejection::new(RefusalCode::Invalid, "the trace span is too large")),
+    if context.node.traces.keep(&keep.id, (&keep.part).into()) {
+        Ok(reply(&frame.header, &Done {}))
+    } else {
+        Err(Rejection::new(RefusalCode::Invalid, "the trace span is too large"))
     }
 }
 

@@ -55,9 +55,10 @@ async fn attempt<D: Disk, R: Runtime>(
             && row.life != NodeStatus::Gone
             && context.identity.replaces != Some(row.id)
     };
-    let others: Vec<NodeId> = match rows.is_empty() {
-        true => context.catalogue().iter().map(|at| at.node).filter(|&node| node != own).collect(),
-        false => rows.iter().filter(has_key).map(|row| row.id).collect(),
+    let others: Vec<NodeId> = if rows.is_empty() {
+        context.catalogue().iter().map(|at| at.node).filter(|&node| node != own).collect()
+    } else {
+        rows.iter().filter(has_key).map(|row| row.id).collect()
     };
     let (mut silent, mut differing) = (Vec::new(), None);
     for place in others.into_iter().map(|node| ShardAddr { node, shard: ShardId(0) }) {

@@ -94,9 +94,10 @@ pub async fn inspect<D: Disk, R: Runtime>(
     let mut partitions = Partitions::new(u64::MAX, u64::MAX);
     let log_frame = opened.manifest.log_frame;
     for checkpoint in opened.manifest.partitions {
-        let walked = match verify {
-            true => walk(&pages, &checkpoint, &mut found.faults, &mut progress).await,
-            false => VerifyTotals::default(),
+        let walked = if verify {
+            walk(&pages, &checkpoint, &mut found.faults, &mut progress).await
+        } else {
+            VerifyTotals::default()
         };
         let partition = match load(&pages, &checkpoint, &mut partitions).await {
             Ok(partition) => partition,

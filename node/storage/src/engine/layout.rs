@@ -13,9 +13,10 @@ use evenkeel_model::PartitionId;
 impl<D: Disk, R: Runtime> TreeWriter<D, R> {
     pub(super) fn layout(&self, partition: PartitionId) -> TreeLayout {
         let items = self.state.partitions.borrow().tree_counts().items;
-        let limits = match self.state.log_version() >= RUNS_FROM {
-            true => self.state.limits.scaled(self.stored_bytes(), items, self.state.pages.cache_bytes_max()),
-            false => Limits { compressed_leaf_bytes: None, ..self.state.limits },
+        let limits = if self.state.log_version() >= RUNS_FROM {
+            self.state.limits.scaled(self.stored_bytes(), items, self.state.pages.cache_bytes_max())
+        } else {
+            Limits { compressed_leaf_bytes: None, ..self.state.limits }
         };
         TreeLayout { partition, limits, is_run: false }
     }

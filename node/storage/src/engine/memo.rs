@@ -22,9 +22,10 @@ impl<D: Disk, R: Runtime> Engine<D, R> {
     /// Whether the WAL reaches a position that a peer [remembers](Self::log_end). If not, the disk was rolled back and
     /// everything acknowledged since is lost.
     pub fn has_reached(&self, known: LogEnd) -> bool {
-        match known.run == self.run() {
-            true => known.frame <= self.inner.state.log.borrow().commits.durable(),
-            false => self.inner.state.partitions.borrow().history.holds(known),
+        if known.run == self.run() {
+            known.frame <= self.inner.state.log.borrow().commits.durable()
+        } else {
+            self.inner.state.partitions.borrow().history.holds(known)
         }
     }
 

@@ -94,9 +94,10 @@ impl<D: Disk, R: Runtime> OfflineShard<D, R> {
             Identity { cluster, node, shard, run: runtime.random(), cipher: pages.cipher().cloned() };
         let (segment_bytes, log_frame) = (segment_bytes(disk).await?, opened.manifest.log_frame);
         let mut replay = ObservedReplay { partitions: &mut partitions, observer };
-        let log = match is_salvage {
-            true => salvage(disk, runtime, &identity, segment_bytes, log_frame, &mut replay).await?,
-            false => recover(disk, runtime, &identity, segment_bytes, &mut replay).await?,
+        let log = if is_salvage {
+            salvage(disk, runtime, &identity, segment_bytes, log_frame, &mut replay).await?
+        } else {
+            recover(disk, runtime, &identity, segment_bytes, &mut replay).await?
         };
         check_junction(&log, opened.sequence, log_frame)?;
         let recovery = describe(&log, &mut partitions)?;

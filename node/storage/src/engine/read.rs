@@ -383,9 +383,10 @@ impl RemainingRange {
 
     /// Continues after a key inside a leaf.
     fn resume_after(&mut self, key: &[u8], leaf: Leaf) {
-        match self.reverse {
-            true => self.upper = Some(key.to_vec()),
-            false => self.lower = [key, &[0]].concat(),
+        if self.reverse {
+            self.upper = Some(key.to_vec());
+        } else {
+            self.lower = [key, &[0]].concat();
         }
         self.leaf = Some(Leaf { tombstones: 0, hidden_bytes: 0, ..leaf });
     }

@@ -114,9 +114,10 @@ impl<D: Disk, R: Runtime> TreeWriter<D, R> {
         let mut partitions = self.state.partitions.borrow_mut();
         let mut log = self.state.log.borrow_mut();
         let Some((incarnation, ids)) = partitions.take_reported(parent, now_ns) else {
-            return Err(match partitions.is_split_pending(parent) {
-                true => CheckpointError::InProgress { id: parent },
-                false => CheckpointError::Gone { id: parent },
+            return Err(if partitions.is_split_pending(parent) {
+                CheckpointError::InProgress { id: parent }
+            } else {
+                CheckpointError::Gone { id: parent }
             });
         };
         assert_eq!(states.len(), ids.len(), "there is a state for each part");

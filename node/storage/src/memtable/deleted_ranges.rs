@@ -26,9 +26,12 @@ impl DeletedRanges {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Option<KeyRange> {
-        let has_start = |range: &KeyRange| match reverse {
-            false => range.contains(lower),
-            true => range.reaches(upper) && upper.is_none_or(|upper| *range.lower < *upper),
+        let has_start = |range: &KeyRange| {
+            if reverse {
+                range.reaches(upper) && upper.is_none_or(|upper| *range.lower < *upper)
+            } else {
+                range.contains(lower)
+            }
         };
         let ranges = self.0.borrow();
         ranges.iter().rfind(|(of, range)| *of == root && has_start(range)).map(|(_, range)| range.clone())

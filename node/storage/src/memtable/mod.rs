@@ -83,10 +83,8 @@ impl Memtable {
     /// Makes `image` the entry of `key`.
     pub(crate) fn change(&mut self, key: Rc<[u8]>, image: MemtableEntry) {
         let keeps = image.is_some() || self.keeps_tombstones();
-        let before = match keeps {
-            true => self.active.insert(Rc::clone(&key), image.clone()),
-            false => self.active.remove(&key),
-        };
+        let before =
+            if keeps { self.active.insert(Rc::clone(&key), image.clone()) } else { self.active.remove(&key) };
         let below = || self.frozen.iter().rev().find_map(|layer| layer.generation.get(&key));
         let known = before.as_ref().or_else(below);
         let change = Counts::change(&key, known, image.as_ref(), self.has_tree);

@@ -107,9 +107,10 @@ impl Content {
 
     /// Charges the memory of a pending or retained entry.
     pub(super) fn charge(&mut self, entry: &Entry) {
-        match self.is_absent {
-            true => self.pending.hold(entry.operations.iter().map(waiting_bytes).sum()),
-            false => self.pending.charge(entry, &self.memtable),
+        if self.is_absent {
+            self.pending.hold(entry.operations.iter().map(waiting_bytes).sum())
+        } else {
+            self.pending.charge(entry, &self.memtable)
         }
     }
 

@@ -26,9 +26,12 @@ pub struct Missing {
 
 impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let slots = self.slots.map(|(first, last)| match first == last {
-            true => format!("slot {first} of its log"),
-            false => format!("slots {first} to {last} of its log"),
+        let slots = self.slots.map(|(first, last)| {
+            if first == last {
+                format!("slot {first} of its log")
+            } else {
+                format!("slots {first} to {last} of its log")
+            }
         });
         let after_end = self.after_end.then(|| "any writes after its last intact entry".to_owned());
         let description = self.description.then(|| "its metadata".to_owned());

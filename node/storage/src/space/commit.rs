@@ -184,9 +184,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let blocks_total = self.space.borrow().extents.blocks_total();
         let is_delta = encoded.is_delta();
         // A delta still needs the keys of the manifests before it.
-        let key_id = self.cipher.as_ref().map_or(0, |cipher| match is_delta {
-            true => cipher.oldest_key_id.get(),
-            false => cipher.next_oldest_key_id.get(),
+        let key_id = self.cipher.as_ref().map_or(0, |cipher| {
+            if is_delta { cipher.oldest_key_id.get() } else { cipher.next_oldest_key_id.get() }
         });
         let mut next = (!is_delta).then_some(0);
         while let Some(from) = next {

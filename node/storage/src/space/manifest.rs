@@ -332,10 +332,8 @@ impl Manifest {
             }
             partitions.push(partition);
         }
-        let (history, memo) = match version >= MANIFEST_VERSION_OF_RUNS {
-            true => decode_runs(reader)?,
-            false => Default::default(),
-        };
+        let (history, memo) =
+            if version >= MANIFEST_VERSION_OF_RUNS { decode_runs(reader)? } else { Default::default() };
         let bookmarks =
             (version >= MANIFEST_VERSION_OF_BOOKMARKS).then(|| Bookmarks::decode(reader)).transpose()?;
         let may_lack_replicas = flags & FLAG_INCOMPLETE != 0;

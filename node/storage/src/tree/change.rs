@@ -30,9 +30,10 @@ pub(super) struct Change<'a> {
 impl<'a> Change<'a> {
     /// Reads a value that is known to be valid.
     pub fn of_value(value: &'a [u8], is_run: bool) -> Self {
-        match is_run {
-            true => Change::decode(value).expect("it was checked or encoded here"),
-            false => Change { image: Some(value), replaced: None },
+        if is_run {
+            Change::decode(value).expect("it was checked or encoded here")
+        } else {
+            Change { image: Some(value), replaced: None }
         }
     }
 

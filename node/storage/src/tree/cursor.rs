@@ -65,9 +65,12 @@ impl<D: Disk, R: Runtime> Layer<D, R> {
     }
 
     fn is_at(&self, wanted: &RangeHint<'_>) -> bool {
-        self.at.as_ref().is_some_and(|at| match wanted.reverse {
-            false => at.ends_after(wanted.lower),
-            true => wanted.upper.is_none_or(|upper| *at.lower < *upper),
+        self.at.as_ref().is_some_and(|at| {
+            if wanted.reverse {
+                wanted.upper.is_none_or(|upper| *at.lower < *upper)
+            } else {
+                at.ends_after(wanted.lower)
+            }
         })
     }
 

@@ -34,9 +34,10 @@ impl<'a> From<&'a [u8]> for RangeHint<'a> {
 impl RangeHint<'_> {
     /// The child of an inner page in which the range begins.
     fn first_child(&self, page: &Routes<'_>) -> usize {
-        match self.reverse {
-            false => page.find(self.lower),
-            true => self.upper.map_or(page.count() - 1, |upper| page.find_before(upper)),
+        if self.reverse {
+            self.upper.map_or(page.count() - 1, |upper| page.find_before(upper))
+        } else {
+            page.find(self.lower)
         }
     }
 
@@ -57,9 +58,10 @@ impl RangeHint<'_> {
     /// the range if more are wanted than these.
     fn leaves(&self, parent: &Subtree, page: &Routes<'_>) -> (Vec<PageReference>, Option<RemainingRange>) {
         let first = self.first_child(page);
-        let last = match self.reverse {
-            false => self.upper.map_or(page.count() - 1, |upper| page.find_before(upper)),
-            true => page.find(self.lower),
+        let last = if self.reverse {
+            page.find(self.lower)
+        } else {
+            self.upper.map_or(page.count() - 1, |upper| page.find_before(upper))
         };
         let (mut leaves, mut items, mut bytes) = (Vec::new(), self.items, self.bytes);
         let distance = if self.reverse { first.saturating_sub(last) } else { last.saturating_sub(first) };
@@ -78,9 +80,10 @@ impl RangeHint<'_> {
             });
             leaves.extend(self.passes(page.extra(index)).then(|| page.reference(index)));
         }
-        let end = match self.reverse {
-            false => parent.upper.as_deref().filter(|end| self.upper.is_none_or(|upper| *end < upper)),
-            true => Some(&parent.lower[..]).filter(|end| *end > self.lower),
+        let end = if self.reverse {
+            Some(&parent.lower[..]).filter(|end| *end > self.lower)
+        } else {
+            parent.upper.as_deref().filter(|end| self.upper.is_none_or(|upper| *end < upper))
         };
         let is_more_wanted = items > 0 && bytes > 0;
         let beyond =

@@ -141,12 +141,11 @@ impl World {
                 let leaf = self.runtime.block_on(disk, cursor.next(wanted)).unwrap();
                 found.extend(leaf.items.iter().map(|(key, image)| (key.to_vec(), image.to_vec())));
                 let Some(next) = (if reverse { leaf.lower } else { leaf.upper }) else { break };
-                match reverse {
-                    false => {
-                        assert!(next > lower);
-                        lower = next;
-                    }
-                    true => upper = Some(next),
+                if reverse {
+                    upper = Some(next);
+                } else {
+                    assert!(next > lower);
+                    lower = next;
                 }
             }
             assert!(found == self.model, "the leaves from either side are the model");

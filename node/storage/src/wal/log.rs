@@ -261,9 +261,10 @@ impl<D: Disk> Log<D> {
     }
 
     fn full(&self) -> Refused {
-        match self.ring.is_starved() {
-            true => Refused::DiskFull,
-            false => Refused::LogFull { used: self.ring.bytes_used(), max: self.config.wal_bytes_max },
+        if self.ring.is_starved() {
+            Refused::DiskFull
+        } else {
+            Refused::LogFull { used: self.ring.bytes_used(), max: self.config.wal_bytes_max }
         }
     }
 

@@ -109,9 +109,10 @@ impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Gap { file, offset, first, last, .. } = self;
         write!(f, "{file} at offset {offset} is corrupt: ")?;
-        match first == last {
-            true => write!(f, "frame {first} is lost")?,
-            false => write!(f, "frames {first} to {last} are lost")?,
+        if first == last {
+            write!(f, "frame {first} is lost")?
+        } else {
+            write!(f, "frames {first} to {last} are lost")?
         }
         if self.had_records { Ok(()) } else { f.write_str(", which held no records") }
     }

@@ -35,9 +35,10 @@ fn row_of(attempt: &Attempt<'_, impl TransactionHost>) -> LedgerRow {
 /// Writes the row as pending, unless the attempt has a spare one.
 pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<StepOutcome, Error> {
     let row = row_of(attempt);
-    match attempt.has_spare_row {
-        true => drop(encode_pending(&row)?),
-        false => create(attempt.host, &row, attempt.options).await?,
+    if attempt.has_spare_row {
+        drop(encode_pending(&row)?)
+    } else {
+        create(attempt.host, &row, attempt.options).await?
     }
     Ok(StepOutcome::Done)
 }

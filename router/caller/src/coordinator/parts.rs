@@ -88,9 +88,10 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
             has_first: self.indexes[0] == 0,
             actions: actions.collect(),
         };
-        match prepare.has_first {
-            true => out.write_with_hint(&CallHint::new(self.attempt.call, false).to_bytes(), &prepare),
-            false => out.write(&prepare),
+        if prepare.has_first {
+            out.write_with_hint(&CallHint::new(self.attempt.call, false).to_bytes(), &prepare)
+        } else {
+            out.write(&prepare)
         }
     }
 

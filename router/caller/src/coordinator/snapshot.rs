@@ -101,9 +101,10 @@ impl<T: Transport> Caller<'_, T> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(match conflicts.contains(&true) {
-            true => Round::Conflict(conflicts),
-            false => Round::Found { is_steady: are_steady, items },
+        Ok(if conflicts.contains(&true) {
+            Round::Conflict(conflicts)
+        } else {
+            Round::Found { is_steady: are_steady, items }
         })
     }
 

@@ -127,9 +127,10 @@ impl Client {
     ) -> Result<TableRow, Error> {
         let table = table.into_message();
         // Nodes of earlier builds know the plain request only.
-        let row = match settings == SettingsChange::default() {
-            true => self.submit(&table).await?,
-            false => self.submit(&message::CreateTableWith { table, settings }).await?,
+        let row = if settings == SettingsChange::default() {
+            self.submit(&table).await?
+        } else {
+            self.submit(&message::CreateTableWith { table, settings }).await?
         };
         table_row(&row)
     }
@@ -162,9 +163,10 @@ impl Client {
         settings: SettingsChange,
     ) -> Result<TableRow, Error> {
         let change = change.into_message(name);
-        match settings == SettingsChange::default() {
-            true => self.change(name, &change).await,
-            false => self.change(name, &message::UpdateTableWith { change, settings }).await,
+        if settings == SettingsChange::default() {
+            self.change(name, &change).await
+        } else {
+            self.change(name, &message::UpdateTableWith { change, settings }).await
         }
     }
 

@@ -186,9 +186,10 @@ impl Inner {
     async fn sync_once(&self, mut waits: bool) -> Result<Slot, Error> {
         let (mut comparison, mut as_of) = (of_users(), Slot(u64::MAX));
         while let Some((question, known)) = self.user_cache.question(&comparison, waits) {
-            let answer = match self.lookups.servers.are_missing() {
-                false => self.sync_from_replicas(&question, known).await?,
-                true => self.sync_users_legacy(waits, known).await?,
+            let answer = if self.lookups.servers.are_missing() {
+                self.sync_users_legacy(waits, known).await?
+            } else {
+                self.sync_from_replicas(&question, known).await?
             };
             as_of = as_of.min(answer.slot);
             self.user_cache.take(&mut comparison, &answer, known);

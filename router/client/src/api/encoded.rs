@@ -280,9 +280,10 @@ impl Step {
             let Some(last) = self.part.last() else {
                 return Err(Error::internal("the node returned an empty page that is not the last"));
             };
-            match rest.reverse {
-                false => rest.lower = [last, &[0]].concat(),
-                true => rest.upper = Some(last.to_vec()),
+            if rest.reverse {
+                rest.upper = Some(last.to_vec());
+            } else {
+                rest.lower = [last, &[0]].concat();
             }
             return Ok(true);
         }

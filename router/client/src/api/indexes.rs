@@ -92,12 +92,11 @@ impl Client {
         let table = message::CreateFullTable { table, settings, duties: &duties, billings };
         let (request, settings) =
             (message::CreateTableWithPolicy { table, policy, sse_key }, capacity.settings);
-        table_row(&match settings.is_empty() {
-            true => self.submit_indexes(request, has_vectors(features)).await?,
-            false => {
-                let request = WithIndexSettings { request: TableRequest::Create(request), settings };
-                self.submit_indexes(request, has_vectors(features)).await?
-            }
+        table_row(&if settings.is_empty() {
+            self.submit_indexes(request, has_vectors(features)).await?
+        } else {
+            let request = WithIndexSettings { request: TableRequest::Create(request), settings };
+            self.submit_indexes(request, has_vectors(features)).await?
         })
     }
 

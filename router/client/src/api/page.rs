@@ -98,10 +98,10 @@ struct Row {
 impl Part {
     /// Decodes a response's rows, and whether its partition has more.
     pub(crate) fn read(frame: &Frame) -> Result<(Part, bool), DecodeError> {
-        let (page, count) = match frame.header.kind == Kind::CountedPage as u16 {
-            true => decode::<CountedPage>(frame)
-                .map(|counted| (&counted.page, u32::from(counted.count) as usize))?,
-            false => decode::<Page>(frame).map(|page| (page, page.rows.len()))?,
+        let (page, count) = if frame.header.kind == Kind::CountedPage as u16 {
+            decode::<CountedPage>(frame).map(|counted| (&counted.page, u32::from(counted.count) as usize))?
+        } else {
+            decode::<Page>(frame).map(|page| (page, page.rows.len()))?
         };
         let row = |key: &[u8], item: &[u8]| Row {
             key: range_in(&frame.body, key),

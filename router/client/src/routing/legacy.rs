@@ -60,14 +60,13 @@ impl Inner {
     /// change.
     pub(crate) async fn sync_users_legacy(&self, waits: bool, known: Slot) -> Result<MapsCompared, Error> {
         let now = Instant::now();
-        let slot = match waits {
-            true => {
-                let (partition, generation) = (PartitionId::CATALOGUE, CATALOGUE_GENERATION);
-                let watch = Watch { partition, generation, after: known };
-                let frame = self.call_catalogue(LaneChoice::BySize, &watch, now + WATCH_TIMEOUT).await?;
-                Slot::from(&decode::<Changed>(&frame).map_err(Error::internal)?.applied)
-            }
-            false => self.find_leader(now + CATALOGUE_READ_TIMEOUT).await?.applied,
+        let slot = if waits {
+            let (partition, generation) = (PartitionId::CATALOGUE, CATALOGUE_GENERATION);
+            let watch = Watch { partition, generation, after: known };
+            let frame = self.call_catalogue(LaneChoice::BySize, &watch, now + WATCH_TIMEOUT).await?;
+            Slot::from(&decode::<Changed>(&frame).map_err(Error::internal)?.applied)
+        } else {
+            self.find_leader(now + CATALOGUE_READ_TIMEOUT).await?.applied
         };
         if slot == known {
             return Ok(MapsCompared { slot, ..MapsCompared::default() });

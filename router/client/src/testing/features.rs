@@ -163,11 +163,10 @@ impl Data {
             let name = index_table(&table.name, &index.name);
             if self.table(&name).is_none() {
                 let key = &index.key;
-                let schema = match index.is_vector() {
-                    true => table.schema.clone(),
-                    false => {
-                        KeySchema { partition: key.partition[0].clone(), sort: key.sort.first().cloned() }
-                    }
+                let schema = if index.is_vector() {
+                    table.schema.clone()
+                } else {
+                    KeySchema { partition: key.partition[0].clone(), sort: key.sort.first().cloned() }
                 };
                 (index.status, index.made_ms) = (IndexStatus::Active, made_ms);
                 let mut hidden = self.add_hidden_table(name, schema, Role::Index);

@@ -276,11 +276,10 @@ impl Dialer {
         let name = link.map_or(SERVER_NAME, |link| link.name);
         let connection = timeout(CONNECT_TIMEOUT, self.dial_one(address, name)).await.unwrap_or_else(late)?;
         let found @ ShardAddr { node, shard } = connection.handshake.place;
-        match link.is_none_or(|link| link.target().place == found) {
-            true => Ok(connection),
-            false => {
-                Err(ConnectFailure::new(format_args!("{address} is used by node {node}, shard {shard}")))
-            }
+        if link.is_none_or(|link| link.target().place == found) {
+            Ok(connection)
+        } else {
+            Err(ConnectFailure::new(format_args!("{address} is used by node {node}, shard {shard}")))
         }
     }
 

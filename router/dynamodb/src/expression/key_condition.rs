@@ -46,10 +46,8 @@ pub struct KeyCondition {
 pub fn parse_key_condition(source: &str, placeholders: &Placeholders) -> Result<Vec<KeyCondition>, ApiError> {
     parse("KeyConditionExpression", source, placeholders, |parser| {
         let condition = super::condition::parse_all(parser)?;
-        let conditions = match parser.size_of_constant {
-            true => Err(unsupported("size")),
-            false => key_conditions(condition),
-        };
+        let conditions =
+            if parser.size_of_constant { Err(unsupported("size")) } else { key_conditions(condition) };
         Ok(conditions.unwrap_or_else(|fault| {
             parser.defer_in_clause(InClause::Other, fault);
             Vec::new()

@@ -147,9 +147,10 @@ fn operand(parser: &mut Parser<'_>, update: &mut Update) -> Result<u16, Fault> {
 
 fn function(parser: &mut Parser<'_>, update: &mut Update, name: &str) -> Result<u16, Fault> {
     if name != "if_not_exists" && name != "list_append" {
-        let (rank, what) = match is_condition_function(name) {
-            true => (Rank::MisusedFunction, "The function is not allowed in an update expression"),
-            false => (Rank::UnknownFunction, "Invalid function name"),
+        let (rank, what) = if is_condition_function(name) {
+            (Rank::MisusedFunction, "The function is not allowed in an update expression")
+        } else {
+            (Rank::UnknownFunction, "Invalid function name")
         };
         parser.defer(rank, format!("{what}; function: {name}"));
     }

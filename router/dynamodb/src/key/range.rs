@@ -58,9 +58,10 @@ pub fn query_range(source: &Source<'_>, query: &Query) -> Result<KeyRange, ApiEr
                 }
             }));
         }
-        match query.reverse {
-            true => upper = start,
-            false => lower = after(start),
+        if query.reverse {
+            upper = start;
+        } else {
+            lower = after(start);
         }
     }
     Ok(KeyRange { lower, upper: Some(upper), reverse: query.reverse })
@@ -93,9 +94,10 @@ fn key_part<'q>(source: &Source<'q>, conditions: &'q [KeyCondition]) -> Result<K
         ));
     }
     let (partition, sort) = (source.partition(), source.sort());
-    match partition.len() > 1 || sort.len() > 1 {
-        true => check_composite(partition, sort, conditions)?,
-        false => check_single(&partition[0], conditions)?,
+    if partition.len() > 1 || sort.len() > 1 {
+        check_composite(partition, sort, conditions)?
+    } else {
+        check_single(&partition[0], conditions)?
     }
     let mut part = KeyPart { equal: Vec::with_capacity(conditions.len()), last: None };
     for (at, attribute) in partition.iter().chain(sort).enumerate() {
@@ -168,13 +170,14 @@ fn check_composite(
         return Ok(());
     };
     let missing = without_value(&sort[..last]);
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(ApiError::validation(format!(
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(ApiError::validation(format!(
             "RANGE key attributes {} must have equality conditions specified in the query because a condition is present on key attribute {}",
             missing.join(", "),
             sort[last].name
-        ))),
+        )))
     }
 }
 

@@ -256,13 +256,14 @@ impl<'a> Source<'a> {
         let (Some(index), Some(projected)) = (self.index, self.projected()) else { return Ok(()) };
         let missing: Vec<&str> =
             filter.paths().map(Path::root).filter(|name| !projected.contains(name)).collect();
-        match missing.is_empty() {
-            true => Ok(()),
-            false => Err(ApiError::invalid_values(format_args!(
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(ApiError::invalid_values(format_args!(
                 "Secondary index {} does not project one or more filter attributes: [{}]",
                 index.name(),
                 missing.join(", ")
-            ))),
+            )))
         }
     }
 

@@ -227,13 +227,12 @@ fn is(parser: &mut Parser<'_>, operand: Operand) -> Result<Where, Fault> {
     parser.operator()?;
     let is_negated = parser.accept_word("NOT");
     let text = |name: &str| Operand::Value(AttributeValue::S(name.to_owned()));
-    let (function, argument) = match parser.accept_word("MISSING") {
-        true => ("attribute_not_exists", text("")),
-        false => {
-            let found = TYPES.into_iter().find(|(word, _)| parser.accept_word(word));
-            let (_, name) = found.ok_or_else(|| malformed("Expected type name"))?;
-            ("attribute_type", text(name))
-        }
+    let (function, argument) = if parser.accept_word("MISSING") {
+        ("attribute_not_exists", text(""))
+    } else {
+        let found = TYPES.into_iter().find(|(word, _)| parser.accept_word(word));
+        let (_, name) = found.ok_or_else(|| malformed("Expected type name"))?;
+        ("attribute_type", text(name))
     };
     let test = operators::function(parser, function, operand, argument);
     Ok(negated(Where::Test(test), is_negated))
@@ -284,8 +283,9 @@ fn call(parser: &mut Parser<'_>, function: &Token<'_>) -> Result<ParsedTerm, Fau
     let mut operands = operands.into_iter();
     let mut next = || operands.next().unwrap_or(Operand::Value(AttributeValue::Null));
     let (first, second) = (next(), next());
-    Ok(match is_test {
-        true => ParsedTerm::Condition(Where::Test(operators::function(parser, &name, first, second))),
-        false => ParsedTerm::Operand(operators::size(parser, first)),
+    Ok(if is_test {
+        ParsedTerm::Condition(Where::Test(operators::function(parser, &name, first, second)))
+    } else {
+        ParsedTerm::Operand(operators::size(parser, first))
     })
 }

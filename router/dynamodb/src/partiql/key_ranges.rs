@@ -88,9 +88,10 @@ fn covering(condition: &Where, keys: &KeySchema) -> Result<Vec<ItemRange>, Fault
 
 /// The union of ranges.
 fn union_of(item_ranges: Vec<ItemRange>) -> Vec<ItemRange> {
-    match item_ranges.len() > RANGES_MAX || item_ranges.contains(&ItemRange::default()) {
-        true => unbounded(),
-        false => item_ranges,
+    if item_ranges.len() > RANGES_MAX || item_ranges.contains(&ItemRange::default()) {
+        unbounded()
+    } else {
+        item_ranges
     }
 }
 

@@ -60,9 +60,10 @@ impl Position {
         if u64::from_le_bytes(*of) != statement {
             return Err(ApiError::validation("NextToken does not match request"));
         }
-        let start = match start.is_empty() {
-            true => None,
-            false => Some(ItemView::check(start).map_err(|_| invalid())?.to_attributes()),
+        let start = if start.is_empty() {
+            None
+        } else {
+            Some(ItemView::check(start).map_err(|_| invalid())?.to_attributes())
         };
         Ok(Position { read: u16::from_le_bytes(*read).into(), start, by_range: *version == VERSION_BY_RANGE })
     }

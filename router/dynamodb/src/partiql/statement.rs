@@ -234,9 +234,8 @@ fn source(parser: &mut Parser<'_>, is_written: bool) -> Result<(TableName, Optio
 
 /// `table [ . index ]`
 fn path(parser: &mut Parser<'_>, is_written: bool) -> Result<(TableName, Option<String>), Fault> {
-    let first = parser.name().ok_or_else(|| match is_written {
-        true => malformed("Expected identifier for simple path"),
-        false => parser.unexpected(),
+    let first = parser.name().ok_or_else(|| {
+        if is_written { malformed("Expected identifier for simple path") } else { parser.unexpected() }
     })?;
     let mut names = vec![first];
     while parser.accept(".") {

@@ -82,9 +82,10 @@ fn members(parser: &mut Parser<'_>, target: Path, function: &Token<'_>) -> Resul
 }
 
 fn argument(parser: &mut Parser<'_>) -> Result<SetOperand, Fault> {
-    match value::is_value(parser) {
-        true => value::value(parser).map(SetOperand::Value),
-        false => parser.path().map(SetOperand::Path),
+    if value::is_value(parser) {
+        value::value(parser).map(SetOperand::Value)
+    } else {
+        parser.path().map(SetOperand::Path)
     }
 }
 
@@ -130,8 +131,9 @@ fn call(parser: &mut Parser<'_>, update: &mut Update, function: &Token<'_>) -> R
         parser.defer(operand_count(&name, operands.len()));
         return Ok(update.operand(SetOperand::Value(AttributeValue::Null)));
     };
-    Ok(match name == "if_not_exists" {
-        true => operators::if_not_exists(parser, update, first, second),
-        false => operators::list_append(parser, update, first, second),
+    Ok(if name == "if_not_exists" {
+        operators::if_not_exists(parser, update, first, second)
+    } else {
+        operators::list_append(parser, update, first, second)
     })
 }

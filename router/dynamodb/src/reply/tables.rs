@@ -91,9 +91,10 @@ pub fn write_table(out: &mut Vec<u8>, name: &str, region: &str, described: &Tabl
     if let Some(key) = sse_key {
         out.extend_from_slice(br#","SSEDescription":{"Status":"ENABLED","SSEType":"KMS","KMSMasterKeyArn":"#);
         // Tools compare an ARN with the one that they sent.
-        match key.starts_with("arn:") {
-            true => write_string(out, key),
-            false => write_string(out, &root_key_arn(region)),
+        if key.starts_with("arn:") {
+            write_string(out, key)
+        } else {
+            write_string(out, &root_key_arn(region))
         }
         out.push(b'}');
     }

@@ -85,12 +85,11 @@ impl SimpleParser {
             (_, true) => None,
         })?;
         let (start, end) = json.end().and(item_span)?;
-        let write = match has_more {
-            true => {
-                let without_item = PutItem::parse(&[&body[..start], b"{}", &body[end..]].concat());
-                Some(without_item.ok().filter(|put| !put.write.metrics)?.write)
-            }
-            false => None,
+        let write = if has_more {
+            let without_item = PutItem::parse(&[&body[..start], b"{}", &body[end..]].concat());
+            Some(without_item.ok().filter(|put| !put.write.metrics)?.write)
+        } else {
+            None
         };
         let lengths = TABLE_NAME_BYTES_MIN..=TABLE_NAME_BYTES_MAX;
         Some(SimpleRequest {

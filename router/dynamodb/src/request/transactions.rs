@@ -242,9 +242,10 @@ impl TransactWrite {
 
     fn update(json: WriteJson) -> Outcome<TransactWrite> {
         let update = UpdateItem::of(json)?;
-        match update.update.actions.is_empty() {
-            true => Err(missing("updateExpression")),
-            false => Ok(TransactWrite::Update(update)),
+        if update.update.actions.is_empty() {
+            Err(missing("updateExpression"))
+        } else {
+            Ok(TransactWrite::Update(update))
         }
     }
 

@@ -226,9 +226,10 @@ fn check_distinct<'a, K: Iterator<Item = &'a Vec<u8>>>(
 ) -> Result<(), ApiError> {
     let mut seen = HashSet::new();
     let mut items = tables.flat_map(|(table, keys)| keys.map(|key| (table.id, key)));
-    match items.all(|item| seen.insert(item)) {
-        true => Ok(()),
-        false => Err(ApiError::validation("Provided list of item keys contains duplicates")),
+    if items.all(|item| seen.insert(item)) {
+        Ok(())
+    } else {
+        Err(ApiError::validation("Provided list of item keys contains duplicates"))
     }
 }
 

@@ -22,12 +22,13 @@ pub async fn check(call: &Call<'_>, requested: Option<&SseSpecification>) -> Res
     let is_known = key == SseSpecification::DEFAULT_KEY
         || key == root_key_arn(call.region)
         || call.client.security_row(&format!("{ALIAS_PREFIX}{key}")).await.map_err(api_error)?.is_some();
-    match is_known {
-        true => Ok(()),
-        false => Err(ApiError::validation(format!(
+    if is_known {
+        Ok(())
+    } else {
+        Err(ApiError::validation(format!(
             "KMSMasterKeyId {key} is not an alias of the cluster's root key; omit it, or add it with `evenkeel \
              encryption alias`"
-        ))),
+        )))
     }
 }
 

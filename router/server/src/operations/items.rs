@@ -288,13 +288,14 @@ async fn answer(
     Written { old, new, used }: Written,
     named: Option<Projection>,
 ) -> Result<ApiResponse, ApiError> {
-    let collection = match request.metrics {
+    let collection = if request.metrics {
         // The table is known by now.
-        true => match call.open(&request.table, || KeyHint::among(attributes)).await {
+        match call.open(&request.table, || KeyHint::among(attributes)).await {
             Ok(opened) => Box::pin(collection_size(&opened, attributes)).await,
             Err(_) => None,
-        },
-        false => None,
+        }
+    } else {
+        None
     };
     let work_bytes = match request.return_values {
         ReturnValues::None => 0,

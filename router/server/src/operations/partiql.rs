@@ -233,9 +233,12 @@ async fn plan(
     let subject = subject.map_err(ApiError::clone)?;
     let OpenTable { client, table } = open(call, subject).await?;
     let (row, operation) = (table.clone(), call.operation);
-    let action = subject.with(move |RequestedStatement { statement, terms }| match statement.is_select() {
-        true => statement.get(&row, *terms, operation).map(Action::Get),
-        false => statement.write(&row, *terms).map(Action::Write),
+    let action = subject.with(move |RequestedStatement { statement, terms }| {
+        if statement.is_select() {
+            statement.get(&row, *terms, operation).map(Action::Get)
+        } else {
+            statement.write(&row, *terms).map(Action::Write)
+        }
     });
     Ok(Planned { client, table, action: action.await? })
 }

@@ -36,9 +36,10 @@ impl Attachment {
             let owner = call.stream_owner(&request.table, made_ms).await?;
             let (table, is_retired) = owner.ok_or_else(|| resource_not_found(&request.arn))?;
             let holder = Holder::Stream(table.name, made_ms);
-            let row_name = match is_retired {
-                true => stream_security_name(table.id, made_ms, RETIRED_POLICY),
-                false => holder.row_name(table.id),
+            let row_name = if is_retired {
+                stream_security_name(table.id, made_ms, RETIRED_POLICY)
+            } else {
+                holder.row_name(table.id)
             };
             (holder, row_name)
         } else {

@@ -51,12 +51,11 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     }
     let archive = call.archive()?;
     table?;
-    let change = match request.is_on {
-        true => {
-            archive.enable(call.client).await?;
-            RecoveryChange::On(request.days)
-        }
-        false => RecoveryChange::Off,
+    let change = if request.is_on {
+        archive.enable(call.client).await?;
+        RecoveryChange::On(request.days)
+    } else {
+        RecoveryChange::Off
     };
     let mut backups = pitr_status(call, archive, &request.table, Some(change)).await?;
     // The window opens once the table is archived.

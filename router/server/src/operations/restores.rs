@@ -145,9 +145,10 @@ async fn restore(
     };
     let requested = overrides.apply(row, &[])?;
     let is_inherited = requested.throughputs.is_empty() && requested.index_settings.is_empty();
-    let result = match is_inherited && features.local.len() == row.duties.local.len() {
-        true => index_tables::restore(call.client, order, capacity).await,
-        false => call.client.restore_table_with(order, capacity).await,
+    let result = if is_inherited && features.local.len() == row.duties.local.len() {
+        index_tables::restore(call.client, order, capacity).await
+    } else {
+        call.client.restore_table_with(order, capacity).await
     };
     let result = result.map_err(|error| match error {
         Error::TableExists { .. } => table_exists(target),

@@ -124,11 +124,10 @@ fn creation(request: &UpdateTable, regions: &[String], home: &str) -> Result<Tab
         || request.replicas.is_empty()
         || !named.iter().map(|(region, _)| region).eq(&others)
     {
-        let fault = match request.is_strong {
-            true => {
-                "Unsupported table replica count or regions for global tables with MultiRegionConsistency set to STRONG"
-            }
-            false => "The regions of a stretched cluster require MultiRegionConsistency STRONG",
+        let fault = if request.is_strong {
+            "Unsupported table replica count or regions for global tables with MultiRegionConsistency set to STRONG"
+        } else {
+            "The regions of a stretched cluster require MultiRegionConsistency STRONG"
         };
         return Err(ApiError::validation(format!(
             "{fault}: create {} in one request, as two replicas or as a replica and a witness",

@@ -158,9 +158,10 @@ async fn change_table(
     let settings = request.settings_of(&before)?;
     let (features, indexes) = features_change(call.client, request, &before).await?;
     let is_of_index = features.index.is_some();
-    let changed = match features == FeaturesChange::default() {
-        true => call.client.update_table_with(name, change, settings).await,
-        false => call.client.update_table_and_indexes(name, change, settings, features, indexes).await,
+    let changed = if features == FeaturesChange::default() {
+        call.client.update_table_with(name, change, settings).await
+    } else {
+        call.client.update_table_and_indexes(name, change, settings, features, indexes).await
     };
     replicas::explain_busy(call, name, &changed).await?;
     let row = changed.map_err(|error| match error {

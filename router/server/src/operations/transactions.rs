@@ -65,10 +65,8 @@ pub async fn write(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let tables = Tables::of_writes(call, &request).await?;
     let actions = encoded(&request, &tables).await?;
     let TransactResult { is_replay, used } = pin!(transact(call, &tables, &request, &actions)).await?;
-    let collections = match request.metrics {
-        true => Box::pin(tables.collections(&request, &actions)).await,
-        false => Vec::new(),
-    };
+    let collections =
+        if request.metrics { Box::pin(tables.collections(&request, &actions)).await } else { Vec::new() };
     let mut out = Vec::with_capacity(64);
     reply::write_transacted(&mut out, request.capacity, is_replay, &used, &collections);
     Ok(ApiResponse::done(out))
@@ -146,12 +144,11 @@ pub fn cancelled(reasons: Vec<Cancellation<'_>>) -> ApiError {
 
 fn check_distinct<'a>(mut items: impl Iterator<Item = (TableId, &'a [u8])>) -> Result<(), ApiError> {
     let mut seen = HashSet::new();
-    match items.all(|item| seen.insert(item)) {
-        true => Ok(()),
-        false => {
-            let text = "Transaction request cannot include multiple operations on one item";
-            Err(ApiError::validation(text))
-        }
+    if items.all(|item| seen.insert(item)) {
+        Ok(())
+    } else {
+        let text = "Transaction request cannot include multiple operations on one item";
+        Err(ApiError::validation(text))
     }
 }
 
@@ -332,9 +329,10 @@ async fn read_snapshot(
     let sizes: Vec<u64> = items.iter().map(|item| item.as_deref().map_or(0, stored_item_bytes)).collect();
     let units = tables.units(sizes.iter().map(|bytes| read_half_units(*bytes, true)));
     charges.settle(units.iter().copied().map(Units::whole));
-    match sizes.iter().sum::<u64>() > TRANSACTION_BYTES_MAX as u64 {
-        true => Err(size_exceeded()),
-        false => Ok((items, tables.used(units))),
+    if sizes.iter().sum::<u64>() > TRANSACTION_BYTES_MAX as u64 {
+        Err(size_exceeded())
+    } else {
+        Ok((items, tables.used(units)))
     }
 }
 
@@ -402,9 +400,12 @@ impl Tables {
         }
         call.subject.throttled.set(true);
         let throttled = call.item_error(&self.opened[table.unwrap_or(0)].1.table, error);
-        let reason = |index: &usize| match table.is_none_or(|table| table == *index) {
-            true => Cancellation::Refused(throttled.clone()),
-            false => Cancellation::None,
+        let reason = |index: &usize| {
+            if table.is_none_or(|table| table == *index) {
+                Cancellation::Refused(throttled.clone())
+            } else {
+                Cancellation::None
+            }
         };
         cancelled(self.item_tables.iter().map(reason).collect())
     }

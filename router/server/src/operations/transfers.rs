@@ -104,9 +104,10 @@ async fn authorize_bucket(
         tracing::warn!(user, bucket, "after `evenkeel security enforce`, this user needs {name}:{bucket}");
         return Ok(());
     }
-    let error = match signer.rights.allow_bucket(transfer, bucket, &format!("{prefix}/")) {
-        true => denied("the prefix also matches objects outside the permitted folder; end it with /"),
-        false => denied(&format!("the user lacks {name} permission on this bucket and prefix")),
+    let error = if signer.rights.allow_bucket(transfer, bucket, &format!("{prefix}/")) {
+        denied("the prefix also matches objects outside the permitted folder; end it with /")
+    } else {
+        denied(&format!("the user lacks {name} permission on this bucket and prefix"))
     };
     caller.deny(error)
 }

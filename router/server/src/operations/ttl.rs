@@ -13,10 +13,7 @@ pub async fn update(call: &Call<'_>) -> Result<ApiResponse, ApiError> {
     let request = call.read(UpdateTimeToLive::parse).await?;
     let name = &request.table;
     request.check(&named_row(call.client, name).await?)?;
-    let expiry = match request.is_on {
-        true => ExpiryChange::On(request.attribute.clone()),
-        false => ExpiryChange::Off,
-    };
+    let expiry = if request.is_on { ExpiryChange::On(request.attribute.clone()) } else { ExpiryChange::Off };
     let features = FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() };
     let (change, settings) = (TableChange::default(), SettingsChange::default());
     let changed = call.client.update_full_table(name, change, settings, features).await;

@@ -158,10 +158,7 @@ impl ExportJob {
     async fn cut(&self) -> Result<TableRestorePoint, Failure> {
         let cut = self.client.within(ARCHIVE_TIMEOUT).cut_table(&self.table, self.time).await;
         let cut = cut.map_err(|error| failure("ArchiveFailed", error_text(&error)))?;
-        match cut.table.id == self.id {
-            true => Ok(cut),
-            false => Err(failure("TableNotFound", "The table was deleted")),
-        }
+        if cut.table.id == self.id { Ok(cut) } else { Err(failure("TableNotFound", "The table was deleted")) }
     }
 }
 

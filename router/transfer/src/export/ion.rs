@@ -74,9 +74,10 @@ fn write_name(out: &mut Vec<u8>, name: &str) {
     let number = name.strip_prefix('$').unwrap_or_default();
     // Unquoted, these would be symbol IDs.
     let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
-    match is_plain && !is_number && !WORDS.contains(&name) {
-        true => out.extend_from_slice(name.as_bytes()),
-        false => write_quoted(out, name, '\''),
+    if is_plain && !is_number && !WORDS.contains(&name) {
+        out.extend_from_slice(name.as_bytes())
+    } else {
+        write_quoted(out, name, '\'')
     }
 }
 
@@ -125,9 +126,10 @@ fn write_decimal(out: &mut Vec<u8>, number: Number) {
         }
         Some((whole, fraction)) => {
             let digits = fraction.trim_start_matches('0');
-            match whole == "0" && fraction.len() - digits.len() > ZEROS_MAX {
-                true => push(out, format_args!("{sign}{digits}d-{}", fraction.len())),
-                false => push(out, format_args!("{sign}{text}")),
+            if whole == "0" && fraction.len() - digits.len() > ZEROS_MAX {
+                push(out, format_args!("{sign}{digits}d-{}", fraction.len()))
+            } else {
+                push(out, format_args!("{sign}{text}"))
             }
         }
     }

@@ -158,9 +158,10 @@ impl ExportLocation {
     }
 
     pub(crate) fn data(&self, name: &str) -> String {
-        match self.is_incremental {
-            true => format!("{}/data/{name}", self.exports()),
-            false => self.about(&format!("data/{name}")),
+        if self.is_incremental {
+            format!("{}/data/{name}", self.exports())
+        } else {
+            self.about(&format!("data/{name}"))
         }
     }
 

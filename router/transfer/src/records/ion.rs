@@ -41,9 +41,10 @@ pub fn begins_ion(text: &mut Text) -> io::Result<bool> {
 
 /// The records of a stream.
 pub fn open(mut text: Text) -> io::Result<Records> {
-    Ok(match text.fill(BINARY_MARKER.len())?.starts_with(&BINARY_MARKER) {
-        true => Records::BinaryIon(BinaryStream::new(text)),
-        false => Records::Ion(TextStream::new(text)),
+    Ok(if text.fill(BINARY_MARKER.len())?.starts_with(&BINARY_MARKER) {
+        Records::BinaryIon(BinaryStream::new(text))
+    } else {
+        Records::Ion(TextStream::new(text))
     })
 }
 

@@ -63,9 +63,10 @@ pub fn corrupt_frames(data: &Path) -> io::Result<Vec<CorruptFrame>> {
         let Some(Segment { path, frames }) = Segment::newest(&wal)? else { continue };
         let file = File::options().write(true).open(path)?;
         for (number, frame) in to_corrupt(&frames).enumerate() {
-            match number.is_multiple_of(2) {
-                true => file.write_all_at(&[BIT], (frame.offset + FLIP_AT) as u64)?,
-                false => file.write_all_at(&[0; SECTOR_BYTES], frame.offset as u64)?,
+            if number.is_multiple_of(2) {
+                file.write_all_at(&[BIT], (frame.offset + FLIP_AT) as u64)?
+            } else {
+                file.write_all_at(&[0; SECTOR_BYTES], frame.offset as u64)?
             }
             let Frame { sequence, segment, .. } = *frame;
             corrupt.push(CorruptFrame { sequence, segment, wal: wal.clone() });

@@ -218,9 +218,10 @@ impl Nemesis {
     /// Reports the start of a fault.
     fn enter(&self, fault: Fault, now: Duration) -> Active {
         let text = self.describe(&fault);
-        let (lasts, until) = match fault.kind.changes_node() {
-            true => (String::new(), Duration::MAX),
-            false => (format!(", {:.1} s", fault.lasts.as_secs_f64()), now + fault.lasts),
+        let (lasts, until) = if fault.kind.changes_node() {
+            (String::new(), Duration::MAX)
+        } else {
+            (format!(", {:.1} s", fault.lasts.as_secs_f64()), now + fault.lasts)
         };
         println!("{:>8.2} s  {text}{lasts}", now.as_secs_f64());
         let mark = FaultEvent {

@@ -352,9 +352,10 @@ impl Machines {
         let Machine { node, replaces, .. } = self.machines[at];
         let replaces = replaces.map(|lost| format!("replaces = {lost}\n")).unwrap_or_default();
         // Later the catalogue may be anywhere, and nodes find it by each other.
-        let initial: Vec<u32> = match self.is_formed {
-            true => Vec::new(),
-            false => self.machines[..CATALOGUE_REPLICAS].iter().map(|machine| machine.node).collect(),
+        let initial: Vec<u32> = if self.is_formed {
+            Vec::new()
+        } else {
+            self.machines[..CATALOGUE_REPLICAS].iter().map(|machine| machine.node).collect()
         };
         let mut text = format!(
             "[node]\nid = {node}\ndata = \"data\"\npin = false\n{replaces}\n[cluster]\nid = \"{}\"\n\

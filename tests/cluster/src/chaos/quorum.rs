@@ -219,9 +219,10 @@ impl RouteState {
         let can_ask = self.servers_current && METADATA_SERVERS.iter().any(is_reached);
         let forgets = !self.router_runs || suffers(Kind::DropCaches);
         self.is_remembered = !forgets && (self.is_remembered || can_ask);
-        match self.router_runs {
-            false => Some(Cause::Router),
-            true => (!self.is_remembered && !can_ask).then_some(Cause::Places),
+        if self.router_runs {
+            (!self.is_remembered && !can_ask).then_some(Cause::Places)
+        } else {
+            Some(Cause::Router)
         }
     }
 }

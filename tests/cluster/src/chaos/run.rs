@@ -204,9 +204,10 @@ async fn recover(
         for by_http in [false, true] {
             let request = Request::Put { value: record.fresh() };
             let what = format!("partition {partition} takes no write");
-            match by_http {
-                false => retry(record, &key, request, &mut native, began, clock, &what, machines).await?,
-                true => retry(record, &key, request, &mut http, began, clock, &what, machines).await?,
+            if by_http {
+                retry(record, &key, request, &mut http, began, clock, &what, machines).await?
+            } else {
+                retry(record, &key, request, &mut native, began, clock, &what, machines).await?
             }
         }
     }

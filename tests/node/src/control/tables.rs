@@ -178,9 +178,12 @@ fn a_node_whose_heartbeat_arrives_during_its_registration_is_up_at_once() {
     let node = NodeAddress { id, shards: 1, ..nodes.all().remove(0) };
     let request = frame::open(encode(&RegisterNode { node, store: 8, replaces: None }, 0, 0)).unwrap();
     let heartbeat = ShardReport { place: ShardAddr { node: id, ..place(0) }, ..shard_report(0, 0) };
-    let step = async |registers| match registers {
-        true => control.register_node(decode::<RegisterNode>(&request).unwrap()).await.unwrap(),
-        false => drop(control.on_report(&heartbeat).await.unwrap()),
+    let step = async |registers| {
+        if registers {
+            control.register_node(decode::<RegisterNode>(&request).unwrap()).await.unwrap()
+        } else {
+            drop(control.on_report(&heartbeat).await.unwrap())
+        }
     };
     runtime.block_on(disk, evenkeel_host::join::all([step(true), step(false)]));
     let map = runtime.block_on(disk, control.on_report(&shard_report(0, 0))).unwrap().map.unwrap();

@@ -77,9 +77,10 @@ fn in_pages(world: &mut World, core: usize, mut wanted: PageQuery) -> Vec<u64> {
         assert!(page.scanned <= wanted.items_max);
         found.extend(numbers(&page));
         let Some(last) = page.last.filter(|_| page.more) else { return found };
-        match wanted.reverse {
-            false => wanted.lower = [&last[..], &[0]].concat(),
-            true => wanted.upper = Some(last.to_vec()),
+        if wanted.reverse {
+            wanted.upper = Some(last.to_vec());
+        } else {
+            wanted.lower = [&last[..], &[0]].concat();
         }
     }
 }

@@ -34,9 +34,10 @@ fn open(runtime: &TestRuntime, disk: &MemoryDisk, table_bytes_max: u64) -> TestS
 /// Opens what is there, or salvages it.
 fn open_log(runtime: &TestRuntime, disk: &MemoryDisk, table_bytes_max: u64, is_damaged: bool) -> TestShard {
     let config = EngineConfig { table_bytes_max, ..engine_config(0) };
-    let opened = match is_damaged {
-        true => runtime.block_on(disk, Engine::salvage(disk.clone(), runtime.clone(), config)),
-        false => runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config)),
+    let opened = if is_damaged {
+        runtime.block_on(disk, Engine::salvage(disk.clone(), runtime.clone(), config))
+    } else {
+        runtime.block_on(disk, Engine::open(disk.clone(), runtime.clone(), config))
     };
     let (engine, recovery) = opened.unwrap();
     Shard::open(engine, runtime.clone(), CoreConfig::alone(place(0)), &recovery).unwrap()

@@ -76,9 +76,10 @@ impl Operation {
     pub async fn run(&self, client: &SimTransport, is_restless: bool) -> Outcome {
         client.unresolved.take();
         let may_write = || self.request.writes() && !client.unresolved.borrow().is_empty();
-        let result = match is_restless {
-            true => self.invoke_eagerly(client).await,
-            false => self.invoke(client, Attempt::Unnamed, client.now() + TIMEOUT).await,
+        let result = if is_restless {
+            self.invoke_eagerly(client).await
+        } else {
+            self.invoke(client, Attempt::Unnamed, client.now() + TIMEOUT).await
         };
         match result.inspect_err(|error| client.check_error(error)) {
             Ok(returned) => Outcome::Ok { returned },

@@ -41,9 +41,10 @@ impl Node {
             Command::MakeLedger => self.request(&MakeLedger {}).await,
             Command::DeleteTable { table } => self.request(&DeleteTable { name: table_name(table) }).await,
             Command::ChangeIndex { is_made } => {
-                let index = Some(match is_made {
-                    true => IndexChange::Create(items::index(1).encode()),
-                    false => IndexChange::Delete(INDEXES[1].to_owned()),
+                let index = Some(if is_made {
+                    IndexChange::Create(items::index(1).encode())
+                } else {
+                    IndexChange::Delete(INDEXES[1].to_owned())
                 });
                 let change = UpdateTable { name: table_name(CLIENTS_TABLE), ..UpdateTable::default() };
                 self.request(&UpdateFullTable { change, index, ..UpdateFullTable::default() }).await

@@ -67,11 +67,10 @@ impl Node {
             }
         }
         let (found, count) = (self.scan(parent).await?, children.len());
-        Some(match count == 2 && found == expected {
-            true => Ok(()),
-            false => Err(format!(
-                "a scan returns {found:x?}; {count} of its children are here, with {expected:x?}"
-            )),
+        Some(if count == 2 && found == expected {
+            Ok(())
+        } else {
+            Err(format!("a scan returns {found:x?}; {count} of its children are here, with {expected:x?}"))
         })
     }
 

@@ -111,9 +111,10 @@ impl Node {
                     self.awaited.borrow_mut().insert((&decode::<AskFeed>(request).ok()?.partition).into());
                 (!is_first).then_some("half waited for the feed of the whole")
             }
-            Kind::Done => Some(match decode::<Finish>(request).ok()?.commits {
-                true => "transaction committed by others",
-                false => "transaction cancelled by others",
+            Kind::Done => Some(if decode::<Finish>(request).ok()?.commits {
+                "transaction committed by others"
+            } else {
+                "transaction cancelled by others"
             }),
             Kind::MetadataState if !is_dedicated => decode::<MetadataState>(response)
                 .ok()?

@@ -194,9 +194,8 @@ impl<C: Core> Simulation<C> {
             }
             looked_ns.set(now_ns);
             let mut found = found.borrow_mut();
-            *found = simulation.tables().and_then(|tables| match are_good(&tables) {
-                true => Ok(tables),
-                false => Err("something is left in tables".to_owned()),
+            *found = simulation.tables().and_then(|tables| {
+                if are_good(&tables) { Ok(tables) } else { Err("something is left in tables".to_owned()) }
             });
             found.is_ok()
         };

@@ -134,9 +134,10 @@ impl VerifyReport<'_> {
     /// Records a fault if content cannot be restored.
     async fn check(&mut self, wanted: &RebuildRequest, what: &str) -> Result<(), ArchiveError> {
         let Archive { store, scratch, .. } = self.archive;
-        let checked = match self.reads_content {
-            true => check_content(store, scratch, wanted).await.map(drop),
-            false => check_chain(store, wanted).await,
+        let checked = if self.reads_content {
+            check_content(store, scratch, wanted).await.map(drop)
+        } else {
+            check_chain(store, wanted).await
         };
         match checked {
             Ok(()) => {}

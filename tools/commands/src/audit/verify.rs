@@ -10,9 +10,10 @@ pub(super) async fn run(source: Source<'_>, arguments: &SourceArguments) -> Resu
     let (mut rows, mut trails, mut problems) = (Vec::new(), Vec::new(), Vec::new());
     for trail in Trail::ALL {
         let (head, has_archive) = source.head(trail).await?;
-        let archive = match has_archive {
-            true => check_archive(source, trail, &head, arguments.since.unwrap_or(0)).await?,
-            false => Verifier::default(),
+        let archive = if has_archive {
+            check_archive(source, trail, &head, arguments.since.unwrap_or(0)).await?
+        } else {
+            Verifier::default()
         };
         let cluster = check_cluster(source, trail, &head, &archive).await?;
         problems.extend(

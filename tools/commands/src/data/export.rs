@@ -231,19 +231,19 @@ enum Writer {
 impl NewFile {
     fn create(path: &Path) -> Result<NewFile, DataError> {
         let is_special = fs::metadata(path).is_ok_and(|found| !found.is_file());
-        let partial = match is_special {
-            true => path.to_owned(),
-            false => {
-                let mut name = path.as_os_str().to_owned();
-                name.push(".part");
-                PathBuf::from(name)
-            }
+        let partial = if is_special {
+            path.to_owned()
+        } else {
+            let mut name = path.as_os_str().to_owned();
+            name.push(".part");
+            PathBuf::from(name)
         };
         let fault = |source| DataError::File { path: partial.clone(), source };
         let file = BufWriter::new(File::create(&partial).map_err(fault)?);
-        let writer = match path.extension().is_some_and(|extension| extension == "gz") {
-            true => Writer::Gzip(GzEncoder::new(file, Compression::default())),
-            false => Writer::Plain(file),
+        let writer = if path.extension().is_some_and(|extension| extension == "gz") {
+            Writer::Gzip(GzEncoder::new(file, Compression::default()))
+        } else {
+            Writer::Plain(file)
         };
         Ok(NewFile { writer: Some(writer), path: path.to_owned(), partial })
     }

@@ -182,9 +182,10 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
             print_one(&features::stream(client, name, *stream).await?, None, cluster.output)
         }),
         TableCommand::LeaderZone { name, zone, off, cluster } => ask(cluster, async |client| {
-            let row = match zone.is_some() || *off {
-                true => client.set_leader_zone(name, zone.as_deref()).await?,
-                false => client.describe_table(name).await?,
+            let row = if zone.is_some() || *off {
+                client.set_leader_zone(name, zone.as_deref()).await?
+            } else {
+                client.describe_table(name).await?
             };
             match (cluster.output, row.preferred_zone(|_| true)) {
                 (Output::Table, Some(zone)) => {

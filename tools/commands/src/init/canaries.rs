@@ -47,12 +47,11 @@ impl List {
     /// If the file exists but is invalid.
     pub fn read(directory: &Path) -> Result<List, InitError> {
         let path = directory.join(LIST_FILE);
-        let former = match path.exists() {
-            true => {
-                let text = fs::read_to_string(&path).map_err(file_error(&path))?;
-                Some((text, Fleet::read(&path)?.machines().to_vec()))
-            }
-            false => None,
+        let former = if path.exists() {
+            let text = fs::read_to_string(&path).map_err(file_error(&path))?;
+            Some((text, Fleet::read(&path)?.machines().to_vec()))
+        } else {
+            None
         };
         Ok(List { path, former })
     }

@@ -180,9 +180,10 @@ impl Cluster {
     /// [`TopologyError::TwoRouters`].
     pub fn add_router(&mut self, host: &str, zone: &str) -> Result<(), TopologyError> {
         let machine = self.machine(host, zone);
-        match std::mem::replace(&mut machine.has_router, true) {
-            true => Err(TopologyError::TwoRouters { host: host.to_owned() }),
-            false => Ok(()),
+        if std::mem::replace(&mut machine.has_router, true) {
+            Err(TopologyError::TwoRouters { host: host.to_owned() })
+        } else {
+            Ok(())
         }
     }
 
@@ -192,9 +193,10 @@ impl Cluster {
     /// [`TopologyError::TwoMetadataServers`].
     pub fn add_metadata(&mut self, host: &str, zone: &str) -> Result<(), TopologyError> {
         let machine = self.machine(host, zone);
-        match std::mem::replace(&mut machine.has_metadata, true) {
-            true => Err(TopologyError::TwoMetadataServers { host: host.to_owned() }),
-            false => Ok(()),
+        if std::mem::replace(&mut machine.has_metadata, true) {
+            Err(TopologyError::TwoMetadataServers { host: host.to_owned() })
+        } else {
+            Ok(())
         }
     }
 

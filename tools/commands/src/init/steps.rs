@@ -122,10 +122,11 @@ fn prepare(list: &mut List, cluster: &Cluster, added: &[Machine], at: &str) {
     for machine in added {
         let host = &machine.host;
         let is_shared = cluster.machines.iter().any(|known| known.host == *host && known.gets_all_files());
-        let files = match machine.gets_all_files() || !is_shared {
-            true => format!("{at}/{host}/*"),
+        let files = if machine.gets_all_files() || !is_shared {
+            format!("{at}/{host}/*")
+        } else {
             // The others may have been changed on the machine.
-            false => format!("{at}/{host}/ca.pem {at}/{host}/metadata.*"),
+            format!("{at}/{host}/ca.pem {at}/{host}/metadata.*")
         };
         upload(list, &files, host);
     }

@@ -90,9 +90,10 @@ pub fn text(found: &[ScrubResult]) -> String {
                 continue;
             }
             (None, count) => {
-                let subject = match copies.differences.is_empty() && count > 1 {
-                    true => format!("{count} identical replicas differ"),
-                    false => "the leader's replica differs".to_owned(),
+                let subject = if copies.differences.is_empty() && count > 1 {
+                    format!("{count} identical replicas differ")
+                } else {
+                    "the leader's replica differs".to_owned()
                 };
                 format!("{subject} from the archive in encoded keys from {}", named(&ranges(compared)))
             }

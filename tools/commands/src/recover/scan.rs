@@ -100,9 +100,8 @@ impl Scanner {
         let mut take = async |key: &[u8], image: &[u8]| take(key, &unpacked(image)).await;
         let Some((best, others)) = sources.split_first() else { return emit(overlay, &mut take).await };
         if best.replica.is_none() {
-            let mut take_older = async |key: &[u8], image: &[u8]| match overlay.contains_key(key) {
-                true => Ok(()),
-                false => take(key, image).await,
+            let mut take_older = async |key: &[u8], image: &[u8]| {
+                if overlay.contains_key(key) { Ok(()) } else { take(key, image).await }
             };
             Box::pin(self.archived_rows(best, bounds, &mut take_older)).await?;
             return emit(overlay, &mut take).await;

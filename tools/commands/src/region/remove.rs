@@ -89,11 +89,10 @@ impl RemoveArguments {
         for (table, _) in &replicas {
             print(&format!("table {table}: removed the replica in {region}\n"))?;
         }
-        Ok(print(&match unpairs {
-            true => format!(
-                "deleted the pairing with {region}; repeat this in every other region paired with it\n"
-            ),
-            false => format!("kept the pairing with {region}\n"),
+        Ok(print(&if unpairs {
+            format!("deleted the pairing with {region}; repeat this in every other region paired with it\n")
+        } else {
+            format!("kept the pairing with {region}\n")
         })?)
     }
 
@@ -134,9 +133,10 @@ impl RemoveArguments {
         ));
         // The client's connections must stay alive meanwhile.
         let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
-        match answer.unwrap_or_default().trim().eq_ignore_ascii_case("yes") {
-            true => Ok(()),
-            false => Err("not confirmed, so nothing was changed; --yes skips the question".into()),
+        if answer.unwrap_or_default().trim().eq_ignore_ascii_case("yes") {
+            Ok(())
+        } else {
+            Err("not confirmed, so nothing was changed; --yes skips the question".into())
         }
     }
 

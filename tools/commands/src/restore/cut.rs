@@ -65,9 +65,10 @@ fn merge(newer: &mut Catalogue, then: &Catalogue) -> Vec<String> {
     let exists: BTreeSet<TableId> = live_tables(newer).map(|table| table.id).collect();
     let mut notes = Vec::new();
     for TableRow { id, name, .. } in active().filter(|table| !exists.contains(&table.id)) {
-        notes.push(match live_tables(newer).any(|table| table.name == *name) {
-            true => format!("table {name} was deleted and created again after the restore point; the later one is left out"),
-            false => format!("table {name} was deleted after the restore point, and so comes back"),
+        notes.push(if live_tables(newer).any(|table| table.name == *name) {
+            format!("table {name} was deleted and created again after the restore point; the later one is left out")
+        } else {
+            format!("table {name} was deleted after the restore point, and so comes back")
         });
         let is_part = |table: &TableRow| table.id == *id || table.name.starts_with(&index_table(name, ""));
         let prefix = table_security_name(*id, "");

@@ -31,9 +31,10 @@ impl RouterCounts {
 
     /// The increase since `before`. A restart resets the counters.
     fn since(self, before: RouterCounts) -> RouterCounts {
-        match self.all < before.all || self.lost < before.lost {
-            true => self,
-            false => RouterCounts { lost: self.lost - before.lost, all: self.all - before.all },
+        if self.all < before.all || self.lost < before.lost {
+            self
+        } else {
+            RouterCounts { lost: self.lost - before.lost, all: self.all - before.all }
         }
     }
 }
@@ -45,9 +46,10 @@ impl RouterCounts {
 pub fn check_router(before: Option<RouterCounts>, now: Option<RouterCounts>) -> Result<(), String> {
     let Some(now) = now else { return Ok(()) };
     let RouterCounts { lost, all } = now.since(before.unwrap_or(RouterCounts { lost: 0.0, all: 0.0 }));
-    match lost * REQUESTS_PER_ERROR > all {
-        true => Err(format!("{lost} of {all} application requests failed there")),
-        false => Ok(()),
+    if lost * REQUESTS_PER_ERROR > all {
+        Err(format!("{lost} of {all} application requests failed there"))
+    } else {
+        Ok(())
     }
 }
 

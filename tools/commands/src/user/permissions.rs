@@ -46,27 +46,30 @@ fn patterns(rights: &Permissions, is_enforced: bool) -> Value {
     let mut patterns = json!({});
     for right in ON_TABLES {
         let granted = grants.iter().filter_map(|grant| grant.tables().filter(|(kind, _)| *kind == right));
-        patterns[right.name()] = match rights.allow_everywhere(right) {
-            true => json!(["*"]),
-            false => granted.map(|(_, tables)| tables).collect(),
+        patterns[right.name()] = if rights.allow_everywhere(right) {
+            json!(["*"])
+        } else {
+            granted.map(|(_, tables)| tables).collect()
         };
     }
     for transfer in ON_BUCKETS {
         let granted = grants.iter().filter_map(|grant| grant.objects().filter(|(kind, _)| *kind == transfer));
-        patterns[transfer.name()] =
-            match *rights == Permissions::All || !is_enforced && !rights.names_buckets() {
-                true => json!(["*"]),
-                false => granted.map(|(_, prefix)| format!("{prefix}*")).collect(),
-            };
+        patterns[transfer.name()] = if *rights == Permissions::All || !is_enforced && !rights.names_buckets()
+        {
+            json!(["*"])
+        } else {
+            granted.map(|(_, prefix)| format!("{prefix}*")).collect()
+        };
     }
     patterns
 }
 
 /// Formats the result of [`effective`].
 pub fn text(user: &Value) -> String {
-    let all_buckets = match user["AllBucketsUntilEnforced"] == true {
-        true => "all buckets except the archive's, until `evenkeel security enforce`",
-        false => "all buckets except the archive's",
+    let all_buckets = if user["AllBucketsUntilEnforced"] == true {
+        "all buckets except the archive's, until `evenkeel security enforce`"
+    } else {
+        "all buckets except the archive's"
     };
     let tables = ON_TABLES.map(|right| (right.name(), "all tables"));
     let mut text = format!("effective permissions of {}:\n", super::shown(&user["UserName"]));

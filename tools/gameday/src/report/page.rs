@@ -21,24 +21,22 @@ impl Part {
         // These would begin the next cell and the next row.
         let row = |row: &Vec<String>| line(row.iter().map(|cell| cell.replace(['|', '\n'], " ")).collect());
         let rows: String = self.rows.iter().map(row).collect();
-        let head = match rows.is_empty() {
-            true => String::new(),
-            false => {
-                let names = self.head.iter().map(|name| (*name).to_owned()).collect();
-                format!("\n{}{}", line(names), line(vec!["---".to_owned(); self.head.len()]))
-            }
+        let head = if rows.is_empty() {
+            String::new()
+        } else {
+            let names = self.head.iter().map(|name| (*name).to_owned()).collect();
+            format!("\n{}{}", line(names), line(vec!["---".to_owned(); self.head.len()]))
         };
         format!("\n## {}\n\n{}\n{head}{rows}", self.title, self.text)
     }
 
     fn html(&self) -> String {
         let rows: String = self.rows.iter().map(|row| cells("td", row.iter().map(String::as_str))).collect();
-        let table = match rows.is_empty() {
-            true => String::new(),
-            false => {
-                let head = cells("th", self.head.iter().copied());
-                format!("<table class=\"words\">\n<thead>{head}</thead>\n{rows}</table>\n")
-            }
+        let table = if rows.is_empty() {
+            String::new()
+        } else {
+            let head = cells("th", self.head.iter().copied());
+            format!("<table class=\"words\">\n<thead>{head}</thead>\n{rows}</table>\n")
         };
         format!("<h2>{}</h2>\n<p>{}</p>\n{table}", escape(self.title), escape(&self.text))
     }

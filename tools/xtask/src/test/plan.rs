@@ -48,9 +48,10 @@ pub enum Profile {
 impl Tier {
     /// Whether the tests of a binary belong to this tier.
     pub fn has(self, binary: &TestBinary) -> bool {
-        let is_quick = match binary.is_library {
-            true => QUICK_UNITS.contains(&binary.target.replace('_', "-").as_str()),
-            false => binary.target == QUICK_TARGET,
+        let is_quick = if binary.is_library {
+            QUICK_UNITS.contains(&binary.target.replace('_', "-").as_str())
+        } else {
+            binary.target == QUICK_TARGET
         };
         match self {
             Tier::All => true,

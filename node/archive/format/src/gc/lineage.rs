@@ -98,10 +98,8 @@ impl Lineage {
     fn is_needed(&self, id: PartitionId, member: &Member, end: Timestamp, times: &Times) -> bool {
         let parent = member.parent.and_then(|parent| self.members.get(&parent));
         let begin = parent.and_then(|parent| parent.end).unwrap_or_default();
-        let needs = |time: Timestamp| match time <= end {
-            true => begin <= time,
-            false => !self.children_suffice(id, time),
-        };
+        let needs =
+            |time: Timestamp| if time <= end { begin <= time } else { !self.children_suffice(id, time) };
         times.from <= end || needs(times.from) || times.moments.iter().any(|time| needs(*time))
     }
 

@@ -49,10 +49,8 @@ async fn replace<D: Disk, R: Runtime>(reconfigurator: &Rc<Reconfigurator<D, R>>,
         if let Some(to) = maps.iter().find_map(|map| pick_shard(map, id, descriptor, &descriptors)) {
             // A log replica would evict an orphaned replica waiting there. So once found (`Reconfigurator::spare_orphan`),
             // the orphan is readmitted early. If it does not catch up within seconds, the log replica takes priority.
-            let kind = match reconfigurator.is_returning(id, to) {
-                true => MemberKind::Storage,
-                false => MemberKind::Log,
-            };
+            let kind =
+                if reconfigurator.is_returning(id, to) { MemberKind::Storage } else { MemberKind::Log };
             let change = Change::Replace { lost: descriptor.member, to, kind };
             // The change continues in the background, or is retried.
             let _ = reconfigurator.change(id, generation, change);

@@ -106,9 +106,10 @@ struct OrphanCandidates {
 impl OrphanCandidates {
     /// Records the result of a membership check.
     fn record(&mut self, row: &PartitionRow, is_deserted: bool) {
-        match is_deserted {
-            true => self.deserted.insert(row.id, row.generation),
-            false => self.deserted.remove(&row.id),
+        if is_deserted {
+            self.deserted.insert(row.id, row.generation)
+        } else {
+            self.deserted.remove(&row.id)
         };
     }
 

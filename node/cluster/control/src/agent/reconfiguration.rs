@@ -219,9 +219,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// [`ReconfigureError::Failed`] if that member cannot lead now; otherwise as for other commands.
     pub fn pass_lead(&self, order: &PassLead) -> Result<(), ReconfigureError> {
         let partition = self.led(order.partition, order.generation)?;
-        match partition.member() == order.to || partition.pass_lead(order.to) {
-            true => Ok(()),
-            false => Err(ReconfigureError::Failed(format!("replica {} cannot become leader now", order.to))),
+        if partition.member() == order.to || partition.pass_lead(order.to) {
+            Ok(())
+        } else {
+            Err(ReconfigureError::Failed(format!("replica {} cannot become leader now", order.to)))
         }
     }
 
@@ -237,9 +238,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// The local replica of a partition, if it is the confirmed leader.
     fn led(&self, id: PartitionId, generation: Generation) -> Result<Rc<Partition<D, R>>, ReconfigureError> {
         let partition = self.shard.serving(id, generation).ok_or(ReconfigureError::NotHere)?;
-        match partition.serves() {
-            true => Ok(partition),
-            false => Err(ReconfigureError::NotLeader(Box::new(partition.redirect()))),
+        if partition.serves() {
+            Ok(partition)
+        } else {
+            Err(ReconfigureError::NotLeader(Box::new(partition.redirect())))
         }
     }
 

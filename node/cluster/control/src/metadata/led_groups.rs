@@ -94,9 +94,8 @@ impl State {
 
     /// Whether a shard's update is new. Another shard may not have noticed yet that it lost leadership.
     fn is_new(&self, shard: ShardId, word: RouteVersion) -> bool {
-        self.groups.get(&word.partition).is_none_or(|known| match known.shard == shard {
-            true => known.reported.word != word,
-            false => known.reported.word < word,
+        self.groups.get(&word.partition).is_none_or(|known| {
+            if known.shard == shard { known.reported.word != word } else { known.reported.word < word }
         })
     }
 

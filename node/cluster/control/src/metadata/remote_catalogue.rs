@@ -33,9 +33,10 @@ impl<R: Runtime> MapUpdater<R> {
                 self.runtime.sleep(MAP_PAUSE).await;
                 self.query_hosts(part, true).await
             };
-            let is_answered = match is_urgent() {
-                true => self.query_hosts(part, false).await,
-                false => unless(self.until(is_urgent), timed).await.unwrap_or(true),
+            let is_answered = if is_urgent() {
+                self.query_hosts(part, false).await
+            } else {
+                unless(self.until(is_urgent), timed).await.unwrap_or(true)
             };
             if !is_answered {
                 self.find_catalogue(part).await;

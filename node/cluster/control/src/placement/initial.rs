@@ -211,10 +211,13 @@ fn replicas(hosts: &mut [Host<'_>], copies: usize) -> Vec<ReplicaDescriptor> {
     let mut chosen: Vec<usize> = Vec::with_capacity(copies);
     while chosen.len() < copies {
         let leads = chosen.is_empty();
-        let order = |host: &Host<'_>| match leads {
-            // During cluster startup, a node that comes up slightly later still gets its share of leaders.
-            true => (host.rank.max(Rank::Joining), host.leads),
-            false => (host.rank, host.copies),
+        let order = |host: &Host<'_>| {
+            if leads {
+                // During cluster startup, a node that comes up slightly later still gets its share of leaders.
+                (host.rank.max(Rank::Joining), host.leads)
+            } else {
+                (host.rank, host.copies)
+            }
         };
         let is_free = |host: &Host<'_>| chosen.iter().all(|&at| hosts[at].zone != host.zone);
         let free = hosts.iter().enumerate().filter(|(_, host)| is_free(host));

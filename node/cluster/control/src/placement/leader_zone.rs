@@ -83,9 +83,10 @@ impl<'a> Planner<'a> {
         }
         let (node, to) = self.preferred_target(group, candidates, loads)?;
         let (partition, lost) = (group.view.id, group.view.descriptors[moved].member);
-        let step = match moved == leader {
-            true => Step::MoveLeader { partition, lost, to, interim: self.interim_leader(group, leader)? },
-            false => Step::Replace { partition, lost, to, kind: MemberKind::Storage },
+        let step = if moved == leader {
+            Step::MoveLeader { partition, lost, to, interim: self.interim_leader(group, leader)? }
+        } else {
+            Step::Replace { partition, lost, to, kind: MemberKind::Storage }
         };
         self.ledger.release(group.view.descriptors[moved].place, &weight);
         self.ledger.charge(to, &weight);

@@ -61,9 +61,10 @@ impl NodeController<'_> {
     /// # Errors
     /// It leads, but does not know the nodes yet.
     pub(crate) fn check_ready(self, term: Term) -> Result<(), ControlError> {
-        match self.reports.is_for_term(term) {
-            true => Ok(()),
-            false => Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into()),
+        if self.reports.is_for_term(term) {
+            Ok(())
+        } else {
+            Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into())
         }
     }
 

@@ -174,9 +174,10 @@ impl Reports {
     /// Records whether the catalogue lists a group's current members.
     pub(crate) fn record_group(&self, group: &GroupReport, is_listed: bool) {
         let changed = &mut self.0.borrow_mut().changed;
-        match is_listed {
-            true => drop(changed.remove(&group.partition)),
-            false => drop(changed.insert(group.partition, group.clone())),
+        if is_listed {
+            drop(changed.remove(&group.partition))
+        } else {
+            drop(changed.insert(group.partition, group.clone()))
         }
     }
 

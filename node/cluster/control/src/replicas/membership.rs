@@ -199,9 +199,10 @@ impl Exchange<'_> {
             Err(Fault { kind, message })
         };
         let Some(theirs) = self.related().filter(|theirs| theirs.own == self.peer) else {
-            return match is_invited(self.before, self.peer) {
-                true => Ok(None),
-                false => fault(FaultKind::Absent, "no longer has its replica"),
+            return if is_invited(self.before, self.peer) {
+                Ok(None)
+            } else {
+                fault(FaultKind::Absent, "no longer has its replica")
             };
         };
         let remembered = self.before.link(self.peer).map_or(0, |link| link.peer_counter);

@@ -278,9 +278,12 @@ impl IndexController<'_> {
 
     async fn has_backfilled(self, row: &PartitionRow, index: TableId) -> Result<bool, StepError> {
         let request = AskFeed { partition: row.id, generation: row.generation };
-        let call = async |at: ShardAddr| match at == self.control.own {
-            true => self.control.shard.feed_state(&request).map_err(|error| waiting(row, &error.to_string())),
-            false => self.control.members.query_feed(at, &request).await.map_err(StepError::from),
+        let call = async |at: ShardAddr| {
+            if at == self.control.own {
+                self.control.shard.feed_state(&request).map_err(|error| waiting(row, &error.to_string()))
+            } else {
+                self.control.members.query_feed(at, &request).await.map_err(StepError::from)
+            }
         };
         let feed = self.control.groups().call_leader(row, call).await?;
         Ok(feed.sent.iter().any(|sent| sent.index == index && sent.is_filled))

@@ -26,9 +26,10 @@ impl TableController<'_> {
         let nodes = self.control.registry().nodes_to_place_on().await?;
         let sized_like = base.filter(|_| table.throughput.is_none()).unwrap_or(&table);
         let count_for = |table| placement::initial_partitions(table, placement::shard_count(&nodes));
-        let count = match table.settings.warm == Rates::default() {
-            true => count_for(sized_like),
-            false => count_for(sized_like).max(count_for(&table)),
+        let count = if table.settings.warm == Rates::default() {
+            count_for(sized_like)
+        } else {
+            count_for(sized_like).max(count_for(&table))
         };
         let copysets = self.control.repair().copysets(&nodes).await?;
         let first = self.catalogue.take_ids(term, count as u64 + 1).await?;

@@ -198,11 +198,11 @@ impl StreamController<'_> {
     async fn seal(self, term: Term, remnant: &TableRow) -> Result<bool, StepError> {
         let mut deadline_ns = None;
         loop {
-            let sent =
-                match self.catalogue.partitions_of(remnant).await?.iter().any(|row| row.split.is_some()) {
-                    true => Err(StepError::Waiting("a partition is being split".to_owned())),
-                    false => self.control.tables().send_to_groups(remnant).await,
-                };
+            let sent = if self.catalogue.partitions_of(remnant).await?.iter().any(|row| row.split.is_some()) {
+                Err(StepError::Waiting("a partition is being split".to_owned()))
+            } else {
+                self.control.tables().send_to_groups(remnant).await
+            };
             let Err(error) = sent else { return Ok(true) };
             self.catalogue.check(term)?;
             if self.control.is_closing() {

@@ -60,9 +60,10 @@ impl Map {
                 let Some((route, next)) = found else { return answers[index].route = None };
                 let location = answers[index].route.get_or_insert_default();
                 let has_upper = next.is_some_and(|next| next.beginning() == ids[index].0.to_be_bytes());
-                match has_upper {
-                    true => location.upper = location.upper.take().or_else(|| bounds.pop()),
-                    false => bounds.extend(location.upper.take()),
+                if has_upper {
+                    location.upper = location.upper.take().or_else(|| bounds.pop());
+                } else {
+                    bounds.extend(location.upper.take())
                 }
                 read_location(route, next, location);
                 for place in location.copies.iter().chain(&location.logs) {

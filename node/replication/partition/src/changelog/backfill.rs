@@ -87,9 +87,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         let (mut extra, mut entry_bytes) = (ExtraRows::default(), 0);
         for (key, read) in rows {
             self.partition.hub.runtime.yield_if_due().await;
-            let image = match careless {
-                true => Some(read),
-                false => self.partition.newest(&key).await.map_err(WriteError::from_read)?.image,
+            let image = if careless {
+                Some(read)
+            } else {
+                self.partition.newest(&key).await.map_err(WriteError::from_read)?.image
             };
             let (Some(image), task) = (image, self.work.newest()) else { continue };
             let table = task.as_deref().map(|task| &task.table);
@@ -129,9 +130,10 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             None => (system.begin().to_vec(), system.end().to_vec()),
         };
         let is_before = from < &begin[..];
-        let (lower, upper) = match is_before {
-            true => (from, Some(&begin[..])),
-            false => (from.max(&end), self.partition.row.upper.as_deref()),
+        let (lower, upper) = if is_before {
+            (from, Some(&begin[..]))
+        } else {
+            (from.max(&end), self.partition.row.upper.as_deref())
         };
         if upper.is_some_and(|upper| lower >= upper) {
             // The partition was split, and the right child continues.

@@ -66,9 +66,10 @@ pub(crate) fn system_put(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Time
 /// An item's sort key value in a local index; `None` if it is not indexed.
 fn sort_value(index: &LocalIndex, item: &Item<'_>) -> Result<Option<KeyValue>, IndexFault> {
     let value = index.sort.indexed_value(&index.name, item)?;
-    match value.as_ref().is_some_and(|value| value.size_bytes() > SORT_KEY_BYTES_MAX) {
-        true => Err(IndexFault::Long { index: index.name.clone(), is_sort: true }),
-        false => Ok(value),
+    if value.as_ref().is_some_and(|value| value.size_bytes() > SORT_KEY_BYTES_MAX) {
+        Err(IndexFault::Long { index: index.name.clone(), is_sort: true })
+    } else {
+        Ok(value)
     }
 }
 

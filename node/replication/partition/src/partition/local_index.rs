@@ -27,14 +27,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         strong: bool,
     ) -> Result<Page, ReadError> {
         self.count_request();
-        let term = match strong {
-            true => Some(self.readable().await?),
-            false => self.has_content().map(|()| None)?,
-        };
-        let page = match whole {
-            true => self.full_items(index, asked).await?,
-            false => self.page(asked, index).await?,
-        };
+        let term = if strong { Some(self.readable().await?) } else { self.has_content().map(|()| None)? };
+        let page = if whole { self.full_items(index, asked).await? } else { self.page(asked, index).await? };
         if let Some(term) = term {
             self.still_readable(term).await?;
         }

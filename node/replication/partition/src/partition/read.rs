@@ -181,9 +181,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         is_consistent: bool,
         read: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        let may_serve = match is_consistent {
-            true => self.serves(),
-            false => self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED),
+        let may_serve = if is_consistent {
+            self.serves()
+        } else {
+            self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED)
         };
         if may_serve && self.serves_key(key) && self.global().check_readable().is_ok() {
             let read_cheap = |item: Option<&[u8]>| (!Cost::of_read(item).needs_turn()).then(|| read(item));

@@ -166,9 +166,10 @@ impl Subrange {
     /// Advances past a row, for a reader of this index.
     fn advance(&mut self, row: &[u8], index: u8, reverse: bool) {
         let next = seek_key(row, index, reverse);
-        match reverse {
-            false => self.lower = next.unwrap_or_else(|| [row, &[0]].concat()),
-            true => self.upper = Some(next.unwrap_or_else(|| row.to_vec())),
+        if reverse {
+            self.upper = Some(next.unwrap_or_else(|| row.to_vec()));
+        } else {
+            self.lower = next.unwrap_or_else(|| [row, &[0]].concat());
         }
     }
 }

@@ -217,9 +217,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             }
             // The newest image may not be chosen yet. Building on it is safe, because a later slot is chosen only with
             // all earlier ones.
-            let before = match reads {
-                true => self.newest(key).await.map_err(WriteError::from_read)?,
-                false => LatestImage::default(),
+            let before = if reads {
+                self.newest(key).await.map_err(WriteError::from_read)?
+            } else {
+                LatestImage::default()
             };
             if !self.hub.holds(options.condition, before.image.as_deref()).await? {
                 drop(latch);

@@ -77,10 +77,11 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
             let state = group.meta.without_sessions().encode(&membership);
             SnapshotEnd { timestamp: Timestamp(0), state }
         });
-        let durable = match is_log_replica {
-            true => self.engine().begin(self.id(), position(base), end.timestamp, &end.state)?,
+        let durable = if is_log_replica {
+            self.engine().begin(self.id(), position(base), end.timestamp, &end.state)?
+        } else {
             // A checkpoint has already persisted it.
-            false => self.engine().already_durable(),
+            self.engine().already_durable()
         };
         if let Some((membership, meta)) = Metadata::decode(&end.state) {
             group.places.learn_all(self.hub(), &membership);

@@ -91,9 +91,10 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         // A new log replica has no use for what is chosen, even if that is in memory.
         let is_new = after == Slot(0) && group.replica.leads_log_replica(to);
         let Some(begins) = self.engine().position(id, after).filter(|_| !is_new) else {
-            match is_new || group.replica.may_skip(to) || !self.may_read_back(group, to, after) {
-                true => self.trimmed(group, to, after, out),
-                false => self.read_back(group, to, after),
+            if is_new || group.replica.may_skip(to) || !self.may_read_back(group, to, after) {
+                self.trimmed(group, to, after, out)
+            } else {
+                self.read_back(group, to, after)
             }
             return;
         };

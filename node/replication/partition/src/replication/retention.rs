@@ -129,10 +129,7 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         let mut group = self.group.borrow_mut();
         if upto > group.retained.upto {
             group.retained.upto = upto;
-            match group.is_log_replica() {
-                true => self.trim_log(&mut group),
-                false => self.keep_back(&mut group),
-            }
+            if group.is_log_replica() { self.trim_log(&mut group) } else { self.keep_back(&mut group) }
         }
     }
 
@@ -164,9 +161,10 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
 
     /// The chosen entry after which this log can serve others, and the membership as of it.
     pub(super) fn log_start(self, group: &Group) -> (Anchor, Configuration) {
-        match group.is_log_replica() {
-            true => (anchor(self.engine().applied(self.id())), group.retained.members.configuration),
-            false => (group.replica.chosen(), *group.replica.configuration()),
+        if group.is_log_replica() {
+            (anchor(self.engine().applied(self.id())), group.retained.members.configuration)
+        } else {
+            (group.replica.chosen(), *group.replica.configuration())
         }
     }
 

@@ -158,9 +158,10 @@ impl<D: Disk, R: Runtime> Repair<'_, D, R> {
         let group = self.group.borrow();
         let (own, now) = (group.replica.member().id, self.hub().now());
         let is_whole = |&id: &MemberId| id != own && !group.places.is_damaged(id, now);
-        match group.leads() {
-            true => !self.intact_members(&group).is_empty(),
-            false => group.replica.configuration().ids().iter().any(is_whole),
+        if group.leads() {
+            !self.intact_members(&group).is_empty()
+        } else {
+            group.replica.configuration().ids().iter().any(is_whole)
         }
     }
 }

@@ -51,9 +51,10 @@ impl EvictedTokens {
             let known = self.sessions.entry(session).or_default();
             *known = (known.0.max(lowest), written_ns);
         }
-        match Marker::is_sequence(sequence) {
-            true => self.markers.insert(session, written_ns),
-            false => self.writes.insert(RequestToken { session, sequence, lowest: 0 }.id(), written_ns),
+        if Marker::is_sequence(sequence) {
+            self.markers.insert(session, written_ns)
+        } else {
+            self.writes.insert(RequestToken { session, sequence, lowest: 0 }.id(), written_ns)
         }
     }
 

@@ -83,9 +83,10 @@ impl TransferPacer {
         let cost_ns = (bytes * 1_000_000_000).checked_div(bytes_per_second).unwrap_or(0);
         let at_ns = self.next_ns.get().max(now_ns.saturating_sub(BURST_NS)) + cost_ns;
         self.next_ns.set(at_ns);
-        match at_ns > now_ns {
-            true => runtime.sleep(Duration::from_nanos(at_ns - now_ns)).await,
-            false => runtime.yield_if_due().await,
+        if at_ns > now_ns {
+            runtime.sleep(Duration::from_nanos(at_ns - now_ns)).await
+        } else {
+            runtime.yield_if_due().await
         }
     }
 

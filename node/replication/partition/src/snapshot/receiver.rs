@@ -262,9 +262,10 @@ impl<D: Disk, R: Runtime> SnapshotReceiver<'_, D, R> {
     /// Whether a snapshot as of `base` is still useful.
     fn is_needed(self, base: Anchor) -> bool {
         let group = self.partition.group.borrow();
-        let is_ahead = match self.partition.lifecycle.is_suspended() {
-            true => base.slot >= self.partition.applied(),
-            false => base.slot > group.replica.chosen().slot && base.slot > self.partition.applied(),
+        let is_ahead = if self.partition.lifecycle.is_suspended() {
+            base.slot >= self.partition.applied()
+        } else {
+            base.slot > group.replica.chosen().slot && base.slot > self.partition.applied()
         };
         is_ahead && !group.leads() && !self.partition.lifecycle.is_over()
     }

@@ -53,9 +53,8 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
     /// Whether all members are known to support split entries.
     pub fn reads_splits(self) -> bool {
         let (own, outbox) = (self.hub().config.place, &self.hub().config.outbox);
-        let reads = |&place: &ShardAddr| match place == own {
-            true => self.engine().log_version() >= SPLITS_FROM,
-            false => outbox.reads_splits(place),
+        let reads = |&place: &ShardAddr| {
+            if place == own { self.engine().log_version() >= SPLITS_FROM } else { outbox.reads_splits(place) }
         };
         self.partition.redirect().members.places.iter().all(reads)
     }

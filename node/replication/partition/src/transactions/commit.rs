@@ -60,9 +60,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             // Another caller may have finished it meanwhile.
             let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
             let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
-            match commits {
-                true => self.write_prepared(transaction, items, decided, term).await?,
-                false => self.drop_prepared(transaction, items, term)?,
+            if commits {
+                self.write_prepared(transaction, items, decided, term).await?
+            } else {
+                self.drop_prepared(transaction, items, term)?
             }
         }
         if !is_known && self.mutant_enabled(mutants::NOTHING_PREPARED_UNSURE) {
@@ -126,9 +127,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             batch.keys.push(key);
             batch.bytes += bytes;
         }
-        match batch.keys.is_empty() {
-            true => Ok(()),
-            false => self.commit_batch(transaction, batch, decided, term).await,
+        if batch.keys.is_empty() {
+            Ok(())
+        } else {
+            self.commit_batch(transaction, batch, decided, term).await
         }
     }
 

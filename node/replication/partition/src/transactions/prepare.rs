@@ -163,9 +163,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             evaluated.push(self.evaluate(key, action, newest).await?);
         }
         let has_fault = evaluated.iter().any(|one| one.fault != FaultKind::None);
-        let rows = match asked.is_alone || has_fault {
-            true => Vec::new(),
-            false => self.prepared_rows(asked, keys, &evaluated).await,
+        let rows = if asked.is_alone || has_fault {
+            Vec::new()
+        } else {
+            self.prepared_rows(asked, keys, &evaluated).await
         };
         if asked.is_alone && !has_fault {
             self.hub().take_turn(Cost::of_all(evaluated.iter().filter_map(|one| one.item.as_deref()))).await;
@@ -189,9 +190,10 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         self.engine().admits_new_write(self.id())?;
         let has_indexes = self.partition.work.newest().is_some_and(|task| task.has_indexes());
         let results = results(&asked.actions, &evaluated, has_indexes);
-        match asked.is_alone {
-            true => self.commit_one_phase(asked, keys, evaluated, results, term),
-            false => self.store_prepared(asked, keys, &evaluated, rows, results, term),
+        if asked.is_alone {
+            self.commit_one_phase(asked, keys, evaluated, results, term)
+        } else {
+            self.store_prepared(asked, keys, &evaluated, rows, results, term)
         }
     }
 
@@ -209,9 +211,12 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         let Some(first) = first else { return Ok(None) };
         let name = Rc::from(self.token_row_key(first, token));
         let known = self.partition.newest(&name).await.map_err(WriteError::from_read)?.image;
-        Ok(known.map(|known| match known[HEADER_BYTES..] == hash.to_le_bytes() {
-            true => PrepareOutcome::Before,
-            false => PrepareOutcome::OtherRequest,
+        Ok(known.map(|known| {
+            if known[HEADER_BYTES..] == hash.to_le_bytes() {
+                PrepareOutcome::Before
+            } else {
+                PrepareOutcome::OtherRequest
+            }
         }))
     }
 

@@ -115,9 +115,12 @@ impl<D: Disk, R: Runtime> Flush<'_, D, R> {
             }
             let (queue, mut all) = (self.pages.background(), KeyRange { lower: Vec::new(), upper: None });
             let is_done = queue.run_as(IoClass::Fold, self.step(stack, job, &mut all, passed)).await?;
-            self.pages.count(|counts| match job.is_fold {
-                true => counts.folds += u64::from(is_done),
-                false => counts.compactions += u64::from(is_done),
+            self.pages.count(|counts| {
+                if job.is_fold {
+                    counts.folds += u64::from(is_done);
+                } else {
+                    counts.compactions += u64::from(is_done);
+                }
             });
         }
         Ok(())

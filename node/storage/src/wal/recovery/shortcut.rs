@@ -101,9 +101,10 @@ impl<D: Disk, R: Runtime> Recovery<D, R> {
             let probe = self.reader.piece(file, 0, bytes.min(self.segment_bytes as usize)).await?;
             let mut claims =
                 probe.chunks(BLOCK_BYTES).filter_map(|block| frame::claim(block, STORED_FRAME_BYTES_MAX));
-            let is_suspect = match probe.chunks(BLOCK_BYTES).all(|block| block == [0; BLOCK_BYTES]) {
-                true => std::mem::take(&mut is_full),
-                false => frame::claim(&probe[..BLOCK_BYTES], STORED_FRAME_BYTES_MAX).is_none(),
+            let is_suspect = if probe.chunks(BLOCK_BYTES).all(|block| block == [0; BLOCK_BYTES]) {
+                std::mem::take(&mut is_full)
+            } else {
+                frame::claim(&probe[..BLOCK_BYTES], STORED_FRAME_BYTES_MAX).is_none()
             };
             if is_suspect || claims.any(|claim| claim.sequence >= end.sequence) {
                 newer.push(file);

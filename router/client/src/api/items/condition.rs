@@ -151,11 +151,10 @@ impl AttributePath {
     /// It has the type of this name: `S`, `N`, `B`, `BOOL`, `NULL`, `M`, `L`, `SS`, `NS` or `BS`.
     pub fn has_type(self, name: &str) -> Condition {
         const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "SS", "NS", "BS"];
-        match TYPES.contains(&name) {
-            true => self.tested(name, Test::Type),
-            false => {
-                self.invalid(ItemFault::new(format!("{name:?} is not one of the types {}", TYPES.join(", "))))
-            }
+        if TYPES.contains(&name) {
+            self.tested(name, Test::Type)
+        } else {
+            self.invalid(ItemFault::new(format!("{name:?} is not one of the types {}", TYPES.join(", "))))
         }
     }
 

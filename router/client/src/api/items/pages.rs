@@ -254,9 +254,10 @@ impl Pages {
         }
         let page = self.fetch(select.hint()).await?;
         let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
-        let last = match page.len() > limit {
-            true => page.received_rows().nth(limit - 1).map(|(key, _)| key),
-            false => page.last_key().filter(|_| page.more),
+        let last = if page.len() > limit {
+            page.received_rows().nth(limit - 1).map(|(key, _)| key)
+        } else {
+            page.last_key().filter(|_| page.more)
         };
         let after = last.map(|key| PageKey::new(self.scope(), key));
         let mut items = Vec::with_capacity(page.len().min(limit));

@@ -124,13 +124,14 @@ pub fn typed(name: &str, definitions: &[Definition]) -> Option<KeyAttribute> {
 /// The attributes of a key schema with their types.
 fn defined(elements: &[Element], definitions: &[Definition]) -> Result<Vec<KeyAttribute>, ApiError> {
     let found = elements.iter().map(|element| typed(element.name(), definitions)).collect::<Option<Vec<_>>>();
-    found.ok_or_else(|| match definitions.len() < elements.len() {
-        true => ApiError::validation(NO_DEFINITION),
-        false => ApiError::invalid_values(format_args!(
+    found.ok_or_else(|| if definitions.len() < elements.len() {
+        ApiError::validation(NO_DEFINITION)
+    } else {
+        ApiError::invalid_values(format_args!(
             "Some index key attributes are not defined in AttributeDefinitions. Keys: [{}], AttributeDefinitions: [{}]",
             listed(elements.iter().map(Element::name)),
             listed(definitions.iter().map(Definition::name))
-        )),
+        ))
     })
 }
 
@@ -243,14 +244,15 @@ pub fn check_used<'a>(
     if definitions.len() == used.len() {
         return Ok(());
     }
-    Err(match has_indexes {
-        false => ApiError::invalid_values(
-            "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
-        ),
-        true => ApiError::invalid_values(format_args!(
+    Err(if has_indexes {
+        ApiError::invalid_values(format_args!(
             "Some AttributeDefinitions are not used. AttributeDefinitions: [{}], keys used: [{}]",
             listed(definitions.iter().map(Definition::name)),
             used.join(", ")
-        )),
+        ))
+    } else {
+        ApiError::invalid_values(
+            "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
+        )
     })
 }

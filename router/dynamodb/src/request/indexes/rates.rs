@@ -29,9 +29,10 @@ impl IndexRates {
             ApiError::validation(error.message.replace("for table", &format!("for index {index}")))
         };
         let is_limited = hidden.is_some_and(|row| row.settings.on_demand_max != Rates::default());
-        let on_demand_max = match self.on_demand.is_limit() || (is_limited && throughput.is_none()) {
-            true => self.on_demand.for_update(throughput.is_some()).map_err(of_index)?,
-            false => Rates::default(),
+        let on_demand_max = if self.on_demand.is_limit() || (is_limited && throughput.is_none()) {
+            self.on_demand.for_update(throughput.is_some()).map_err(of_index)?
+        } else {
+            Rates::default()
         };
         let current = hidden.map_or(throughput.unwrap_or(WARM_ON_DEMAND), TableRow::warm);
         let is_raised = current.read_units > WARM_ON_DEMAND.read_units

@@ -32,9 +32,8 @@ const ALL: &str = r#"{"ProjectionType":"ALL"}"#;
 
 /// Parses a request for an on-demand table with this key and these indexes in JSON.
 fn create(key: &str, defined: &str, local: &[String], global: &[String]) -> Result<CreateTable, String> {
-    let list = |name: &str, list: &[String]| match list.is_empty() {
-        true => String::new(),
-        false => format!(r#","{name}":[{}]"#, list.join(",")),
+    let list = |name: &str, list: &[String]| {
+        if list.is_empty() { String::new() } else { format!(r#","{name}":[{}]"#, list.join(",")) }
     };
     let body = format!(
         r#"{{"TableName":"abc","BillingMode":"PAY_PER_REQUEST","KeySchema":{},"AttributeDefinitions":{}{}{}}}"#,

@@ -230,10 +230,7 @@ impl Changed<'_> {
     /// Checks that no other index is being created or deleted.
     fn check_idle(&self, except: Option<&GlobalIndex>) -> Result<(), ApiError> {
         let is_busy = |index: &GlobalIndex| index.status != IndexStatus::Active && Some(index) != except;
-        match self.row.duties.global.iter().any(is_busy) {
-            true => Err(index_in_flight()),
-            false => Ok(()),
-        }
+        if self.row.duties.global.iter().any(is_busy) { Err(index_in_flight()) } else { Ok(()) }
     }
 
     /// Checks that the table can have one more index, and that it can be this one.

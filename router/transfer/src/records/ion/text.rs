@@ -40,9 +40,10 @@ impl TextStream {
                 (self.line, self.indent) = (self.text.line(), self.text.column());
             }
             if !has_value {
-                match std::mem::take(&mut self.in_list) {
-                    true => break Err(Unreadable::Unclosed.to_string()),
-                    false => return Ok(None),
+                if std::mem::take(&mut self.in_list) {
+                    break Err(Unreadable::Unclosed.to_string());
+                } else {
+                    return Ok(None);
                 }
             }
             let value = match self.scan()? {

@@ -24,9 +24,10 @@ pub async fn run(mut random: Random, is_long: bool) {
     let mut first = Cluster::start(binary::evenkeel(), directories[0].path(), configure).await;
     let mut second = Cluster::start(binary::evenkeel(), directories[1].path(), configure).await;
     pair(&[(REGIONS[0], &first.data), (REGIONS[1], &second.data)]).await;
-    let tables = match is_long {
-        true => tables(&mut random, false)[..2].to_vec(),
-        false => vec![Table { name: long_name("replicated"), ..Table::default() }],
+    let tables = if is_long {
+        tables(&mut random, false)[..2].to_vec()
+    } else {
+        vec![Table { name: long_name("replicated"), ..Table::default() }]
     };
     for table in &tables {
         call(&first, "CreateTable", table.definition()).await;

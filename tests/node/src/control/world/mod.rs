@@ -53,9 +53,10 @@ pub struct Groups {
 
 impl Node {
     fn shard(&self, at: ShardAddr) -> Result<&Rc<TestShard>, CallError> {
-        match self.is_away.get() {
-            true => Err(CallError::Unreachable { place: at, reason: "it is away".to_owned() }),
-            false => Ok(&self.shards[usize::from(at.shard.0)]),
+        if self.is_away.get() {
+            Err(CallError::Unreachable { place: at, reason: "it is away".to_owned() })
+        } else {
+            Ok(&self.shards[usize::from(at.shard.0)])
         }
     }
 

@@ -127,9 +127,12 @@ fn a_remote_row_waits_for_a_transaction() {
         prepare(partition, 1, Change::Put(&item("local")), false).await.unwrap();
         let future = partition.wall_ns() + HOUR_NS;
         let early = merge(partition, 1, future, None).await;
-        let step = async |commits: bool| match commits {
-            true => commit(partition, 1).await,
-            false => assert!(merge(partition, 1, future, None).await.is_ok()),
+        let step = async |commits: bool| {
+            if commits {
+                commit(partition, 1).await
+            } else {
+                assert!(merge(partition, 1, future, None).await.is_ok());
+            }
         };
         evenkeel_host::join::at_most(2, [step(false), step(true)]).await;
         matches!(early, Err(MergeError::Write(WriteError::Conflict))) && read(partition, 1).await.is_none()

@@ -222,9 +222,10 @@ impl World {
                 for (lost, to) in relocation.moves() {
                     let group = self.view.groups.iter().find(|group| group.id == partition).unwrap();
                     let interim = group.descriptors.iter().find(|other| other.member != lost).unwrap().member;
-                    self.execute(&match group.leader == Some(lost) {
-                        true => Step::MoveLeader { partition, lost, to, interim },
-                        false => Step::Replace { partition, lost, to, kind: MemberKind::Storage },
+                    self.execute(&if group.leader == Some(lost) {
+                        Step::MoveLeader { partition, lost, to, interim }
+                    } else {
+                        Step::Replace { partition, lost, to, kind: MemberKind::Storage }
                     });
                 }
                 return;

@@ -177,9 +177,10 @@ impl World {
     }
 
     pub fn delete(&self, at: &str, region: &str) -> Result<(), ControlError> {
-        match at == region {
-            true => self.run(self.control(at).delete_table(TABLE, TIMEOUT)).map(drop),
-            false => self.change(at, ReplicaChange::Delete(region.to_owned())),
+        if at == region {
+            self.run(self.control(at).delete_table(TABLE, TIMEOUT)).map(drop)
+        } else {
+            self.change(at, ReplicaChange::Delete(region.to_owned()))
         }
     }
 
