@@ -120,7 +120,6 @@ pub struct Resource {
 /// One request, or several alike.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[expect(missing_docs, reason = "docs/security.md#audit-log describes the fields")]
 pub struct Event {
     pub event_time: String,
     pub event_source: Source,

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 /// Why a key cannot be read, wrapped, unwrapped or stored. No message contains key material.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum KeyError {
     #[error("{key}: {reason}")]
     Setting { key: &'static str, reason: &'static str },

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 /// Why the data directories cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum StoreError {
     #[error("{path}: {source}")]
     File { path: PathBuf, source: io::Error },
