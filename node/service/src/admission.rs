@@ -36,7 +36,6 @@ impl RequestCharge {
     }
 }
 
-/// A shard's admission control.
 pub struct Admission<D: Disk, R: Runtime> {
     pub(crate) context: Rc<ShardContext<D, R>>,
     /// The load of its partitions.

@@ -25,7 +25,6 @@ use std::time::Duration;
 /// A node's handle to its archive.
 #[derive(Clone)]
 pub struct Archive {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The client of the object store.
     pub store_proxy: StoreProxy,
@@ -61,7 +60,6 @@ impl NoArchive {
     }
 }
 
-/// A shard's archiving state.
 pub struct ShardArchive<D: Disk, R: Runtime> {
     parts: Option<Parts<D, R>>,
     archiver: RefCell<Option<Rc<Archiver<D, R>>>>,
@@ -141,7 +139,6 @@ impl<D: Disk, R: Runtime> ShardArchive<D, R> {
         self.archiver.replace(Some(archiver));
     }
 
-    /// The archiver.
     pub fn archiver(&self) -> Result<Rc<Archiver<D, R>>, NoArchive> {
         let none = if self.parts.is_some() { NoArchive::NotYet } else { NoArchive::Never };
         self.archiver.borrow().clone().ok_or(none)

@@ -32,7 +32,6 @@ use std::time::Duration;
 /// Interval between headroom and usage reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Interval between meter ticks.
 const METERS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between rounds of [`Service::run`].

@@ -51,7 +51,6 @@ pub(crate) trait Dispatcher {
 
 /// A shard's identity, replicas and connections.
 pub struct ShardContext<D: Disk, R: Runtime> {
-    /// Its position in the cluster.
     pub identity: Identity,
     /// What it shares with the node's other shards.
     pub node: NodeState,
@@ -61,9 +60,7 @@ pub struct ShardContext<D: Disk, R: Runtime> {
     pub archive: Rc<ShardArchive<D, R>>,
     /// Its RPC client for replicas on any shard.
     pub members: Rc<dyn Members>,
-    /// Its request counters.
     pub counts: RequestCounts,
-    /// The executor of its tasks.
     pub runtime: R,
     pub(crate) transport: Rc<dyn Transport>,
     pub(crate) directory: DirectoryCache,

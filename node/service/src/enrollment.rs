@@ -22,7 +22,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// The pause between attempts.
 pub const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// A shard turns to the seeds after this time without a heartbeat response. It is longer than an election.
 const LOST_AFTER: Duration = Duration::from_secs(3);
@@ -37,7 +36,6 @@ pub type Resolving<'a> = Pin<Box<dyn Future<Output = Vec<Result<SocketAddr, Stri
 
 /// Reaches nodes by their addresses alone.
 pub trait Seeds {
-    /// The cluster.
     fn cluster(&self) -> ClusterId;
 
     /// The addresses of all seeds, and an error for each name that has none.

@@ -13,7 +13,6 @@ impl NodeHeadroom {
         NodeHeadroom((0..cores).map(|_| AtomicU8::new(Headroom::Plenty as u8)).collect())
     }
 
-    /// Records a core's headroom.
     pub fn set(&self, core: usize, room: Headroom) {
         self.0[core].store(room as u8, Ordering::Relaxed);
     }

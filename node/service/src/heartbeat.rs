@@ -109,7 +109,6 @@ impl<D: Disk, R: Runtime> Heartbeats<D, R> {
         Self { monitor: RefCell::new(monitor), acknowledged_ns: Cell::default(), context, control }
     }
 
-    /// The current health of this shard.
     pub fn health(&self) -> Rc<Sample> {
         self.monitor.borrow_mut().sample(&self.context.shard, self.context.runtime.now_ns())
     }

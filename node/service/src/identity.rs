@@ -14,7 +14,6 @@ pub const CATALOGUE_GENERATION: Generation = Generation(1);
 
 /// A shard's position in its cluster.
 pub struct Identity {
-    /// The cluster.
     pub cluster: ClusterId,
     /// This shard.
     pub place: ShardAddr,

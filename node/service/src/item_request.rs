@@ -68,17 +68,17 @@ impl<'a> WriteRequest<'a> {
         let (partition, generation, key, options, change) = match Kind::from_number(frame.header.kind) {
             Some(Kind::Put) => {
                 let put = decode::<Put>(frame)?;
-                (&put.partition, &put.generation, &put.key, &put.terms, Change::Put(&put.item))
+                (&put.partition, &put.generation, &put.key, &put.options, Change::Put(&put.item))
             }
             Some(Kind::Delete) => {
                 let delete = decode::<Delete>(frame)?;
-                (&delete.partition, &delete.generation, &delete.key, &delete.terms, Change::Delete)
+                (&delete.partition, &delete.generation, &delete.key, &delete.options, Change::Delete)
             }
             _ => {
                 let update = decode::<Update>(frame)?;
                 let program = UpdateView::check(&update.program).map_err(bad_program)?;
                 let change = Change::Update { program, key_item: &update.key_item };
-                (&update.partition, &update.generation, &update.key, &update.terms, change)
+                (&update.partition, &update.generation, &update.key, &update.options, change)
             }
         };
         if PartitionId::from(partition) == PartitionId::CATALOGUE {
@@ -164,7 +164,6 @@ impl SizesWanted {
         })
     }
 
-    /// Encodes a write's response.
     pub fn reply(self, header: &FrameHeader, outcome: &Outcome) -> Bytes {
         match outcome {
             Outcome::Written(done) => self.with_response(done, |written| reply(header, written)),
@@ -197,10 +196,10 @@ mod tests {
         FrameHeader { kind: 0, request_id: 5, timeout_us: 0, body_bytes: 0, checksum: 0 };
 
     /// The old and new item sizes in a response. Full items in this test have one byte.
-    fn reported(outcome: &Outcome, terms: &WriteOptions<'_>, tells_sizes: bool) -> [Option<u64>; 2] {
+    fn reported(outcome: &Outcome, options: &WriteOptions<'_>, reports_sizes: bool) -> [Option<u64>; 2] {
         let session = Session::new(Default::default());
-        session.version.set(SIZES_SINCE_VERSION - u16::from(!tells_sizes));
-        let frame = frame::open(SizesWanted::new(&session, terms).reply(&HEADER, outcome)).unwrap();
+        session.version.set(SIZES_SINCE_VERSION - u16::from(!reports_sizes));
+        let frame = frame::open(SizesWanted::new(&session, options).reply(&HEADER, outcome)).unwrap();
         match decode::<Written>(&frame) {
             Ok(written) => {
                 [&written.old, &written.new].map(|item| item.as_ref().map(|item| stored_item_bytes(item)))

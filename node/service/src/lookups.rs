@@ -31,9 +31,9 @@ pub(crate) fn look_up_inline<R: Runtime>(
     map_updater.read(|map| {
         let response = BUFFERS.with_borrow_mut(|buffers| map.look_up_in(lookups, buffers));
         if lookups.knows(frame, &response) {
-            channel.reply(&frame.header, &RoutesUnchanged {})
+            channel.reply(&frame.header, &RoutesUnchanged {});
         } else {
-            channel.reply(&frame.header, &response)
+            channel.reply(&frame.header, &response);
         }
         BUFFERS.with_borrow_mut(|buffers| buffers.recycle(response));
     });

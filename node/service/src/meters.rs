@@ -37,7 +37,6 @@ const SPLIT_REQUESTS_MAX: usize = 16;
 const TRACKED_PARTITIONS_MAX: usize = 32;
 /// Meters processed before yielding the core.
 const METERS_PER_YIELD: usize = 64;
-/// Pause between such batches.
 const YIELD_PAUSE: Duration = Duration::from_micros(20);
 
 /// A partition with its meter.
@@ -101,7 +100,6 @@ impl Drop for Charge {
 }
 
 impl<R: Runtime> Meters<R> {
-    /// Starts with no meters.
     pub fn new(runtime: R, live: Arc<LiveSettings>, rooms: Arc<NodeHeadroom>, core: usize) -> Meters<R> {
         let (partitions, awake, asleep, turn, tracked, busy, refused, large) = Default::default();
         let cap = Cell::new(Units::whole(live.partition_units().into()));

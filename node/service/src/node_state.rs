@@ -18,7 +18,6 @@ pub struct NodeState {
     pub incarnation: u64,
     /// The build metadata of the running binary's version, if it has any.
     pub build: Option<String>,
-    /// The node's name, if it has one.
     pub name: Option<String>,
     /// The initial members that `evenkeel bootstrap` chose, if this node is one.
     pub initial_members: Vec<evenkeel_wire::message::NamedNode>,

@@ -9,6 +9,7 @@ use crate::session::Session;
 use evenkeel_policy::StoredPolicy;
 use evenkeel_wire::RefusalCode;
 use evenkeel_wire::frame::POLICIES_SINCE_VERSION;
+use evenkeel_wire::refusal::phrase;
 use std::sync::Arc;
 
 /// A shard's sessions of such routers. Each holds a reference.
@@ -25,7 +26,10 @@ impl OldRouters {
         if !self.are_connected() || StoredPolicy::decode(value).is_none_or(|stored| !stored.is_enforced) {
             return Ok(());
         }
-        let text = "a router of an earlier release is connected and would ignore this policy; upgrade all routers first";
+        let text = format!(
+            "a router of an earlier release is connected and would ignore this policy; {} first",
+            phrase::OLD_ROUTER
+        );
         Err(Rejection::new(RefusalCode::Invalid, text))
     }
 

@@ -38,10 +38,10 @@ impl<D: Disk, R: Runtime> QuotaServer<D, R> {
             (*known, *global_admission) = (Some(term), GlobalAdmission::new(now_us));
         }
         let (map_updater, now_ms) = (self.maps.map_updater(), self.context.runtime.wall_ns() / 1_000_000);
-        let limited_us = |told: &TableUse| {
+        let limited_us = |usage: &TableUse| {
             let made_ms =
-                map_updater.as_ref().and_then(|map_updater| map_updater.read(|map| map.made_ms(told.table)));
-            1000 * limited_ms(made_ms, told.version, now_ms)
+                map_updater.as_ref().and_then(|map_updater| map_updater.read(|map| map.made_ms(usage.table)));
+            1000 * limited_ms(made_ms, usage.version, now_ms)
         };
         Ok(reply(&frame.header, &global_admission.grant(&request, limited_us, now_us)))
     }

@@ -76,25 +76,21 @@ impl RequestCounts {
         }
     }
 
-    /// A request ends.
     #[inline]
     pub fn end(&self) {
         self.in_flight.set(self.in_flight.get() - 1);
     }
 
-    /// A request was refused.
     pub fn refused(&self, kind: Option<Kind>) {
         if let Some(index) = kind.and_then(index) {
             add(&self.refused[index]);
         }
     }
 
-    /// A connection was opened.
     pub fn opened(&self) {
         add(&self.connections);
     }
 
-    /// A connection was closed.
     pub fn closed(&self) {
         self.connections.set(self.connections.get() - 1);
     }
@@ -125,7 +121,6 @@ impl RequestCounts {
         self.unknown.get()
     }
 
-    /// Requests in flight.
     pub fn in_flight(&self) -> u64 {
         self.in_flight.get()
     }

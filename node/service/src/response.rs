@@ -15,7 +15,6 @@ pub type Response = Result<Bytes, Rejection>;
 
 /// Why a request was not executed.
 pub enum Rejection {
-    /// An error.
     Refusal(Refusal),
     /// A redirect to another member.
     Elsewhere(Box<evenkeel_partition::Redirect>),
@@ -30,7 +29,6 @@ impl From<Refusal> for Rejection {
 }
 
 impl Rejection {
-    /// A refusal of this code.
     pub fn new(code: RefusalCode, message: impl Into<String>) -> Rejection {
         Rejection::Refusal(Refusal::new(code, message))
     }

@@ -36,21 +36,15 @@ const DRAIN_POLL: Duration = Duration::from_millis(1);
 
 /// One shard's components. It only dispatches requests to them, and starts and stops them.
 pub struct Service<D: Disk, R: Runtime> {
-    /// What the components share.
     pub context: Rc<ShardContext<D, R>>,
-    /// The control plane.
     pub control: Rc<ControlHost<D, R>>,
-    /// Admission control.
     pub admission: Rc<Admission<D, R>>,
-    /// The audit log.
     pub auditor: Rc<Auditor<D, R>>,
     /// Calls between regions.
     pub gateway: Rc<Gateway<D, R>>,
     /// Route look-ups.
     pub maps: Rc<MapServer<D, R>>,
-    /// Health reports.
     pub heartbeats: Heartbeats<D, R>,
-    /// Monitoring samples.
     pub samples: SampleStore<D, R>,
     /// Counters of the index, TTL and transaction workers.
     pub changes: Rc<Counts>,

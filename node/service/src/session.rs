@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use evenkeel_model::{ClusterId, NodeId};
 use evenkeel_wire::frame::{COMPACT_ITEMS_SINCE_VERSION, common_version, versions};
 use evenkeel_wire::message::Hello;
+use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::{
     Frame, FrameHeader, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RefusalCode, decode,
     encode_into, encode_with,
@@ -17,11 +18,9 @@ use std::sync::Arc;
 /// What a peer's certificate proves. It may have several roles.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Principal {
-    /// It is a storage node.
     pub is_node: bool,
     /// It is a router, which enforces table throughput itself.
     pub is_router: bool,
-    /// It is an administrator.
     pub is_admin: bool,
     /// It is a dedicated metadata server.
     pub is_metadata: bool,
@@ -37,7 +36,6 @@ impl Principal {
         self.is_node && self.node.is_some_and(|named| named == node || named == NodeId(0))
     }
 
-    /// A storage node.
     pub fn node(node: NodeId) -> Principal {
         Principal { is_node: true, node: Some(node), ..Principal::default() }
     }
@@ -45,7 +43,6 @@ impl Principal {
 
 /// The stream on which requests arrive and their responses leave. Responses to a peer that is gone are dropped.
 pub trait Channel {
-    /// The session of its connection.
     fn session(&self) -> &Session;
 
     /// Sends an encoded response.
@@ -107,7 +104,6 @@ impl Session {
         Session { user, address: address.into(), ..self }
     }
 
-    /// Sets the hash of the peer's public key.
     #[must_use]
     pub fn with_fingerprint(self, fingerprint: Option<[u8; 32]>) -> Session {
         Session { fingerprint, ..self }
@@ -196,7 +192,7 @@ pub(crate) fn check_cluster(own: ClusterId, wanted: u128) -> Result<(), Rejectio
     }
     Err(Rejection::new(
         RefusalCode::Mismatch,
-        format!("this server belongs to cluster {own}, not to {wanted:032x}"),
+        format!("this server {} {own}, not to {wanted:032x}", phrase::OTHER_CLUSTER),
     ))
 }
 

@@ -63,7 +63,6 @@ impl LiveSettings {
         live
     }
 
-    /// Applies new values.
     pub fn set(&self, settings: &Settings) {
         self.replace_after_seconds.store(settings.replace_after_seconds, Ordering::Relaxed);
         self.remove_after_seconds.store(settings.remove_after_seconds, Ordering::Relaxed);

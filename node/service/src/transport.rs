@@ -24,13 +24,9 @@ pub struct Path {
     pub connection: u64,
     /// The other shard.
     pub to: ShardAddr,
-    /// Its address.
     pub address: std::net::IpAddr,
-    /// Bytes sent.
     pub sent_bytes: u64,
-    /// Packets sent.
     pub sent_packets: u64,
-    /// Those of them that were lost.
     pub lost_packets: u64,
 }
 

@@ -65,7 +65,6 @@ pub struct Block {
 }
 
 impl Block {
-    /// An empty block.
     pub fn new(centre: Centre) -> Block {
         let (codes, corrections, slots, order, text) = Default::default();
         Block { centre, codes, corrections, slots, order, text }
@@ -81,7 +80,6 @@ impl Block {
         self.order.len()
     }
 
-    /// The size of one code.
     pub fn code_bytes(&self) -> usize {
         code_bytes(self.centre.point.len())
     }

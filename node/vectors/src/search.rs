@@ -22,7 +22,6 @@ const ROUNDING: f64 = 2e-7;
 pub struct Hit {
     /// The distance, or the dot product.
     pub score: f64,
-    /// The row's key.
     pub key: Rc<[u8]>,
     /// The stored row.
     pub row: Rc<[u8]>,
@@ -147,7 +146,6 @@ pub struct Search {
 }
 
 impl Search {
-    /// Starts a search.
     pub fn new(metric: Metric, query: &[f32], top_k: usize) -> Search {
         assert!(top_k > 0);
         let (estimator, upper_bounds, candidates, blocks, hits) = Default::default();

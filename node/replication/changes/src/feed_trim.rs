@@ -15,7 +15,6 @@ use evenkeel_partition::{Job, Partition, WriteError};
 use std::error::Error;
 use std::time::Duration;
 
-/// Maximum changes deleted per batch.
 const TRIM_BATCH_MAX: usize = 256;
 /// Maximum bytes of changes read per batch.
 const PAGE_BYTES: usize = 256 * 1024;
@@ -26,7 +25,6 @@ const SAVE_INTERVAL_NS: u64 = 10_000_000_000;
 /// Stream records are trimmed in steps of ten minutes.
 const TRIM_STEP_MS: u64 = 600_000;
 
-/// Trims the feed of one partition.
 pub(crate) struct Trimmer<'a, D: Disk, R: Runtime, W> {
     partition: &'a Partition<D, R>,
     term: u64,
@@ -42,13 +40,11 @@ fn expires_ms(image: &[u8]) -> Option<u64> {
     (change.stream != 0).then(|| header.timestamp.0 / 1_000_000 + STREAM_KEPT_MS)
 }
 
-/// The next feed position.
 fn successor(position: FeedPosition) -> FeedPosition {
     FeedPosition { ordinal: position.ordinal.saturating_add(1), ..position }
 }
 
 impl<'a, D: Disk, R: Runtime, W> Trimmer<'a, D, R, W> {
-    /// Creates the trimmer of a partition.
     pub fn new(
         partition: &'a Partition<D, R>,
         term: u64,

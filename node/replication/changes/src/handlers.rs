@@ -8,7 +8,6 @@ use evenkeel_partition::{Batch, ChangePage, Partition, ReadError, WriteError};
 use evenkeel_wire::message::{ArchivedTakeChanges, Changes, ChangesAck, ReadChanges, Row};
 use std::rc::Rc;
 
-/// Maximum stream records per response.
 const RECORDS_MAX: usize = 1000;
 /// Maximum bytes of changes read per response.
 const RECORDS_BYTES_MAX: usize = 1024 * 1024;
@@ -25,7 +24,6 @@ pub struct Records {
 }
 
 impl Records {
-    /// Builds the response.
     pub fn answer(&self) -> Changes<'_> {
         let rows = self.rows.iter().map(|(key, item)| Row { key, item }).collect();
         Changes { next: self.next, oldest: self.oldest, rows }

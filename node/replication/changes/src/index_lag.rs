@@ -18,7 +18,6 @@ pub(crate) struct IndexLag<'a> {
 }
 
 impl<'a> IndexLag<'a> {
-    /// Starts with no lag.
     pub fn new(counts: &'a Counts, last: &'a SlowestIndex, source: (PartitionId, TableId)) -> IndexLag<'a> {
         IndexLag { counts, last, source, unsent_bytes: Cell::new(0) }
     }

@@ -58,7 +58,6 @@ pub(crate) struct IndexPropagator<'a, D: Disk, R: Runtime, W> {
     table: &'a TableRow,
     index: &'a GlobalIndex,
     feed: u64,
-    /// The name of the hidden table.
     name: String,
     progress: &'a Progress,
     /// The cursors that the index partitions have reported.
@@ -177,8 +176,8 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
     fn advance(&self, upto: Slot) {
         self.progress.advance(self.index.table, upto);
         let mutant_enabled = self.shared.runtime.mutant_enabled(mutants::FILLED_TOO_SOON);
-        let told = if mutant_enabled { upto.max(self.partition.applied()) } else { upto };
-        self.partition.changelog().record_sent(self.index.table, told, 0);
+        let reported = if mutant_enabled { upto.max(self.partition.applied()) } else { upto };
+        self.partition.changelog().record_sent(self.index.table, reported, 0);
         self.lag.report(0, 0);
     }
 
@@ -340,7 +339,7 @@ impl<'a, D: Disk, R: Runtime, W: Transport> IndexPropagator<'a, D, R, W> {
             }
             WorkerReply::Elsewhere(Some(_)) | WorkerReply::Refused(RefusalCode::WrongPartition) => Ok(()),
             WorkerReply::NoTable => Err(DeliveryError::NoTable),
-            told => Err(DeliveryError::Transient(format!("partition {partition} {}", told.failure()))),
+            reply => Err(DeliveryError::Transient(format!("partition {partition} {}", reply.failure()))),
         }
     }
 }

@@ -38,7 +38,6 @@ const TABLE: TableRef<'static> = TableRef { name: LEDGER, id: None };
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot resolve transaction {transaction:032x}: {reason}")]
 pub struct ResolveError {
-    /// The transaction id.
     pub transaction: u128,
     /// What was unreachable or missing.
     pub reason: String,
@@ -127,7 +126,7 @@ async fn decide<W: Transport>(
     let key_item = encode_item(&ledger::key_attributes(transaction));
     let is_pending = Condition::equals(ledger::STATE, State::Pending.value()).encode();
     let program = Program::set(ledger::STATE, State::Cancelled.value()).encode();
-    let terms = WriteOptions {
+    let options = WriteOptions {
         return_old: ReturnContent::Item,
         return_old_on_failure: true,
         condition: Some(&is_pending),
@@ -138,7 +137,7 @@ async fn decide<W: Transport>(
         WorkerRequest::Update(Update {
             partition,
             generation,
-            terms,
+            options,
             key: &key,
             key_item: &key_item,
             program: &program,
@@ -184,7 +183,7 @@ async fn delete_row<W: Transport>(routes: &Routes<W>, transaction: u128) {
     let key = ledger::key(transaction);
     let delete = |at: &PartitionLocation| {
         let (partition, generation) = (at.word.partition, at.word.generation);
-        WorkerRequest::Delete(Delete { partition, generation, terms: WriteOptions::default(), key: &key })
+        WorkerRequest::Delete(Delete { partition, generation, options: WriteOptions::default(), key: &key })
     };
     routes.ask(TABLE, &key, delete).await;
 }
@@ -268,7 +267,7 @@ mod tests {
         fn update(&self, request: &Update<'_>) -> WorkerReply {
             let old = self.row.borrow().clone();
             let item = old.as_deref().map(|old| Item::check(old).unwrap());
-            if !ConditionView::check(request.terms.condition.unwrap()).unwrap().matches(item.as_ref()) {
+            if !ConditionView::check(request.options.condition.unwrap()).unwrap().matches(item.as_ref()) {
                 return WorkerReply::ConditionFailed { old };
             }
             let key = Item::check(request.key_item).unwrap();

@@ -13,7 +13,6 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts with all cursors unknown.
     pub fn new(indexes: impl Iterator<Item = TableId>) -> Progress {
         Progress {
             cursors: indexes.map(|index| (index, Cell::default())).collect(),
@@ -37,7 +36,6 @@ impl Progress {
         self.has_sent.take()
     }
 
-    /// The cursor of an index.
     pub fn of(&self, index: TableId) -> Option<Slot> {
         self.cursors.iter().find(|(one, _)| *one == index)?.1.get()
     }

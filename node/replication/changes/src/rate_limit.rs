@@ -6,9 +6,7 @@ use std::cell::Cell;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// Initial retry delay.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// Maximum retry delay.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of changes per page.
@@ -25,7 +23,6 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// Creates the backoff for a partition's job.
     pub fn new<D: Disk, R: Runtime>(partition: &Partition<D, R>, job: Job) -> Backoff {
         Backoff { next: PAUSE_MIN, retry: partition.health().retry(job, partition.row().id) }
     }
@@ -76,7 +73,6 @@ pub(crate) struct PagePermit<'a> {
 }
 
 impl PagePermits {
-    /// Acquires a permit.
     pub fn begin(&self) -> PagePermit<'_> {
         self.0.set(self.0.get() + 1);
         PagePermit {

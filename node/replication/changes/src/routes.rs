@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 /// Maximum cached routes. On overflow the cache is cleared.
 const ROUTES_MAX: usize = 16 * 1024;
-/// Maximum redirects per request.
 const REDIRECTS_MAX: usize = 4;
 
 /// The name of a table, and the lower bound of a partition.
@@ -28,7 +27,6 @@ pub(crate) fn owns(at: &PartitionLocation, key: &[u8]) -> bool {
 }
 
 impl<W: Transport> Routes<W> {
-    /// Creates a client on this transport.
     pub fn new(client: Rc<W>) -> Routes<W> {
         Routes { client, cache: RefCell::default() }
     }

@@ -17,14 +17,11 @@ pub(crate) struct Shared<R, W> {
     pub last: SlowestIndex,
     /// In-flight pages of changes.
     pub pages: PagePermits,
-    /// Rate limiter for index backfills.
     pub backfills: RateLimiter,
-    /// Rate limiter for TTL deletes.
     pub expiries: RateLimiter,
 }
 
 impl<R, W> Shared<R, W> {
-    /// Creates the idle state.
     pub fn new(routes: Routes<W>, runtime: R, limits: Rc<RateLimits>, counts: Rc<Counts>) -> Shared<R, W> {
         let (last, pages, backfills, expiries) = Default::default();
         Shared { routes, runtime, limits, counts, last, pages, backfills, expiries }
@@ -50,7 +47,6 @@ pub struct Counts {
     pub lag_ms: Cell<u64>,
     /// Bytes of changes retained for lagging indexes.
     pub unsent_bytes: Cell<u64>,
-    /// Items that have expired.
     pub expired: Cell<u64>,
     /// Items read by index backfills.
     pub refilled: Cell<u64>,

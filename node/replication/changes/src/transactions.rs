@@ -19,14 +19,12 @@ use evenkeel_wire::message::{
 /// The outcome of a transaction's actions in one partition.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The result of the prepare.
     pub prepared: PrepareOutcome,
     /// The highest timestamp in the partition's log.
     pub latest: Timestamp,
 }
 
 impl Outcome {
-    /// Builds the response.
     pub fn answer(&self) -> Prepared<'_> {
         let state = match self.prepared {
             PrepareOutcome::Ready(_) => PreparedState::Ready,
@@ -73,7 +71,6 @@ fn reason(finding: &ActionResult) -> Reason<'_> {
     Reason { code, message: message.to_owned(), bytes, old: finding.old.as_deref() }
 }
 
-/// Builds the response to a transactional read.
 pub fn found(together: &TransactionalRead) -> TransactGetResponse<'_> {
     let items =
         together.items.iter().map(|(version, item)| Versioned { version: *version, item: item.as_deref() });

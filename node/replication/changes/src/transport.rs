@@ -8,7 +8,6 @@ use evenkeel_wire::message::{
 use std::pin::Pin;
 use std::rc::Rc;
 
-/// The future of a response.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// The transport to partitions on any core, including this one.
@@ -23,16 +22,13 @@ pub trait Transport: 'static {
 /// A table reference. With an id, it does not match a later table of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableRef<'a> {
-    /// Its name.
     pub name: &'a str,
-    /// Its id, if that is known.
     pub id: Option<TableId>,
 }
 
 /// The result of looking up a key's partition.
 #[derive(Clone, Debug)]
 pub enum Owner {
-    /// The partition's location.
     At(Rc<PartitionLocation>),
     /// The table definitely does not exist.
     NoTable,
@@ -45,32 +41,24 @@ pub enum Owner {
 pub enum WorkerRequest<'a> {
     /// Apply index rows.
     Take(TakeChanges<'a>),
-    /// Return the state of a feed.
     Feed(AskFeed),
     /// Apply a transaction decision.
     Finish(Finish<'a>),
-    /// Read an item.
     Get(Get<'a>),
-    /// Update an item.
     Update(Update<'a>),
-    /// Delete an item.
     Delete(Delete<'a>),
     /// Return the wall clock time.
     Clock,
 }
 
-/// A core's response.
 #[derive(Clone, Debug)]
 pub enum WorkerReply {
     /// The index's cursor in the feed.
     Taken(Slot),
-    /// The state of a feed.
     Feed(FeedState),
-    /// Success.
     Done,
     /// The stored item, if there is one.
     Found(Option<Vec<u8>>),
-    /// An item was written.
     Written {
         /// The previous item, if requested and present.
         old: Option<Vec<u8>>,
@@ -86,7 +74,6 @@ pub enum WorkerReply {
     Elsewhere(Option<Box<PartitionLocation>>),
     /// The table definitely does not exist.
     NoTable,
-    /// The request was rejected.
     Refused(RefusalCode),
     /// Timeout: the outcome is unknown.
     Silent,

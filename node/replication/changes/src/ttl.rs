@@ -50,7 +50,6 @@ fn transaction_in(row: &[u8]) -> Option<u128> {
 }
 
 impl<'a, D: Disk, R: Runtime, W: Transport> TtlSweeper<'a, D, R, W> {
-    /// Creates the sweeper of a partition.
     pub fn new(partition: &'a Partition<D, R>, term: u64, shared: &'a Shared<R, W>) -> Self {
         let clock = partition.health().retry(Job::Ttl, partition.row().id);
         TtlSweeper { partition, term, shared, peer_clock: None, clock }

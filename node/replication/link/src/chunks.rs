@@ -34,11 +34,9 @@ pub struct Incoming {
     last_ack_bytes: u64,
 }
 
-/// An out-of-order chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("chunk of message {message} at offset {offset} of {body_bytes} bytes is out of order")]
 pub struct OutOfOrderChunk {
-    /// Which message.
     pub message: u64,
     /// The chunk's claimed offset.
     pub offset: u32,

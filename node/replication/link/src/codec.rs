@@ -24,10 +24,8 @@ use std::rc::Rc;
 /// A message with up to this many entries is encoded without allocating.
 const INLINE_ENTRIES: usize = 64;
 
-/// Why a message of another core is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// The message is malformed.
     #[error(transparent)]
     Decode(#[from] evenkeel_wire::DecodeError),
     /// Members that cannot form a group.
@@ -61,7 +59,6 @@ impl From<bytes::TryGetError> for CodecError {
     }
 }
 
-/// Encodes a message between group members.
 pub fn encode_group(message: &GroupMessage) -> Bytes {
     evenkeel_wire::encode_with(&|to| {
         to.reserve(frame_bytes(message).unwrap_or(0));
@@ -152,7 +149,6 @@ pub fn encode_support(
     (encode(&message, 0, 0), others)
 }
 
-/// Encodes a WAL position message.
 pub fn encode_wal_report(report: WalReport) -> Bytes {
     let end = |LogEnd { run, frame }| wire::LogEnd { run, frame };
     let report = match report {

@@ -62,7 +62,6 @@ pub fn plain(message: Message) -> Body {
     Body::Consensus { message, votes: Vec::new(), entries: Vec::new(), end: 0, members: None }
 }
 
-/// Every kind of message.
 fn bodies() -> Vec<Body> {
     let (ballot, generation) = (BALLOT, Generation(4));
     let (chosen, after, configuration) = (anchor(5), anchor(6), members().configuration);

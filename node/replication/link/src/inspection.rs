@@ -33,12 +33,7 @@ pub enum Finding {
         passed: Slot,
     },
     /// Asks for a page of a tree that the receiver keeps.
-    PageWanted {
-        /// Where it is.
-        page: TreePage,
-        /// Whether it is a leaf.
-        is_leaf: bool,
-    },
+    PageWanted { page: TreePage, is_leaf: bool },
     /// Such a page, in its on-disk form.
     Page(Vec<u8>),
     /// Two full replicas hold the log durably up to this slot.
@@ -59,24 +54,18 @@ pub enum Finding {
 /// Where a page of a tree is, and its checksum.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct TreePage {
-    /// Its first block.
     pub first_block: u64,
-    /// How many blocks it has.
     pub blocks: u32,
     /// The checksum of all its bytes.
     pub checksum: u64,
 }
 
-/// The root of a tree.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct TreeRoot {
-    /// The page.
     pub page: TreePage,
     /// Levels of pages below it.
     pub height: u32,
-    /// Items in the tree.
     pub item_count: u64,
-    /// Their bytes.
     pub item_bytes: u64,
     /// The sum of their hashes.
     pub content_hash: u128,

@@ -21,7 +21,6 @@ pub const CHUNK_BYTES: usize = 64 * 1024;
 pub struct Join {
     /// The sender's node and address.
     pub node: NodeAddress,
-    /// The sender's shard.
     pub shard: ShardId,
     /// The target shard.
     pub wanted: ShardAddr,
@@ -43,7 +42,6 @@ pub struct Joined {
 /// The periodic support heartbeat between two cores, sent as a datagram.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CoreSupport {
-    /// The support.
     pub support: Support,
     /// What groups led by the sender have chosen lately.
     pub chosen: Vec<GroupChosen>,
@@ -61,33 +59,24 @@ pub struct GroupChosen {
 /// The group of a message, its sender and its receiver.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct GroupHead {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The member that sends.
     pub from: MemberId,
-    /// The member it is for.
     pub to: MemberId,
 }
 
 /// A message from one member of a group to another.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Group<'a> {
-    /// Group, sender and receiver.
     pub head: GroupHead,
-    /// The payload.
     pub body: GroupBody<'a>,
 }
 
-/// The payload of a group message.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum GroupBody<'a> {
-    /// Consensus.
     Consensus(ConsensusMessage<'a>),
     /// Asks for the next piece of a snapshot.
     PieceRequest(PieceRequest<'a>),
-    /// A piece of a snapshot.
     Piece(SnapshotPiece<'a>),
     /// Requests a snapshot of the changes after this slot.
     DeltaRequest(Slot),
@@ -115,7 +104,6 @@ pub struct PieceDelta<'a> {
 /// A consensus message and its attachments.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ConsensusMessage<'a> {
-    /// The message.
     pub message: Message,
     /// The entries that a promise reports, without payload.
     #[rkyv(with = InlineAsBox)]
@@ -135,9 +123,7 @@ pub struct ConsensusMessage<'a> {
 /// A message between members about the state of their content.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Inspection {
-    /// Group, sender and receiver.
     pub head: GroupHead,
-    /// The payload.
     pub finding: Finding,
 }
 
@@ -169,11 +155,9 @@ pub const HAS_KIND: u8 = 2;
 /// A log entry without its operations.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Entry<'a> {
-    /// Its slot.
     pub slot: Slot,
     /// The ballot it was accepted under.
     pub ballot: Ballot,
-    /// Its timestamp.
     pub timestamp: Timestamp,
     /// Up to where the log was known to be chosen.
     pub chosen: Slot,
@@ -197,7 +181,6 @@ pub struct Operation<'a> {
     pub image: Option<&'a [u8]>,
 }
 
-/// Asks for a piece of a snapshot.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PieceRequest<'a> {
     /// The snapshot's last slot; `None` to start a new snapshot.
@@ -209,7 +192,6 @@ pub struct PieceRequest<'a> {
     pub after: Option<&'a [u8]>,
 }
 
-/// A piece of a snapshot.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct SnapshotPiece<'a> {
     /// The last entry in the snapshot.
@@ -241,7 +223,6 @@ pub struct Chunk<'a> {
     pub body_bytes: u32,
     /// Where this part begins.
     pub offset: u32,
-    /// The part.
     #[rkyv(with = InlineAsBox)]
     pub part: &'a [u8],
 }

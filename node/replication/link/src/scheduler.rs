@@ -198,7 +198,6 @@ impl Scheduler {
             || left.any(|(_, id, slots)| *id == group && slots.contains(&slot))
     }
 
-    /// The size of all queued messages.
     pub fn bytes(&self) -> usize {
         self.queued_bytes + self.bulk_bytes
     }

@@ -78,9 +78,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             Role::Index => None,
             Role::Table | Role::Ledger => self.head(term).await.map_err(WriteError::from_read)?,
         };
-        let task = self.work.newest().filter(|task| task.table.version >= known.row.version);
-        let slot = match task {
-            Some(task) => task.slot,
+        let plan = self.work.newest().filter(|plan| plan.table.version >= known.row.version);
+        let slot = match plan {
+            Some(plan) => plan.slot,
             None => self.propose_table(Rc::new(known), head, term)?,
         };
         drop(latch);
@@ -106,9 +106,9 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         if breaks_replication || needs_upgrade || !self.reads_features() || awaits_transaction {
             return Err(Refused::Busy.into());
         }
-        let (task, nothing) = (self.work.newest(), TableFeatures::default());
-        let before = task.as_ref().map_or(&nothing, |task| &task.table.duties);
-        assert!(task.as_ref().is_none_or(|task| task.table.version < known.row.version), "versions rise");
+        let (plan, nothing) = (self.work.newest(), TableFeatures::default());
+        let before = plan.as_ref().map_or(&nothing, |plan| &plan.table.duties);
+        assert!(plan.as_ref().is_none_or(|plan| plan.table.version < known.row.version), "versions rise");
         let (key, mut next) = (self.head_key(), None);
         let proposed =
             self.partition.propose_next(&mut self.partition.group.borrow_mut(), |slot, timestamp| {
@@ -126,15 +126,15 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
                 Entry { slot, timestamp, operations, ..EntryMetadata::Table(known.clone()).entry() }
             });
         let slot = proposed.map_err(|refused| self.partition.propose_error(refused))?;
-        let task = FeaturePlan::new(known.row.clone(), slot);
-        if !task.is_index() {
+        let plan = FeaturePlan::new(known.row.clone(), slot);
+        if !plan.is_index() {
             self.work.set_head(next);
             self.hub().work_queue.add(self.id());
         }
         if known.is_deleted {
             self.partition.regions.begin_term(None, slot);
         }
-        self.work.set(task);
+        self.work.set(plan);
         Ok(slot)
     }
 
@@ -312,7 +312,7 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
             return Err(self.partition.redirect().into());
         }
         match self.work.newest() {
-            Some(task) if !task.is_index() => {
+            Some(plan) if !plan.is_index() => {
                 let mut report = self.work.report().ok_or(ReadError::NotCaughtUp)?;
                 if let Some(report) = &mut report {
                     head::hide_unchosen_rotation(&mut report.shards, self.partition.applied());
@@ -343,11 +343,11 @@ impl<'a, D: Disk, R: Runtime> ChangeLog<'a, D, R> {
         let latch = self.partition.latches.hold(&self.head_key()).await;
         let term = self.partition.leader_term()?;
         let head = self.head(term).await.map_err(WriteError::from_read)?;
-        let task = self.work.newest();
-        if task.as_ref().is_some_and(|task| task.is_index()) {
+        let plan = self.work.newest();
+        if plan.as_ref().is_some_and(|plan| plan.is_index()) {
             self.partition.index_writer().load_cursors().await?;
         }
-        let expires = task.is_some_and(|task| task.table.duties.expiry.is_some());
+        let expires = plan.is_some_and(|plan| plan.table.duties.expiry.is_some());
         let has_ttl_rows = expires || self.logged_features().standing.has_tokens;
         Ok(SplitFeedHead { _latch: Some(latch), head, has_ttl_rows })
     }

@@ -53,7 +53,6 @@ fn agree(one: Origin, other: Origin) -> bool {
 }
 
 impl ClusterClock {
-    /// The cluster time.
     pub fn now_ns(&self, runtime: &impl Runtime) -> u64 {
         self.corrected(runtime.wall_ns(), runtime.now_ns())
     }

@@ -16,9 +16,7 @@ const NOT_SERVING: &str =
 /// A redirect to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
-    /// The leader, if known.
     pub leader: Option<MemberId>,
-    /// The members.
     pub members: Membership,
 }
 
@@ -34,7 +32,6 @@ impl fmt::Display for Redirect {
 /// A fatal shard error. The owner must stop the shard and restart it from durable state.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Stopped {
-    /// The WAL has failed.
     #[error(transparent)]
     Log(#[from] storage::WalFailed),
     /// The page file has failed.
@@ -47,7 +44,6 @@ pub enum Stopped {
          {node}`"
     )]
     OldCopy {
-        /// The node.
         node: NodeId,
         /// The core that has seen the lost writes.
         known_to: ShardAddr,
@@ -56,15 +52,9 @@ pub enum Stopped {
     #[error(
         "partition {partition} cannot persist committed entries: {refused}; free up space and restart the node"
     )]
-    Refused {
-        /// The partition.
-        partition: PartitionId,
-        /// Why.
-        refused: storage::Refused,
-    },
+    Refused { partition: PartitionId, refused: storage::Refused },
 }
 
-/// Why a write failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WriteError {
     /// This partition does not own the key: the client's map is outdated.
@@ -88,7 +78,6 @@ pub enum WriteError {
     /// The key is empty or over the limit.
     #[error("a key of {0} bytes is not between 1 and {max} bytes", max = evenkeel_model::limits::ENCODED_KEY_BYTES_MAX)]
     KeyBytes(usize),
-    /// The item is malformed or over the limit.
     #[error(transparent)]
     Item(#[from] ItemError),
     /// The update cannot be applied; nothing was written.
@@ -103,12 +92,7 @@ pub enum WriteError {
         "only one replica of the partition is up to date, and its backlog is {used} of {max} bytes; writes \
          resume when a second replica catches up, see `evenkeel status`"
     )]
-    LacksReplica {
-        /// The backlog size in bytes.
-        used: u64,
-        /// The backlog limit in bytes.
-        max: u64,
-    },
+    LacksReplica { used: u64, max: u64 },
     /// A replica is catching up from a snapshot, and writes outpace it. Nothing was done; the write may be retried.
     #[error("writes to this partition are throttled while a replica catches up; retry shortly")]
     CatchingUp,
@@ -184,7 +168,6 @@ impl From<Redirect> for ReadError {
     }
 }
 
-/// Why a read failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// This partition does not own the key or range: the client's map is outdated.
@@ -193,10 +176,8 @@ pub enum ReadError {
     /// This member does not lead, lacks the lease, or has no items.
     #[error("this replica cannot serve the read: {0}")]
     NotLeader(Box<Redirect>),
-    /// A stored item is malformed.
     #[error(transparent)]
     Item(#[from] ItemError),
-    /// The engine could not read.
     #[error(transparent)]
     Engine(#[from] storage::ReadError),
     /// A transaction has locked one of the items.
@@ -213,23 +194,15 @@ pub enum ReadError {
     TooLarge(usize),
 }
 
-/// Why a partition was not created.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CreateError {
     /// The row does not describe the partition.
     #[error("the row of partition {partition} is malformed: {reason}")]
-    Row {
-        /// The partition.
-        partition: PartitionId,
-        /// What is wrong with the row.
-        reason: String,
-    },
+    Row { partition: PartitionId, reason: String },
     /// A later generation of the partition is already here.
     #[error("partition {partition} is at generation {here}; generation {asked} is stale")]
     Generation {
-        /// The partition.
         partition: PartitionId,
-        /// The generation that is here.
         here: Generation,
         /// The requested generation.
         asked: Generation,
@@ -239,19 +212,13 @@ pub enum CreateError {
         "replica id {member} of partition {partition} may have been used on this shard before; a new id is \
          required"
     )]
-    Forgotten {
-        /// The partition.
-        partition: PartitionId,
-        /// The member id.
-        member: MemberId,
-    },
+    Forgotten { partition: PartitionId, member: MemberId },
     /// An earlier member is here. It may still be a voter, or not know yet that it was replaced.
     #[error(
         "replaced replica {here} of partition {partition} is still on this shard; retry creating replica \
          {asked} shortly"
     )]
     Present {
-        /// The partition.
         partition: PartitionId,
         /// The existing member's id.
         here: MemberId,
@@ -260,17 +227,10 @@ pub enum CreateError {
     },
     /// A quarantined replica is here, and only an operator may give it up.
     #[error("the replica of partition {partition} here is quarantined")]
-    Quarantined {
-        /// The partition.
-        partition: PartitionId,
-    },
+    Quarantined { partition: PartitionId },
     /// A restored partition must not be created empty.
     #[error("partition {partition} requires initial data, but none was provided")]
-    NeedsContent {
-        /// The partition.
-        partition: PartitionId,
-    },
-    /// The engine rejected it.
+    NeedsContent { partition: PartitionId },
     #[error(transparent)]
     Engine(#[from] storage::PartitionError),
     /// Its initial data could not be stored.
@@ -284,12 +244,10 @@ pub enum RecoverError {
     /// The local replica is not broken.
     #[error("partition {0} is intact on this shard: there is no loss to accept")]
     Whole(PartitionId),
-    /// The replica is quarantined.
     #[error(
         "partition {0} is quarantined here: run `evenkeel partition release {0}` on this node and restart it"
     )]
     Quarantined(PartitionId),
-    /// The partition has other replicas.
     #[error("partition {0} has other replicas: this one is rebuilt from them once a majority is up")]
     HasOthers(PartitionId),
     /// The last replica has no complete data.
@@ -297,7 +255,6 @@ pub enum RecoverError {
         "the last replica of partition {0} is damaged or has no items; restore its table from the archive"
     )]
     Incomplete(PartitionId),
-    /// There is no such partition.
     #[error("there is no partition {0}")]
     Unknown(PartitionId),
     /// The description it would resume with is malformed.
@@ -313,12 +270,7 @@ pub enum RecoverError {
 pub enum OpenError {
     /// A partition's own description is not readable although its checksum was right.
     #[error("partition {partition} is recorded with a malformed row: {reason}")]
-    Row {
-        /// The partition.
-        partition: PartitionId,
-        /// What is wrong with the row.
-        reason: String,
-    },
+    Row { partition: PartitionId, reason: String },
 }
 
 impl From<(PartitionId, InvalidRow)> for CreateError {
@@ -333,7 +285,6 @@ impl From<(PartitionId, InvalidRow)> for OpenError {
     }
 }
 
-/// Why a partition's row is invalid.
 #[derive(Debug)]
 pub struct InvalidRow(pub String);
 

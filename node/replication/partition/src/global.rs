@@ -28,7 +28,6 @@ use std::rc::Rc;
 pub struct VersionedRow {
     /// The item's encoded key.
     pub key: Rc<[u8]>,
-    /// Its version.
     pub version: Version,
     /// The encoded item, whose header differs between regions; `None` for a tombstone.
     pub item: Option<Rc<[u8]>>,

@@ -30,25 +30,18 @@ const TEXT_BYTES_MAX: usize = 400;
 pub enum Job {
     /// Finishing transactions that their coordinators abandoned.
     Transaction,
-    /// Sending changes to a global index.
     IndexPropagation,
     /// Scanning existing items for a new index or for TTL.
     Backfill,
-    /// Deleting expired items.
     Ttl,
     /// Deleting changes that indexes and streams no longer need.
     Trim,
-    /// Flushing a memtable.
     Flush,
-    /// Committing a checkpoint.
     Checkpoint,
-    /// Receiving a snapshot.
     Snapshot,
     /// Archiving the WAL, restoring from the archive, or deleting from it.
     Archive,
-    /// Archiving a partition's content.
     ArchiveSnapshot,
-    /// Splitting a partition.
     Split,
     /// Adding, replacing or dropping a replica.
     Membership,
@@ -134,9 +127,7 @@ impl Job {
 /// A job that keeps failing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobFailure {
-    /// Its kind.
     pub job: Job,
-    /// Its partition, if it has one.
     pub partition: Option<PartitionId>,
     /// Time since the first of the failed attempts.
     pub age: Duration,
@@ -178,7 +169,6 @@ pub struct Retry {
 }
 
 impl Health {
-    /// A shard without problems.
     pub fn new(runtime: impl Runtime) -> Rc<Health> {
         let (streaks, retry_count, failure_count, quarantined) = Default::default();
         let now_ns = Box::new(move || runtime.now_ns());
@@ -261,7 +251,6 @@ impl Health {
 }
 
 impl Retry {
-    /// Records a failed attempt.
     pub fn failed(&self, error: impl Display) {
         self.health.fail(self.key, &error);
     }
@@ -271,7 +260,6 @@ impl Retry {
         self.health.clear(self.key);
     }
 
-    /// Records an attempt.
     pub fn record<T>(&self, result: &Result<T, impl Display>) {
         match result {
             Ok(_) => self.succeeded(),

@@ -82,17 +82,14 @@ pub trait Outbox {
     }
 }
 
-/// A message from one core to another.
 #[derive(Clone, Debug)]
 pub enum CoreMessage {
     /// The periodic lease heartbeat, with the chosen slots of groups led by the sender.
     Support {
-        /// The support.
         support: Support,
         /// For members on the receiving core.
         chosen: Vec<GroupMessage>,
     },
-    /// About one group.
     Group(GroupMessage),
     /// A message of the stale-disk check.
     Log(WalReport),
@@ -101,24 +98,16 @@ pub enum CoreMessage {
 /// A message from one member of a group to another.
 #[derive(Clone, Debug)]
 pub struct GroupMessage {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The sender.
     pub from: MemberId,
-    /// The recipient.
     pub to: MemberId,
-    /// The payload.
     pub body: Body,
 }
 
-/// The payload of a group message.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// Consensus.
     Consensus {
-        /// The message.
         message: Message,
         /// The entries that a promise refers to, without payloads.
         votes: Vec<Vote>,
@@ -145,7 +134,6 @@ pub enum Body {
         /// The requester has the data as of this slot.
         since: Slot,
     },
-    /// A piece of a snapshot.
     Piece(SnapshotPiece),
     /// The sender's content is damaged. Repeated as long as that is so.
     Damaged,
@@ -159,9 +147,7 @@ pub enum Body {
     Marked(ConsistencyDigest),
     /// Requests a page of a retained tree.
     PageWanted {
-        /// The page.
         page: PageReference,
-        /// What kind of page it is.
         kind: PageKind,
     },
     /// The bytes of such a page.
@@ -200,7 +186,6 @@ pub struct ConsistencyDigest {
     pub passed: Slot,
 }
 
-/// A piece of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotPiece {
     /// The last entry in the snapshot.

@@ -14,6 +14,7 @@ pub(crate) mod latch;
 pub(crate) mod lifecycle;
 pub(crate) mod local_index;
 pub(crate) mod multi_write;
+mod preconditions;
 pub(crate) mod read;
 mod retry;
 pub(crate) mod scan;
@@ -62,9 +63,7 @@ pub(crate) type Image = Rc<[u8]>;
 /// A replica's role and progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct State {
-    /// Its member id.
     pub member: MemberId,
-    /// Whether it leads.
     pub leads: bool,
     /// Whether it holds the lease, and so serves reads.
     pub leased: bool,
@@ -226,7 +225,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.group.borrow().replica.standing()
     }
 
-    /// Which member this is.
     pub fn member(&self) -> MemberId {
         self.group.borrow().replica.member().id
     }
@@ -241,7 +239,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.group.borrow().state(!self.mutant_enabled(mutants::TOKENS_LOST_IN_CHECKPOINT))
     }
 
-    /// Whether this mutant is enabled.
     pub(crate) fn mutant_enabled(&self, mutant: Mutant) -> bool {
         self.hub.runtime.mutant_enabled(mutant)
     }
@@ -382,7 +379,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         }
     }
 
-    /// The greatest timestamp in its log.
     pub fn last_timestamp(&self) -> Timestamp {
         self.engine.last_timestamp(self.row.id)
     }
@@ -403,7 +399,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.hub.requests.set(self.hub.requests.get() + 1);
     }
 
-    /// The slot applied last.
     pub fn applied(&self) -> Slot {
         self.lifecycle.applied()
     }
@@ -459,7 +454,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.lifecycle.is_split()
     }
 
-    /// Whether the local data is damaged.
     pub fn is_damaged(&self) -> bool {
         let group = self.group.borrow();
         group.places.is_damaged(group.replica.member().id, self.hub.now())

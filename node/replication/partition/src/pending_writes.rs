@@ -32,11 +32,9 @@ struct Queue<D: Disk, R: Runtime, T> {
 
 /// A write whose outcome is decided, or can no longer be learned.
 pub struct CompletedWrite<'a> {
-    /// Its key.
     pub key: &'a [u8],
     /// The result of [`Partition::write`].
     pub result: Result<&'a Written, WriteError>,
-    /// When it was proposed.
     pub proposed_ns: u64,
     /// A clock reading that the writes of one wake-up share.
     pub now_ns: u64,

@@ -528,7 +528,6 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         })
     }
 
-    /// Handles this group's deadline.
     pub(crate) fn on_deadline(self) {
         self.group.borrow_mut().deadline = None;
         self.handle_input(Input::Tick);

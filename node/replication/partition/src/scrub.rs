@@ -43,7 +43,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const POINT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum consistency points per comparison. A member still flushing at an earlier point skips the next.
 const POINTS_MAX: u32 = 5;
-/// Timeout of a page fetch.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long trees are retained without contact from the leader.
 const PIN_TIMEOUT_NS: u64 = 90_000_000_000;
@@ -53,7 +52,6 @@ const DIFFERENCES_MAX: usize = 100;
 /// A mismatch between two members at a consistency point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// The partition.
     pub partition: PartitionId,
     /// The consistency point.
     pub mark: Slot,
@@ -68,15 +66,12 @@ pub struct Difference {
 pub struct Comparison {
     /// Counts the comparisons that this member has begun.
     pub number: u64,
-    /// Whether it is over.
     pub is_over: bool,
     /// The consistency point being compared, once there is one.
     pub mark: Slot,
     /// The content hashes reported so far.
     pub sums: Vec<(MemberId, u128)>,
-    /// How many members there are to compare.
     pub member_count: usize,
-    /// What differs.
     pub differences: Vec<Difference>,
     /// The members that must be rebuilt.
     pub copying: Vec<MemberId>,
@@ -200,7 +195,6 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         );
     }
 
-    /// Handles a member's digest.
     pub(crate) fn handle_digest(self, from: MemberId, marked: ConsistencyDigest) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_in_flight {
@@ -209,7 +203,6 @@ impl<D: Disk, R: Runtime> Scrub<'_, D, R> {
         }
     }
 
-    /// Handles a page of another member's tree.
     pub(crate) fn handle_page(self, bytes: Rc<[u8]>) {
         let mut comparing = self.comparing.borrow_mut();
         if comparing.is_in_flight {

@@ -30,7 +30,6 @@ const IMAGES_OVERHEAD_BYTES: usize = 128;
 /// After this many further writes most clients have their response, and the outcome is no longer needed.
 const RECENT_MAX: usize = 1024;
 
-/// The outcome of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordedOutcome {
     pub slot: Slot,
@@ -38,7 +37,6 @@ pub(crate) struct RecordedOutcome {
     pub new: Option<Rc<[u8]>>,
 }
 
-/// The status of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TokenStatus {
     /// The write is new.
@@ -89,7 +87,6 @@ pub(crate) struct Sessions {
     /// The write time of the last outcome evicted early, for readers that lack `evicted`.
     evicted_ns: Option<u64>,
     evicted: Option<Box<EvictedTokens>>,
-    /// How many of the outcomes are markers.
     marker_count: usize,
 }
 

@@ -163,7 +163,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         partitions
     }
 
-    /// How many partitions are here.
     pub fn partition_count(&self) -> usize {
         self.core.partitions.borrow().len()
     }
@@ -206,7 +205,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.take_turn(Cost::of_program(bytes)).await;
     }
 
-    /// The engine's counters.
     pub fn statistics(&self) -> EngineStatistics {
         self.core.engine.statistics()
     }
@@ -216,7 +214,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.flush_counts()
     }
 
-    /// Scrub counters.
     pub fn scrub_counts(&self) -> ScrubCounts {
         self.core.engine.scrubber().scrub_counts()
     }
@@ -236,7 +233,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.transfers.counts()
     }
 
-    /// Handles a message from another core.
     pub fn receive(&self, from: ShardAddr, message: CoreMessage) {
         self.core.receive(from, message);
     }

@@ -28,10 +28,9 @@ pub(crate) struct Split {
     /// The final membership.
     pub members: Membership,
     /// The left and right child.
-    pub halves: [ChildPartition; 2],
+    pub children: [ChildPartition; 2],
 }
 
-/// A child partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ChildPartition {
     pub row: PartitionRow,
@@ -51,19 +50,18 @@ impl From<PartitionRow> for ChildPartition {
 }
 
 impl Split {
-    /// The children's ids and generations.
     pub fn ids(&self) -> [(PartitionId, Generation); 2] {
-        self.halves.each_ref().map(|child| (child.row.id, child.row.generation))
+        self.children.each_ref().map(|child| (child.row.id, child.row.generation))
     }
 
     /// Whether this entry ends the given partition. The children also find it in their inherited log.
     pub fn ends(&self, id: PartitionId) -> bool {
-        self.halves[0].row.parent == Some(id)
+        self.children[0].row.parent == Some(id)
     }
 
     pub fn write(&self, to: &mut Writer) {
         self.members.write(to);
-        self.halves.iter().for_each(|child| to.prefixed(&child.stored));
+        self.children.iter().for_each(|child| to.prefixed(&child.stored));
     }
 
     pub fn read(from: &mut Reader<'_>) -> Option<Split> {
@@ -72,11 +70,11 @@ impl Split {
             let stored = from.prefixed()?.to_vec();
             Some(ChildPartition { row: parse_row(&stored).ok()?, stored })
         };
-        let halves = [child()?, child()?];
+        let children = [child()?, child()?];
         // Their initial members are the same, renumbered from 1.
         let numbers = || (1..).take(members.places.len()).map(MemberId);
         let is_founded =
-            |child: &ChildPartition| child.row.founders.iter().map(|founder| founder.member).eq(numbers());
-        halves.iter().all(is_founded).then_some(Split { members, halves })
+            |child: &ChildPartition| child.row.founders.iter().map(|initial| initial.member).eq(numbers());
+        children.iter().all(is_founded).then_some(Split { members, children })
     }
 }

@@ -16,9 +16,7 @@ pub type TestShard = Shard<MemoryDisk, TestRuntime>;
 
 /// The partition that [`with_partition`] creates.
 pub const WHOLE: PartitionId = PartitionId(7);
-/// Its generation.
 pub const GENERATION: Generation = Generation(1);
-/// Its table.
 pub const TABLE: TableId = TableId(3);
 
 /// Opens a shard without peers.

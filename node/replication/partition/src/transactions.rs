@@ -63,7 +63,6 @@ pub struct Action<'a> {
     pub return_old_on_failure: bool,
 }
 
-/// The outcome of a prepare.
 #[derive(Clone, Debug)]
 pub enum PrepareOutcome {
     /// Prepared. Has one result per action, in order, or none for a duplicate prepare.
@@ -84,10 +83,8 @@ pub enum PrepareOutcome {
     Apart,
 }
 
-/// The result of an action.
 #[derive(Clone, Debug)]
 pub struct ActionResult {
-    /// What is wrong with it, if anything is.
     pub kind: FaultKind,
     /// The old item, if requested by `Action::return_old_on_failure` and present. The last ones are omitted if the
     /// response would be too large.
@@ -96,12 +93,10 @@ pub struct ActionResult {
     pub bytes: u64,
 }
 
-/// Why an action fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// It succeeds.
     None,
-    /// Its condition does not hold.
     ConditionFailed,
     /// Another transaction has locked its item.
     Conflict,
@@ -113,7 +108,6 @@ pub enum FaultKind {
     EmptyIndexKey(String),
 }
 
-/// The result of a transactional read.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionalRead {
     /// Whether nothing was applied between the first read and the last.

@@ -34,9 +34,7 @@ pub struct VectorLoad {
     pub codes: Cell<u64>,
     /// Their memory, with keys and filter attributes.
     pub code_bytes: Cell<u64>,
-    /// Codes that searches have scanned.
     pub codes_scanned: Cell<u64>,
-    /// Rows that searches have read.
     pub rows_read: Cell<u64>,
     /// The time that each search has spent on codes, without waits, filters and row reads.
     pub scan_time: Histogram,
@@ -182,7 +180,6 @@ impl<'a, D: Disk, R: Runtime> Vectors<'a, D, R> {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// The codes and searches of its vector indexes.
     pub fn vector_load(&self) -> &VectorLoad {
         &self.core.hub.vectors
     }

@@ -20,12 +20,9 @@ pub const MEMBERS_MAX: usize = 3;
 /// The id reserved by a sealed log's final configuration. Never assigned to a member.
 const LAST_ID: MemberId = MemberId(u32::MAX);
 
-/// A member's id and kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Member {
-    /// The member id.
     pub id: MemberId,
-    /// Storage replica or log replica.
     pub kind: MemberKind,
 }
 
@@ -90,7 +87,6 @@ impl Configuration {
         (0..usize::from(this.len)).map(move |at| Member { id: this.ids[at], kind: this.kinds[at] })
     }
 
-    /// The member ids.
     pub fn ids(&self) -> &[MemberId] {
         &self.ids[..usize::from(self.len)]
     }

@@ -16,7 +16,6 @@ const DAMAGED_RANK: usize = 15;
 /// Election rank of a replica that is not in its own configuration.
 const NON_MEMBER_RANK: usize = 40;
 
-/// Follower state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct FollowerState {
     leader: Ballot,

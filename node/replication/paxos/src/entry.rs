@@ -23,7 +23,6 @@ pub struct Vote {
     pub ballot: Ballot,
     /// Checksum over the entry and the checksum of the one before it.
     pub checksum: u128,
-    /// The meaning of the entry for consensus.
     pub kind: EntryKind,
 }
 

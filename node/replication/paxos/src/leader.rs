@@ -19,7 +19,6 @@ use std::collections::VecDeque;
 /// With this backlog on a link, further entries stay in the log. Admission keeps the quorum's links at half of it.
 const LINK_FULL_NS: u64 = 1_000_000_000;
 
-/// The state of a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leadership {
     pub ballot: Ballot,

@@ -134,7 +134,6 @@ impl Log {
         self.configuration = configuration;
     }
 
-    /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<Vote>()
     }

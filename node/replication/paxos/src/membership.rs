@@ -34,7 +34,6 @@ enum Change {
 }
 
 impl Change {
-    /// The members being added.
     fn added(&self) -> &[Member] {
         match self {
             Change::Swap { add, .. } => std::slice::from_ref(add),

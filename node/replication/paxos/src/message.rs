@@ -16,7 +16,6 @@ pub enum Message {
     Prepare {
         /// The candidate's ballot.
         ballot: Ballot,
-        /// The partition's generation.
         generation: Generation,
         /// The candidate knows the log to be chosen up to here.
         chosen: Anchor,
@@ -36,7 +35,6 @@ pub enum Message {
     Accept {
         /// The leader's ballot.
         ballot: Ballot,
-        /// The partition's generation.
         generation: Generation,
         /// The entry before the first one carried.
         after: Anchor,
@@ -76,7 +74,6 @@ pub enum Message {
         /// The last leader's ballot.
         ballot: Ballot,
     },
-    /// The answer to a probe.
     ProbeReply {
         /// The ballot of the probe.
         ballot: Ballot,

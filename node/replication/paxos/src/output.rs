@@ -21,10 +21,7 @@ pub type Span = Range<u32>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Record {
     /// Nothing below `ballot` is accepted after this.
-    Promise {
-        /// The promised ballot.
-        ballot: Ballot,
-    },
+    Promise { ballot: Ballot },
     /// Everything up to `after` is accepted under `ballot`. Any entries in the record replace the suffix following
     /// `after`. A crash may truncate the record between entries.
     Accept {
@@ -49,19 +46,9 @@ pub enum Record {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Write a record, then report [`Input::Persisted`](crate::Input::Persisted).
-    Persist {
-        /// The token of this write.
-        token: Token,
-        /// What to write.
-        record: Record,
-        /// Its entries.
-        entries: Span,
-    },
-    /// Send a message.
+    Persist { token: Token, record: Record, entries: Span },
     Send {
-        /// The receiver.
         to: MemberId,
-        /// The message.
         message: Message,
         /// Its entries; the shell adds their payloads.
         entries: Span,
@@ -75,7 +62,6 @@ pub enum Action {
     },
     /// The replica leads, follows, or stands for election; see [`ReplicaRole`](crate::ReplicaRole).
     Leadership {
-        /// The ballot concerned.
         ballot: Ballot,
         /// Whether the replica leads. The lease must still be checked per request.
         leads: bool,
@@ -110,7 +96,6 @@ pub enum Action {
 /// The buffer that a step fills. The caller decides when to clear it, after each step or later.
 #[derive(Clone, Debug, Default)]
 pub struct Output {
-    /// The actions.
     pub actions: Vec<Action>,
     /// The entries that the actions refer to.
     pub entries: Vec<Vote>,

@@ -52,14 +52,11 @@ pub(crate) enum Role {
     Leading(Box<Leadership>),
 }
 
-/// An input of a replica.
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
     /// A message, with its entries.
     Message {
-        /// The sender.
         from: MemberId,
-        /// The message.
         message: Message,
         /// Its entries; the shell has checked their payloads against the checksums.
         entries: &'a [Vote],
@@ -109,7 +106,6 @@ pub enum Input<'a> {
     },
 }
 
-/// The role of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaRole {
     /// Follower, with the leader if known under the current ballot.
@@ -273,7 +269,6 @@ impl Replica {
         }
     }
 
-    /// Which member this is.
     pub fn member(&self) -> Member {
         self.member
     }
@@ -340,7 +335,6 @@ impl Replica {
         }
     }
 
-    /// Total memory of the replica in bytes.
     pub fn memory_bytes(&self) -> usize {
         let role = match &self.role {
             Role::Following(_) => 0,

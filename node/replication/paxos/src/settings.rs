@@ -43,7 +43,6 @@ pub struct Settings {
     pub blocked_probes_max: u8,
     /// Maximum number of entries that are proposed but not chosen.
     pub entries_in_flight_max: usize,
-    /// Maximum number of entries in one message.
     pub entries_per_message_max: usize,
     /// The enabled mutant.
     #[cfg(feature = "traps")]
@@ -86,7 +85,6 @@ impl Grant {
 
 /// The current state of a group's environment, queried during a step.
 pub trait Environment {
-    /// The settings of this core.
     fn settings(&self) -> &Settings;
 
     /// The longest round trip to another region, or 0. It extends timeouts, and has no effect on safety.

@@ -147,12 +147,12 @@ impl SupportTable {
     /// The periodic heartbeat for `peer`. `log_moves` is whether this core's WAL is making progress.
     pub fn message(&mut self, now: Time, peer: usize, log_moves: bool) -> Support {
         let now = self.clock(now);
-        let wishes = log_moves || self.mutant_stuck();
-        let asks = wishes && std::mem::take(&mut self.peers[peer].is_doubted);
+        let wants_support = log_moves || self.mutant_stuck();
+        let asks = wants_support && std::mem::take(&mut self.peers[peer].is_doubted);
         let other = &self.peers[peer];
         Support {
             incarnation: self.incarnation,
-            request: wishes.then_some(now),
+            request: wants_support.then_some(now),
             answer: (other.given.live(now) && !asks).then_some(Answer {
                 incarnation: other.incarnation,
                 asked: other.asked,
@@ -323,10 +323,9 @@ mod tests {
     fn a_core_with_a_stuck_wal_requests_no_support() {
         let mut pair = pair();
         assert_eq!(pair[0].message(Time(1), 0, false).request, None);
-        let mistaken =
-            SupportSettings { trap: Some(Mutation::StuckDiskRenews), ..SupportSettings::default() };
+        let mutated = SupportSettings { trap: Some(Mutation::StuckDiskRenews), ..SupportSettings::default() };
         assert!(
-            SupportTable::new(mistaken, 1, 1, Time::default()).message(Time(1), 0, false).request.is_some()
+            SupportTable::new(mutated, 1, 1, Time::default()).message(Time(1), 0, false).request.is_some()
         );
     }
 

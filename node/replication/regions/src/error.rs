@@ -31,7 +31,6 @@ pub enum RequestError {
     /// Too many comparisons are requested.
     #[error("too many verifications of this table are running; wait for one to finish")]
     TooManyRuns,
-    /// The partition failed.
     #[error(transparent)]
     Partition(#[from] WriteError),
 }

@@ -27,13 +27,11 @@ pub struct Replicator<D: Disk, R: Runtime> {
 }
 
 impl<D: Disk, R: Runtime> Replicator<D, R> {
-    /// Creates the idle state.
     pub fn new(runtime: R, environment: Box<dyn Environment>) -> Self {
         let core = Core { runtime, environment, counts: Counts::default(), regions: RefCell::default() };
         Replicator { core: Rc::new(core), leaders: RefCell::default() }
     }
 
-    /// The core's counters.
     pub fn counts(&self) -> &Counts {
         &self.core.counts
     }

@@ -91,7 +91,6 @@ pub struct Counts {
     pub failures: Cell<u64>,
     /// Rows of other regions that were applied here.
     pub merged: Cell<u64>,
-    /// Tombstones purged.
     pub purged: Cell<u64>,
     /// Items compared with other regions.
     pub verified: Cell<u64>,

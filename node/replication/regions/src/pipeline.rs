@@ -17,7 +17,6 @@ use std::time::Duration;
 
 /// Maximum batches in flight.
 const WINDOW_MAX: usize = 64;
-/// The window of a new pipeline.
 const WINDOW_INITIAL: usize = 16;
 /// The target size of a batch at the largest window.
 pub(crate) const BATCH_BYTES: usize = 256 * 1024;

@@ -26,7 +26,6 @@ pub trait Environment {
     /// Sends a request frame to a table in another region. A refusal is returned as an error.
     fn call<'a>(&'a self, region: &'a str, table: &'a str, timeout: Duration, request: Bytes) -> Reply<'a>;
 
-    /// The current settings.
     fn settings(&self) -> Settings;
 
     /// The core's memory for batches to one region.

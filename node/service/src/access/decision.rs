@@ -3,7 +3,7 @@
 use evenkeel_model::{Generation, PartitionId};
 use evenkeel_wire::DecodeError;
 
-/// On what terms a request is allowed.
+/// The conditions under which a request is allowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Grant {
     Full,

@@ -20,7 +20,6 @@ use xxhash_rust::xxh3::xxh3_128;
 /// What authorization needs from the catalogue.
 #[derive(Default)]
 pub struct Snapshot {
-    /// The security settings.
     pub security: Arc<SecurityRows>,
     /// The pairings among them.
     pub pairings: Arc<Pairings>,
@@ -49,10 +48,11 @@ pub(crate) struct KnownTable {
 
 impl KnownTable {
     fn decode(row: &[u8]) -> Option<Arc<KnownTable>> {
-        let TableRow { id, name, schema, duties, .. } =
+        let TableRow { id, name, schema, duties: features, .. } =
             TableRow::from_attributes(&ItemView::parse(row).ok()?.to_attributes()).ok()?;
-        let indexes = duties.local.into_iter().map(|index| (index.id, index.name)).collect();
-        let (stream_ms, stream_since) = duties.stream.map_or((0, 0), |stream| (stream.made_ms, stream.since));
+        let indexes = features.local.into_iter().map(|index| (index.id, index.name)).collect();
+        let (stream_ms, stream_since) =
+            features.stream.map_or((0, 0), |stream| (stream.made_ms, stream.since));
         Some(Arc::new(KnownTable { id, name: name.into(), schema, indexes, stream_ms, stream_since }))
     }
 }
@@ -108,7 +108,6 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// A directory that stays empty.
     pub(crate) fn empty() -> Directory {
         Directory { latest: watch::Sender::new(Some(Arc::default())), is_fixed: true, ..Directory::default() }
     }

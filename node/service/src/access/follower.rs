@@ -18,7 +18,6 @@ use std::time::Duration;
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 /// Minimum pause between comparisons, which bounds the load that denied requests cause.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Attempts to read from a leader whose map lags behind its log.
 const ATTEMPTS_MAX: usize = 10;

@@ -29,7 +29,7 @@ fn allowing_an_item_request_allocates_nothing() {
     let (partition, generation, key) = (WHOLE, GENERATION, b"key");
     let get = encode(&Get { partition, generation, consistent: true, key }, 0, 0);
     let put =
-        encode(&Put { partition, generation, terms: WriteOptions::default(), key, item: b"item" }, 0, 0);
+        encode(&Put { partition, generation, options: WriteOptions::default(), key, item: b"item" }, 0, 0);
     for (kind, request) in [(Kind::Get, get), (Kind::Put, put)] {
         let (request, before) = (frame::open(request).unwrap(), allocations());
         User::find(&cache.get().unwrap(), "ann").unwrap().check(kind, &request, &|_, _| Some(TABLE)).unwrap();

@@ -75,16 +75,16 @@ impl<'a> User<'a> {
                 let put = decode::<wire::Put>(frame)?;
                 match target!(put) {
                     Target::Ledger => self.open_transaction(&put.item),
-                    target => self.write("PutItem", target, &put.terms),
+                    target => self.write("PutItem", target, &put.options),
                 }
             }
             Kind::Delete => {
                 let delete = decode::<wire::Delete>(frame)?;
-                self.write("DeleteItem", target!(delete), &delete.terms)
+                self.write("DeleteItem", target!(delete), &delete.options)
             }
             Kind::Update => {
                 let update = decode::<wire::Update>(frame)?;
-                self.write("UpdateItem", target!(update), &update.terms)
+                self.write("UpdateItem", target!(update), &update.options)
             }
             Kind::Range => {
                 let range = decode::<wire::Range>(frame)?;

@@ -17,7 +17,6 @@ use std::cell::{Cell, RefCell};
 /// A node's place in its cluster. It must be durable before the node acts as a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Its id.
     pub id: NodeId,
     /// The catalogue's initial members, if it is one of them.
     pub initial_members: Vec<NamedNode>,

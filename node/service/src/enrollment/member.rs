@@ -20,7 +20,6 @@ const LOCAL_READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// Earlier releases know neither names nor shared certificates.
 const NAMES_FROM_LOG_VERSION: u16 = 7;
 
-/// Handles [`AskMembership`].
 pub(crate) async fn describe<D: Disk, R: Runtime>(context: &ShardContext<D, R>, frame: &Frame) -> Response {
     check_cluster(context.identity.cluster, decode::<AskMembership>(frame)?.cluster.0.into())?;
     let nodes = &context.identity.nodes;
@@ -46,7 +45,6 @@ fn own<D: Disk, R: Runtime>(context: &ShardContext<D, R>) -> NamedNode {
     NamedNode { name: context.node.name.clone().unwrap_or_default(), nonce: 0, address }
 }
 
-/// Handles [`Enroll`].
 pub(crate) async fn enroll<D: Disk, R: Runtime>(host: &ControlHost<D, R>, frame: &Frame) -> Response {
     let context = &host.context;
     let request = decode::<Enroll>(frame)?;

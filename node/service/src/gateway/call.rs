@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 
 /// The largest inner request or response.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// The longest timeout of a call.
 pub const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Long enough to get past a dead gateway on each side.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,6 +6,7 @@ use crate::response::{Rejection, Response, reply};
 use crate::session::{Session, only_from};
 use evenkeel_control::Control;
 use evenkeel_wire::message::{self as wire, Done, GlobalTable, Table};
+use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::table_command::TableCommand;
 use evenkeel_wire::{Frame, FrameHeader, Kind, RefusalCode, decode};
 use std::rc::Rc;
@@ -105,7 +106,7 @@ async fn change_table(control: Plane, old_routers: &OldRouters, kind: Kind, fram
 }
 
 pub(super) fn unknown_kind(frame: &Frame) -> Rejection {
-    Rejection::new(RefusalCode::Unsupported, format!("unknown request kind {:#06x}", frame.header.kind))
+    Rejection::new(RefusalCode::Unsupported, phrase::unknown_kind(frame.header.kind))
 }
 
 /// How long this request may wait for a table, leaving time for the response to arrive.

@@ -25,7 +25,6 @@ use std::rc::Rc;
 pub(super) enum Served {
     /// Its response is queued.
     Done,
-    /// It is to be rejected.
     Rejected(Rejection),
     /// It is a write that waits to be chosen.
     Proposed,

@@ -90,7 +90,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let request = WriteRequest::decode(frame)?;
         let (target, change) = (&request.target, request.change);
         self.context.counts.count_access(target.id);
-        let (owner, terms) = (self.context.owner(target)?, request.options()?);
+        let (owner, options) = (self.context.owner(target)?, request.options()?);
         let began_ns = self.context.runtime.now_ns();
         let waited = || Duration::from_nanos(self.context.runtime.now_ns().saturating_sub(began_ns));
         let wait_left = || leader_timeout(target.header).min(WAIT_MAX).saturating_sub(waited());
@@ -111,16 +111,16 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let change = stamped.as_deref().map_or(change, Change::Put);
         let bill = match self.admission.admit(session, &owner, AccessKind::Write, request.units_min()).await {
             // A retry may have been applied before a leader change. Rejecting it would leave its outcome unknown.
-            Err(_) if terms.is_repeated && !session.is_native() => None,
+            Err(_) if options.is_repeated && !session.is_native() => None,
             Err(rejection) if self.context.runtime.mutant_enabled(THROTTLED_WRITE_APPLIED) => {
-                Box::pin(owner.write(target.key, change, terms)).await?;
+                Box::pin(owner.write(target.key, change, options)).await?;
                 return Err(rejection);
             }
             admitted => admitted?,
         };
         let write = async |owner: &Partition<D, R>| loop {
             let waited_ms = waited().as_millis().try_into().unwrap_or(u16::MAX);
-            match owner.write(target.key, change, WriteOptions { waited_ms, ..terms }).await {
+            match owner.write(target.key, change, WriteOptions { waited_ms, ..options }).await {
                 // Others have taken the room while this write read its item.
                 Err(WriteError::Refused(refused))
                     if refused.retry_after().is_some()
@@ -143,7 +143,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         if let Some(downgrade) = self.context.downgrade(session) {
             Box::pin(downgrade.write(&mut outcome)).await;
         }
-        Ok(SizesWanted::new(session, &terms).reply(target.header, &outcome))
+        Ok(SizesWanted::new(session, &options).reply(target.header, &outcome))
     }
 }
 

@@ -110,8 +110,9 @@ impl<D: Disk, R: Runtime> Items<D, R> {
                     Ok(())
                 }
                 Ok(None) => {
-                    let halves = owners(&self.context, owner.row().id, owner.row().generation, &span.request);
-                    halves.map(|halves| next.extend(halves))
+                    let children =
+                        owners(&self.context, owner.row().id, owner.row().generation, &span.request);
+                    children.map(|children| next.extend(children))
                 }
                 Err(error) => Err(error),
             };

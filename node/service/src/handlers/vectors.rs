@@ -11,7 +11,7 @@ use evenkeel_model::ItemError;
 use evenkeel_model::compact::Item;
 use evenkeel_model::limits::{ENCODED_KEY_BYTES_MAX, VECTOR_TOP_K_MAX};
 use evenkeel_model::units::read_units;
-use evenkeel_model::vector::VectorIndex;
+use evenkeel_model::vector::{VectorIndex, unpack};
 use evenkeel_partition::{Partition, ReadError, VectorQuery};
 use evenkeel_wire::frame::BODY_BYTES_MAX;
 use evenkeel_wire::message::{Neighbour, Neighbours, SearchVectors};
@@ -34,7 +34,7 @@ impl<D: Disk, R: Runtime> Items<D, R> {
         let owner = context.owner(&target)?;
         let index = self.searchable(session, &owner)?;
         let top_k = u32::from(request.top_k) as usize;
-        let vector = unpack(&request.vector, index.dimensions);
+        let vector = query_vector(&request.vector, index.dimensions);
         let Some(vector) = vector.filter(|_| (1..=VECTOR_TOP_K_MAX).contains(&top_k)) else {
             let text = format!(
                 "a search needs {} finite numbers and a top K from 1 to {VECTOR_TOP_K_MAX}",
@@ -107,9 +107,12 @@ impl<D: Disk, R: Runtime> Items<D, R> {
     }
 }
 
-fn unpack(packed: &[u8], dimensions: usize) -> Option<Vec<f32>> {
-    let components = (packed.len() == dimensions * size_of::<f32>()).then_some(packed.as_chunks().0)?;
-    components.iter().map(|bytes| Some(f32::from_le_bytes(*bytes)).filter(|x| x.is_finite())).collect()
+/// `None` unless there is one finite component per dimension.
+fn query_vector(packed: &[u8], dimensions: usize) -> Option<Vec<f32>> {
+    if packed.len() != dimensions * size_of::<f32>() {
+        return None;
+    }
+    unpack(packed).map(|component| component.is_finite().then_some(component)).collect()
 }
 
 fn select(

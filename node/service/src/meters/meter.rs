@@ -29,9 +29,7 @@ pub fn load(access: AccessKind, units: Units) -> Units {
     }
 }
 
-/// The meter of a partition.
 pub struct Meter {
-    /// The generation of the partition.
     pub generation: Generation,
     /// The headroom of its other members' cores, which limits writes.
     pub others: Cell<Headroom>,

@@ -1,6 +1,5 @@
 //! What admission control counts.
 
-/// Why a request was throttled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Throttled {
     /// Its partition is at the per-partition limit.
@@ -14,7 +13,6 @@ pub enum Throttled {
 }
 
 impl Throttled {
-    /// All of them.
     pub const ALL: [Throttled; 4] =
         [Throttled::KeyRange, Throttled::Table, Throttled::OnDemand, Throttled::NoRoom];
 
@@ -34,6 +32,5 @@ impl Throttled {
 pub struct RequestTally {
     /// Reads, then writes.
     pub requests: [u64; 2],
-    /// How many of them were throttled.
     pub throttled: u64,
 }

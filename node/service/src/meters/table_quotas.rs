@@ -15,7 +15,6 @@ use std::time::Duration;
 
 /// Maximum wait for tokens.
 const TIMEOUT: Duration = Duration::from_millis(10);
-/// Maximum waiting requests.
 const WAITING_MAX: usize = 256;
 /// Maximum tables counted individually.
 const TABLES_COUNTED_MAX: usize = 1000;

@@ -25,9 +25,7 @@ pub struct MemberClient<D: Disk, R: Runtime> {
     pub own: ShardAddr,
     /// Its partitions.
     pub shard: Rc<Shard<D, R>>,
-    /// Its connections.
     pub transport: Rc<dyn Transport>,
-    /// The node addresses.
     pub nodes: Rc<Nodes>,
     /// The calling shard's archiving state.
     pub archive: Rc<ShardArchive<D, R>>,

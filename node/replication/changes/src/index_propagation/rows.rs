@@ -7,7 +7,6 @@ use evenkeel_model::vector::VectorIndex;
 use evenkeel_model::{KeySchema, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A put or delete of an index row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Row {
     /// The slot of the source change.

@@ -30,7 +30,6 @@ const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Selects rows by their key and applied image.
 type RowFilter<'a> = &'a dyn Fn(&[u8], &[u8]) -> bool;
 
-/// The progress of a backfill.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BackfillProgress {
     /// The first key not yet scanned; `None` when finished.
@@ -92,8 +91,8 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             } else {
                 self.partition.newest(&key).await.map_err(WriteError::from_read)?.image
             };
-            let (Some(image), task) = (image, self.work.newest()) else { continue };
-            let table = task.as_deref().map(|task| &task.table);
+            let (Some(image), plan) = (image, self.work.newest()) else { continue };
+            let table = plan.as_deref().map(|plan| &plan.table);
             let Some(found) = self.found(table, walk.index, &key, &image)? else { continue };
             let found_bytes = found.bytes();
             if entry_bytes > 0 && entry_bytes + found_bytes > ENTRY_BYTES_MAX {

@@ -40,7 +40,6 @@ struct Cursor {
 /// Index rows derived from a feed's changes.
 #[derive(Clone, Debug)]
 pub struct Batch<'a> {
-    /// The feed.
     pub feed: u64,
     /// The batch covers the changes after this slot.
     pub after: Slot,
@@ -60,7 +59,6 @@ impl Cursors {
         self.known.borrow().is_some()
     }
 
-    /// A feed's cursor, if known.
     fn of(&self, feed: u64) -> Option<Cursor> {
         self.known.borrow().as_ref().map(|known| known.get(&feed).copied().unwrap_or_default())
     }
@@ -103,7 +101,7 @@ impl<D: Disk, R: Runtime> IndexWriter<'_, D, R> {
         self.partition.lead().await?;
         self.partition.retention().apply_backpressure().await?;
         // A partition that does not yet know it belongs to an index would lose its cursors in a split.
-        let is_index = self.partition.work.newest().is_some_and(|task| task.table.duties.role == Role::Index);
+        let is_index = self.partition.work.newest().is_some_and(|plan| plan.table.duties.role == Role::Index);
         if !is_index {
             return Err(Refused::Busy.into());
         }

@@ -52,8 +52,8 @@ fn held(item: &Item<'_>, projection: &Projection) -> Vec<u8> {
 }
 
 /// Adds a placeholder for each vector of `item` to its index keys, so that vector indexes find the row to delete.
-fn with_placeholders(task: &FeaturePlan, item: &Item<'_>, keys: Vec<u8>) -> Vec<u8> {
-    let present = task.vectors.iter().filter(|index| item.get(&index.attribute).is_some());
+fn with_placeholders(plan: &FeaturePlan, item: &Item<'_>, keys: Vec<u8>) -> Vec<u8> {
+    let present = plan.vectors.iter().filter(|index| item.get(&index.attribute).is_some());
     present.fold(keys, |keys, index| index.with_placeholder(&Item::read(&keys).expect("it was made here")))
 }
 
@@ -67,10 +67,9 @@ pub(crate) fn system_put(key: Vec<u8>, image: &[u8], slot: Slot, timestamp: Time
 fn sort_value(index: &LocalIndex, item: &Item<'_>) -> Result<Option<KeyValue>, IndexFault> {
     let value = index.sort.indexed_value(&index.name, item)?;
     if value.as_ref().is_some_and(|value| value.size_bytes() > SORT_KEY_BYTES_MAX) {
-        Err(IndexFault::Long { index: index.name.clone(), is_sort: true })
-    } else {
-        Ok(value)
+        return Err(IndexFault::Long { index: index.name.clone(), is_sort: true });
     }
+    Ok(value)
 }
 
 /// The key of the row that an item with this key has in a local index, if it has one.
@@ -80,17 +79,17 @@ pub(crate) fn row_key(index: &LocalIndex, item: &Item<'_>, key: &[u8]) -> Option
 
 /// Why an item is invalid for an index, with type errors first. A pre-existing violation is ignored, because the index
 /// may be newer than the item.
-fn fault(task: &FeaturePlan, old: Option<&Item<'_>>, new: &Item<'_>) -> Option<WriteFault> {
-    let features = &task.table.duties;
+fn fault(plan: &FeaturePlan, old: Option<&Item<'_>>, new: &Item<'_>) -> Option<WriteFault> {
+    let features = &plan.table.duties;
     let local = features.local.iter().filter_map(|index| {
         let fault = |item: &Item<'_>| sort_value(index, item).err();
         new_fault(old, new, fault)
     });
-    let global = features.followed().filter(|index| !index.is_vector()).filter_map(|index| {
+    let global = plan.secondary.iter().filter_map(|index| {
         let fault = |item: &Item<'_>| index.key.indexed_values(&index.name, item).err();
         new_fault(old, new, fault)
     });
-    let vectors = task.vectors.iter().filter_map(|index| index.check_changes(old, new).err());
+    let vectors = plan.vectors.iter().filter_map(|index| index.check_changes(old, new).err());
     let mut first = None;
     for fault in local.chain(global).map(WriteFault::Key).chain(vectors) {
         if fault.precedes_condition() {
@@ -121,21 +120,20 @@ struct NeededImages {
 /// The change image for global indexes and the stream, if the write affects them. An item of which no reader needs
 /// anything has an empty image.
 fn change_of(
-    task: &FeaturePlan,
+    plan: &FeaturePlan,
     key: &[u8],
     [old, new]: [Option<&Item<'_>>; 2],
     cause: Cause,
     needed: NeededImages,
     format: Format,
 ) -> Option<Vec<u8>> {
-    let (stream, features) = (task.stream(), &task.table.duties);
-    let is_indexed =
-        [old, new].iter().flatten().any(|item| features.followed().any(|index| index.has_key_for(item)));
+    let stream = plan.stream();
+    let is_indexed = [old, new].iter().flatten().any(|item| plan.is_indexed(item));
     if (stream == 0 && !is_indexed) || old.map(Item::body) == new.map(Item::body) {
         return None;
     }
-    let indexed = |item: Option<&Item<'_>>| item.map(|item| held(item, &task.global));
-    let changes_index = is_indexed && (task.global == Projection::All || indexed(old) != indexed(new));
+    let indexed = |item: Option<&Item<'_>>| item.map(|item| held(item, &plan.global));
+    let changes_index = is_indexed && (plan.global == Projection::All || indexed(old) != indexed(new));
     if stream == 0 && !changes_index {
         return None;
     }
@@ -144,11 +142,11 @@ fn change_of(
     let (all, needs_old) = (Projection::All, needed.old || index_compares);
     let before = old.map(|item| match (needs_old, changes_index) {
         (true, _) => format.convert_owned(held(item, &all)),
-        (false, true) => format.convert_owned(with_placeholders(task, item, held(item, &task.global_keys))),
+        (false, true) => format.convert_owned(with_placeholders(plan, item, held(item, &plan.global_keys))),
         (false, false) => Vec::new(),
     });
     let of_new =
-        if needed.new { Some(&all) } else { (changes_index || index_compares).then_some(&task.global) };
+        if needed.new { Some(&all) } else { (changes_index || index_compares).then_some(&plan.global) };
     let after = new.map(|item| of_new.map_or_else(Vec::new, |kept| format.convert_owned(held(item, kept))));
     let change = Change {
         cause,
@@ -181,7 +179,7 @@ pub(crate) fn index_update<'a>(key: &'a [u8], new: Option<&'a [u8]>) -> Change<'
 /// The change of a remote row whose complete images exceed `bytes_max`. The old image, and if necessary the new one, keeps
 /// only its valid index keys.
 fn reduced_change(
-    task: &FeaturePlan,
+    plan: &FeaturePlan,
     key: &[u8],
     old: Option<&Item<'_>>,
     new: Option<&Item<'_>>,
@@ -189,13 +187,13 @@ fn reduced_change(
     format: Format,
 ) -> Vec<u8> {
     let index_keys = |item: &Item<'_>| {
-        let indexes = task.table.duties.followed().filter(|index| index.has_key_for(item));
+        let indexes = plan.table.duties.followed().filter(|index| index.has_key_for(item));
         let keys = indexes.flat_map(GlobalIndex::row_key_attributes).map(|key| key.name.as_str());
-        format.convert_owned(with_placeholders(task, item, item.project(Some(&keys.collect()))))
+        format.convert_owned(with_placeholders(plan, item, item.project(Some(&keys.collect()))))
     };
     let (before, after) = (old.map(index_keys), new.map(|item| format.convert_owned(item.project(None))));
     let change =
-        Change { stream: task.stream(), old: before.as_deref(), ..index_update(key, after.as_deref()) };
+        Change { stream: plan.stream(), old: before.as_deref(), ..index_update(key, after.as_deref()) };
     let image = change.encode();
     if image.len() <= bytes_max {
         return image;
@@ -246,13 +244,13 @@ impl DerivedRows {
 
     fn add_local(
         &mut self,
-        task: &FeaturePlan,
+        plan: &FeaturePlan,
         key: &[u8],
         old: Option<&Item<'_>>,
         new: Option<&Item<'_>>,
         format: Format,
     ) {
-        for (index, projection) in task.table.duties.local.iter().zip(&task.local) {
+        for (index, projection) in plan.table.duties.local.iter().zip(&plan.local) {
             let row = |item: &Item<'_>| {
                 let row = row_key(index, item, key)?;
                 let mut image = held(item, projection);
@@ -297,38 +295,38 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// A client's item is invalid for an index. For other causes the item is just omitted from that index.
     pub(crate) fn derive_rows(
         self,
-        task: &FeaturePlan,
+        plan: &FeaturePlan,
         key: &[u8],
         old: Option<&Image>,
         new: Option<&[u8]>,
         cause: Cause,
     ) -> Result<DerivedRows, WriteError> {
         let source = if cause == Cause::Request { Source::Request } else { Source::Validated(cause) };
-        self.derive(task, key, old, new, source)
+        self.derive(plan, key, old, new, source)
     }
 
     /// The same. An item validated earlier, possibly under other features, is omitted from indexes for which it is
     /// invalid.
     pub(crate) fn derive(
         self,
-        task: &FeaturePlan,
+        plan: &FeaturePlan,
         key: &[u8],
         old: Option<&Image>,
         new: Option<&[u8]>,
         source: Source,
     ) -> Result<DerivedRows, WriteError> {
         let mut found = DerivedRows::default();
-        if !task.has_derived_rows() {
+        if !plan.has_derived_rows() {
             return Ok(found);
         }
-        let features = &task.table.duties;
+        let features = &plan.table.duties;
         let (format, stored) = (self.partition.item_format(), new);
         let (old, new) = (old.map(|old| Item::read(old)).transpose()?, new.map(Item::read).transpose()?);
         let (old, new) = (old.as_ref(), new.as_ref());
-        found.add_local(task, key, old, new, format);
+        found.add_local(plan, key, old, new, format);
         let is_checked = source != Source::Request;
         if let Some(new) = new.filter(|_| !is_checked) {
-            if let Some(fault) = fault(task, old, new) {
+            if let Some(fault) = fault(plan, old, new) {
                 return Err(fault.into());
             }
             if u64::from(new.header().item_bytes) + found.indexed_bytes > ITEM_BYTES_MAX as u64 {
@@ -336,7 +334,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
             }
         }
         let cause = if let Source::Validated(cause) = source { cause } else { Cause::Request };
-        let mut change = change_of(task, key, [old, new], cause, self.needed_images(task), format);
+        let mut change = change_of(plan, key, [old, new], cause, self.needed_images(plan), format);
         if source == Source::Remote {
             let images = found.rows.iter().filter_map(|(_, image)| image.as_deref()).chain(stored);
             let bytes_max = change_bytes_max(key, images.map(<[u8]>::len).sum());
@@ -344,7 +342,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
                 .as_ref()
                 .is_some_and(|change| change.len() > bytes_max && !self.partition.can_pack(change, 2))
             {
-                change = Some(reduced_change(task, key, old, new, bytes_max, format));
+                change = Some(reduced_change(plan, key, old, new, bytes_max, format));
             }
         } else if change.is_none()
             && self.partition.global().has_peers()
@@ -370,9 +368,9 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         Ok(found)
     }
 
-    fn needed_images(self, task: &FeaturePlan) -> NeededImages {
+    fn needed_images(self, plan: &FeaturePlan) -> NeededImages {
         let (old, new) =
-            match task.table.duties.stream.filter(|stream| stream.is_on).map(|stream| stream.view) {
+            match plan.table.duties.stream.filter(|stream| stream.is_on).map(|stream| stream.view) {
                 Some(_) if self.engine().log_version() < COMPACT_CHANGES_FROM => (true, true),
                 None | Some(StreamView::KeysOnly) => (false, false),
                 Some(StreamView::NewImage) => (false, true),
@@ -388,12 +386,12 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// # Errors
     /// [`WriteError::IndexKey`].
     pub(crate) fn check_types(self, change: ItemChange<'_>, old: Option<&Image>) -> Result<(), WriteError> {
-        let task = self.work.newest().filter(|task| task.has_indexes());
-        let (Some(task), ItemChange::Put(item)) = (task, change) else { return Ok(()) };
+        let plan = self.work.newest().filter(|plan| plan.has_indexes());
+        let (Some(plan), ItemChange::Put(item)) = (plan, change) else { return Ok(()) };
         // Other errors are reported after the condition.
         let Ok(item) = Item::check(item) else { return Ok(()) };
         let old = old.map(|old| Item::read(old)).transpose()?;
-        match fault(&task, old.as_ref(), &item) {
+        match fault(&plan, old.as_ref(), &item) {
             Some(fault) if fault.precedes_condition() => Err(fault.into()),
             _ => Ok(()),
         }
@@ -418,15 +416,15 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     /// # Errors
     /// [`WriteError::NotForClients`] and [`WriteError::Behind`].
     pub(crate) fn check_write(self, key: &[u8]) -> Result<bool, WriteError> {
-        let Some(task) = self.work.newest() else { return Ok(false) };
-        if task.is_index() {
+        let Some(plan) = self.work.newest() else { return Ok(false) };
+        if plan.is_index() {
             return Err(WriteError::NotForClients);
         }
         check_item_key(key)?;
         if !is_item(key) {
             return Err(ItemError::Malformed("the key is reserved for a system row".to_owned()).into());
         }
-        let features = &task.table.duties;
+        let features = &plan.table.duties;
         if let Some(lagging) = self.work.lagging(|| self.hub().runtime.now_ns()) {
             let index = features.global.iter().find(|index| index.table == lagging);
             return Err(WriteError::Behind(index.map_or_else(String::new, |index| index.name.clone())));

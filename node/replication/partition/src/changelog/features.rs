@@ -7,6 +7,7 @@ use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::features::{GlobalIndex, Role};
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::changes::{FeedPosition, Head, StreamShard};
+use evenkeel_model::compact::Item;
 use evenkeel_model::index::{Projection, projected};
 use evenkeel_model::vector::VectorIndex;
 use evenkeel_model::{KeyAttribute, Slot, TableId};
@@ -29,7 +30,6 @@ pub(crate) struct ActiveFeatures {
 /// A table's features, prepared for the write path.
 #[derive(Debug)]
 pub struct FeaturePlan {
-    /// The table's row.
     pub table: TableRow,
     /// The slot of the entry that set them, or a later one.
     pub slot: Slot,
@@ -41,6 +41,8 @@ pub struct FeaturePlan {
     pub(crate) global: Projection,
     /// The attributes that form an item's global index keys.
     pub(crate) global_keys: Projection,
+    /// The global secondary indexes that get changes.
+    pub(crate) secondary: Vec<GlobalIndex>,
     /// The vector indexes that get changes.
     pub(crate) vectors: Vec<VectorIndex>,
 }
@@ -84,6 +86,7 @@ impl FeaturePlan {
         let global = global.map(|held| held.into_iter().flatten().collect::<BTreeSet<_>>());
         let global = global.map_or(Projection::All, only);
         let global_keys = only(features.followed().flat_map(key_of).collect::<BTreeSet<_>>());
+        let secondary = features.followed().filter(|index| !index.is_vector()).cloned().collect();
         let vectors = features.followed().filter_map(GlobalIndex::vector).collect();
         FeaturePlan {
             is_deleted: remnant_of(&table.name).is_some(),
@@ -92,8 +95,15 @@ impl FeaturePlan {
             local,
             global,
             global_keys,
+            secondary,
             vectors,
         }
+    }
+
+    /// Whether an item has a row key in any index that gets changes.
+    pub(crate) fn is_indexed(&self, item: &Item<'_>) -> bool {
+        self.secondary.iter().any(|index| index.has_key_for(item))
+            || self.vectors.iter().any(|index| index.has_key_for(item))
     }
 
     /// The version of the row that switched on the stream; 0 if none is on.
@@ -108,7 +118,6 @@ impl FeaturePlan {
         !features.local.is_empty() || features.followed().next().is_some()
     }
 
-    /// Whether item writes have derived rows.
     pub(crate) fn has_derived_rows(&self) -> bool {
         self.has_indexes() || self.stream() > 0 || self.table.duties.expiry.is_some()
     }
@@ -131,7 +140,6 @@ impl Feed {
 }
 
 impl ActiveFeatures {
-    /// Whether the table has any features.
     pub fn is_any(&self) -> bool {
         self.newest.borrow().is_some()
     }
@@ -144,7 +152,7 @@ impl ActiveFeatures {
 
     /// Whether the deletion of the table is in the log.
     pub fn is_deleted(&self) -> bool {
-        self.newest.borrow().as_ref().is_some_and(|task| task.is_deleted)
+        self.newest.borrow().as_ref().is_some_and(|plan| plan.is_deleted)
     }
 
     /// The features that apply to new proposals.
@@ -162,12 +170,12 @@ impl ActiveFeatures {
     }
 
     /// Switches to a new table row.
-    pub(crate) fn set(&self, task: FeaturePlan) {
-        if !task.is_index() {
-            let followed = task.table.duties.followed().map(|index| index.table);
+    pub(crate) fn set(&self, plan: FeaturePlan) {
+        if !plan.is_index() {
+            let followed = plan.table.duties.followed().map(|index| index.table);
             self.with_feed(|feed| feed.lag.track(followed));
         }
-        self.newest.replace(Some(Rc::new(task)));
+        self.newest.replace(Some(Rc::new(plan)));
     }
 
     fn with_feed<T>(&self, act: impl FnOnce(&mut Feed) -> T) -> T {
@@ -180,7 +188,6 @@ impl ActiveFeatures {
         feed.as_ref().filter(|feed| feed.is_read).map(|feed| feed.head.clone())
     }
 
-    /// Records the proposed head.
     pub(crate) fn set_head(&self, head: Option<Head>) {
         self.with_feed(|feed| (feed.is_read, feed.head) = (true, head));
     }
@@ -215,10 +222,8 @@ impl ActiveFeatures {
     }
 }
 
-/// A leader's report on its feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedReport {
-    /// The feed.
     pub feed: u64,
     /// The slot of its last change.
     pub end: Slot,
@@ -251,7 +256,7 @@ mod tests {
         }
     }
 
-    fn task(global: Vec<GlobalIndex>) -> FeaturePlan {
+    fn plan(global: Vec<GlobalIndex>) -> FeaturePlan {
         let mut row = table(5).row.clone();
         row.duties.local = vec![LocalIndex {
             id: 1,
@@ -270,17 +275,17 @@ mod tests {
     #[test]
     fn a_change_holds_the_union_of_global_projections() {
         let some = global(8, "a", include(&["x"]));
-        let one = task(vec![some.clone(), global(9, "b", Projection::KeysOnly)]);
+        let one = plan(vec![some.clone(), global(9, "b", Projection::KeysOnly)]);
         assert_eq!(one.local, [include(&["at", "id"])]);
         assert_eq!((one.global, one.global_keys), (include(&["a", "b", "id", "x"]), include(&["a", "b"])));
-        assert_eq!(task(vec![some, global(9, "b", Projection::All)]).global, Projection::All);
+        assert_eq!(plan(vec![some, global(9, "b", Projection::All)]).global, Projection::All);
     }
 
     #[test]
     fn a_table_without_features_derives_no_rows() {
         let work = ActiveFeatures::default();
         assert!(!work.derives_rows());
-        work.set(task(Vec::new()));
+        work.set(plan(Vec::new()));
         assert!(work.derives_rows(), "there is a local index");
         let mut row = table(6).row.clone();
         row.duties.expiry = None;
@@ -291,12 +296,12 @@ mod tests {
     #[test]
     fn a_backfill_completes_when_its_last_change_is_acknowledged() {
         let work = ActiveFeatures::default();
-        work.set(task(vec![global(8, "a", Projection::All)]));
+        work.set(plan(vec![global(8, "a", Projection::All)]));
         assert_eq!(work.report(), None, "the head was not read");
         let sent = IndexCursor { index: TableId(8), since: Slot(3), upto: Slot(4), filled: Slot(0) };
         for (filled, upto, is_filled) in [(0, 9, false), (7, 6, false), (7, 7, true)] {
-            work.set(task(Vec::new()));
-            work.set(task(vec![global(8, "a", Projection::All)]));
+            work.set(plan(Vec::new()));
+            work.set(plan(vec![global(8, "a", Projection::All)]));
             let sent = IndexCursor { filled: Slot(filled), ..sent };
             work.set_head(Some(Head { sent: vec![sent], ..Head::default() }));
             work.record_sent(TableId(8), Slot(upto), 0);

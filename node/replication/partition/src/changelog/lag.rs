@@ -35,7 +35,6 @@ struct Step {
     at_ns: u64,
 }
 
-/// An index's progress.
 struct IndexProgress {
     index: TableId,
     upto: Slot,
@@ -46,7 +45,6 @@ struct IndexProgress {
 }
 
 impl Lag {
-    /// Sets the indexes to track.
     pub fn track(&mut self, indexes: impl Iterator<Item = TableId>) {
         let (mut known, bytes) = (std::mem::take(&mut self.indexes), self.bytes);
         let next = indexes.map(|index| match known.iter().position(|known| known.index == index) {

@@ -12,7 +12,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
         // Unapplied adopted entries may still add work.
         let adopted = self.partition.group.borrow().replica.end().slot;
         let is_done = || {
-            let known = self.work.newest().map_or(0, |task| task.table.version);
+            let known = self.work.newest().map_or(0, |plan| plan.table.version);
             let is_over =
                 self.partition.is_closed() || self.partition.term() != Some(term) || known > version;
             is_over || self.partition.applied() >= adopted && !self.needs_workers()
@@ -21,7 +21,7 @@ impl<D: Disk, R: Runtime> ChangeLog<'_, D, R> {
     }
 
     fn needs_workers(self) -> bool {
-        let has_features = self.work.newest().is_some_and(|task| task.table.duties.role != Role::Index);
+        let has_features = self.work.newest().is_some_and(|plan| plan.table.duties.role != Role::Index);
         has_features || self.partition.group.borrow().meta.kept.needs_workers()
     }
 

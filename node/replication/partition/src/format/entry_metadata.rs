@@ -30,7 +30,6 @@ const GLOBAL: u8 = 8;
 
 const MARK_WITHOUT_KIND: &[u8] = b"mark";
 
-/// The metadata of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryMetadata<'a> {
     /// The new membership, with addresses.
@@ -135,7 +134,6 @@ impl<'a> EntryMetadata<'a> {
         note.filter(|_| from.is_empty()).map(Some).ok_or(UnknownMetadata { kind, version })
     }
 
-    /// The membership in an entry, if any.
     pub fn members(entry: &'a Entry) -> Option<Membership> {
         match EntryMetadata::of(entry) {
             Ok(Some(EntryMetadata::Members(members))) => Some(members),
@@ -143,7 +141,6 @@ impl<'a> EntryMetadata<'a> {
         }
     }
 
-    /// The split in an entry, if any.
     pub fn split(entry: &'a Entry) -> Option<Box<Split>> {
         match EntryMetadata::of(entry) {
             Ok(Some(EntryMetadata::Split(split))) => Some(split),
@@ -151,7 +148,6 @@ impl<'a> EntryMetadata<'a> {
         }
     }
 
-    /// The settings in an entry, if any.
     pub fn settings(entry: &'a Entry) -> Option<PartitionSettings> {
         match EntryMetadata::of(entry) {
             Ok(Some(EntryMetadata::Settings(settings))) => Some(settings),
@@ -189,7 +185,7 @@ mod tests {
     }
 
     /// The child rows of a partition with these members.
-    fn halves() -> [PartitionRow; 2] {
+    fn children() -> [PartitionRow; 2] {
         let descriptors: Vec<ReplicaDescriptor> = members().descriptors().collect();
         let whole = PartitionRow { id: PartitionId(9), ..PartitionRow::catalogue(descriptors.clone()) };
         let split = PlannedSplit { key: vec![15], left: PartitionId(11), right: PartitionId(12) };
@@ -199,7 +195,7 @@ mod tests {
     fn split() -> EntryMetadata<'static> {
         let configuration = members().configuration.last().unwrap();
         let members = Membership { configuration, ..members() };
-        EntryMetadata::Split(Box::new(Split { members, halves: halves().map(Into::into) }))
+        EntryMetadata::Split(Box::new(Split { members, children: children().map(Into::into) }))
     }
 
     const MEMBERS_BYTES: &str = "000000000100000001000000010000000100210011000000";
@@ -234,13 +230,13 @@ mod tests {
     #[test]
     fn a_split_holds_the_last_members_and_the_stored_rows_of_both_children() {
         let entry = split().entry();
-        let rows = halves().map(|row| encode_item(&row.to_attributes()));
+        let rows = children().map(|row| encode_item(&row.to_attributes()));
         let prefixed = |row: &[u8]| [&(row.len() as u32).to_le_bytes()[..], row].concat();
         let frozen = [bytes("0501"), bytes(LAST_MEMBERS_BYTES), prefixed(&rows[0]), prefixed(&rows[1])];
         assert_eq!(entry.note[..], frozen.concat());
         assert!(entry.lasting);
         assert_eq!(EntryMetadata::of(&entry), Ok(Some(split())));
-        assert_eq!(crate::children_of(true, &entry.note), Some(halves()));
+        assert_eq!(crate::children_of(true, &entry.note), Some(children()));
         for end in [2, 20, 30, entry.note.len() - 1] {
             let cut = Entry { note: MetadataBytes::from_slice(&entry.note[..end]), ..entry.clone() };
             assert_eq!(

@@ -33,7 +33,6 @@ pub(crate) struct FeatureState {
     pub global: Option<Rc<GlobalState>>,
 }
 
-/// A partition's transaction state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TransactionState {
     /// The number of prepared items.
@@ -80,12 +79,10 @@ impl TransactionState {
 }
 
 impl FeatureState {
-    /// Whether the state is empty.
     pub fn is_none(&self) -> bool {
         *self == FeatureState::default()
     }
 
-    /// Whether a leader must run background workers.
     pub fn needs_workers(&self) -> bool {
         let has_features = |table: &StoredTable| table.row.duties.role != Role::Index;
         self.standing.is_any() || self.table.as_deref().is_some_and(has_features)
@@ -156,14 +153,14 @@ pub(crate) mod tests {
     /// The row of a table whose items expire.
     pub fn table(version: u64) -> Rc<StoredTable> {
         let partition = KeyAttribute { name: "id".into(), key_type: KeyType::S };
-        let duties = TableFeatures {
+        let features = TableFeatures {
             version,
             expiry: Some(Expiry { attribute: "until".into() }),
             ..TableFeatures::default()
         };
         let row = TableRow {
             version,
-            duties,
+            duties: features,
             ..TableRow::new(TableId(3), "sessions", KeySchema { partition, sort: None })
         };
         Rc::new(StoredTable { stored: encode_item(&row.to_attributes()), row, is_deleted: false })

@@ -18,7 +18,6 @@ const BOOTSTRAP_RECORD_FORMAT: u32 = 1;
 /// A group's members between two swaps, with their addresses. Redirects carry it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// The members.
     pub configuration: Configuration,
     /// Their addresses, in the same order.
     pub places: Vec<ShardAddr>,

@@ -47,11 +47,9 @@ const TIME_MAX: Timestamp = Timestamp(u64::MAX / 2);
 /// Rows from another region.
 #[derive(Clone, Debug)]
 pub struct RemoteBatch<'a> {
-    /// The id of the global table.
     pub global_table: u128,
     /// The sender's membership epoch.
     pub epoch: u64,
-    /// The sender.
     pub sender: ReplicaId,
     /// In any order; keys may repeat.
     pub rows: Vec<RemoteRow<'a>>,
@@ -62,13 +60,11 @@ pub struct RemoteBatch<'a> {
 pub struct RemoteRow<'a> {
     /// The item's encoded key.
     pub key: &'a [u8],
-    /// Its version.
     pub version: Version,
     /// The item in either format; `None` for a tombstone.
     pub item: Option<&'a [u8]>,
 }
 
-/// The result of a merge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Merged {
     /// Rows that won.
@@ -86,7 +82,6 @@ pub enum MergeError {
         /// The partition's epoch; 0 if it has none.
         own: u64,
     },
-    /// The rows cannot be written.
     #[error(transparent)]
     Write(#[from] WriteError),
 }
@@ -308,7 +303,7 @@ impl<D: Disk, R: Runtime> GlobalReplica<'_, D, R> {
         let item = row.item.map(|item| self.partition.item_format().convert(item));
         let is_huge = !WriteSize::of(row.key, None, item.as_deref()).fits_any_table();
         let is_indexed =
-            || self.partition.work.newest().is_some_and(|task| task.table.duties.followed().next().is_some());
+            || self.partition.work.newest().is_some_and(|plan| plan.table.duties.followed().next().is_some());
         if is_huge && is_indexed() {
             let changes = vec![index_update(row.key, item.as_deref()).encode()];
             self.partition.propose_many(&[], ExtraRows { changes, ..ExtraRows::default() }, term)?;

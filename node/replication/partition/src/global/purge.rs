@@ -23,7 +23,6 @@ const COUNT_PAGE_ROWS: usize = 1024;
 
 const _: () = assert!(PURGE_BATCH_MAX * 2 * ENCODED_KEY_BYTES_MAX <= ENTRY_BYTES_MAX);
 
-/// The result of one step of a purge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Purged {
     /// Tombstones removed.

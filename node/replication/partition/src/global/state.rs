@@ -43,7 +43,6 @@ impl GlobalState {
         self.config.horizon
     }
 
-    /// The links to all peers.
     pub fn links(&self) -> impl Iterator<Item = Link> {
         let epoch = self.config.epoch;
         self.config.peers.iter().map(move |peer| Link { peer: peer.replica, epoch, round: peer.round })

@@ -17,7 +17,6 @@ pub struct ReplicaHealth {
     pub is_replicated: bool,
     /// Whether it is receiving a snapshot.
     pub is_receiving: bool,
-    /// Whether its content is damaged.
     pub is_damaged: bool,
     /// The last slot that it knows to be chosen.
     pub chosen: Slot,
@@ -71,7 +70,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
 }
 
 impl<D: Disk, R: Runtime> Shard<D, R> {
-    /// The problems of this shard.
     pub fn health(&self) -> &Rc<Health> {
         &self.core.hub.health
     }

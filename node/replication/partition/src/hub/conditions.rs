@@ -30,7 +30,6 @@ pub(crate) struct Filter<'a, R: Runtime> {
 }
 
 impl<R: Runtime> Hub<R> {
-    /// Prepares a condition, if there is one.
     pub async fn filter<'a>(&'a self, condition: Option<ConditionView<'a>>) -> Option<Filter<'a, R>> {
         let condition = condition?;
         self.take_turn(Cost::of_program(condition.encoded_bytes())).await;

@@ -10,7 +10,6 @@ use evenkeel_paxos::Time;
 use rustc_hash::FxHashMap;
 use std::collections::BTreeSet;
 
-/// Maximum concurrent elections.
 const ELECTIONS_MAX: usize = 32;
 /// Between regions elections mostly wait, so as many more may run for each of these in the round trip.
 const PATH_STEP_NS: u64 = 20_000_000;

@@ -48,7 +48,6 @@ pub(crate) struct PeerHealth {
 }
 
 impl PeerHealth {
-    /// Starts tracking a core.
     pub fn new(now: Time) -> PeerHealth {
         PeerHealth { last_seen: now, last_outage: now, resumed: now, outages: 0.0, lag: 0.0, last_round: now }
     }
@@ -68,10 +67,12 @@ impl PeerHealth {
         self.outages *= (-(passed_ns as f32) / OUTAGE_DECAY_NS).exp();
         let lagged = self.lag > 0.5;
         self.lag += (f32::from(u8::from(lags)) - self.lag) / ROUNDS;
-        match self.lag > 0.5 {
-            true if !lagged => self.record_outage(now, LAG_WEIGHT),
-            true => self.last_outage = now,
-            false => {}
+        if self.lag > 0.5 {
+            if lagged {
+                self.last_outage = now;
+            } else {
+                self.record_outage(now, LAG_WEIGHT);
+            }
         }
     }
 
@@ -130,7 +131,6 @@ impl FailureDetector {
         }
     }
 
-    /// Adds a peer.
     pub fn add_peer(&mut self, now: Time) {
         if self.others.is_empty() {
             self.own = PeerHealth::new(now);

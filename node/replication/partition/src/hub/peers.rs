@@ -462,7 +462,6 @@ impl<R: Runtime> Peers<R> {
 /// A core's replication settings.
 #[derive(Clone)]
 pub struct CoreConfig {
-    /// Its address.
     pub place: ShardAddr,
     /// Increases each time the shard is created empty on an existing node, as after the loss of its drive.
     pub epoch: u8,
@@ -490,7 +489,6 @@ pub struct CoreConfig {
     pub transfers_max: usize,
     /// The current limit on snapshot bytes sent and received per second; 0 for none.
     pub snapshot_bytes_per_second: Rc<dyn Fn() -> u64>,
-    /// The transport to other cores.
     pub outbox: Rc<dyn Outbox>,
     /// An optional independent verifier of replica contents.
     pub verifier: Option<Rc<dyn Verifier>>,

@@ -28,7 +28,6 @@ pub(crate) struct GroupStatus {
     pub is_damaged: bool,
 }
 
-/// The groups of a core.
 #[derive(Default)]
 pub(crate) struct GroupRegistry {
     /// All of them.

@@ -17,7 +17,6 @@ impl TimerQueue {
         self.0.extend(at.map(|at| (at, id)));
     }
 
-    /// The earliest deadline.
     pub fn next(&self) -> Option<Time> {
         self.0.first().map(|&(at, _)| at)
     }

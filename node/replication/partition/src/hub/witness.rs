@@ -28,7 +28,6 @@ pub enum WalReport {
         /// The requester's WAL run.
         run: u64,
     },
-    /// The last known position of the requester's WAL.
     Answer {
         /// The requester's WAL run.
         run: u64,

@@ -73,7 +73,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         LogRetention::new(self, &self.group)
     }
 
-    /// Changes the members of the partition's group.
     pub fn membership(&self) -> Reconfiguration<'_, D, R> {
         Reconfiguration::new(self, &self.group)
     }
@@ -90,7 +89,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         SnapshotReceiver::new(self, &self.fetching)
     }
 
-    /// Compares the content of the replicas.
     pub fn scrub(&self) -> Scrub<'_, D, R> {
         Scrub::new(self, &self.comparing)
     }
@@ -99,7 +97,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Repair::new(self, &self.group)
     }
 
-    /// The partition's participant in transactions.
     pub fn transactions(&self) -> Transactions<'_, D, R> {
         Transactions::new(self, &self.locks)
     }
@@ -119,12 +116,10 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         GlobalReplica::new(self, &self.regions)
     }
 
-    /// Deletes expired items and transaction tokens.
     pub fn ttl(&self) -> Ttl<'_, D, R> {
         Ttl::new(self, &self.work)
     }
 
-    /// Searches a partition of a vector index.
     pub fn vectors(&self) -> Vectors<'_, D, R> {
         Vectors::new(self, &self.codes)
     }

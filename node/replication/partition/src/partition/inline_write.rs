@@ -1,15 +1,14 @@
 //! Writes that need no task. Most can be proposed as they arrive, and then wait in [`PendingWrites`](crate::PendingWrites).
 //!
 //! Whatever would make [`Partition::write`] wait before its proposal sends the caller there instead. Nothing is awaited
-//! between the read and the proposal, so the key's latch only has to be free.
+//! between the read and the proposal, so the key's latch only has to be free. A new rule for writes belongs in
+//! `preconditions.rs`, where it applies to both paths.
 
 use super::write::PreviousItem;
 use super::{Change, Partition, Proposal, WriteOptions, Written};
 use crate::error::WriteError;
 use crate::global::versions::Versioning;
 use crate::hub::conditions::holds_at_once;
-use crate::replication::pending_slot;
-use crate::sessions::TokenStatus;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_storage::LatestImage;
 use std::rc::Rc;
@@ -30,7 +29,6 @@ pub struct ProposedWrite {
     pub(crate) proposal: Proposal,
     pub(crate) proposed_ns: u64,
     pub(crate) key: Rc<[u8]>,
-    /// Its result, if it is chosen.
     pub(crate) written: Written,
 }
 
@@ -52,20 +50,8 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         change: Change<'a>,
         options: &'a WriteOptions<'a>,
     ) -> Option<ReadyWrite<'a, D, R>> {
-        let is_new = |token| {
-            pending_slot(&self.group, token).is_none()
-                && self.known(token, options.is_repeated) == TokenStatus::Fresh
-        };
-        let is_ready = self.check_key(key).is_ok()
-            && self.group.borrow().leads()
-            && !self.awaits_clock(&self.group.borrow())
-            && !self.retention().may_throttle()
-            && !change.cost().needs_turn()
-            && !self.locks.holds(key)
-            && !self.latches.is_held(key)
-            && (!self.work.is_any() || matches!(self.changelog().check_write(key), Ok(false)))
-            && options.token.is_none_or(is_new);
-        if !is_ready {
+        let must_queue = change.cost().needs_turn() || self.latches.is_held(key);
+        if must_queue || !self.meets_preconditions(key, options) {
             return None;
         }
         let (mut before, mut versioning) = (None, None);

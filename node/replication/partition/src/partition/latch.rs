@@ -40,7 +40,6 @@ impl Latches {
         .await;
     }
 
-    /// Acquires a key's latch.
     pub async fn hold(&self, key: &Rc<[u8]>) -> Latch<'_> {
         self.wait_free(key).await;
         let holder = self.held.borrow_mut().insert(key.clone(), Vec::new());

@@ -14,7 +14,6 @@ use std::task::{Poll, Waker};
 use term::Term;
 use waiters::Waiters;
 
-/// A replica's lifecycle state, from open to close.
 #[derive(Default)]
 pub(crate) struct Lifecycle {
     term: Term,

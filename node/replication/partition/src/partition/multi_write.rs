@@ -99,13 +99,13 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         let items = writes.iter().map(|write| write.encoded(self.item_format()));
         let items = items.collect::<Result<Vec<_>, ItemError>>()?;
         let mut more = DerivedRows::default();
-        if let Some(task) = self.work.newest() {
+        if let Some(plan) = self.work.newest() {
             for (Write { key, before, cause, versioning, .. }, item) in writes.iter().zip(&items) {
                 self.global().check_versioning(*versioning)?;
                 let item = item.as_ref().map(|(item, _)| &item[..]);
                 let is_local = versioning.is_none_or(|versioning| versioning.is_local);
                 let source = if is_local { Source::Validated(*cause) } else { Source::Remote };
-                let rows = self.changelog().derive(&task, key, before.as_ref(), item, source)?;
+                let rows = self.changelog().derive(&plan, key, before.as_ref(), item, source)?;
                 more.join(rows.versioned(*versioning));
             }
         }

@@ -27,9 +27,7 @@ pub struct RangeRequest<'a> {
     pub lower: &'a [u8],
     /// The exclusive upper bound, if any.
     pub upper: Option<&'a [u8]>,
-    /// Whether to begin at the upper end.
     pub reverse: bool,
-    /// Maximum items.
     pub items_max: usize,
     /// Maximum data by DynamoDB's item sizes. The item that reaches it is the last.
     pub bytes_max: usize,
@@ -62,10 +60,8 @@ pub struct Page {
     pub last: Option<Rc<[u8]>>,
 }
 
-/// How much a partition holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Items.
     pub items: u64,
     /// Their size by DynamoDB's rules, in bytes.
     pub bytes: u64,
@@ -186,20 +182,26 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         } else {
             self.has_content().is_ok() && !self.mutant_enabled(mutants::EVENTUAL_READ_OF_ACCEPTED)
         };
-        if may_serve && self.serves_key(key) && self.global().check_readable().is_ok() {
-            let read_cheap = |item: Option<&[u8]>| (!Cost::of_read(item).needs_turn()).then(|| read(item));
-            self.engine.reader().try_get(self.row.id, key, read_cheap)?
-        } else {
-            None
+        if !may_serve || self.check_read(key).is_err() {
+            return None;
         }
+        let read_cheap = |item: Option<&[u8]>| (!Cost::of_read(item).needs_turn()).then(|| read(item));
+        self.engine.reader().try_get(self.row.id, key, read_cheap)?
     }
 
     pub(crate) async fn read(&self, key: &[u8]) -> Result<Option<Image>, ReadError> {
+        self.check_read(key)?;
+        self.applied_image(key).await
+    }
+
+    /// The preconditions of every read of a key, inline or not, at either consistency.
+    #[inline]
+    fn check_read(&self, key: &[u8]) -> Result<(), ReadError> {
         self.global().check_readable()?;
         if !self.serves_key(key) {
             return Err(ReadError::NotOwned(self.row.id));
         }
-        self.applied_image(key).await
+        Ok(())
     }
 
     /// The applied image of a key, without any check.
@@ -248,7 +250,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         Ok(self.engine.reader().run_count(self.row.id).await?)
     }
 
-    /// How much the partition holds.
     pub fn counts(&self) -> Counts {
         let counts = self.engine.counts(self.row.id);
         Counts { items: counts.items, bytes: counts.bytes }

@@ -61,6 +61,12 @@ impl FinalError {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Whether no other attempt of the write is proposed, recorded or possibly forgotten.
+    #[inline]
+    pub(super) fn is_fresh(&self, token: RequestToken, is_repeated: bool) -> bool {
+        pending_slot(&self.group, token).is_none() && self.known(token, is_repeated) == TokenStatus::Fresh
+    }
+
     /// The outcome of another attempt of this write, if there was one. `None` remains true only while the key's latch is
     /// held.
     pub(super) async fn replay(
@@ -70,7 +76,9 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         options: &WriteOptions<'_>,
     ) -> Result<Option<Outcome>, WriteError> {
         let token = options.token.filter(|_| !self.mutant_enabled(mutants::DUPLICATE_APPLIED_TWICE));
-        let Some(token) = token else { return Ok(None) };
+        let Some(token) = token.filter(|&token| !self.is_fresh(token, options.is_repeated)) else {
+            return Ok(None);
+        };
         // An attempt that is proposed but not chosen may still go either way, so neither writing again nor reporting
         // success would be safe.
         if let Some(slot) = pending_slot(&self.group, token) {

@@ -23,7 +23,6 @@ use std::rc::Rc;
 /// A page ends early once its skipped rows reach this size. The reader resumes from there.
 const SKIPPED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A key and a stored image.
 type Row = (Rc<[u8]>, Image);
 
 /// A part of a range.

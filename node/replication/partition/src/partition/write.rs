@@ -4,6 +4,7 @@
 //! reveals an unchosen write waits until it is chosen. This module knows nothing of messages or WAL records.
 
 use super::encoding::{Change, apply_change};
+use super::preconditions::Precondition;
 use super::{Image, Partition};
 use crate::changelog::derived_rows::DerivedRows;
 use crate::error::{ReadError, WriteError};
@@ -26,7 +27,6 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// A proposed entry's slot and leader term.
 #[derive(Clone, Copy)]
 pub(crate) struct Proposal {
     pub slot: Slot,
@@ -36,7 +36,6 @@ pub(crate) struct Proposal {
 /// What is known of the item that a write replaces.
 #[derive(Clone, Copy)]
 pub(crate) enum PreviousItem<'a> {
-    /// It has not been read.
     Unread,
     /// The newest image, if there is one, and the write's versioning in a global table.
     Read(Option<&'a Image>, Option<&'a Versioning>),
@@ -48,16 +47,13 @@ pub(crate) enum PreviousItem<'a> {
 /// unknown if the write did not have to read the item.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// The old item's size.
     pub old: Option<u64>,
-    /// The new item's size.
     pub new: Option<u64>,
 }
 
 /// A durable write.
 #[derive(Clone, Debug)]
 pub struct Written {
-    /// Its slot in the partition's log.
     pub slot: Slot,
     /// The old item or its size-only header, if requested and present.
     pub old: Option<Image>,
@@ -111,20 +107,15 @@ impl Outcome {
 
 /// Why an entry was not proposed; nothing was done.
 pub(crate) enum ProposalRejected {
-    /// The engine rejected it.
     Engine(storage::Refused),
-    /// Consensus rejected it.
     Group(paxos::ProposeError),
 }
 
-/// A write's options: its conditions and return values.
 #[derive(Clone, Copy, Default)]
 pub struct WriteOptions<'a> {
     /// The condition that the present item must meet.
     pub condition: Option<ConditionView<'a>>,
-    /// How much of the old item to return.
     pub return_old: ReturnContent,
-    /// How much of the new item to return.
     pub return_new: ReturnContent,
     /// Whether to return the current item if the condition fails.
     pub return_old_on_failure: bool,
@@ -167,8 +158,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         options: WriteOptions<'_>,
     ) -> Result<Outcome, WriteError> {
         self.count_request();
-        self.check_key(key)?;
-        self.lead().await?;
+        self.await_preconditions(Precondition::BEFORE_TOKEN, key, &options).await?;
         let key: Rc<[u8]> = Rc::from(key);
         // The token comes before everything that can reject the write, because another attempt may have applied it.
         if !self.mutant_enabled(mutants::CONFLICT_NOT_FINAL)
@@ -193,12 +183,7 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
     ) -> Result<Outcome, WriteError> {
         // The waits for backpressure and for a lock precede the latch. A transaction needs that latch to release its
         // lock, so waiting for the lock while holding it would always time out.
-        self.retention().apply_backpressure_after(options.waited_ms).await?;
-        // Boxed, because few tables need them.
-        if self.locks.are_any() {
-            Box::pin(self.transactions().until_unlocked(key)).await?;
-        }
-        let is_full = self.work.is_any() && self.changelog().is_full_for(key).await?;
+        let limits = self.await_preconditions(Precondition::AFTER_TOKEN, key, &options).await?;
         let reads = self.reads_old(change, &options);
         // A write that reads the item or has a token holds the latch until it is proposed. A blind write only waits for
         // the holder.
@@ -232,10 +217,12 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
             let old = before.image;
             let versioning =
                 self.global().versioning(key, old.as_ref(), matches!(change, Change::Delete)).await?;
-            let known = match reads {
-                true if is_full => PreviousItem::Full(old.as_ref(), versioning.as_ref()),
-                true => PreviousItem::Read(old.as_ref(), versioning.as_ref()),
-                false => PreviousItem::Unread,
+            let known = if !reads {
+                PreviousItem::Unread
+            } else if limits.is_collection_full {
+                PreviousItem::Full(old.as_ref(), versioning.as_ref())
+            } else {
+                PreviousItem::Read(old.as_ref(), versioning.as_ref())
             };
             let (new, proposal) = self.propose_change(key, change, known, &options, term)?;
             (old, new, proposal)
@@ -279,7 +266,6 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.hub.waits.during(wait, self.lifecycle.chosen(proposal)).await
     }
 
-    /// The response to a write whose condition fails.
     async fn condition_failed(
         &self,
         newest: LatestImage,
@@ -416,17 +402,17 @@ impl<D: Disk, R: Runtime> Partition<D, R> {
         self.global().check_serving()?;
         let mut versioning = None;
         let derived = match (self.work.newest(), before) {
-            (Some(task), _) if task.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
-            (Some(task), _) if task.is_index() => return Err(WriteError::NotForClients),
-            (Some(task), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
+            (Some(plan), _) if plan.is_deleted => return Err(WriteError::NotOwned(self.row.id)),
+            (Some(plan), _) if plan.is_index() => return Err(WriteError::NotForClients),
+            (Some(plan), PreviousItem::Read(old, read) | PreviousItem::Full(old, read)) => {
                 versioning = read.copied();
                 self.global().check_versioning(versioning)?;
                 self.changelog()
-                    .derive_rows(&task, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
+                    .derive_rows(&plan, key, old, item.map(|(bytes, _)| bytes), Cause::Request)?
                     .versioned(versioning)
             }
             // The table has gained a feature since this write began. The client retries.
-            (Some(task), PreviousItem::Unread) if task.has_derived_rows() => {
+            (Some(plan), PreviousItem::Unread) if plan.has_derived_rows() => {
                 return Err(storage::Refused::Busy.into());
             }
             _ => DerivedRows::default(),

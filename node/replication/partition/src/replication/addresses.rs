@@ -101,7 +101,6 @@ impl MemberAddresses {
         self.known.iter().find(|known| known.member == member)
     }
 
-    /// Whether a member is considered damaged.
     pub fn is_damaged(&self, member: MemberId, now: Time) -> bool {
         self.known(member).is_some_and(|known| now < known.damaged_until)
     }

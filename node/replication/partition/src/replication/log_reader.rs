@@ -295,7 +295,6 @@ pub(super) fn vote_for(entry: &Entry, checksum: u128) -> Option<Vote> {
     Some(Vote { ballot: entry.ballot, checksum, kind: kind_of(entry)? })
 }
 
-/// Approximate size of an entry in a message.
 pub(crate) fn payload_bytes(entry: &Entry) -> usize {
     let each = |operation: &Operation| match operation {
         Operation::Put { key, image } => key.len() + image.len(),

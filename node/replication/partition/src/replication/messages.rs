@@ -92,9 +92,9 @@ impl<D: Disk, R: Runtime> Replication<'_, D, R> {
         let is_new = after == Slot(0) && group.replica.leads_log_replica(to);
         let Some(begins) = self.engine().position(id, after).filter(|_| !is_new) else {
             if is_new || group.replica.may_skip(to) || !self.may_read_back(group, to, after) {
-                self.trimmed(group, to, after, out)
+                self.trimmed(group, to, after, out);
             } else {
-                self.read_back(group, to, after)
+                self.read_back(group, to, after);
             }
             return;
         };

@@ -20,7 +20,6 @@ pub struct Progress {
 }
 
 impl<D: Disk, R: Runtime> Partition<D, R> {
-    /// The current progress.
     pub fn progress(&self) -> Progress {
         let group = self.group.borrow();
         let at = |member| group.places.place(member).unwrap_or_default();

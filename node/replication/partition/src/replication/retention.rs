@@ -34,7 +34,6 @@ const REPORT_GROWTH_DIVISOR: u64 = 32;
 /// Maximum write delay while a log replica has a large backlog.
 const WRITE_DELAY_MAX: Duration = Duration::from_millis(50);
 
-/// A member's log retention state.
 pub(crate) struct RetainedLog {
     /// Everything up to here is durable on two storage replicas.
     upto: Slot,
@@ -81,7 +80,6 @@ impl RetainedLog {
 }
 
 impl Group {
-    /// Whether this member keeps only the log.
     pub fn is_log_replica(&self) -> bool {
         self.replica.member().kind == MemberKind::Log
     }
@@ -129,7 +127,11 @@ impl<D: Disk, R: Runtime> LogRetention<'_, D, R> {
         let mut group = self.group.borrow_mut();
         if upto > group.retained.upto {
             group.retained.upto = upto;
-            if group.is_log_replica() { self.trim_log(&mut group) } else { self.keep_back(&mut group) }
+            if group.is_log_replica() {
+                self.trim_log(&mut group);
+            } else {
+                self.keep_back(&mut group);
+            }
         }
     }
 

@@ -33,9 +33,7 @@ pub trait Verifier {
 /// A consistency point at which a partition's replicas were equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Agreement {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The consistency point and the common hash.
     pub mark: ConsistencyPoint,
@@ -48,7 +46,6 @@ pub struct Agreement {
 pub(crate) struct Agreements(RefCell<VecDeque<Agreement>>);
 
 impl Agreements {
-    /// Records an agreement.
     pub fn add(&self, agreed: Agreement) {
         let mut all = self.0.borrow_mut();
         all.retain(|one| one.partition != agreed.partition);

@@ -52,9 +52,9 @@ impl EvictedTokens {
             *known = (known.0.max(lowest), written_ns);
         }
         if Marker::is_sequence(sequence) {
-            self.markers.insert(session, written_ns)
+            self.markers.insert(session, written_ns);
         } else {
-            self.writes.insert(RequestToken { session, sequence, lowest: 0 }.id(), written_ns)
+            self.writes.insert(RequestToken { session, sequence, lowest: 0 }.id(), written_ns);
         }
     }
 

@@ -59,7 +59,6 @@ impl ItemSummary {
     }
 }
 
-/// A queue of outcomes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OutcomeQueue {
     queue: VecDeque<CompactOutcome>,

@@ -20,7 +20,6 @@ use evenkeel_paxos::{Member, MemberId};
 use evenkeel_storage::{Missing, RecoveredPartition};
 use std::rc::Rc;
 
-/// The state of a broken replica.
 pub(crate) struct BrokenState {
     /// What was recovered, without entries.
     found: RecoveredPartition,
@@ -36,18 +35,14 @@ pub(crate) struct BrokenState {
     pub lineage: Vec<PartitionId>,
 }
 
-/// A description of a broken replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenReplica {
-    /// The partition.
     pub id: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// Which member it was, unless that is lost.
     pub member: Option<MemberId>,
     /// Whether it is known to be the only replica.
     pub is_only: bool,
-    /// What it lacks.
     pub missing: Missing,
 }
 
@@ -96,7 +91,7 @@ impl BrokenState {
     pub fn is_replaceable_by(&self, member: Member, initial_members: &[ReplicaDescriptor]) -> bool {
         match &self.bootstrap_record {
             Some(bootstrap_record) => member.id > bootstrap_record.member.id,
-            None => initial_members.iter().all(|founder| member.id > founder.member),
+            None => initial_members.iter().all(|initial| member.id > initial.member),
         }
     }
 }

@@ -15,11 +15,8 @@ const SUSPECTS_MAX: usize = 256;
 /// A member that its leader considers failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailingMember {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The member.
     pub descriptor: ReplicaDescriptor,
 }
 
@@ -82,7 +79,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         &self.core.hub.waits
     }
 
-    /// Whether this shard is slow.
     #[inline]
     pub fn is_slow(&self) -> bool {
         self.core.hub.peers.is_slow(None)

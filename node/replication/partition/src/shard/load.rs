@@ -9,7 +9,6 @@ use evenkeel_storage::space::CacheCounts;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 
-/// A shard's disk usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUse {
     /// Bytes of its WAL and tree pages.
@@ -50,7 +49,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.registry.borrow().copies
     }
 
-    /// How many are led from here.
     pub fn leader_count(&self) -> usize {
         self.core.hub.registry.borrow().led.len()
     }
@@ -148,7 +146,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.hub.commit_latency.snapshot()
     }
 
-    /// Page cache counters.
     pub fn cache_counts(&self) -> CacheCounts {
         self.core.engine.pages().cache_counts()
     }
@@ -182,7 +179,6 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         self.core.engine.available_bytes(free_bytes)
     }
 
-    /// The shard's disk usage.
     pub fn disk_use(&self) -> DiskUse {
         let (pages, log) = (self.core.engine.pages().used(), self.core.engine.statistics());
         let taken = pages.used_blocks + pages.pending_blocks + pages.pinned_blocks;

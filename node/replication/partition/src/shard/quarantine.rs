@@ -49,7 +49,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
                 if let Ok(Some(EntryMetadata::Split(split))) = EntryMetadata::of(entry)
                     && split.ends(found.id)
                 {
-                    lineage.extend(split.halves.iter().map(|child| child.row.id));
+                    lineage.extend(split.children.iter().map(|child| child.row.id));
                 }
             }
         }

@@ -71,7 +71,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let broken = self.broken.borrow();
         let Some(broken) = broken.get(&id) else {
             let may_have_been_here = initial_members.len() > 1
-                && initial_members.iter().any(|founder| founder.member == member.id);
+                && initial_members.iter().any(|initial| initial.member == member.id);
             let forgets = self.may_have_lost(id) || self.dropped.borrow().contains(&(id, generation));
             return if forgets && may_have_been_here { Err(forgotten) } else { Ok(None) };
         };

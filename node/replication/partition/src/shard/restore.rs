@@ -32,13 +32,11 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// Delay before retrying a failed checkpoint.
 const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// The restores in progress on this shard.
 pub(crate) type Restores = RefCell<BTreeMap<PartitionId, Restore>>;
 
-/// One restore.
 pub(crate) struct Restore {
     member: MemberId,
     /// The partition is to be dropped.
@@ -75,7 +73,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
     pub fn can_restore_compact_items(&self, row: &PartitionRow) -> bool {
         let outbox = &self.core.hub.config.outbox;
         self.log_version() >= COMPACT_ITEMS_FROM
-            && !row.founders.iter().any(|founder| outbox.lacks_compact_items(founder.place))
+            && !row.founders.iter().any(|initial| outbox.lacks_compact_items(initial.place))
     }
 
     /// Creates an initial member from the items that `next` returns in ascending order, as of `base`. `time` is the
@@ -96,7 +94,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         let row =
             parse_row(stored_row).map_err(|fault| CreateError::from((PartitionId::default(), fault)))?;
         let (id, generation) = (row.id, row.generation);
-        let member = self.core.founder(&row).map_err(|fault| CreateError::from((id, fault)))?;
+        let member = self.core.local_initial_member(&row).map_err(|fault| CreateError::from((id, fault)))?;
         if self.core.is_here(&row, member)? || self.core.has_descendant(&row) {
             return Ok(());
         }
@@ -130,7 +128,7 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
 
 impl<D: Disk, R: Runtime> Inner<D, R> {
     /// The local initial member of a restored group.
-    fn founder(&self, row: &PartitionRow) -> Result<Member, InvalidRow> {
+    fn local_initial_member(&self, row: &PartitionRow) -> Result<Member, InvalidRow> {
         let fault = |what: &str| InvalidRow(what.to_owned());
         if row.generation != Generation::WITH_CONTENT {
             return Err(fault("its generation takes no initial data"));
@@ -138,8 +136,8 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if ![1, MEMBERS_MAX].contains(&row.founders.len()) {
             return Err(fault("a group must start with one or three members"));
         }
-        let own = loaders(&row.founders).iter().find(|founder| founder.place == self.hub.config.place);
-        own.map(|founder| (*founder).into())
+        let own = loaders(&row.founders).iter().find(|initial| initial.place == self.hub.config.place);
+        own.map(|initial| (*initial).into())
             .ok_or_else(|| fault("its initial data is assigned to other cores"))
     }
 
@@ -158,7 +156,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         initial_members: &[ReplicaDescriptor],
         member: Member,
     ) -> bool {
-        let is_loader = loaders(initial_members).iter().any(|founder| founder.member == member.id);
+        let is_loader = loaders(initial_members).iter().any(|initial| initial.member == member.id);
         let begins_with_it = row.generation == Generation::WITH_CONTENT && row.parent.is_none();
         begins_with_it && is_loader && !self.hub.runtime.mutant_enabled(mutants::CREATED_EMPTY)
     }

@@ -84,9 +84,9 @@ impl TransferPacer {
         let at_ns = self.next_ns.get().max(now_ns.saturating_sub(BURST_NS)) + cost_ns;
         self.next_ns.set(at_ns);
         if at_ns > now_ns {
-            runtime.sleep(Duration::from_nanos(at_ns - now_ns)).await
+            runtime.sleep(Duration::from_nanos(at_ns - now_ns)).await;
         } else {
-            runtime.yield_if_due().await
+            runtime.yield_if_due().await;
         }
     }
 

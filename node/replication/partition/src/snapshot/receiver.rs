@@ -49,7 +49,6 @@ const PIECE_TIMEOUT: Duration = Duration::from_millis(300);
 const PIECE_ATTEMPTS: u32 = 10;
 /// The same while the sender is known to keep the transfer open, so that a short outage does not restart it.
 const PIECE_ATTEMPTS_CONFIRMED: u32 = 100;
-/// Delay before retrying a failed checkpoint.
 const CHECKPOINT_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// A replica with no more data than this is replaced without waiting for others.
 const SMALL_REPLICA_BYTES: u64 = 64 * 1024;
@@ -72,7 +71,6 @@ pub(crate) struct Fetch {
     /// Whether the latest `Begin` came from the sender and asked for no more than this snapshot.
     is_confirmed: bool,
     waker: Option<Waker>,
-    /// The transfer was aborted.
     is_aborted: bool,
 }
 

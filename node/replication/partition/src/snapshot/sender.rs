@@ -75,7 +75,6 @@ struct PieceContent {
     next: Option<Vec<u8>>,
 }
 
-/// An unacknowledged piece.
 struct UnackedPiece {
     piece: SnapshotPiece,
     bytes: u64,
@@ -137,7 +136,6 @@ impl<D: Disk, R: Runtime> Pin<D, R> {
 }
 
 component! {
-    /// Sends snapshots to other replicas.
     pub(crate) struct SnapshotSender { pins: Pins<D, R> }
 }
 

@@ -71,13 +71,14 @@ impl<D: Disk, R: Runtime> Shard<D, R> {
         else {
             return Ok(());
         };
-        let is_initial_member = initial_members.iter().any(|founder| founder.member == member.id);
+        let is_initial_member = initial_members.iter().any(|initial| initial.member == member.id);
         if is_initial_member && self.core.broken.borrow().contains_key(&parent) {
             return Err(CreateError::Forgotten { partition: row.id, member: member.id });
         }
         let present = self.core.partitions.borrow().get(&parent).cloned();
         let Some(present) = present else { return Ok(()) };
-        let names_it = |halves: [(PartitionId, Generation); 2]| halves.contains(&(row.id, row.generation));
+        let names_it =
+            |children: [(PartitionId, Generation); 2]| children.contains(&(row.id, row.generation));
         let since = present.lifecycle.miss_split(self.core.hub.now());
         // A damaged replica is not worth the wait, and blocks WAL trimming.
         let is_intact = !present.is_damaged() || present.mutant_enabled(mutants::DAMAGED_PARENT_AWAITED);
@@ -113,7 +114,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         let parent = self.hub.lineage.borrow().parent(id);
         let parent = parent.and_then(|parent| self.partitions.borrow().get(&parent).cloned());
         let Some(parent) = parent.filter(|parent| !parent.is_closed()) else { return };
-        if parent.children_in_log().is_some_and(|halves| halves.contains(&(id, generation))) {
+        if parent.children_in_log().is_some_and(|children| children.contains(&(id, generation))) {
             parent.splitter().handle_child_reference();
         }
         if parent.is_split() {
@@ -169,7 +170,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         if let Some(reason) = self.engine.log_failure() {
             return Err(reason.into());
         }
-        let [Some(left), Some(right)] = split.halves.each_ref().map(|half| self.bootstrap_record(half))
+        let [Some(left), Some(right)] = split.children.each_ref().map(|child| self.bootstrap_record(child))
         else {
             // It was never admitted, so it is not a member of the children either.
             parent.lifecycle.remove();
@@ -177,24 +178,25 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
         };
         let metas = [left.encode(), right.encode()];
         let child = |at: usize| {
-            let row = &split.halves[at].row;
+            let row = &split.children[at].row;
             Child { id: row.id, generation: row.generation, meta: &metas[at] }
         };
         // The children continue the parent's clock, or a later write of an item could get an earlier timestamp.
         let last_timestamp = parent.last_timestamp();
         // The children's writes follow the split record in the WAL, so there is no need to wait for it.
-        drop(self.engine.split(id, &split.halves[1].row.lower, [child(0), child(1)])?);
+        drop(self.engine.split(id, &split.children[1].row.lower, [child(0), child(1)])?);
         self.leave(id);
         self.hub.lineage.borrow_mut().record_split(parent.row().parent, id);
-        let halves = split.halves.iter().zip([left, right]);
-        let halves = halves
-            .map(|(half, bootstrap_record)| self.open_child(parent, half, bootstrap_record, last_timestamp));
-        let halves: Vec<_> = halves.collect();
-        parent.vectors().hand_down(&halves[0], &halves[1]);
-        halves.iter().for_each(|half| self.admit(half.clone()));
+        let children = split.children.iter().zip([left, right]);
+        let children = children.map(|(child, bootstrap_record)| {
+            self.open_child(parent, child, bootstrap_record, last_timestamp)
+        });
+        let children: Vec<_> = children.collect();
+        parent.vectors().hand_down(&children[0], &children[1]);
+        children.iter().for_each(|child| self.admit(child.clone()));
         // Without this, the range would be unavailable for an election timeout.
         if parent.group.borrow().leads() {
-            halves.iter().for_each(|half| half.campaign());
+            children.iter().for_each(|child| child.campaign());
         }
         Ok(())
     }
@@ -203,11 +205,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     fn open_child(
         &self,
         parent: &Partition<D, R>,
-        half: &ChildPartition,
+        child: &ChildPartition,
         bootstrap_record: BootstrapRecord,
         last_timestamp: Timestamp,
     ) -> Rc<Partition<D, R>> {
-        let PartitionRow { id, generation, .. } = half.row;
+        let PartitionRow { id, generation, .. } = child.row;
         let (applied, group) = (self.engine.applied(id), parent.group.borrow());
         let (forgets, is_late) = (
             parent.mutant_enabled(mutants::OUTCOMES_LOST_IN_SPLIT),
@@ -220,7 +222,7 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
             Rc::make_mut(global).config.horizon = Timestamp(0);
         }
         let described = RecoveredMember {
-            row: half.row.clone(),
+            row: child.row.clone(),
             membership: bootstrap_record.initial_members.clone(),
             bootstrap_record,
             meta: Metadata {
@@ -244,11 +246,11 @@ impl<D: Disk, R: Runtime> Inner<D, R> {
     }
 
     /// The bootstrap record of a child's local replica; `None` if it has none here.
-    fn bootstrap_record(&self, half: &ChildPartition) -> Option<BootstrapRecord> {
-        let initial_members = Membership::first(&half.row.founders);
+    fn bootstrap_record(&self, child: &ChildPartition) -> Option<BootstrapRecord> {
+        let initial_members = Membership::first(&child.row.founders);
         let own =
             initial_members.descriptors().find(|descriptor| descriptor.place == self.hub.config.place)?;
-        Some(BootstrapRecord { member: own.into(), initial_members, row: half.stored.clone() })
+        Some(BootstrapRecord { member: own.into(), initial_members, row: child.stored.clone() })
     }
 }
 

@@ -19,7 +19,6 @@ impl Lineage {
         self.children.insert((parent, id));
     }
 
-    /// A partition's children.
     pub fn children(&self, parent: PartitionId) -> Vec<PartitionId> {
         let all = (parent, PartitionId(0))..=(parent, PartitionId(u64::MAX));
         self.children.range(all).map(|&(_, id)| id).collect()
@@ -31,8 +30,8 @@ impl Lineage {
     }
 
     /// Records the children in a logged split, chosen or not.
-    pub fn expect(&mut self, parent: PartitionId, halves: [PartitionId; 2]) {
-        self.expected.extend(halves.map(|child| (child, parent)));
+    pub fn expect(&mut self, parent: PartitionId, children: [PartitionId; 2]) {
+        self.expected.extend(children.map(|child| (child, parent)));
     }
 
     /// The partition whose log lists a child.

@@ -142,8 +142,9 @@ impl<D: Disk, R: Runtime> Splitter<'_, D, R> {
         let mut descriptors: Vec<ReplicaDescriptor> = members.descriptors().collect();
         descriptors.sort_by_key(|descriptor| descriptor.member != leader);
         let entry = |generation| {
-            let halves = self.partition.row.halves(split, generation, &descriptors).map(ChildPartition::from);
-            let note = EntryMetadata::Split(Box::new(Split { members: members.clone(), halves }));
+            let children =
+                self.partition.row.halves(split, generation, &descriptors).map(ChildPartition::from);
+            let note = EntryMetadata::Split(Box::new(Split { members: members.clone(), children }));
             let Entry { slot, timestamp, operations, .. } = with.clone();
             Entry { slot, timestamp, operations, ..note.entry() }
         };

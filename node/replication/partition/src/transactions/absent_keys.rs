@@ -41,7 +41,6 @@ impl AbsentKeys {
         version
     }
 
-    /// Evicts a key.
     pub fn remove(&mut self, id: PartitionId, key: &[u8]) {
         let key = cache_key(id, key);
         self.recent.remove(&key);

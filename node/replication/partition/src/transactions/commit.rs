@@ -61,9 +61,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             let is_left = |(_, key): &(u16, Image)| self.locks.is_held_by(transaction, key);
             let items: Vec<(u16, Image)> = items.into_iter().filter(is_left).collect();
             if commits {
-                self.write_prepared(transaction, items, decided, term).await?
+                self.write_prepared(transaction, items, decided, term).await?;
             } else {
-                self.drop_prepared(transaction, items, term)?
+                self.drop_prepared(transaction, items, term)?;
             }
         }
         if !is_known && self.mutant_enabled(mutants::NOTHING_PREPARED_UNSURE) {
@@ -128,10 +128,9 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             batch.bytes += bytes;
         }
         if batch.keys.is_empty() {
-            Ok(())
-        } else {
-            self.commit_batch(transaction, batch, decided, term).await
+            return Ok(());
         }
+        self.commit_batch(transaction, batch, decided, term).await
     }
 
     /// Resolves a batch in a step of its own, because the rows of its items are derived.

@@ -67,7 +67,6 @@ struct LockTable {
 /// A prepared item.
 struct LockedItem {
     transaction: u128,
-    /// The request token.
     token: u128,
     /// The number of its row.
     ordinal: u16,
@@ -78,7 +77,6 @@ struct LockedItem {
 struct OpenTransaction {
     /// Since when this leader has known of it.
     since_ns: u64,
-    /// The request token.
     token: u128,
     /// The numbers of its rows with the keys of its items, in order.
     items: Vec<(u16, Image)>,
@@ -95,7 +93,6 @@ impl LockTable {
 }
 
 impl Locks {
-    /// Whether there are any.
     pub fn are_any(&self) -> bool {
         self.count.get() > 0
     }
@@ -116,7 +113,6 @@ impl Locks {
         (!self.are_any()).then(|| self.held.borrow().last_commit)
     }
 
-    /// An item was deleted.
     pub fn record_delete(&self, slot: Slot) {
         self.last_delete.set(slot);
     }

@@ -46,7 +46,6 @@ enum LatchedOutcome {
     Found(PrepareOutcome),
 }
 
-/// An evaluated action.
 struct EvaluatedAction {
     fault: FaultKind,
     /// Whether it puts an item with a key attribute of a wrong type.
@@ -151,7 +150,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         if asked.is_alone && exceeds_one_entry(&asked.actions, &stored) {
             return Ok(LatchedOutcome::Found(PrepareOutcome::Apart));
         }
-        let table_version = || self.partition.work.newest().map(|task| task.table.version);
+        let table_version = || self.partition.work.newest().map(|plan| plan.table.version);
         let checked_by = table_version();
         let (mut evaluated, mut spent) = (Vec::with_capacity(keys.len()), Cost::default());
         for ((key, action), stored) in keys.iter().zip(&asked.actions).zip(stored) {
@@ -188,7 +187,7 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
             ))));
         }
         self.engine().admits_new_write(self.id())?;
-        let has_indexes = self.partition.work.newest().is_some_and(|task| task.has_indexes());
+        let has_indexes = self.partition.work.newest().is_some_and(|plan| plan.has_indexes());
         let results = results(&asked.actions, &evaluated, has_indexes);
         if asked.is_alone {
             self.commit_one_phase(asked, keys, evaluated, results, term)
@@ -286,8 +285,8 @@ impl<D: Disk, R: Runtime> Transactions<'_, D, R> {
         before: Option<&Image>,
         item: Option<&[u8]>,
     ) -> Result<Option<WriteFault>, WriteError> {
-        let Some(task) = self.partition.work.newest() else { return Ok(None) };
-        let more = match self.partition.changelog().derive_rows(&task, key, before, item, Cause::Request) {
+        let Some(plan) = self.partition.work.newest() else { return Ok(None) };
+        let more = match self.partition.changelog().derive_rows(&plan, key, before, item, Cause::Request) {
             Err(WriteError::IndexKey(fault)) => return Ok(Some(*fault)),
             more => more?,
         };

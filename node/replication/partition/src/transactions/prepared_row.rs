@@ -22,10 +22,8 @@ const REPLACE: u8 = 1;
 const DELETE: u8 = 2;
 const IS_FIRST: u8 = 4;
 
-/// A prepared item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreparedItem<'a> {
-    /// What a commit does to the item.
     pub fate: CommitAction<'a>,
     /// Whether it is the target of the request's first action.
     pub is_first: bool,

@@ -33,7 +33,6 @@ pub struct Bounds {
     pub exchanges: u8,
     /// Support messages that are delivered like all others.
     pub supports: u8,
-    /// Leadership transfers.
     pub transfers: u8,
     /// Commit messages sent.
     pub announcements: u8,
@@ -49,7 +48,6 @@ pub struct Bounds {
     pub down: Vec<(usize, usize)>,
 }
 
-/// Results of a search.
 #[derive(Debug, Default)]
 pub struct Report {
     pub states: usize,

@@ -12,7 +12,6 @@ use evenkeel_paxos::{
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
@@ -35,53 +34,104 @@ pub enum Body {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Move {
     /// A packet arrives. With `again`, a duplicate stays in flight.
-    Deliver { packet: usize, again: bool },
+    Deliver {
+        packet: usize,
+        again: bool,
+    },
     /// A packet is lost.
-    Drop { packet: usize },
+    Drop {
+        packet: usize,
+    },
     /// The oldest write of a node is durable.
-    Persist { node: usize },
+    Persist {
+        node: usize,
+    },
     /// A node crashes and restarts; some of its in-flight writes survive.
-    Crash { node: usize, records: usize, entries: usize },
+    Crash {
+        node: usize,
+        records: usize,
+        entries: usize,
+    },
     /// A clean shutdown, which records when granted support expires, and a restart.
-    Restart { node: usize },
+    Restart {
+        node: usize,
+    },
     /// A node loses its disk, for ever.
-    Wipe { node: usize },
+    Wipe {
+        node: usize,
+    },
     /// Time advances on all nodes.
     Tick,
     /// So much time passes that all support runs out.
     Wait,
     /// A clock runs ahead of the others.
-    Drift { node: usize },
+    Drift {
+        node: usize,
+    },
     /// A machine is paused while time passes. Only a clock that stops in the pause would not show it.
-    Pause { node: usize },
+    Pause {
+        node: usize,
+    },
     /// A clock jumps back for one reading.
-    Back { node: usize },
+    Back {
+        node: usize,
+    },
     /// A replica checks the time.
-    Time { node: usize },
+    Time {
+        node: usize,
+    },
     /// A core sends its support message.
-    Support { from: usize, to: usize },
+    Support {
+        from: usize,
+        to: usize,
+    },
     /// A core asks another one for support and gets the answer at once.
-    Exchange { from: usize, to: usize },
-    /// A replica starts a campaign.
-    Campaign { node: usize },
+    Exchange {
+        from: usize,
+        to: usize,
+    },
+    Campaign {
+        node: usize,
+    },
     /// A write.
-    Propose { node: usize },
-    /// A leadership transfer.
-    Transfer { node: usize, to: usize },
+    Propose {
+        node: usize,
+    },
+    Transfer {
+        node: usize,
+        to: usize,
+    },
     /// A leader swaps members.
-    Swap { node: usize, remove: usize, add: usize },
+    Swap {
+        node: usize,
+        remove: usize,
+        add: usize,
+    },
     /// A leader reserves a member id.
-    Reserve { node: usize },
+    Reserve {
+        node: usize,
+    },
     /// The leader of a single-member group adds two members.
-    Grow { node: usize, add: [usize; 2] },
+    Grow {
+        node: usize,
+        add: [usize; 2],
+    },
     /// A leader seals the log.
-    End { node: usize },
+    End {
+        node: usize,
+    },
     /// A leader's commit message is sent to the others.
-    Announce { node: usize },
+    Announce {
+        node: usize,
+    },
     /// A checkpoint removes the log up to the last chosen entry.
-    Trim { node: usize },
+    Trim {
+        node: usize,
+    },
     /// A node is cut off or reconnected.
-    Cut { node: usize },
+    Cut {
+        node: usize,
+    },
 }
 
 #[derive(Clone, Debug)]

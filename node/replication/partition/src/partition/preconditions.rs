@@ -1,0 +1,91 @@
+//! What must hold before a write reads its item.
+//!
+//! Both write paths go through the lists here. Where a precondition is not met, [`Partition::write`] waits or fails, and
+//! [`Partition::try_write`] declines. A precondition can lapse during a later wait, so those that safety depends on are
+//! checked again at the proposal, which both paths share too.
+
+use super::{Partition, WriteOptions};
+use crate::error::WriteError;
+use evenkeel_host::{Disk, Runtime};
+
+#[derive(Clone, Copy)]
+pub(super) enum Precondition {
+    ValidKey,
+    /// This member leads, and its clock may stamp writes.
+    Leader,
+    NoBackpressure,
+    /// No transaction has locked the key.
+    Unlocked,
+    /// The table's features allow the write without measuring its item collection.
+    FeaturesAllow,
+}
+
+impl Precondition {
+    /// Only the leader of the key's partition can look up the write's token.
+    pub const BEFORE_TOKEN: &[Self] = &[Self::ValidKey, Self::Leader];
+    /// These follow the token, because they must not reject a write that another attempt has applied.
+    pub const AFTER_TOKEN: &[Self] = &[Self::NoBackpressure, Self::Unlocked, Self::FeaturesAllow];
+}
+
+/// The limits under which a write may proceed.
+#[derive(Default)]
+pub(super) struct WriteLimits {
+    /// The item must not grow.
+    pub is_collection_full: bool,
+}
+
+impl<D: Disk, R: Runtime> Partition<D, R> {
+    /// Whether a write is new and meets all preconditions now. Has no effect.
+    #[inline]
+    pub(super) fn meets_preconditions(&self, key: &[u8], options: &WriteOptions<'_>) -> bool {
+        Precondition::BEFORE_TOKEN.iter().all(|&precondition| self.is_met(precondition, key))
+            && Precondition::AFTER_TOKEN.iter().all(|&precondition| self.is_met(precondition, key))
+            && options.token.is_none_or(|token| self.is_fresh(token, options.is_repeated))
+    }
+
+    /// Waits for each of these preconditions in turn, or rejects the write.
+    pub(super) async fn await_preconditions(
+        &self,
+        preconditions: &[Precondition],
+        key: &[u8],
+        options: &WriteOptions<'_>,
+    ) -> Result<WriteLimits, WriteError> {
+        let mut limits = WriteLimits::default();
+        for &precondition in preconditions {
+            match precondition {
+                // Runs even if it is met, because it also keeps a replica of a global table that is not serving from
+                // reporting a failed condition. An inline write never reports one.
+                Precondition::FeaturesAllow => {
+                    limits.is_collection_full =
+                        self.work.is_any() && self.changelog().is_full_for(key).await?;
+                }
+                _ if self.is_met(precondition, key) => {}
+                Precondition::ValidKey => self.check_key(key)?,
+                Precondition::Leader => self.lead().await?,
+                // These two are boxed, because few writes need them.
+                Precondition::NoBackpressure => {
+                    Box::pin(self.retention().apply_backpressure_after(options.waited_ms)).await?;
+                }
+                Precondition::Unlocked => Box::pin(self.transactions().until_unlocked(key)).await?,
+            }
+        }
+        Ok(limits)
+    }
+
+    // Inlined so that the constant lists can be unrolled into plain checks.
+    #[inline(always)]
+    fn is_met(&self, precondition: Precondition, key: &[u8]) -> bool {
+        match precondition {
+            Precondition::ValidKey => self.check_key(key).is_ok(),
+            Precondition::Leader => {
+                let group = self.group.borrow();
+                group.leads() && !self.awaits_clock(&group)
+            }
+            Precondition::NoBackpressure => !self.retention().may_throttle(),
+            Precondition::Unlocked => !self.locks.holds(key),
+            Precondition::FeaturesAllow => {
+                !self.work.is_any() || matches!(self.changelog().check_write(key), Ok(false))
+            }
+        }
+    }
+}
