@@ -21,7 +21,6 @@ const PEAK_WINDOW_US: u64 = 10_000_000;
 /// The admission decision for a request to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Admitted.
     Admit,
     /// Rejected: the partition has reached the per-partition cap.
     KeyRange,

@@ -14,7 +14,6 @@ pub struct Bucket {
     level: Units,
     /// Tokens added per second.
     rate: Units,
-    /// Capacity.
     capacity: Units,
     filled_us: u64,
 }

@@ -60,7 +60,6 @@ struct Requester {
 }
 
 impl GlobalAdmission {
-    /// Creates an instance with no requesters.
     pub fn new(now_us: u64) -> GlobalAdmission {
         GlobalAdmission { since_us: now_us, swept_us: now_us, tables: FxHashMap::default() }
     }
@@ -124,10 +123,10 @@ impl TableAccount {
     }
 
     /// Records what a requester has admitted and throttled.
-    fn record(&mut self, asker: u64, report: &TableUse, is_warming: bool, now_us: u64) {
+    fn record(&mut self, requester: u64, report: &TableUse, is_warming: bool, now_us: u64) {
         self.seen_us = now_us;
-        self.requesters.retain(|_, asker| now_us.saturating_sub(asker.seen_us) <= SHARE_TTL_US);
-        let before = self.requesters.get(&asker).copied();
+        self.requesters.retain(|_, requester| now_us.saturating_sub(requester.seen_us) <= SHARE_TTL_US);
+        let before = self.requesters.get(&requester).copied();
         let demands = AccessKind::ALL.map(|access| {
             let (used, refused) = (access.part(report.used), access.part(report.refused));
             let limit = access.rate(self.limit).unwrap_or(Units::ZERO);
@@ -146,22 +145,22 @@ impl TableAccount {
                 now_us,
             )
         });
-        self.requesters.insert(asker, Requester { seen_us: now_us, version: report.version, demands });
+        self.requesters.insert(requester, Requester { seen_us: now_us, version: report.version, demands });
     }
 
     /// The next share of a requester that has just reported.
-    fn share(&self, asker: u64, report: &TableUse) -> Usage {
+    fn share(&self, requester: u64, report: &TableUse) -> Usage {
         let [reads, writes] = AccessKind::ALL.map(|access| match access.rate(self.limit) {
             None => access.part(report.share),
             Some(limit) => {
-                let wanted = |asker: &Requester| {
-                    let demand = asker.demands[access as usize];
+                let wanted = |requester: &Requester| {
+                    let demand = requester.demands[access as usize];
                     // Add a margin so that growing load is not throttled.
                     demand + Units(demand.0 / 5)
                 };
                 let total = limit + Units(self.savings[access as usize].level().0 / BURST_SPENT_IN_S);
                 let all_demands = self.requesters.values().map(wanted).collect();
-                let fair = fair(total.max(Units::ZERO), all_demands, wanted(&self.requesters[&asker]));
+                let fair = fair(total.max(Units::ZERO), all_demands, wanted(&self.requesters[&requester]));
                 // A reserve for load that suddenly shifts between requesters.
                 fair + Units(limit.0 / 10 / count(self.requesters.len()))
             }

@@ -19,9 +19,7 @@ pub enum Headroom {
     /// Enough for all partitions to burst.
     #[default]
     Plenty,
-    /// Little headroom.
     Scarce,
-    /// No headroom.
     None,
 }
 
@@ -47,7 +45,6 @@ impl TimerLag {
         self.sampled_us = now_us;
     }
 
-    /// The core's current headroom.
     pub fn room(&self) -> Headroom {
         match self.average_us {
             late_us if late_us <= PLENTY_US_MAX => Headroom::Plenty,

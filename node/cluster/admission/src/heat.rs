@@ -9,7 +9,6 @@ use evenkeel_host::random::Random;
 use evenkeel_model::Units;
 use evenkeel_wire::message::{HotKey, Remedy};
 
-/// Maximum samples held.
 const SAMPLES_MAX: usize = 512;
 /// Target sample count under steady load.
 const SAMPLES_WANTED: i64 = 400;
@@ -19,7 +18,6 @@ const KEY_BYTES_MAX: usize = 120;
 const STEP_MIN: Units = Units(Units::ONE.0 / 6);
 /// A partition below this percentage of its cap needs no action.
 const HIGH_PERCENT: i64 = 70;
-/// Maximum hot keys reported.
 const HOT_KEYS_MAX: usize = 10;
 /// Minimum share of the load for a key to be reported.
 const HOT_PERMILLE_MIN: u64 = 10;
@@ -41,10 +39,8 @@ pub struct Heat {
     random: Random,
 }
 
-/// The result of analysing the samples.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeatAnalysis {
-    /// The recommended action.
     pub remedy: Remedy,
     /// The first key of the right child, if the partition should split.
     pub key: Option<Vec<u8>>,
@@ -52,7 +48,6 @@ pub struct HeatAnalysis {
     pub keys: Vec<HotKey>,
 }
 
-/// A sampled key.
 struct Sample {
     start: [u8; KEY_BYTES_MAX],
     bytes: u8,

@@ -12,7 +12,6 @@ use evenkeel_wire::message::{Shares, TableShare, TableUse, TakeShares};
 use rustc_hash::FxHashMap;
 use std::cmp::Reverse;
 
-/// Maximum tables per share request.
 pub(crate) const TABLES_PER_REQUEST_MAX: usize = 256;
 /// A table unused for this long is evicted. Its burst capacity is full after half this time, and requesters that still
 /// track it already have their shares of that.
@@ -25,9 +24,7 @@ pub(crate) const FORMER_DEBT_US: u64 = 1_000_000;
 /// Read or write access. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessKind {
-    /// Reads.
     Read,
-    /// Writes.
     Write,
 }
 
@@ -68,7 +65,7 @@ fn limits(settings: &PartitionSettings) -> Rates {
 /// The token buckets of one worker or core. Times are monotonic microseconds.
 #[derive(Debug)]
 pub struct LocalBuckets {
-    asker: u64,
+    requester: u64,
     tables: FxHashMap<TableId, TableBuckets>,
 }
 
@@ -94,9 +91,9 @@ struct Allowance {
 }
 
 impl LocalBuckets {
-    /// Starts with no shares. `asker` is a unique random id.
-    pub fn new(asker: u64) -> LocalBuckets {
-        LocalBuckets { asker, tables: FxHashMap::default() }
+    /// Starts with no shares. `requester` is a unique random id.
+    pub fn new(requester: u64) -> LocalBuckets {
+        LocalBuckets { requester, tables: FxHashMap::default() }
     }
 
     /// Charges units to a table. Always succeeds if the table has no limit.
@@ -160,7 +157,7 @@ impl LocalBuckets {
         }
         let tables =
             tables.into_iter().map(|(table, table_buckets)| table_buckets.usage_report(*table)).collect();
-        TakeShares { asker: self.asker, tables }
+        TakeShares { asker: self.requester, tables }
     }
 
     /// Applies the next shares.

@@ -29,7 +29,6 @@ struct World {
     lost_permille: u64,
     late_us_max: u64,
     random: Random,
-    /// When the table was created.
     created_us: u64,
     /// The table's limit in writes per second, and its settings version.
     limit: u64,

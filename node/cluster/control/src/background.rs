@@ -4,39 +4,19 @@
 //! deleting a hundred tables while a node is down would start a hundred catalogue scans.
 
 use crate::catalogue::Term;
+use crate::control::Control;
+use crate::error::StepError;
 use crate::limits::{RETRY_PAUSE, RETRY_PAUSE_MAX, RETRY_PAUSE_PER_GROUP};
-use crate::{Completion, Control, StepError};
+use crate::state::background_task::BackgroundTask;
 use evenkeel_host::Runtime;
-use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Coalesced background work: one task at a time serves all requests.
-#[derive(Default)]
-pub(super) struct BackgroundTask {
-    /// The leader term of the running task.
-    of: Cell<Option<Term>>,
-    /// The number of requests.
-    requests: Cell<u64>,
-}
-
-impl BackgroundTask {
-    /// Records a request. Returns whether a task must be spawned.
-    fn request(&self, term: Term) -> bool {
-        self.requests.set(self.requests.get() + 1);
-        self.of.replace(Some(term)) != Some(term)
-    }
-
-    /// Records that this term's task has ended.
-    fn end(&self, term: Term) {
-        if self.of.get() == Some(term) {
-            self.of.set(None);
-        }
-    }
-}
+/// Resolves when a background task completes, or with an error if another leader must finish it.
+pub(crate) type Completion = oneshot::Receiver<()>;
 
 impl Control {
     /// Retries work until it succeeds, this member loses leadership, or the shard stops. The returned future signals
@@ -143,7 +123,7 @@ fn pause_after(partitions: usize) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::{BackgroundTask, Duration, Runtime, Term, pause_after, timed};
+    use super::{Duration, Runtime, pause_after, timed};
     use evenkeel_host::memory::{MemoryDisk, TestRuntime};
 
     #[test]
@@ -159,18 +139,5 @@ mod tests {
         assert_eq!([0, 1000].map(pause_after), [None, None]);
         assert_eq!(pause_after(1_000_000), pause_after(100_000));
         assert_eq!(pause_after(11_000), Some(Duration::from_secs(1)));
-    }
-
-    #[test]
-    fn requests_coalesce_into_one_task_per_term() {
-        let background_task = BackgroundTask::default();
-        assert!(background_task.request(Term(1)));
-        assert!(!background_task.request(Term(1)), "the task looks once more, for this one");
-        assert_eq!(background_task.requests.get(), 2);
-        assert!(background_task.request(Term(2)), "the previous term's task has stopped");
-        background_task.end(Term(1));
-        assert!(!background_task.request(Term(2)), "that one's end is not the end of this one");
-        background_task.end(Term(2));
-        assert!(background_task.request(Term(2)));
     }
 }

@@ -7,33 +7,23 @@ pub(crate) mod restore_points;
 
 use crate::catalogue::Term;
 use crate::control::controller;
+use crate::drop_guard::DropGuard;
+use crate::error::{ControlError, StepError};
 use crate::limits::{
     ARCHIVE_POLL_INTERVAL, ARCHIVE_TIMEOUT, GROUPS_AT_ONCE, RECOVERY_DAYS_MAX, RESTORABLE_LAG, RETRY_PAUSE,
 };
 use crate::members::CallError;
-use crate::tables::validation::table_name;
-use crate::{ControlError, DropGuard, StepError};
+use crate::state::recoveries::Recoveries;
+use crate::table_spec::validation::table_name;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{RecoveryRow, TableRow, TableStatus, recovery_key};
 use evenkeel_model::{NodeStatus, ShardAddr, ShardId, TableId, Timestamp};
 use evenkeel_wire::message::{ArchiveState, Recovery, RecoveryChange};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
-
-/// The control plane's view of the archive.
-#[derive(Default)]
-pub(crate) struct Recoveries {
-    /// Tables being archived for the first time, each with the leader term of its task.
-    starting: RefCell<BTreeSet<(Term, TableId)>>,
-    /// When the nodes were last polled, and since when the object store has been failing, if it is, in milliseconds
-    /// since the Unix epoch.
-    last_poll: Cell<Option<(u64, Option<u64>)>>,
-}
 
 /// The earliest restorable time, in milliseconds since the Unix epoch.
 pub fn earliest_ms(row: &RecoveryRow, now_ms: u64) -> Option<u64> {
@@ -42,7 +32,7 @@ pub fn earliest_ms(row: &RecoveryRow, now_ms: u64) -> Option<u64> {
 
 controller! {
     /// Manages restore points and point-in-time recovery.
-    struct BackupController { recoveries: Recoveries }
+    fn backups() -> BackupController { recoveries: Recoveries }
 }
 
 impl BackupController<'_> {

@@ -4,11 +4,17 @@
 //! led since.
 
 pub(crate) mod audit;
+mod ids;
 pub(crate) mod locks;
+mod term;
 pub(crate) mod view;
+mod view_sync;
 
-use crate::ControlError;
+pub use term::Term;
+
+use crate::error::ControlError;
 use crate::host::{CatalogueReplica, DynRuntime, LocalShard};
+use evenkeel_audit::{Event, Head, Trail};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::enrollment::EnrollmentRow;
 use evenkeel_model::catalogue::global::{GlobalTableRow, global_table_key, global_tables_prefix};
@@ -22,22 +28,21 @@ use evenkeel_model::limits::PAGE_BYTES_MAX;
 use evenkeel_model::{Attributes, Generation, ItemView, NodeId, PartitionId, TableId, encode_item, key};
 use evenkeel_partition::{Change, RangeRequest, ReadError, WriteOptions};
 use evenkeel_wire::message::{DELETED_USER_PREFIX, SESSION_MINUTES_MAX};
-use std::cell::Cell;
+use evenkeel_wire::refusal::phrase::DURING_UPGRADE;
+use locks::{CatalogueGuard, CatalogueLocks};
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
-
-/// A leader term: a period of uninterrupted leadership of partition 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Term(pub u64);
 
 /// Partition 0, as rows.
 pub struct Catalogue {
     partition: Rc<dyn CatalogueReplica>,
     shard: Rc<dyn LocalShard>,
     runtime: DynRuntime,
-    lock_set: locks::CatalogueLocks,
-    trails: audit::Trails,
+    lock_set: CatalogueLocks,
+    ids: Mutex<Ids>,
+    trails: Trails,
     view: Mutex<view::CatalogueView>,
     partition_count: Cell<usize>,
     rows_decoded: Cell<u64>,
@@ -45,19 +50,42 @@ pub struct Catalogue {
     pub(crate) term_ended: Notify,
 }
 
+/// Ids reserved from the catalogue but not yet assigned.
+#[derive(Default)]
+struct Ids {
+    term: Option<Term>,
+    next: u64,
+    left: u64,
+}
+
+/// A request's event, until it is stored.
+type PendingEvent = Rc<RefCell<Option<Event>>>;
+
+/// A trail's last proposed head. Within its term, the next entry can chain to it before it is chosen.
+type ProposedHead = Option<(Term, Head)>;
+
+/// The audit events that are being written; see [`audit`].
+#[derive(Default)]
+struct Trails {
+    /// The event of the request that is being polled.
+    current: RefCell<Option<PendingEvent>>,
+    /// One writer per trail, until its entry is proposed.
+    writers: [Mutex<ProposedHead>; Trail::ALL.len()],
+}
+
 impl Catalogue {
-    /// Wraps this replica of partition 0.
     pub fn new(
         partition: Rc<dyn CatalogueReplica>,
         shard: Rc<dyn LocalShard>,
         runtime: DynRuntime,
     ) -> Catalogue {
-        let (lock_set, trails, view, partition_count, rows_decoded, term_ended) = Default::default();
+        let (lock_set, ids, trails, view, partition_count, rows_decoded, term_ended) = Default::default();
         Catalogue {
             partition,
             runtime,
             shard,
             lock_set,
+            ids,
             trails,
             view,
             partition_count,
@@ -66,7 +94,6 @@ impl Catalogue {
         }
     }
 
-    /// The underlying replica.
     pub fn partition(&self) -> &dyn CatalogueReplica {
         &*self.partition
     }
@@ -87,11 +114,22 @@ impl Catalogue {
     /// # Errors
     /// Another member leads, or has led since.
     pub fn check(&self, term: Term) -> Result<(), ControlError> {
-        if self.term()? == term {
-            Ok(())
-        } else {
-            Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into())
+        if self.term()? != term {
+            return Err(ReadError::NotLeader(Box::new(self.partition.redirect())).into());
         }
+        Ok(())
+    }
+
+    /// Locks the entire catalogue.
+    pub(crate) async fn lock(&self) -> Result<CatalogueGuard<'_>, ControlError> {
+        let held = self.lock_set.global().await;
+        Ok(CatalogueGuard { term: self.term()?, _held: held })
+    }
+
+    /// Locks the named table for creation, update or deletion. Its indexes share the lock.
+    pub(crate) async fn lock_table(&self, name: &str) -> Result<CatalogueGuard<'_>, ControlError> {
+        let held = self.lock_set.table(name).await;
+        Ok(CatalogueGuard { term: self.term()?, _held: held })
     }
 
     /// Sleeps, but returns true as soon as this replica stops leading.
@@ -105,7 +143,6 @@ impl Catalogue {
         self.runtime.within(duration, self.term_ended.notified()).await;
     }
 
-    /// The row of a table.
     pub async fn table(&self, name: &str) -> Result<Option<TableRow>, ControlError> {
         self.row(&table_key(name), TableRow::from_attributes).await
     }
@@ -115,7 +152,6 @@ impl Catalogue {
         self.row(&global_table_key(name), GlobalTableRow::from_attributes).await
     }
 
-    /// All such rows.
     pub async fn global_tables(&self) -> Result<Vec<GlobalTableRow>, ControlError> {
         self.rows(global_tables_prefix(), GlobalTableRow::from_attributes).await
     }
@@ -168,7 +204,6 @@ impl Catalogue {
         self.write_all(term, &changes).await
     }
 
-    /// Writes the row of a partition.
     pub async fn put_partition(&self, term: Term, row: &PartitionRow) -> Result<(), ControlError> {
         self.put(term, &partition_key(row.id), &row.to_attributes()).await.map(drop)
     }
@@ -186,7 +221,6 @@ impl Catalogue {
         self.write_all(term, &changes).await
     }
 
-    /// Writes the highest id allocated so far.
     pub async fn put_sequence(&self, term: Term, row: SequenceRow) -> Result<(), ControlError> {
         self.put(term, &sequence_key(), &row.to_attributes()).await.map(drop)
     }
@@ -211,12 +245,10 @@ impl Catalogue {
         self.row(&recovery_key(table), RecoveryRow::from_attributes).await
     }
 
-    /// All point-in-time recovery rows.
     pub async fn recoveries(&self) -> Result<Vec<RecoveryRow>, ControlError> {
         self.rows(recoveries_prefix(), RecoveryRow::from_attributes).await
     }
 
-    /// Writes a table's point-in-time recovery row.
     pub async fn put_recovery(&self, term: Term, row: RecoveryRow) -> Result<(), ControlError> {
         self.put(term, &recovery_key(row.table), &row.to_attributes()).await.map(drop)
     }
@@ -254,12 +286,10 @@ impl Catalogue {
         self.write_all(term, &[put, (origin_key(row.id), None)]).await
     }
 
-    /// The row of a partition.
     pub async fn partition_row(&self, id: PartitionId) -> Result<Option<PartitionRow>, ControlError> {
         self.row(&partition_key(id), PartitionRow::from_attributes).await
     }
 
-    /// The row of a node.
     pub async fn node(&self, id: NodeId) -> Result<Option<NodeRow>, ControlError> {
         self.row(&node_key(id), NodeRow::from_attributes).await
     }
@@ -269,7 +299,6 @@ impl Catalogue {
         self.rows(nodes_prefix(), NodeRow::from_attributes).await
     }
 
-    /// Writes the row of a node.
     pub async fn put_node(&self, term: Term, row: &NodeRow) -> Result<(), ControlError> {
         self.put(term, &node_key(row.id), &row.to_attributes()).await.map(drop)
     }
@@ -290,12 +319,10 @@ impl Catalogue {
         self.put(term, &row.key(), &row.to_attributes()).await.map(drop)
     }
 
-    /// The row of a user.
     pub async fn user(&self, name: &str) -> Result<Option<UserRow>, ControlError> {
         self.row(&user_key(name), UserRow::from_attributes).await
     }
 
-    /// Writes the row of a user.
     pub async fn put_user(&self, term: Term, row: &UserRow) -> Result<(), ControlError> {
         self.put(term, &user_key(&row.name), &row.to_attributes()).await.map(drop)
     }
@@ -324,7 +351,6 @@ impl Catalogue {
         self.write_all(term, &changes).await
     }
 
-    /// The row of a security setting.
     pub async fn security(&self, name: &str) -> Result<Option<SecurityRow>, ControlError> {
         self.row(&security_key(name), SecurityRow::from_attributes).await
     }
@@ -334,7 +360,6 @@ impl Catalogue {
         self.rows(security_prefix_of(start), SecurityRow::from_attributes).await
     }
 
-    /// Writes the row of a security setting.
     pub async fn put_security(&self, term: Term, row: &SecurityRow) -> Result<(), ControlError> {
         self.put(term, &security_key(&row.name), &row.to_attributes()).await.map(drop)
     }
@@ -346,7 +371,7 @@ impl Catalogue {
             return Ok(());
         }
         Err(ControlError::Invalid(format!(
-            "{what}: not available during an upgrade; upgrade all nodes, then run `evenkeel rollout --finish`"
+            "{what}: {DURING_UPGRADE}; upgrade all nodes, then run `evenkeel rollout --finish`"
         )))
     }
 
@@ -356,7 +381,6 @@ impl Catalogue {
         Ok(stored)
     }
 
-    /// Deletes a row.
     pub async fn delete(&self, term: Term, key: Vec<u8>) -> Result<(), ControlError> {
         self.write(term, &key, None).await
     }
@@ -365,8 +389,8 @@ impl Catalogue {
         if self.event_for(key).is_some() {
             return Box::pin(self.write_all(term, &[(key.to_vec(), row.map(<[u8]>::to_vec))])).await;
         }
-        let terms = WriteOptions { term: Some(term.0), ..WriteOptions::default() };
-        self.partition.write(key, row.map_or(Change::Delete, Change::Put), terms).await?;
+        let options = WriteOptions { term: Some(term.0), ..WriteOptions::default() };
+        self.partition.write(key, row.map_or(Change::Delete, Change::Put), options).await?;
         Ok(())
     }
 

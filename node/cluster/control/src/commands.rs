@@ -9,13 +9,21 @@ use evenkeel_model::{Generation, ItemView, PartitionId, ReplicaDescriptor, Slot,
 use evenkeel_partition::{CreateError, Partition, ReadError, Shard, WriteError};
 use evenkeel_paxos::Member;
 use evenkeel_wire::message::{
-    AskFeed, ConfigureReplication, FeedState, IndexCursorState, RenewDuties, RenewSettings,
-    ReplicationConfigured, ShardState, SplitPartition, SplitResponse,
+    AskFeed, ConfigureReplication, FeedState, GrowGroup, IndexCursorState, PassLead, RenewDuties,
+    RenewSettings, ReplaceMember, ReplicationConfigured, ShardState, SplitPartition, SplitResponse,
 };
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
+
+/// A command to a group's leader.
+#[derive(Clone, Debug)]
+pub(crate) enum Command {
+    Replace(ReplaceMember),
+    Grow(GrowGroup),
+    Lead(PassLead),
+}
 
 /// Creates a replica from a partition's stored row; durable on return. The intended first leader then runs for
 /// election: it is created last, so the others exist.

@@ -1,31 +1,25 @@
-//! The state of the control plane, and the controllers that own its parts.
+//! The state of the control plane, which all controllers share.
 
-mod api;
-
-use crate::background::BackgroundTask;
-use crate::backups::{BackupController, Recoveries};
+use crate::agent::reconfiguration::Reconfigurator;
 use crate::catalogue::{Catalogue, Term};
-use crate::groups::GroupController;
-use crate::groups::reconfiguration::Changes;
-use crate::groups::row_sync::RowUpdates;
-use crate::health::census::CachedCensus;
-use crate::health::{HealthController, HealthReports};
+use crate::drop_guard::DropGuard;
 use crate::host::{CatalogueReplica, DynRuntime, Local, LocalShard};
 use crate::limits::{MEMBERS_AT_ONCE, TABLES_AT_ONCE};
-use crate::registry::NodeController;
-use crate::registry::rejoin::{RejoinController, RejoinProgress};
-use crate::repair::RepairController;
-use crate::repair::survey::Survey;
-use crate::replicas::{Regions, ReplicaController, Replicas};
-use crate::restores::{RestoreController, Restores};
-use crate::security::SecurityController;
-use crate::splits::{SplitController, Splits};
-use crate::tables::TableController;
-use crate::tables::deletion::CleanupController;
-use crate::tables::indexes::IndexController;
-use crate::tables::streams::StreamController;
-use crate::users::UserController;
-use crate::{DropGuard, Members, Nodes, Reconfigurator, Reports};
+use crate::members::Members;
+use crate::nodes::Nodes;
+use crate::regions::Regions;
+use crate::state::background_task::BackgroundTask;
+use crate::state::census::CachedCensus;
+use crate::state::changes::Changes;
+use crate::state::health_reports::HealthReports;
+use crate::state::recoveries::Recoveries;
+use crate::state::rejoins::RejoinProgress;
+use crate::state::replicas::Replicas;
+use crate::state::reports::Reports;
+use crate::state::restores::Restores;
+use crate::state::row_updates::RowUpdates;
+use crate::state::splits::Splits;
+use crate::state::survey::Survey;
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::{ClusterId, NodeId, PartitionId, ShardAddr, TableId};
 use evenkeel_partition::{Job, Partition, Retry, Shard};
@@ -37,19 +31,14 @@ use tokio::sync::Semaphore;
 
 /// The dependencies of the control plane.
 pub struct ControlParts<D: Disk, R: Runtime> {
-    /// The runtime.
     pub runtime: R,
-    /// The shard of this core.
     pub shard: Rc<Shard<D, R>>,
     /// The RPC client for replicas on other shards.
     pub members: Rc<dyn Members>,
     /// Runs membership changes for the groups that this shard leads.
     pub reconfigurator: Rc<Reconfigurator<D, R>>,
-    /// Node addresses.
     pub nodes: Rc<Nodes>,
-    /// This shard.
     pub own: ShardAddr,
-    /// The cluster.
     pub cluster: ClusterId,
     /// How long a node may be down before its replicas are rebuilt elsewhere. Read on each use, because it can change.
     pub replace_after: Box<dyn Fn() -> Duration>,
@@ -67,32 +56,32 @@ pub struct Control {
     pub(crate) remove_after: Box<dyn Fn() -> Option<Duration>>,
     pub(crate) catalogue: Catalogue,
     /// One permit per table whose groups are being created or dropped.
-    tables_at_once: Semaphore,
+    pub(crate) tables_at_once: Semaphore,
     /// One permit per in-flight request to a replica.
-    members_at_once: Semaphore,
+    pub(crate) members_at_once: Semaphore,
     closing: Cell<bool>,
     /// The number of running background tasks.
     working: Cell<usize>,
     /// Creates the replicas that are still missing.
-    completing: BackgroundTask,
+    pub(crate) completing: BackgroundTask,
     /// Drops the members of deleted tables.
-    sweeping: BackgroundTask,
+    pub(crate) sweeping: BackgroundTask,
     /// Deletes expired streams.
-    stream_expiry: BackgroundTask,
+    pub(crate) stream_expiry: BackgroundTask,
     pub(crate) changes: Changes,
-    row_updates: RowUpdates,
+    pub(crate) row_updates: RowUpdates,
     pub(crate) splits: Splits,
     /// Tables whose indexes are being created, backfilled or deleted, each with the leader term of its task.
-    indexing: RefCell<BTreeSet<(Term, TableId)>>,
-    recoveries: Recoveries,
+    pub(crate) indexing: RefCell<BTreeSet<(Term, TableId)>>,
+    pub(crate) recoveries: Recoveries,
     pub(crate) restores: Restores,
     /// Shards that have lost records.
-    rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>>,
+    pub(crate) rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>>,
     pub(crate) reports: Reports,
     pub(crate) health: HealthReports,
-    counted: CachedCensus,
+    pub(crate) counted: CachedCensus,
     pub(crate) survey: Survey,
-    replicas: Replicas,
+    pub(crate) replicas: Replicas,
 }
 
 impl Control {
@@ -214,86 +203,27 @@ impl Control {
     pub(crate) fn retry(&self) -> Retry {
         self.shard.health().retry(Job::Control, None)
     }
-
-    pub(crate) fn tables(self: &Rc<Self>) -> TableController<'_> {
-        TableController::new(self, &self.tables_at_once)
-    }
-
-    pub(crate) fn indexes(self: &Rc<Self>) -> IndexController<'_> {
-        IndexController::new(self, &self.indexing)
-    }
-
-    pub(crate) fn cleanup(self: &Rc<Self>) -> CleanupController<'_> {
-        CleanupController::new(self, &self.sweeping)
-    }
-
-    pub(crate) fn streams<'a>(self: &'a Rc<Self>) -> StreamController<'a> {
-        StreamController::new(self, &self.stream_expiry)
-    }
-
-    pub(crate) fn groups(self: &Rc<Self>) -> GroupController<'_> {
-        GroupController::new(self, &self.changes, &self.members_at_once, &self.completing, &self.row_updates)
-    }
-
-    pub(crate) fn registry(self: &Rc<Self>) -> NodeController<'_> {
-        NodeController::new(self)
-    }
-
-    pub(crate) fn rejoins(self: &Rc<Self>) -> RejoinController<'_> {
-        RejoinController::new(self, &self.rejoining)
-    }
-
-    pub(crate) fn repair(self: &Rc<Self>) -> RepairController<'_> {
-        RepairController::new(self, &self.survey)
-    }
-
-    pub(crate) fn splits(self: &Rc<Self>) -> SplitController<'_> {
-        SplitController::new(self, &self.splits)
-    }
-
-    pub(crate) fn restores(self: &Rc<Self>) -> RestoreController<'_> {
-        RestoreController::new(self, &self.restores)
-    }
-
-    pub(crate) fn backups(self: &Rc<Self>) -> BackupController<'_> {
-        BackupController::new(self, &self.recoveries)
-    }
-
-    pub(crate) fn health(self: &Rc<Self>) -> HealthController<'_> {
-        HealthController::new(self, &self.health, &self.counted)
-    }
-
-    pub(crate) fn replicas(self: &Rc<Self>) -> ReplicaController<'_> {
-        ReplicaController::new(self, &self.replicas)
-    }
-
-    fn security(self: &Rc<Self>) -> SecurityController<'_> {
-        SecurityController::new(self)
-    }
-
-    fn users(self: &Rc<Self>) -> UserController<'_> {
-        UserController::new(self)
-    }
 }
 
-/// Declares a controller: a handle, passed by value, that borrows its own state and the catalogue from [`Control`].
+/// Declares a controller, and the method of [`Control`] that returns it. A controller is a handle, passed by value, that
+/// borrows the catalogue and the listed fields of [`Control`].
 macro_rules! controller {
-    ($(#[$doc:meta])* struct $name:ident { $($field:ident: $state:ty),* }) => {
+    ($(#[$doc:meta])* fn $accessor:ident() -> $name:ident { $($field:ident: $state:ty),* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy)]
         #[allow(dead_code, reason = "not every controller needs all shared fields")]
         pub(crate) struct $name<'a> {
-            control: &'a std::rc::Rc<$crate::Control>,
+            control: &'a std::rc::Rc<$crate::control::Control>,
             catalogue: &'a $crate::catalogue::Catalogue,
-            reports: &'a $crate::Reports,
+            reports: &'a $crate::state::reports::Reports,
             runtime: &'a $crate::host::DynRuntime,
             $($field: &'a $state,)*
         }
 
-        impl<'a> $name<'a> {
-            pub(crate) fn new(control: &'a std::rc::Rc<$crate::Control>, $($field: &'a $state),*) -> Self {
-                let (catalogue, reports, runtime) = (&control.catalogue, &control.reports, &control.runtime);
-                Self { control, catalogue, reports, runtime, $($field),* }
+        impl $crate::control::Control {
+            pub(crate) fn $accessor(self: &std::rc::Rc<Self>) -> $name<'_> {
+                let (catalogue, reports, runtime) = (&self.catalogue, &self.reports, &self.runtime);
+                $name { control: self, catalogue, reports, runtime, $($field: &self.$field),* }
             }
         }
     };

@@ -3,22 +3,20 @@
 pub(crate) mod reconfiguration;
 pub(crate) mod row_sync;
 
-use crate::background::BackgroundTask;
 use crate::catalogue::Term;
 use crate::catalogue::view::Subset;
-use crate::control::controller;
-use crate::groups::reconfiguration::waiting;
-use crate::groups::row_sync::is_newer;
+use crate::control::{Control, controller};
+use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{GROUPS_AT_ONCE, LIVENESS_POLL_INTERVAL};
 use crate::members::MemberState;
-use crate::{Control, ControlError, StepError};
+use crate::state::background_task::BackgroundTask;
+use crate::state::changes::Changes;
+use crate::state::row_updates::RowUpdates;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, MemberId, PartitionId, ReplicaDescriptor, ShardAddr, encode_item};
 use evenkeel_wire::message::{CreatePartition, DropPartition, PartitionState};
-use reconfiguration::Changes;
-use row_sync::RowUpdates;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -31,7 +29,9 @@ pub(super) type FailedMembers = BTreeMap<PartitionId, Vec<(MemberId, StepError)>
 
 controller! {
     /// Creates, drops and replaces the replicas of partitions.
-    struct GroupController { changes: Changes, members_at_once: Semaphore, completing: BackgroundTask, updates: RowUpdates }
+    fn groups() -> GroupController {
+        changes: Changes, members_at_once: Semaphore, completing: BackgroundTask, row_updates: RowUpdates
+    }
 }
 
 impl<'a> GroupController<'a> {
@@ -278,4 +278,32 @@ fn initial_members_of(
     row: &Rc<PartitionRow>,
 ) -> impl Iterator<Item = (Rc<PartitionRow>, ReplicaDescriptor)> + use<> {
     members_of(row).filter(|(row, one)| row.founders.contains(one))
+}
+
+/// Whether the first membership is newer than the second. Member ids increase monotonically within a group.
+pub(crate) fn is_newer(descriptors: &[ReplicaDescriptor], others: &[ReplicaDescriptor]) -> bool {
+    let newest =
+        |descriptors: &[ReplicaDescriptor]| descriptors.iter().map(|descriptor| descriptor.member).max();
+    newest(descriptors) > newest(others)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_newer;
+    use evenkeel_model::{MemberId, MemberKind, NodeId, ReplicaDescriptor, ShardAddr, ShardId};
+
+    #[test]
+    fn a_deposed_leader_brings_back_no_former_members() {
+        let descriptors = |numbers: &[u32]| {
+            let descriptor = |&number: &u32| ReplicaDescriptor {
+                member: MemberId(number),
+                kind: MemberKind::Storage,
+                place: ShardAddr { node: NodeId(number), shard: ShardId(0) },
+            };
+            numbers.iter().map(descriptor).collect::<Vec<_>>()
+        };
+        assert!(is_newer(&descriptors(&[1, 2, 4]), &descriptors(&[1, 2, 3])));
+        assert!(is_newer(&descriptors(&[1, 2, 3]), &descriptors(&[1])), "a group has grown");
+        assert!(!is_newer(&descriptors(&[1, 2, 3]), &descriptors(&[1, 5, 3])));
+    }
 }

@@ -8,16 +8,14 @@ mod delay;
 mod lag;
 mod monitor;
 mod rebuild;
-mod reports;
-mod tally;
 
 pub use monitor::{Monitor, Sample};
-pub(crate) use reports::HealthReports;
 
-use crate::ControlError;
 use crate::control::controller;
+use crate::error::ControlError;
 use crate::limits::{HEARTBEAT_RETRY, NODE_SUSPECT_AFTER};
-use census::CachedCensus;
+use crate::state::census::CachedCensus;
+use crate::state::health_reports::HealthReports;
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeStatus, PartitionId};
 use evenkeel_wire::message::{ClusterHealth, HealthReport, HealthReportAck};
@@ -25,7 +23,7 @@ use std::collections::BTreeSet;
 
 controller! {
     /// Counts replicas and reports the cluster's health.
-    struct HealthController { health: HealthReports, counted: CachedCensus }
+    fn health() -> HealthController { health: HealthReports, counted: CachedCensus }
 }
 
 impl HealthController<'_> {

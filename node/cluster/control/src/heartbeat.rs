@@ -6,7 +6,7 @@
 
 mod outage;
 
-use crate::ControlError;
+use crate::error::ControlError;
 use crate::limits::{
     GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX, HEARTBEAT_INTERVAL, HEARTBEAT_RETRY, REPORT_TIMEOUT,
     TRAFFIC_WINDOW,
@@ -32,7 +32,6 @@ pub enum HeartbeatOutcome {
     Refused(String),
     /// Redirect to another shard, with its address if known.
     Elsewhere(Option<ShardAddr>),
-    /// No response.
     Silent,
 }
 
@@ -65,7 +64,6 @@ pub struct Reporter {
     at_ns: u64,
 }
 
-/// A group that is led here.
 struct LedGroup {
     generation: Generation,
     /// The version of its members that the catalogue knows.
@@ -190,9 +188,9 @@ impl Reporter {
                 led.known = 0;
             }
             if group.members_version() == led.known {
-                ack.push(id)
+                ack.push(id);
             } else {
-                changed.push(led.describe(&group, now_ns))
+                changed.push(led.describe(&group, now_ns));
             }
         }
         self.unacked.retain(|id| ack.binary_search(id).is_err());

@@ -3,9 +3,10 @@
 //! The control plane is off the request path, so it pays for dynamic dispatch and boxed futures. In return it is compiled
 //! once, here, and not for each disk and runtime. The methods are those of the types behind the traits.
 
-use crate::groups::reconfiguration::Command;
+use crate::agent::reconfiguration::{Reconfigurator, ReconfigureError};
+use crate::commands::{self, Command};
 use crate::limits::LEADER_TIMEOUT;
-use crate::{MemberState, Reconfigurator, ReconfigureError, commands};
+use crate::members::MemberState;
 use evenkeel_host::{Disk, Mutant, Runtime, Urgency};
 use evenkeel_model::catalogue::{PartitionRow, sequence_key};
 use evenkeel_model::{Generation, NodeId, PartitionId, Slot};
@@ -41,7 +42,7 @@ pub(crate) trait CatalogueReplica {
     fn until_leading(&self, leads: bool) -> BoxFuture<'_, bool>;
     fn get<'a>(&'a self, key: &'a [u8]) -> Fallible<'a, Option<Rc<[u8]>>, ReadError>;
     fn range<'a>(&'a self, request: RangeRequest<'a>) -> Fallible<'a, Page, ReadError>;
-    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: WriteOptions<'a>) -> Fallible<'a, ()>;
+    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, options: WriteOptions<'a>) -> Fallible<'a, ()>;
     fn write_pipelined<'a>(
         &'a self,
         changes: &'a [(Vec<u8>, Option<Vec<u8>>)],
@@ -142,8 +143,8 @@ impl<D: Disk, R: Runtime> CatalogueReplica for Partition<D, R> {
         Box::pin(self.range(request))
     }
 
-    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, terms: WriteOptions<'a>) -> Fallible<'a, ()> {
-        Box::pin(async move { self.write(key, change, terms).await.map(drop) })
+    fn write<'a>(&'a self, key: &'a [u8], change: Change<'a>, options: WriteOptions<'a>) -> Fallible<'a, ()> {
+        Box::pin(async move { self.write(key, change, options).await.map(drop) })
     }
 
     fn write_pipelined<'a>(

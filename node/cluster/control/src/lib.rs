@@ -15,7 +15,7 @@
 //! A table can be restored from an archive (`restores.rs`). Restores and backups need all its partitions archived as of
 //! one time (`backups/restore_points.rs`, `backups.rs`).
 //!
-//! Table features are stored in the table row too (`tables/validation/features.rs`). A global index is a hidden table
+//! Table features are stored in the table row too (`table_spec/features.rs`). A global index is a hidden table
 //! that is created, backfilled and deleted in steps (`tables/indexes.rs`).
 //!
 //! A global table has a reconciler that keeps it in step with the other regions (`replicas.rs`).
@@ -25,14 +25,35 @@
 //!
 //! This crate uses no sockets. It reaches remote replicas through the [`Members`] trait and local ones through
 //! [`commands`], and gets time and randomness from the `Runtime`.
+//!
+//! # Layers
+//!
+//! Imports point down this table and form no cycle; `cargo xtask layers` rejects one. Inside the crate, import an item
+//! from its module, not through the re-exports below.
+//!
+//! | layer | modules |
+//! |---|---|
+//! | entry points | `api`, `resume`, `simulation` |
+//! | controllers of tables | `tables`, `replicas`, `restores`, `backups`, `splits` |
+//! | controllers of the cluster | `repair`, `health`, `registry`, `groups`, `users`, `security` |
+//! | their shared context | `background`, `control` |
+//! | in-memory state | `state`, `metadata` |
+//! | stored state | `catalogue` |
+//! | rules, and work on any shard | `table_spec`, `placement`, `agent`, `commands`, `heartbeat`, `registration`, `host`, `slices` |
+//! | interfaces and basics | `error`, `members`, `regions`, `nodes`, `limits`, `mutants`, `drop_guard` |
+//!
+//! Controllers are peers. They call each other through [`Control`], as in `control.groups()`, and some do so in both
+//! directions: a restore creates a table, and finishing that table loads the restored data.
 
 mod agent;
+mod api;
 mod background;
 mod backups;
 mod catalogue;
 pub mod commands;
 mod control;
 mod drop_guard;
+mod error;
 mod groups;
 mod health;
 pub mod heartbeat;
@@ -43,6 +64,7 @@ pub mod metadata;
 pub mod mutants;
 mod nodes;
 pub mod placement;
+mod regions;
 pub mod registration;
 mod registry;
 mod repair;
@@ -53,6 +75,8 @@ mod security;
 pub mod simulation;
 mod slices;
 mod splits;
+mod state;
+mod table_spec;
 mod tables;
 mod users;
 
@@ -63,140 +87,11 @@ pub use backups::earliest_ms;
 pub use catalogue::audit::TRAIL_BYTES_MAX;
 pub use control::{Control, ControlParts};
 pub use drop_guard::DropGuard;
+pub use error::ControlError;
 pub use health::census::Overview;
 pub use health::{Monitor, Sample};
 pub use limits::{HEARTBEAT_INTERVAL, NODE_DOWN_AFTER, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT};
 pub use members::{CallError, MemberState, Members, Reply};
 pub use nodes::Nodes;
-pub use registry::reports::{KnownNode, Reports};
-pub use replicas::{RegionReply, Regions};
-
-use evenkeel_model::catalogue::TableStatus;
-use evenkeel_model::{NodeId, PartitionId};
-use evenkeel_partition::{CreateError, ReadError, WriteError};
-use tokio::sync::oneshot;
-
-/// Why a table was not created, changed or deleted.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum ControlError {
-    /// The request is malformed.
-    #[error("{0}")]
-    Invalid(String),
-    /// The table already exists.
-    #[error("table {0} already exists")]
-    Exists(String),
-    /// The table does not exist.
-    #[error("table {0} does not exist")]
-    NotFound(String),
-    /// The table is being created or deleted.
-    #[error("table {name} is {}", status.name())]
-    InUse {
-        /// The table.
-        name: String,
-        /// Its current status.
-        status: TableStatus,
-    },
-    /// One of the table's global indexes is being created or deleted.
-    #[error("an index of table {0} is being created or deleted; wait for that to finish")]
-    IndexInProgress(String),
-    /// A global table is being changed, or a region that the request needs is unreachable.
-    #[error("{0}")]
-    Busy(String),
-    /// The user already exists.
-    #[error("user {0} already exists")]
-    UserExists(String),
-    /// The user does not exist.
-    #[error("user {0} does not exist")]
-    UserNotFound(String),
-    /// Deletion protection is on.
-    #[error("table {0} is protected against deletion")]
-    Protected(String),
-    /// A node's disk differs from the registered one.
-    #[error(
-        "node {0} is registered with a different disk, whose Paxos promises are lost. Give the node a fresh \
-         id, an empty directory and `replaces = {0}`"
-    )]
-    OtherDisk(NodeId),
-    /// A node without encryption tries to join an encrypted cluster.
-    #[error(
-        "the cluster is encrypted, but node {0} is not. Give it the [encryption] section of the other nodes, and an \
-         empty data directory"
-    )]
-    PlaintextNode(NodeId),
-    /// There is no such node.
-    #[error("node {0} does not exist; see `evenkeel node list`")]
-    NodeNotFound(NodeId),
-    /// A node is still needed.
-    #[error("node {node} cannot be removed: {reason}")]
-    NodeInUse {
-        /// The node.
-        node: NodeId,
-        /// What it is needed for, and what to do about that.
-        reason: String,
-    },
-    /// An attempt to reuse a removed node.
-    #[error(
-        "node {0} was permanently removed from the cluster; give the machine a fresh id and an empty directory"
-    )]
-    Removed(NodeId),
-    /// An attempt to reuse a replaced node.
-    #[error("node {node} was permanently replaced by node {successor}; its data is stale, and cannot rejoin")]
-    Replaced {
-        /// The node.
-        node: NodeId,
-        /// Its replacement.
-        successor: NodeId,
-    },
-    /// The cluster does not support the operation.
-    #[error("{0}")]
-    Unsupported(String),
-    /// The operation outlasted the caller's timeout. A retry resumes it.
-    #[error("{0}")]
-    InProgress(String),
-    /// A catalogue row cannot be decoded.
-    #[error("the catalogue's row {key} cannot be read: {reason}")]
-    Malformed {
-        /// Which row.
-        key: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The catalogue could not be written.
-    #[error("the catalogue could not be written: {0}")]
-    Write(#[from] WriteError),
-    /// The catalogue could not be read.
-    #[error("the catalogue could not be read: {0}")]
-    Read(#[from] ReadError),
-}
-
-/// Why a shard could not be reconciled with the catalogue.
-#[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum StepError {
-    /// A call to another shard failed.
-    #[error(transparent)]
-    Call(#[from] CallError),
-    /// The operation failed on this shard.
-    #[error(transparent)]
-    Local(#[from] CreateError),
-    /// The catalogue could not be read or written.
-    #[error(transparent)]
-    Catalogue(#[from] ControlError),
-    /// A node has not registered yet, so its disk is unknown.
-    #[error("node {0} has not registered yet")]
-    Unregistered(NodeId),
-    /// A node is unreachable.
-    #[error("node {0} is unreachable")]
-    Away(NodeId),
-    /// Half of a new group's initial members can never be created.
-    #[error("partition {0} lost its replicas during creation")]
-    Lost(PartitionId),
-    /// A group has not caught up with the catalogue yet.
-    #[error("{0}")]
-    Waiting(String),
-    /// The archive cannot supply a partition's initial data.
-    #[error("{0}")]
-    NoContent(String),
-}
-
-/// Resolves when a background task completes, or with an error if another leader must finish it.
-type Completion = oneshot::Receiver<()>;
+pub use regions::{RegionReply, Regions};
+pub use state::reports::{KnownNode, Reports};

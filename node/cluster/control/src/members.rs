@@ -13,23 +13,13 @@ use evenkeel_wire::message::{
 use std::future::ready;
 use std::pin::Pin;
 
-/// Why a call to another shard failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CallError {
-    /// The shard's address is unknown.
     #[error("{place} is not known to be part of the cluster")]
-    Unknown {
-        /// The shard.
-        place: ShardAddr,
-    },
+    Unknown { place: ShardAddr },
     /// The connection failed, or was lost before the response.
     #[error("{place} cannot be reached: {reason}")]
-    Unreachable {
-        /// The shard.
-        place: ShardAddr,
-        /// What happened.
-        reason: String,
-    },
+    Unreachable { place: ShardAddr, reason: String },
     /// The shard is executing the command, or cannot start it yet.
     #[error("{place} is not done yet: {message}")]
     InProgress {
@@ -38,20 +28,13 @@ pub enum CallError {
         /// Its progress, or why it cannot start.
         message: String,
     },
-    /// The shard rejected the request.
     #[error("{place} refused: {message}")]
-    Refused {
-        /// The shard.
-        place: ShardAddr,
-        /// Its error message.
-        message: String,
-    },
+    Refused { place: ShardAddr, message: String },
 }
 
 /// A replica's self-reported state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberState {
-    /// Its member id.
     pub member: MemberId,
     /// Whether it holds the leader lease.
     pub leased: bool,

@@ -25,7 +25,6 @@ use evenkeel_partition::Partition;
 use evenkeel_wire::message::{
     AskLed, CompareMaps, LedResponse, MapPart, MapsCompared, NodeAddress, PartitionLocation,
 };
-use route_updates::NodeCursor;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -53,6 +52,13 @@ pub struct MapUpdateCounts {
     pub words: u64,
     /// Entries repaired by comparison with other maps.
     pub repaired: u64,
+}
+
+/// The position reached in a node's route updates.
+#[derive(Clone, Copy, Default)]
+struct NodeCursor {
+    incarnation: u64,
+    next: AskLed,
 }
 
 /// Owns a map and keeps it current.
@@ -184,8 +190,7 @@ impl<R: Runtime> MapUpdater<R> {
     /// Follows the local catalogue replica while it is readable, and remote ones otherwise.
     async fn follow<D: Disk>(&self, copy: &impl Fn() -> Option<Rc<Partition<D, R>>>) {
         // A replica that lags the map is of no use.
-        let readable =
-            || copy().filter(|copy| local_catalogue::is_current(copy) && copy.applied() >= self.slot());
+        let readable = || copy().filter(|copy| is_current(copy) && copy.applied() >= self.slot());
         loop {
             match readable() {
                 Some(copy) => self.follow_local(&copy).await,
@@ -229,4 +234,10 @@ impl<R: Runtime> MapUpdater<R> {
         });
         self.changed();
     }
+}
+
+/// Whether a catalogue replica can be read, and no other node is known to have a newer one. A map that followed a replica
+/// cut from its leader would miss new tables and revoked permissions for as long as the cut lasts.
+fn is_current<D: Disk, R: Runtime>(replica: &Partition<D, R>) -> bool {
+    replica.serves_eventual() && replica.fresher_member().is_none()
 }

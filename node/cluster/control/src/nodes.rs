@@ -1,13 +1,13 @@
 //! This shard's view of node addresses and states, from its configuration, authenticated peers and the catalogue
 //! leader.
 
+use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr};
 use evenkeel_wire::message::{ClusterMap, MapNode, NodeAddress};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-/// The nodes known so far.
 pub struct Nodes {
     known: RefCell<Vec<NodeAddress>>,
     /// The nodes whose addresses are only second-hand.
@@ -74,12 +74,10 @@ impl Nodes {
         }
     }
 
-    /// All known nodes.
     pub fn all(&self) -> Vec<NodeAddress> {
         self.known.borrow().clone()
     }
 
-    /// Looks up a node.
     pub fn get(&self, id: NodeId) -> Option<NodeAddress> {
         self.known.borrow().iter().find(|node| node.id == id).cloned()
     }
@@ -123,6 +121,11 @@ impl Nodes {
         let port = node.port_base.checked_add(place.shard.0)?;
         Some((node.host.clone(), port))
     }
+}
+
+pub(crate) fn address_of(row: &NodeRow) -> NodeAddress {
+    let NodeRow { id, port_base, shards, .. } = *row;
+    NodeAddress { id, zone: row.zone.clone(), host: row.host.clone(), port_base, shards }
 }
 
 #[cfg(test)]

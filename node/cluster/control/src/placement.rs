@@ -22,31 +22,31 @@ mod leaders;
 mod load_model;
 mod log_replica;
 mod needs;
+mod node_view;
 mod partition_count;
 mod relocation;
 mod repair;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod view;
 
 pub(crate) use accounting::is_full;
 pub use copysets::Copysets;
-pub(crate) use copysets::{Topology, Usage};
+pub(crate) use copysets::Usage;
 pub use initial::{place, place_content, shard_count};
 pub use log_replica::pick_shard;
+pub use node_view::NodeView;
 pub(crate) use partition_count::{initial_partitions, partitions_for_throughput, subdivide};
-pub use view::{
-    BlockedPartitions, GroupView, NodeView, PlacementLimits, Plan, Relocation, ShardLoad, Step, View,
-};
+pub(crate) use topology::Topology;
+pub use view::{BlockedPartitions, GroupView, PlacementLimits, Plan, Relocation, ShardLoad, Step, View};
 
 use crate::slices::Slices;
 use accounting::Accounting;
 use evenkeel_model::PartitionId;
 use needs::Reason;
-use std::collections::{BTreeMap, HashMap};
-
-/// Each group's step in progress.
-type ActiveSteps<'a> = HashMap<PartitionId, &'a Step>;
+use std::collections::BTreeMap;
+use view::ActiveSteps;
 
 /// A plan under construction.
 struct Planner<'a> {
@@ -63,7 +63,6 @@ struct Planner<'a> {
     waiting: BTreeMap<Reason, (u64, PartitionId)>,
 }
 
-/// Plans the next steps.
 pub fn plan(view: &View, limits: &PlacementLimits) -> Plan {
     Slices::unsliced(|slices| plan_in_slices(view, limits, slices))
 }

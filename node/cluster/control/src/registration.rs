@@ -3,30 +3,24 @@
 //!
 //! The caller supplies the transport.
 
-use crate::ControlError;
+use crate::error::ControlError;
 use crate::limits::{DROP_RETRY_PAUSE, REGISTER_PAUSE, REGISTER_REMINDER, REGISTER_TIMEOUT, REJOIN_PAUSE};
 use evenkeel_host::{Disk, Runtime};
 use evenkeel_model::ShardAddr;
 use evenkeel_partition::{BrokenReplica, Job, Shard};
 
-/// The result of a registration request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Registration {
-    /// The node is registered.
     Done,
-    /// The cluster rejects the node.
     Refused(RegistrationError),
     /// Redirect to another shard, with its address if known.
     Elsewhere(Option<ShardAddr>),
-    /// No response.
     Silent,
 }
 
-/// Why the cluster rejects a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct RegistrationError {
-    /// The human-readable reason.
     pub reason: String,
     /// Whether the node was removed or replaced, and so can never rejoin.
     pub is_removed: bool,

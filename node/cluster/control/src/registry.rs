@@ -3,15 +3,14 @@
 mod enrollment;
 pub(crate) mod lifecycle;
 pub(crate) mod rejoin;
-pub(crate) mod reports;
 pub(crate) mod retirement;
 
 use crate::catalogue::Term;
 use crate::control::controller;
+use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
+use crate::nodes::address_of;
 use crate::placement::{NodeView, ShardLoad};
-use crate::registry::reports::address_of;
-use crate::{ControlError, StepError};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
@@ -22,7 +21,7 @@ use std::rc::Rc;
 
 controller! {
     /// Registers nodes and tracks their states.
-    struct NodeController {}
+    fn registry() -> NodeController {}
 }
 
 impl NodeController<'_> {

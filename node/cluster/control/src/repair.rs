@@ -11,22 +11,21 @@
 //! catalogue leader starts from the cluster's current state.
 
 mod copysets;
-pub(crate) mod flapping;
-pub(crate) mod leader_zones;
 pub(crate) mod survey;
-mod window;
 
 use crate::background::timed;
 use crate::catalogue::Term;
+use crate::commands::Command;
 use crate::control::controller;
-use crate::groups::reconfiguration::{Command, GroupGuard};
+use crate::error::{ControlError, StepError};
+use crate::groups::reconfiguration::GroupGuard;
 use crate::limits::{
     GROUPS_PLANNED_MAX, HEAL_INTERVAL, HEARTBEAT_INTERVAL, PART_TO_PLAN, PART_TO_REFILL, REFILL_AFTER,
     SHARDS_PER_STEP, STEPS_AT_ONCE,
 };
 use crate::placement::{GroupView, NodeView, PlacementLimits, Step, View, plan_in_slices};
 use crate::slices::Slices;
-use crate::{ControlError, StepError};
+use crate::state::survey::Survey;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::unless;
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, ReplicaDescriptor};
@@ -36,11 +35,10 @@ use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
 use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::Duration;
-use survey::Survey;
 
 controller! {
     /// Plans and runs repairs and rebalancing.
-    struct RepairController { survey: Survey }
+    fn repair() -> RepairController { survey: Survey }
 }
 
 impl RepairController<'_> {

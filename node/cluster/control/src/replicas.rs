@@ -6,7 +6,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `membership`, `progress` | the protocol, as functions on the row |
+//! | `membership`, `progress`, `exchange` | the protocol, as functions on the row |
 //! | `template` | the shared settings, as functions on the descriptor |
 //! | `reconciler`, `activity`, `partitions`, `local_table`, `final_backup` | the background task, and its effects in this region |
 //! | `requests`, `ordering`, `capacity` | users' changes, and how they reach the ordering replica |
@@ -15,6 +15,7 @@
 mod activity;
 mod authorization;
 mod capacity;
+mod exchange;
 mod final_backup;
 mod inbound;
 mod local_table;
@@ -32,78 +33,23 @@ pub(crate) use template::SharedChange;
 
 use crate::catalogue::Term;
 use crate::control::controller;
-use crate::{ControlError, Reply};
+use crate::error::ControlError;
+use crate::regions::Regions;
+use crate::state::replicas::Replicas;
 use evenkeel_host::Runtime;
+use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::catalogue::global::GlobalTableRow;
-use evenkeel_model::catalogue::{PartitionRow, TableRow};
-use evenkeel_model::{Backup, ShardAddr, Timestamp};
-use evenkeel_wire::message::{
-    AskCatchUp, AskPartitionReport, CatchUp, ConfigureReplication, PartitionReport, RegionError,
-    ReplicaReply, ReplicaRequest,
-};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::rc::Rc;
-use std::time::Duration;
-
-/// The future of an operation that involves another region.
-pub type RegionReply<'a, T> = Pin<Box<dyn Future<Output = Result<T, RegionError>> + 'a>>;
-
-/// What the control plane needs for global tables: other regions, and the replication state of local partitions.
-pub trait Regions {
-    /// The unit of all periods and timeouts.
-    fn interval(&self) -> Duration;
-
-    /// The name of this region, if it has one.
-    fn local_region(&self) -> Option<String>;
-
-    /// Fails unless the local pairing lets a table be replicated with a region.
-    fn check_pairing<'a>(&'a self, region: &'a str, table: &'a str) -> RegionReply<'a, ()>;
-
-    /// Calls the control plane of another region.
-    fn call<'a>(
-        &'a self,
-        region: &'a str,
-        table: &'a str,
-        request: ReplicaRequest,
-        timeout: Duration,
-    ) -> RegionReply<'a, ReplicaReply>;
-
-    /// Sends a configuration to a partition's leader. Returns an upper bound of the times of its writes so far.
-    fn configure<'a>(&'a self, at: ShardAddr, request: &'a ConfigureReplication) -> Reply<'a, Timestamp>;
-
-    /// Queries a partition's leader for its progress.
-    fn report<'a>(&'a self, at: ShardAddr, request: &'a AskPartitionReport) -> Reply<'a, PartitionReport>;
-
-    /// Queries a partition's estimated items and bytes.
-    fn count<'a>(&'a self, at: ShardAddr, row: &'a PartitionRow) -> Reply<'a, (u64, u64)>;
-
-    /// Checks that a backup's content is archived, and stores it unless its id exists. `own` is the calling shard.
-    fn store_backup<'a>(&'a self, own: ShardAddr, backup: &'a Backup) -> Reply<'a, ()>;
-}
-
-/// The state of the [`ReplicaController`].
-#[derive(Default)]
-pub(crate) struct Replicas {
-    pub regions: Option<Rc<dyn Regions>>,
-    /// The running reconcilers, by table name.
-    tasks: RefCell<BTreeMap<(Term, String), Rc<reconciler::Signal>>>,
-    /// The number of partitions that they poll.
-    partition_count: Cell<usize>,
-    /// By table, the audit event of a creation or deletion that another region was allowed to start.
-    authorized: RefCell<BTreeMap<String, evenkeel_audit::Event>>,
-}
+use evenkeel_wire::message::{AskCatchUp, CatchUp};
 
 controller! {
     /// Manages the local replicas of global tables.
-    struct ReplicaController { state: Replicas }
+    fn replicas() -> ReplicaController { replicas: Replicas }
 }
 
 impl<'a> ReplicaController<'a> {
     fn regions(self) -> Result<&'a dyn Regions, ControlError> {
         let missing = || ControlError::Unsupported("this cluster cannot reach other regions".to_owned());
-        self.state.regions.as_deref().ok_or_else(missing)
+        self.replicas.regions.as_deref().ok_or_else(missing)
     }
 
     /// The row of a table that is or was global.

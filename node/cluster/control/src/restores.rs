@@ -18,15 +18,17 @@
 use crate::backups::restore_points::tile;
 use crate::catalogue::Term;
 use crate::control::controller;
+use crate::error::{ControlError, StepError};
 use crate::health::census::copies_wanted;
-use crate::limits::{GROUPS_AT_ONCE, RESTORE_POLL_INTERVAL, RESTORES_FAILED_MAX, RETRY_PAUSE};
+use crate::limits::{GROUPS_AT_ONCE, RESTORE_POLL_INTERVAL, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::placement::{NodeView, partitions_for_throughput, place_content, shard_count, subdivide};
-use crate::registry::reports::KnownNode;
-use crate::tables::features::{malformed, restored_features};
-use crate::tables::index_capacity::IndexCapacity;
-use crate::tables::validation::{check_features, table_name};
-use crate::{ControlError, StepError};
+use crate::state::reports::KnownNode;
+use crate::state::restores::Restores;
+use crate::table_spec::features::{malformed, restored_features};
+use crate::table_spec::index_capacity::IndexCapacity;
+use crate::table_spec::validation::features::check_features;
+use crate::table_spec::validation::table_name;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{
@@ -39,7 +41,7 @@ use evenkeel_model::{
 use evenkeel_wire::message::{ArchivedRestoreTable, BeginWithContent, Restoring};
 use evenkeel_wire::table_command::TableCommand;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 /// The initial data of a restored table.
@@ -48,17 +50,6 @@ pub(crate) struct Content {
     parts: Vec<Part>,
     /// The nodes that can load it, and unreachable ones.
     hosts: Vec<NodeView>,
-}
-
-/// The control plane's restore state.
-#[derive(Default)]
-pub(crate) struct Restores {
-    /// The progress of each table.
-    in_flight: RefCell<BTreeMap<String, Restoring>>,
-    /// Failed restores with their reasons, oldest first.
-    failed: RefCell<VecDeque<(String, String)>>,
-    /// Partitions with an initial member missing from a core that has lost records.
-    forgotten: RefCell<BTreeSet<PartitionId>>,
 }
 
 /// The restore stage of a partition.
@@ -80,41 +71,6 @@ struct RestorePoll<'a> {
     lost: HashSet<NodeId>,
     /// The partitions whose initial members existed in this poll or an earlier one.
     loaded: &'a RefCell<BTreeSet<PartitionId>>,
-}
-
-impl Restores {
-    /// Starts a new term. Other leaders may have made progress meanwhile.
-    pub(crate) fn begin(&self) {
-        self.in_flight.borrow_mut().clear();
-        self.forgotten.borrow_mut().clear();
-    }
-
-    fn fail(&self, table: &str, reason: String) {
-        self.in_flight.borrow_mut().remove(table);
-        let mut failed = self.failed.borrow_mut();
-        failed.retain(|(other, _)| other != table);
-        failed.push_back((table.to_owned(), reason));
-        if failed.len() > RESTORES_FAILED_MAX {
-            failed.pop_front();
-        }
-    }
-
-    /// Running and failed restores, for the cluster status.
-    pub(crate) fn lines(&self) -> Vec<String> {
-        let in_flight = self.in_flight.borrow();
-        let line = |(table, state): (&String, &Restoring)| {
-            let Restoring { partitions, loaded, whole, .. } = state;
-            let waits = state.waits.first().map_or(String::new(), |waits| format!("; {waits}"));
-            format!(
-                "table {table} is being restored: {loaded} of {partitions} partitions loaded, {whole} \
-                 replicated{waits}"
-            )
-        };
-        let failed = self.failed.borrow();
-        let not_restored =
-            |(table, reason): &(String, String)| format!("table {table} was not restored: {reason}");
-        in_flight.iter().map(line).chain(failed.iter().map(not_restored)).collect()
-    }
 }
 
 impl Stage {
@@ -153,7 +109,7 @@ fn zones_up(nodes: &[KnownNode]) -> usize {
 
 controller! {
     /// Creates tables from the archive.
-    struct RestoreController { restores: Restores }
+    fn restores() -> RestoreController { restores: Restores }
 }
 
 impl RestoreController<'_> {
@@ -171,9 +127,11 @@ impl RestoreController<'_> {
         let (began_ns, capacity) = (self.runtime.now_ns(), &IndexCapacity::of(command));
         let mut table = self.control.tables().requested_table(&query.table, command.settings)?;
         table.settings.restored = Some((&query.restored).into());
-        if !query.duties.is_empty() {
-            table.duties =
-                restored_features(TableFeatures::decode(&query.duties).map_err(malformed)?, table.created_ms);
+        if !query.features.is_empty() {
+            table.duties = restored_features(
+                TableFeatures::decode(&query.features).map_err(malformed)?,
+                table.created_ms,
+            );
             check_features(&table)?;
         }
         capacity.check(&table)?;
@@ -524,19 +482,5 @@ mod tests {
         }
         assert_eq!((state.loaded, state.whole, state.waits), (2, 1, vec![away.to_owned()]));
         assert_eq!((state.bytes_done, state.bytes), (40_000_000, 110_000_000));
-    }
-
-    #[test]
-    fn the_newest_failures_are_remembered_once_for_each_table() {
-        let restores = Restores::default();
-        restores.in_flight.borrow_mut().insert("t0".to_owned(), Restoring::default());
-        for number in [0, 0].into_iter().chain(1..=RESTORES_FAILED_MAX) {
-            restores.fail(&format!("t{number}"), format!("reason {number}"));
-        }
-        let lines = restores.lines();
-        assert_eq!(
-            (lines.len(), lines[0].as_str()),
-            (RESTORES_FAILED_MAX, "table t1 was not restored: reason 1")
-        );
     }
 }

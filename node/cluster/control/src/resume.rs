@@ -1,10 +1,11 @@
 //! The first steps of a new catalogue leader.
 
 use crate::catalogue::view::Subset;
+use crate::control::Control;
+use crate::error::ControlError;
 use crate::limits::RETRY_PAUSE;
-use crate::registry::reports::address_of;
-use crate::tables::indexes::has_index_in_flight;
-use crate::{Control, ControlError};
+use crate::nodes::address_of;
+use crate::table_spec::has_index_in_flight;
 use evenkeel_host::Runtime;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::TableStatus;

@@ -1,8 +1,8 @@
 //! Changes to security settings.
 
-use crate::ControlError;
 use crate::catalogue::Term;
 use crate::control::controller;
+use crate::error::ControlError;
 use evenkeel_model::catalogue::{
     ENFORCEMENT, SecurityRow, TableStatus, security_key, split_table_security_name, split_user_security_name,
 };
@@ -13,7 +13,7 @@ const VALUE_BYTES_MAX: usize = 128 * 1024;
 
 controller! {
     /// Writes and deletes security settings.
-    struct SecurityController {}
+    fn security() -> SecurityController {}
 }
 
 impl SecurityController<'_> {

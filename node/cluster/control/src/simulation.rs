@@ -8,11 +8,13 @@ pub(crate) mod host;
 #[cfg(test)]
 mod tests;
 
+use crate::control::Control;
+use crate::error::ControlError;
 use crate::host::DynRuntime;
 use crate::limits::{HEAL_INTERVAL_IDLE, NODE_DOWN_AFTER};
+use crate::nodes::Nodes;
 use crate::placement::{Copysets, place};
-use crate::registry::reports::lists;
-use crate::{Control, ControlError, Nodes};
+use crate::state::reports::lists;
 use cluster::Cluster;
 pub use cluster::Shape;
 use evenkeel_host::Runtime;

@@ -13,11 +13,14 @@
 pub(crate) mod requests;
 
 use crate::catalogue::Term;
+use crate::commands::{self, Command};
 use crate::control::controller;
-use crate::groups::reconfiguration::{Command, GroupGuard, waiting};
+use crate::drop_guard::DropGuard;
+use crate::error::{ControlError, StepError, waiting};
+use crate::groups::reconfiguration::GroupGuard;
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, SPLIT_BLOCKED_AFTER};
 use crate::members::CallError;
-use crate::{ControlError, DropGuard, StepError, commands};
+use crate::state::splits::Splits;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};
@@ -25,56 +28,11 @@ use evenkeel_model::system_rows::split_key;
 use evenkeel_model::{NodeStatus, PartitionId, ReplicaDescriptor};
 use evenkeel_partition::{CreateError, Job};
 use evenkeel_wire::message::{PassLead, SplitPartition, SplitResponse};
-use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-
-/// The splits in progress.
-#[derive(Default)]
-pub(crate) struct Splits {
-    in_flight: RefCell<Vec<ActiveSplit>>,
-    /// Whether split requests are being evaluated.
-    is_choosing: Cell<bool>,
-}
-
-/// A split in progress.
-struct ActiveSplit {
-    children: [PartitionId; 2],
-    /// Whether it is blocked.
-    waits: bool,
-}
-
-impl Splits {
-    /// The number of splits that are not blocked.
-    pub(crate) fn count(&self) -> usize {
-        self.in_flight.borrow().iter().filter(|split| !split.waits).count()
-    }
-
-    /// Whether a partition may exist although it has no row yet.
-    pub(crate) fn is_awaited(&self, id: PartitionId) -> bool {
-        self.in_flight.borrow().iter().any(|split| split.children.contains(&id))
-    }
-
-    fn begin(&self, children: [PartitionId; 2]) {
-        self.in_flight.borrow_mut().push(ActiveSplit { children, waits: false });
-    }
-
-    fn wait(&self, children: [PartitionId; 2]) {
-        let mut in_flight = self.in_flight.borrow_mut();
-        in_flight.iter_mut().filter(|split| split.children == children).for_each(|split| split.waits = true);
-    }
-
-    /// Removes one registration of a split. There can be several if this member regained leadership before noticing its
-    /// loss.
-    fn end(&self, children: [PartitionId; 2]) {
-        let mut in_flight = self.in_flight.borrow_mut();
-        let at = in_flight.iter().position(|split| split.children == children);
-        in_flight.swap_remove(at.expect("it has started"));
-    }
-}
 
 controller! {
     /// Plans and runs partition splits.
-    struct SplitController { splits: Splits }
+    fn splits() -> SplitController { splits: Splits }
 }
 
 impl SplitController<'_> {

@@ -5,33 +5,33 @@
 
 pub(crate) mod deletion;
 pub(crate) mod features;
-pub(crate) mod index_capacity;
 pub(crate) mod indexes;
 pub(crate) mod layout;
 pub(crate) mod ledger;
 pub(crate) mod settings;
 pub(crate) mod streams;
-pub(crate) mod validation;
 
+use crate::background::Completion;
 use crate::catalogue::Term;
-use crate::control::controller;
+use crate::control::{Control, controller};
+use crate::error::{ControlError, StepError};
 use crate::replicas::SharedChange;
 use crate::restores::Content;
-use crate::tables::index_capacity::IndexCapacity;
-use crate::tables::indexes::has_index_in_flight;
-use crate::tables::validation::{check_tags, read_schema, table_name, throughput};
-use crate::{Completion, Control, ControlError, StepError};
+use crate::table_spec::index_capacity::IndexCapacity;
+use crate::table_spec::validation::{check_tags, read_schema, table_name, throughput};
+use crate::table_spec::{has_index_in_flight, new_table};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::stretched::RegionRole;
 use evenkeel_model::catalogue::{
-    FIRST_VERSION, PartitionRow, SettingsAckRow, SettingsChange, TableFeatures, TableRow, TableSettings,
-    TableStatus, Throughput,
+    PartitionRow, SecurityRow, SettingsAckRow, SettingsChange, TableRow, TableSettings, TableStatus,
+    table_security_name,
 };
-use evenkeel_model::{Generation, KeySchema, NodeStatus, TableId, encode_item};
-use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable};
+use evenkeel_model::{Generation, NodeStatus, TableId, encode_item};
+use evenkeel_policy::StoredPolicy;
+use evenkeel_wire::message::{ArchivedCreateTable, ArchivedUpdateFullTable, ArchivedUpdateTable, SSE_ROW};
 use evenkeel_wire::table_command::{TableAction, TableCommand};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,9 +39,24 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 
+/// The security settings that a table is created with.
+pub(crate) struct TableSecurity {
+    policy: Option<StoredPolicy>,
+    sse_key: Option<Vec<u8>>,
+}
+
+impl TableSecurity {
+    fn rows(&self, table: &TableRow) -> Vec<SecurityRow> {
+        let row = |name, value| SecurityRow { name, revision: table.created_ms, value };
+        let policy = self.policy.iter().map(|policy| row(policy.holder.row_name(table.id), policy.encode()));
+        let sse = self.sse_key.clone().map(|key| row(table_security_name(table.id, SSE_ROW), key));
+        policy.chain(sse).collect()
+    }
+}
+
 controller! {
     /// Creates, updates and deletes tables.
-    struct TableController { tables_at_once: Semaphore }
+    fn tables() -> TableController { tables_at_once: Semaphore }
 }
 
 impl TableController<'_> {
@@ -86,7 +101,7 @@ impl TableController<'_> {
         mut table: TableRow,
         capacity: &IndexCapacity,
         content: Option<&Content>,
-        security: Option<&features::TableSecurity>,
+        security: Option<&TableSecurity>,
         max_wait: Duration,
     ) -> Result<Vec<u8>, ControlError> {
         let began_ns = self.runtime.now_ns();
@@ -395,30 +410,6 @@ impl TableController<'_> {
             self.control.indexes().advance_in_background(term, &active);
         }
         Ok(())
-    }
-}
-
-/// The row of a new table, without an id yet.
-pub(super) fn new_table(
-    name: String,
-    schema: KeySchema,
-    throughput: Option<Throughput>,
-    now_ms: u64,
-) -> TableRow {
-    TableRow {
-        id: TableId::default(),
-        name,
-        schema,
-        status: TableStatus::Creating,
-        version: FIRST_VERSION,
-        created_ms: now_ms,
-        throughput,
-        on_demand_since_ms: throughput.is_none().then_some(now_ms),
-        deletion_protection: false,
-        tags: BTreeMap::new(),
-        settings: TableSettings::default(),
-        is_split: false,
-        duties: TableFeatures::default(),
     }
 }
 

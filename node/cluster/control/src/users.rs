@@ -2,8 +2,8 @@
 //!
 //! It stores only sealed secrets, and has no means to open them.
 
-use crate::ControlError;
 use crate::control::controller;
+use crate::error::ControlError;
 use evenkeel_model::catalogue::{
     ACCESS_KEY_ID_BYTES_MAX, ACCESS_KEYS_MAX, AccessKeyRow, Permissions, SEALED_SECRET_BYTES_MAX, UserRow,
     is_user_name,
@@ -14,7 +14,7 @@ use evenkeel_wire::message::{
 
 controller! {
     /// Creates, updates and deletes users.
-    struct UserController {}
+    fn users() -> UserController {}
 }
 
 impl UserController<'_> {

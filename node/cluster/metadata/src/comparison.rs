@@ -15,13 +15,11 @@ use evenkeel_wire::message::{
 };
 use std::collections::HashSet;
 
-/// Maximum ranges per request.
 const REQUEST_RANGES_MAX: usize = 32;
 /// Subranges per subdivision.
 const PARTS: usize = 12;
 /// A range with up to this many entries is returned in full, if it fits.
 const FULL_RANGE_ENTRIES_MAX: usize = 64;
-/// Maximum entries per response.
 const RESPONSE_ENTRIES_MAX: usize = 1024;
 /// A response adds no entries beyond this size.
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
@@ -69,7 +67,7 @@ impl Comparison {
     /// Applies a response and queues the ranges it leaves open. Returns the number of entries changed.
     pub fn take(&mut self, map: &mut Map, reply: &MapsCompared) -> usize {
         self.pending.truncate(self.unsent());
-        let changed = reply.told.iter().map(|told| map.overwrite(self.part, told)).sum();
+        let changed = reply.told.iter().map(|listed| map.overwrite(self.part, listed)).sum();
         for HashedRange { lower, upper, hash } in &reply.differing {
             if map.hashed(self.part, lower.clone(), upper.clone()).hash != *hash {
                 self.pending.push((lower.clone(), upper.clone()));
@@ -84,7 +82,6 @@ impl Comparison {
     }
 }
 
-/// The digest of a range of entries.
 struct RangeDigest {
     entries: usize,
     hash: u64,
@@ -121,11 +118,11 @@ impl Map {
                 reply.differing.extend(self.parts(request.part, range, sum.entries));
                 continue;
             }
-            let told = self.first_entries(request.part, range, &mut room);
-            if let Some(rest) = told.upper.clone().filter(|_| told.upper != range.upper) {
+            let listed = self.first_entries(request.part, range, &mut room);
+            if let Some(rest) = listed.upper.clone().filter(|_| listed.upper != range.upper) {
                 reply.differing.push(self.hashed(request.part, rest, range.upper.clone()));
             }
-            reply.told.push(told);
+            reply.told.push(listed);
         }
         reply
     }
@@ -195,10 +192,11 @@ impl Map {
 
     /// Overwrites a range with the remote entries, taking membership only if newer. Returns the number of entries
     /// changed.
-    fn overwrite(&mut self, part: MapPart, told: &MapRange) -> usize {
+    fn overwrite(&mut self, part: MapPart, listed: &MapRange) -> usize {
         match part {
             MapPart::Rows => {
-                let gone = self.missing(part, told, told.rows.iter().map(|row| row.key.clone()).collect());
+                let gone =
+                    self.missing(part, listed, listed.rows.iter().map(|row| row.key.clone()).collect());
                 gone.iter().for_each(|key| self.remove(key));
                 let is_new = |MapRow { key, row }: &&MapRow| {
                     let is_new = self.rows.get(key).is_none_or(|known| **known != **row);
@@ -209,11 +207,11 @@ impl Map {
                     }
                     is_new
                 };
-                gone.len() + told.rows.iter().filter(is_new).count()
+                gone.len() + listed.rows.iter().filter(is_new).count()
             }
             MapPart::Routes => {
                 let key = |route: &PartitionLocation| route_key(route.table, &route.lower);
-                let gone = self.missing(part, told, told.routes.iter().map(key).collect());
+                let gone = self.missing(part, listed, listed.routes.iter().map(key).collect());
                 gone.iter().for_each(|key| self.routes.remove(key));
                 let is_new = |route: &&PartitionLocation| {
                     let known = self.routes.get(&key(route)).map(route::word);
@@ -223,9 +221,9 @@ impl Map {
                     }
                     is_new
                 };
-                gone.len() + told.routes.iter().filter(is_new).count()
+                gone.len() + listed.routes.iter().filter(is_new).count()
             }
-            MapPart::Words => told.routes.iter().filter(|route| self.merge_route(route)).count(),
+            MapPart::Words => listed.routes.iter().filter(|route| self.merge_route(route)).count(),
         }
     }
 

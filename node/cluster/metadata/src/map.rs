@@ -57,7 +57,6 @@ pub struct Map {
     kinds: [(Kind, Vec<u8>); 5],
 }
 
-/// Why a catalogue row is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRow {
     /// It is not a stored item.
@@ -76,7 +75,6 @@ struct KnownTable {
     schema: Box<KeySchema>,
 }
 
-/// The kind of a catalogue row.
 #[derive(Clone, Copy, Debug)]
 enum Kind {
     Table,
@@ -103,7 +101,6 @@ impl Default for Map {
 }
 
 impl Map {
-    /// Creates an empty map.
     pub fn new() -> Map {
         let kinds = [
             (Kind::Table, tables_prefix()),
@@ -339,17 +336,14 @@ impl Map {
         self.made_ms.get(&table).copied()
     }
 
-    /// How many tables there are.
     pub fn table_count(&self) -> usize {
         self.tables.len()
     }
 
-    /// How many partitions there are.
     pub fn partition_count(&self) -> usize {
         self.routes.len()
     }
 
-    /// The memory that partitions take, in bytes.
     pub fn partition_bytes(&self) -> usize {
         self.routes.bytes()
     }

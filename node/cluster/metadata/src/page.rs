@@ -16,7 +16,6 @@ use std::ops::{Add, Range, Sub};
 
 /// The typical size of an entry.
 const ENTRY_BYTES: usize = 40;
-/// The CPU's cache line size.
 const CACHE_LINE_BYTES: usize = 64;
 
 /// An entry's offset and the [`head`] of its key.
@@ -32,17 +31,14 @@ pub(crate) struct Sum {
     pub hashes: [u64; 2],
 }
 
-/// A page of entries.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     bytes: Box<[u8]>,
     /// The length of the common key prefix.
     shared: u32,
-    /// How many entries there are.
     count: u32,
 }
 
-/// A key and its value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
     /// The key's prefix and suffix.
@@ -114,7 +110,6 @@ impl<'a> Entry<'a> {
         beginning
     }
 
-    /// Whether its key begins with these bytes.
     pub fn begins_with(&self, beginning: &[u8]) -> bool {
         let [first, second] = self.key;
         let (of_first, of_second) = beginning.split_at(beginning.len().min(first.len()));
@@ -166,7 +161,6 @@ impl Page {
         self.bytes.len()
     }
 
-    /// How many entries there are.
     pub fn len(&self) -> usize {
         self.count as usize
     }
@@ -188,7 +182,6 @@ impl Page {
         Some(begin(slots.get(at)?)..slots.get(at + 1).map_or(self.bytes.len(), begin))
     }
 
-    /// The entry at an index.
     pub fn entry(&self, at: usize) -> Option<Entry<'_>> {
         let mut entry = &self.bytes[self.range(at)?];
         let key_bytes = varint::read(&mut entry) as usize;

@@ -154,7 +154,6 @@ impl Tree {
         Tree { root: Node::default(), total: Total::default(), hash }
     }
 
-    /// How many entries there are.
     pub fn len(&self) -> usize {
         self.total.sum.entries
     }
@@ -164,7 +163,6 @@ impl Tree {
         self.total.bytes
     }
 
-    /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let mut node = &self.root;
         while let Node::Inner(fork) = node {

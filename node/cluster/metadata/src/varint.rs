@@ -1,6 +1,5 @@
 //! Varints: seven bits per byte, least significant first (LEB128).
 
-/// Appends an integer.
 pub(crate) fn write(to: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         to.push(value as u8 | 0x80);

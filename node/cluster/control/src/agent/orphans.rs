@@ -107,10 +107,10 @@ impl OrphanCandidates {
     /// Records the result of a membership check.
     fn record(&mut self, row: &PartitionRow, is_deserted: bool) {
         if is_deserted {
-            self.deserted.insert(row.id, row.generation)
+            self.deserted.insert(row.id, row.generation);
         } else {
-            self.deserted.remove(&row.id)
-        };
+            self.deserted.remove(&row.id);
+        }
     }
 
     /// Returns the candidates whose timeout has passed.

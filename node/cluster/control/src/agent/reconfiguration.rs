@@ -15,7 +15,7 @@
 
 pub(crate) mod readmission;
 
-use crate::DropGuard;
+use crate::drop_guard::DropGuard;
 use crate::limits::{
     CHANGE_BACKOFF, CHANGE_BACKOFF_MAX, JOIN_POLL_INTERVAL, JOIN_POLL_INTERVAL_MAX, JOIN_PROBE_INTERVAL,
     JOIN_SILENCE_MAX, LOG_REPLICA_JOIN_TIMEOUT, LOG_REPLICAS_AT_ONCE, NODE_AVOIDED_FOR,
@@ -93,7 +93,6 @@ pub struct Reconfigurator<D: Disk, R: Runtime> {
     pub(crate) shard: Rc<Shard<D, R>>,
     pub(crate) members: Rc<dyn Members>,
     pub(crate) nodes: Rc<Nodes>,
-    /// This shard's address.
     pub(crate) own: ShardAddr,
     in_flight: RefCell<HashMap<PartitionId, ActiveChange>>,
     begun: Cell<u64>,
@@ -123,7 +122,6 @@ impl Change {
         }
     }
 
-    /// The addresses of the new members.
     fn places(&self) -> &[ShardAddr] {
         match self {
             Change::Replace { to, .. } => std::slice::from_ref(to),
@@ -132,7 +130,6 @@ impl Change {
         }
     }
 
-    /// The kind of the new members.
     fn kind(&self) -> MemberKind {
         match self {
             Change::Replace { kind, .. } => *kind,
@@ -158,7 +155,6 @@ impl Change {
 }
 
 impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
-    /// Creates the reconfigurator of the shard `own`.
     pub fn new(
         runtime: R,
         shard: Rc<Shard<D, R>>,
@@ -197,7 +193,6 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
         self.working.get() == 0
     }
 
-    /// Whether the shard is shutting down.
     pub(crate) fn is_closing(&self) -> bool {
         self.closing.get()
     }
@@ -238,11 +233,10 @@ impl<D: Disk, R: Runtime> Reconfigurator<D, R> {
     /// The local replica of a partition, if it is the confirmed leader.
     fn led(&self, id: PartitionId, generation: Generation) -> Result<Rc<Partition<D, R>>, ReconfigureError> {
         let partition = self.shard.serving(id, generation).ok_or(ReconfigureError::NotHere)?;
-        if partition.serves() {
-            Ok(partition)
-        } else {
-            Err(ReconfigureError::NotLeader(Box::new(partition.redirect())))
+        if !partition.serves() {
+            return Err(ReconfigureError::NotLeader(Box::new(partition.redirect())));
         }
+        Ok(partition)
     }
 
     /// Waits until the concurrency limit allows another log replica.

@@ -5,11 +5,10 @@
 //! before responding, its children respond.
 
 use super::BackupController;
-use crate::groups::reconfiguration::waiting;
+use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{GROUPS_AT_ONCE, RETRY_PAUSE};
 use crate::members::{CallError, MemberState};
-use crate::tables::validation::table_name;
-use crate::{ControlError, StepError};
+use crate::table_spec::validation::table_name;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};

@@ -6,11 +6,10 @@
 //! | `audit` | trail, `/`, number of the row's last event in 20 digits | lines |
 //!
 //! The entry that appends events also updates the head and deletes the oldest rows, so a trail is always bounded. A
-//! request that runs in [`Control::audited`] gets its event into the entry of its change, whichever rows that writes.
+//! request that runs in [`Catalogue::audited`] gets its event into the entry of its change, whichever rows that writes.
 
-use super::{Catalogue, Term};
-use crate::host::Fallible;
-use crate::{Control, ControlError};
+use super::{Catalogue, PendingEvent, ProposedHead, Term};
+use crate::error::ControlError;
 use evenkeel_audit::{Event, Head, Identity, Trail};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::global_tables_prefix;
@@ -23,7 +22,7 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::MutexGuard;
 
 /// The size of each trail's events in the catalogue.
 pub const TRAIL_BYTES_MAX: u64 = 16 << 20;
@@ -33,24 +32,11 @@ const AUDIT: &str = "audit";
 
 /// A key, and its new row unless it is deleted.
 type RowChange = (Vec<u8>, Option<Vec<u8>>);
-/// A request's event, until it is stored.
-type Pending = Rc<RefCell<Option<Event>>>;
-/// A trail's last proposed head. Within its term, the next entry can chain to it before it is chosen.
-type ProposedHead = Option<(Term, Head)>;
 
-#[derive(Default)]
-pub(super) struct Trails {
-    /// The event of the request that is being polled.
-    current: RefCell<Option<Pending>>,
-    /// One writer per trail, until its entry is proposed.
-    writers: [Mutex<ProposedHead>; Trail::ALL.len()],
-}
-
-impl Control {
-    /// Runs a request, and stores `event` atomically with its first change to the catalogue. Returns the event if it
-    /// made none.
+impl Catalogue {
+    /// See [`crate::Control::audited`].
     pub async fn audited<T>(&self, event: Event, request: impl Future<Output = T>) -> (T, Option<Event>) {
-        let (pending, current) = (Rc::new(RefCell::new(Some(event))), &self.catalogue.trails.current);
+        let (pending, current) = (Rc::new(RefCell::new(Some(event))), &self.trails.current);
         let mut request = pin!(request);
         let scoped = poll_fn(|context| {
             let outer = current.replace(Some(Rc::clone(&pending)));
@@ -61,53 +47,37 @@ impl Control {
         (scoped.await, pending.take())
     }
 
-    /// Stores a batch of events; durable on return.
-    pub fn append_audit(&self, mut events: Vec<Event>) -> Fallible<'_, (), ControlError> {
-        Box::pin(async move {
-            let term = self.catalogue.term()?;
-            for trail in Trail::ALL {
-                let events: Vec<Event> = events.extract_if(.., |event| event.trail() == trail).collect();
-                if !events.is_empty() {
-                    self.catalogue.append(term, trail, events, Vec::new()).await?;
-                }
+    pub async fn append_audit(&self, mut events: Vec<Event>) -> Result<(), ControlError> {
+        let term = self.term()?;
+        for trail in Trail::ALL {
+            let events: Vec<Event> = events.extract_if(.., |event| event.trail() == trail).collect();
+            if !events.is_empty() {
+                self.append(term, trail, events, Vec::new()).await?;
             }
-            Ok(())
+        }
+        Ok(())
+    }
+
+    pub async fn audit_events(&self, trail: Trail, after: u64) -> Result<AuditPage, ControlError> {
+        let rows = self.event_rows(trail, after, PAGE_BYTES).await?;
+        let first =
+            rows.first().map_or(0, |(last, text)| last.saturating_sub(text.lines().count() as u64) + 1);
+        let last = rows.last().map_or(0, |(last, _)| *last);
+        Ok(AuditPage {
+            text: rows.into_iter().map(|(_, text)| text).collect(),
+            first,
+            last,
+            has_archive: false,
         })
     }
 
-    /// The state of a trail.
-    pub fn audit_head(&self, trail: Trail) -> Fallible<'_, Head, ControlError> {
-        Box::pin(self.catalogue.head(trail))
+    pub async fn set_audit_archived(&self, trail: Trail, last: u64) -> Result<(), ControlError> {
+        let term = self.term()?;
+        let (writer, head) = self.lock_trail(term, trail).await?;
+        let head = Head { archived: head.archived.max(last), ..head };
+        self.commit(term, trail, writer, head, Vec::new()).await
     }
 
-    /// Consecutive events, from the first row that has one after this number.
-    pub fn audit_events(&self, trail: Trail, after: u64) -> Fallible<'_, AuditPage, ControlError> {
-        Box::pin(async move {
-            let rows = self.catalogue.event_rows(trail, after, PAGE_BYTES).await?;
-            let first =
-                rows.first().map_or(0, |(last, text)| last.saturating_sub(text.lines().count() as u64) + 1);
-            let last = rows.last().map_or(0, |(last, _)| *last);
-            Ok(AuditPage {
-                text: rows.into_iter().map(|(_, text)| text).collect(),
-                first,
-                last,
-                has_archive: false,
-            })
-        })
-    }
-
-    /// Records that a trail is archived up to this event.
-    pub fn set_audit_archived(&self, trail: Trail, last: u64) -> Fallible<'_, (), ControlError> {
-        Box::pin(async move {
-            let term = self.catalogue.term()?;
-            let (writer, head) = self.catalogue.lock_trail(term, trail).await?;
-            let head = Head { archived: head.archived.max(last), ..head };
-            self.catalogue.commit(term, trail, writer, head, Vec::new()).await
-        })
-    }
-}
-
-impl Catalogue {
     /// Who sent the running request, until its first change.
     pub(crate) fn sender(&self) -> Option<Identity> {
         self.trails.current.borrow().as_ref()?.borrow().as_ref().map(|event| event.user_identity.clone())
@@ -115,7 +85,7 @@ impl Catalogue {
 
     /// The running request's event, if a write of this key is the change that it asks for. Ids and partition rows are
     /// written before a table's commit point, and that of a global table may be in another region.
-    pub(super) fn event_for(&self, key: &[u8]) -> Option<(Pending, Event)> {
+    pub(super) fn event_for(&self, key: &[u8]) -> Option<(PendingEvent, Event)> {
         let pending = self.trails.current.borrow().clone()?;
         let internal =
             [sequence_key(), partitions_prefix(), origins_prefix(), told_prefix(), global_tables_prefix()];
@@ -198,7 +168,7 @@ impl Catalogue {
         Ok(self.partition.write_pipelined(&changes, term.0, unlock).await?)
     }
 
-    async fn head(&self, trail: Trail) -> Result<Head, ControlError> {
+    pub async fn head(&self, trail: Trail) -> Result<Head, ControlError> {
         let parse = |row: &Attributes| Head::decode(text(row, "text")?).ok_or(RowError { attribute: "text" });
         Ok(self.row(&key(&trail.to_string()), parse).await?.unwrap_or_default())
     }

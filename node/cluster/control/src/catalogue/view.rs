@@ -3,21 +3,15 @@
 //! It is loaded once per leader term and then follows the applied log entries, so a change costs the same in a catalogue
 //! of any size. Each access checks the lease and applies all earlier writes, which makes it a consistent read.
 
-use super::{Catalogue, Term, catalogue_name};
-use crate::ControlError;
+use super::term::Term;
 use crate::host::AppliedWrite;
-use crate::limits::DIRTY_KEYS_MAX;
 use crate::slices::Slices;
-use crate::tables::indexes::table_of;
-use evenkeel_host::Runtime;
+use crate::table_spec::table_of;
 use evenkeel_model::catalogue::features::LEDGER;
-use evenkeel_model::catalogue::{
-    PartitionRow, TableRow, TableStatus, partitions_prefix, table_key, tables_prefix,
-};
-use evenkeel_model::{KeyValue, MemberKind, NodeId, PartitionId, TableId, key};
+use evenkeel_model::catalogue::{PartitionRow, TableRow, TableStatus, table_key};
+use evenkeel_model::{MemberKind, NodeId, PartitionId, TableId};
 use evenkeel_paxos::MEMBERS_MAX;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use tokio::sync::MutexGuard;
 
 /// A set of partitions that the view indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,14 +32,14 @@ pub(crate) enum Subset {
 #[derive(Default)]
 pub(crate) struct CatalogueView {
     /// The term in which it was loaded.
-    term: Option<Term>,
+    pub(super) term: Option<Term>,
     /// Writes that it does not show yet. They are kept here because a reader may be cancelled.
-    pending: VecDeque<AppliedWrite>,
-    table_ids: BTreeMap<Vec<u8>, TableId>,
+    pub(super) pending: VecDeque<AppliedWrite>,
+    pub(super) table_ids: BTreeMap<Vec<u8>, TableId>,
     tables: BTreeMap<TableId, TableRow>,
     /// Boxed, because ascending inserts leave the map's nodes half empty.
-    partitions: BTreeMap<PartitionId, Box<PartitionRow>>,
-    index: BTreeMap<Subset, BTreeSet<PartitionId>>,
+    pub(super) partitions: BTreeMap<PartitionId, Box<PartitionRow>>,
+    pub(super) index: BTreeMap<Subset, BTreeSet<PartitionId>>,
     /// How often a table's leader zone has changed.
     pub leader_zone_changes: u64,
     /// The number of tables that prefer each zone.
@@ -97,7 +91,7 @@ impl CatalogueView {
         self.ids(subset).iter().map(|id| &*self.partitions[id])
     }
 
-    fn set_table(&mut self, key: &[u8], row: Option<TableRow>) {
+    pub(super) fn set_table(&mut self, key: &[u8], row: Option<TableRow>) {
         // A deleted table's id may already have passed to its remnant.
         let is_named = |id: &TableId| self.tables.get(id).is_some_and(|old| table_key(&old.name) == key);
         let old = self.table_ids.remove(key).filter(is_named).and_then(|id| self.tables.remove(&id));
@@ -135,7 +129,7 @@ impl CatalogueView {
     }
 
     /// Empties the view without holding the core.
-    async fn clear(&mut self, slices: Slices<'_>) {
+    pub(super) async fn clear(&mut self, slices: Slices<'_>) {
         let old = std::mem::take(self);
         slices.for_each(old.partitions, drop).await;
         slices.for_each(old.tables, drop).await;
@@ -152,109 +146,4 @@ fn subsets(row: &PartitionRow) -> impl Iterator<Item = Subset> {
         .chain((storage_count < MEMBERS_MAX).then_some(Subset::Short))
         .chain((!row.unmade.is_empty()).then_some(Subset::Uncreated))
         .chain(row.split.is_some().then_some(Subset::Splitting))
-}
-
-impl Catalogue {
-    /// The current view. Other readers wait for the guard, so its holder must not take a lock or call a shard.
-    pub(crate) async fn view(&self) -> Result<MutexGuard<'_, CatalogueView>, ControlError> {
-        let mut view = self.view.lock().await;
-        loop {
-            self.partition.confirm_lease().await?;
-            let term = self.term()?;
-            match self.partition.take_writes().filter(|_| view.term == Some(term)) {
-                Some(writes) => break view.pending.extend(writes),
-                None => self.load(&mut view, term).await?,
-            }
-        }
-        while let Some((key, stored)) = view.pending.pop_front() {
-            self.apply(&mut view, &key, stored.as_deref()).inspect_err(|_| view.term = None)?;
-            self.runtime.yield_if_due().await;
-        }
-        self.partition_count.set(view.partitions.len());
-        Ok(view)
-    }
-
-    /// Frees the view of a term that has ended.
-    pub(crate) async fn release_view(&self, term: Term) {
-        let mut view = self.view.lock().await;
-        if view.term.is_none_or(|loaded| loaded == term) {
-            self.partition.watch_writes(0);
-            view.clear(Slices::new(&self.runtime)).await;
-        }
-    }
-
-    /// Reads all rows. The writes made meanwhile must be applied afterwards.
-    async fn load(&self, view: &mut CatalogueView, term: Term) -> Result<(), ControlError> {
-        view.clear(Slices::new(&self.runtime)).await;
-        self.partition.watch_writes(DIRTY_KEYS_MAX);
-        let add_table = |row: TableRow| view.set_table(&table_key(&row.name), Some(row));
-        self.scan(tables_prefix(), TableRow::from_attributes, add_table).await?;
-        let add_partition = |row: PartitionRow| view.set_partition(row.id, Some(row));
-        self.scan(partitions_prefix(), PartitionRow::from_attributes, add_partition).await?;
-        view.term = Some(term);
-        Ok(())
-    }
-
-    fn apply(&self, view: &mut CatalogueView, key: &[u8], stored: Option<&[u8]>) -> Result<(), ControlError> {
-        if key.starts_with(&partitions_prefix()) {
-            let row = stored.map(|stored| self.decode(key, stored, PartitionRow::from_attributes));
-            view.set_partition(partition_id(key)?, row.transpose()?);
-        } else if key.starts_with(&tables_prefix()) {
-            let row = stored.map(|stored| self.decode(key, stored, TableRow::from_attributes));
-            view.set_table(key, row.transpose()?);
-        }
-        Ok(())
-    }
-
-    /// All tables, by name.
-    pub async fn tables(&self) -> Result<Vec<TableRow>, ControlError> {
-        let view = self.view().await?;
-        Ok(self.cloned(view.table_ids.values().filter_map(|&id| view.table(id))).await)
-    }
-
-    /// The partitions of a table, by id.
-    pub async fn partitions_of(&self, table: &TableRow) -> Result<Vec<PartitionRow>, ControlError> {
-        self.partitions_in(Subset::Table(table.id)).await
-    }
-
-    /// The partitions with a member on a node, by id.
-    pub async fn partitions_on(&self, node: NodeId) -> Result<Vec<PartitionRow>, ControlError> {
-        self.partitions_in(Subset::Node(node)).await
-    }
-
-    /// The partitions of a subset, by id.
-    pub(crate) async fn partitions_in(&self, subset: Subset) -> Result<Vec<PartitionRow>, ControlError> {
-        Ok(self.cloned(self.view().await?.rows(subset)).await)
-    }
-
-    /// The partitions whose tables have no row.
-    pub async fn partitions_without_table(&self) -> Result<Vec<PartitionRow>, ControlError> {
-        let (view, mut rows) = (self.view().await?, Vec::new());
-        for &subset in view.index.keys() {
-            self.runtime.yield_if_due().await;
-            if matches!(subset, Subset::Table(id) if view.status(id).is_none()) {
-                rows.append(&mut self.cloned(view.rows(subset)).await);
-            }
-        }
-        Ok(rows)
-    }
-
-    async fn cloned<'a, T: Clone + 'a>(&self, rows: impl Iterator<Item = &'a T>) -> Vec<T> {
-        let mut cloned = Vec::with_capacity(rows.size_hint().1.unwrap_or(0));
-        Slices::new(&self.runtime).for_each(rows, |row| cloned.push(row.clone())).await;
-        cloned
-    }
-}
-
-/// The id in the key of a partition's row.
-fn partition_id(key: &[u8]) -> Result<PartitionId, ControlError> {
-    if let Some((_, Some(KeyValue::S(name)))) = key::decode_key(key)
-        && let Ok(id) = name.parse()
-    {
-        return Ok(PartitionId(id));
-    }
-    Err(ControlError::Malformed {
-        key: catalogue_name(key),
-        reason: "its key has no partition id".to_owned(),
-    })
 }

@@ -7,30 +7,19 @@
 use super::GroupController;
 use crate::agent::reconfiguration::ReconfigureError;
 use crate::catalogue::Term;
+use crate::commands::Command;
+use crate::control::Control;
+use crate::error::{StepError, waiting};
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, COMMAND_FAILURES_MAX};
 use crate::members::{CallError, MemberState};
 use crate::placement::Step;
-use crate::{Control, StepError};
+use crate::state::changes::GroupActivity;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
 use evenkeel_partition::Membership;
-use evenkeel_wire::message::{GrowGroup, PassLead, ReplaceMember};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use evenkeel_wire::message::ReplaceMember;
 use std::rc::Rc;
-
-/// The groups with a control plane operation in progress.
-#[derive(Default)]
-pub(crate) struct Changes(RefCell<BTreeMap<PartitionId, Rc<GroupActivity>>>);
-
-/// The operation in progress on one group.
-struct GroupActivity {
-    /// The placement step, if it is one.
-    step: Option<Step>,
-    /// Cancellation flag: another operation needs the group.
-    is_cancelled: Cell<bool>,
-}
 
 /// An exclusive lock on a group, released on drop.
 pub(crate) struct GroupGuard {
@@ -41,48 +30,14 @@ pub(crate) struct GroupGuard {
 
 impl Drop for GroupGuard {
     fn drop(&mut self) {
-        let held = self.control.changes.0.borrow_mut().remove(&self.id);
-        assert!(
-            held.is_some_and(|held| Rc::ptr_eq(&held, &self.busy)),
-            "a group has one operation at a time"
-        );
-    }
-}
-
-/// A command to a group's leader.
-#[derive(Clone, Debug)]
-pub(crate) enum Command {
-    Replace(ReplaceMember),
-    Grow(GrowGroup),
-    Lead(PassLead),
-}
-
-impl Changes {
-    /// The placement steps in progress.
-    pub(crate) fn steps(&self) -> Vec<Step> {
-        self.0.borrow().values().filter_map(|busy| busy.step).collect()
-    }
-
-    /// Whether a group has an operation in progress.
-    pub(crate) fn is_busy(&self, id: PartitionId) -> bool {
-        self.0.borrow().contains_key(&id)
-    }
-
-    /// Requests cancellation of a group's current operation.
-    pub(crate) fn stop(&self, id: PartitionId) {
-        self.0.borrow().get(&id).into_iter().for_each(|busy| busy.is_cancelled.set(true));
+        self.control.changes.release(self.id, &self.busy);
     }
 }
 
 impl GroupController<'_> {
     /// Locks a group. `None` if it is busy.
     pub(crate) fn hold(self, id: PartitionId, step: Option<Step>) -> Option<GroupGuard> {
-        let mut groups = self.changes.0.borrow_mut();
-        if groups.contains_key(&id) {
-            return None;
-        }
-        let busy = Rc::new(GroupActivity { step, is_cancelled: Cell::new(false) });
-        groups.insert(id, busy.clone());
+        let busy = self.changes.acquire(id, step)?;
         Some(GroupGuard { control: Rc::clone(self.control), id, busy })
     }
 
@@ -218,9 +173,4 @@ impl ReconfigureError {
             _ => CallError::Refused { place, message },
         }
     }
-}
-
-/// The error for a group that must be retried later.
-pub(crate) fn waiting(row: &PartitionRow, reason: &str) -> StepError {
-    StepError::Waiting(format!("partition {}: {reason}", row.id))
 }

@@ -1,29 +1,16 @@
 //! Syncs partition rows with their groups: a group's log is authoritative for its membership, which its leader reports.
 
-use super::GroupController;
+use super::{GroupController, is_newer};
 use crate::catalogue::Term;
+use crate::drop_guard::DropGuard;
+use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
-use crate::registry::reports::lists;
-use crate::{ControlError, DropGuard, StepError};
+use crate::state::reports::lists;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{Generation, PartitionId, ReplicaDescriptor};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use tokio::sync::Mutex;
-
-/// A group's new members, with the term and the generation in which they were read.
-type RowUpdate = (Term, Generation, Vec<ReplicaDescriptor>);
-
-/// Row updates that wait for the catalogue lock. Thousands of steps may end at once, so they are written in batches.
-#[derive(Default)]
-pub(crate) struct RowUpdates {
-    waiting: RefCell<BTreeMap<PartitionId, RowUpdate>>,
-    /// Only its holder queues for the catalogue lock, so other changes wait for at most one batch.
-    writer: Mutex<()>,
-}
 
 impl GroupController<'_> {
     /// Updates the rows of all groups whose leaders have reported a different membership.
@@ -51,10 +38,10 @@ impl GroupController<'_> {
         row: &PartitionRow,
         descriptors: Vec<ReplicaDescriptor>,
     ) -> Result<(), StepError> {
-        let (waiting, own) = (&self.updates.waiting, (term, row.generation, descriptors));
+        let (waiting, own) = (&self.row_updates.waiting, (term, row.generation, descriptors));
         waiting.borrow_mut().insert(row.id, own.clone());
         let _dequeue = DropGuard(|| drop(waiting.borrow_mut().remove(&row.id)));
-        let _writer = self.updates.writer.lock().await;
+        let _writer = self.row_updates.writer.lock().await;
         self.runtime.yield_if_due().await;
         let _lock = self.catalogue.lock().await?;
         self.catalogue.check(term)?;
@@ -87,33 +74,5 @@ impl GroupController<'_> {
         let unmade = row.unmade.iter().copied().filter(is_member).collect();
         let row = PartitionRow { replicas: descriptors.to_vec(), unmade, ..row };
         self.catalogue.put_partition(term, &row).await
-    }
-}
-
-/// Whether the first membership is newer than the second. Member ids increase monotonically within a group.
-pub(crate) fn is_newer(descriptors: &[ReplicaDescriptor], others: &[ReplicaDescriptor]) -> bool {
-    let newest =
-        |descriptors: &[ReplicaDescriptor]| descriptors.iter().map(|descriptor| descriptor.member).max();
-    newest(descriptors) > newest(others)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_newer;
-    use evenkeel_model::{MemberId, MemberKind, NodeId, ReplicaDescriptor, ShardAddr, ShardId};
-
-    #[test]
-    fn a_deposed_leader_brings_back_no_former_members() {
-        let descriptors = |numbers: &[u32]| {
-            let descriptor = |&number: &u32| ReplicaDescriptor {
-                member: MemberId(number),
-                kind: MemberKind::Storage,
-                place: ShardAddr { node: NodeId(number), shard: ShardId(0) },
-            };
-            numbers.iter().map(descriptor).collect::<Vec<_>>()
-        };
-        assert!(is_newer(&descriptors(&[1, 2, 4]), &descriptors(&[1, 2, 3])));
-        assert!(is_newer(&descriptors(&[1, 2, 3]), &descriptors(&[1])), "a group has grown");
-        assert!(!is_newer(&descriptors(&[1, 2, 3]), &descriptors(&[1, 5, 3])));
     }
 }

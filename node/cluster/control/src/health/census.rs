@@ -3,54 +3,24 @@
 //! A census recounts only the partitions whose row, table, nodes or health reports have changed since the last one.
 
 use super::HealthController;
-use super::tally::{Inputs, ReplicasOnNode, Tallies, Tally, Totals};
-use crate::ControlError;
 use crate::catalogue::Term;
 use crate::catalogue::view::{CatalogueView, Subset};
+use crate::error::ControlError;
 use crate::limits::{CENSUS_BATCH, CENSUS_INTERVAL};
+use crate::nodes::address_of;
 use crate::placement::is_full;
-use crate::registry::reports::{KnownNode, address_of, lists};
 use crate::registry::retirement::DeadNodes;
 use crate::slices::Slices;
+use crate::state::census::{Census, Counter};
+use crate::state::reports::{KnownNode, lists};
+use crate::state::tally::{Inputs, ReplicasOnNode, Tally, Totals};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::{NodeId, NodeStatus, PartitionId};
 use evenkeel_paxos::MEMBERS_MAX;
-use evenkeel_wire::message::{
-    ClusterState, EndangeredPartition, HealingState, NodeState, Problems, ShardLoad, WaitCause, Waits,
-};
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashSet};
+use evenkeel_wire::message::{ClusterState, EndangeredPartition, NodeState, ShardLoad, WaitCause, Waits};
+use std::collections::HashSet;
 use std::rc::Rc;
-use tokio::sync::Mutex;
-
-/// The last census and the repair progress.
-#[derive(Default)]
-pub(crate) struct CachedCensus {
-    census: RefCell<Option<(Term, Rc<Census>)>>,
-    progress: Cell<Progress>,
-    counter: Mutex<Counter>,
-}
-
-/// The running counts, and what must be recounted. A cancelled census leaves its remaining work here.
-#[derive(Default)]
-struct Counter {
-    inputs: Inputs,
-    tallies: Tallies,
-    stale_subsets: BTreeSet<Subset>,
-    stale: BTreeSet<PartitionId>,
-}
-
-/// Replica counts for the partitions of all tables that are not being deleted.
-pub(super) struct Census {
-    /// The replica count of a new partition.
-    wanted: usize,
-    totals: Totals,
-    endangered: Vec<EndangeredPartition>,
-    urgent: Vec<PartitionId>,
-    /// Out-of-sync replicas on running nodes.
-    pub problems: Problems,
-}
 
 /// Summary counts from the catalogue leader's last census.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,55 +33,6 @@ pub struct Overview {
     pub replicas_out_of_sync: u64,
     /// The node count per state, in the order of [`NodeStatus::ALL`].
     pub nodes: [u64; NodeStatus::ALL.len()],
-}
-
-/// Tracks the number of missing replicas over time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Progress {
-    left: u64,
-    /// The peak since it was last zero.
-    total: u64,
-    /// When it was last at that peak.
-    began_ns: u64,
-}
-
-impl Counter {
-    /// Replaces the inputs, and marks the partitions that this may affect.
-    fn update(&mut self, new: Inputs) {
-        let old = &self.inputs;
-        let changed = new.nodes.iter().filter(|&(id, state)| old.nodes.get(id) != Some(state));
-        self.stale_subsets.extend(changed.map(|(&id, _)| Subset::Node(id)));
-        self.stale_subsets.extend((old.wanted != new.wanted).then_some(Subset::Short));
-        // The view indexes these by outdated members.
-        self.stale.extend(old.members.keys().chain(new.members.keys()));
-        self.inputs = new;
-    }
-
-    /// Marks the partitions of changed tables, or all if the view was reloaded.
-    fn follow(&mut self, view: &mut CatalogueView) {
-        self.stale_subsets.extend(std::mem::take(&mut view.changed_tables).into_iter().map(Subset::Table));
-        if !std::mem::replace(&mut view.is_counted, true) {
-            (self.tallies, self.stale_subsets) = (Tallies::default(), BTreeSet::from([Subset::All]));
-        }
-    }
-}
-
-impl Progress {
-    fn record(&mut self, left: u64, now_ns: u64) {
-        if left == 0 {
-            *self = Progress::default();
-        } else if left >= self.total {
-            *self = Progress { left, total: left, began_ns: now_ns };
-        }
-        self.left = left;
-    }
-
-    fn state(&self, now_ns: u64) -> Option<HealingState> {
-        let Progress { left, total, began_ns } = *self;
-        let took_ms = now_ns.saturating_sub(began_ns) / 1_000_000;
-        let left_ms = took_ms.saturating_mul(left).checked_div(total - left);
-        (left > 0).then_some(HealingState { left, total, left_ms })
-    }
 }
 
 impl HealthController<'_> {
@@ -153,7 +74,7 @@ impl HealthController<'_> {
     fn waits(self, endangered: &mut [EndangeredPartition]) -> Vec<(WaitCause, String)> {
         let now_ns = self.runtime.now_ns();
         let groups = [
-            (WaitCause::Capacity, self.reports.waiting()),
+            (WaitCause::Placement, self.reports.waiting()),
             (
                 WaitCause::LostQuorum,
                 endangered.iter_mut().filter_map(|one| self.discount_lost(one)).collect(),
@@ -385,25 +306,4 @@ pub(crate) fn copies_wanted(nodes: &[KnownNode]) -> usize {
     let there = nodes.iter().filter(|node| node.status != NodeStatus::Gone);
     let zones: HashSet<&str> = there.map(|node| node.row.zone.as_str()).collect();
     if zones.len() < MEMBERS_MAX { 1 } else { MEMBERS_MAX }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn remaining_time_is_extrapolated_per_replica() {
-        let (mut progress, second) = (Progress::default(), 1_000_000_000);
-        progress.record(0, second);
-        assert_eq!(progress.state(second), None);
-        progress.record(50, 2 * second);
-        progress.record(100, 3 * second);
-        progress.record(100, 10 * second);
-        let state = |left, left_ms| Some(HealingState { left, total: 100, left_ms });
-        assert_eq!(progress.state(10 * second), state(100, None), "none was created yet");
-        progress.record(75, 15 * second);
-        assert_eq!(progress.state(15 * second), state(75, Some(15_000)));
-        progress.record(0, 20 * second);
-        assert_eq!(progress.state(20 * second), None);
-    }
 }

@@ -28,7 +28,6 @@ const REPORTED_TEXTS_MAX: usize = 8;
 /// The health of a shard at one moment.
 #[derive(Debug, Default)]
 pub struct Sample {
-    /// What the shard reports.
     pub health: ShardHealth,
     /// Replicas here that are receiving a snapshot.
     pub receiving_count: u64,
@@ -40,7 +39,6 @@ pub struct Sample {
     pub job_counts: [u64; Job::ALL.len()],
 }
 
-/// The monitor of one shard.
 pub struct Monitor {
     own: ShardAddr,
     led_watch: LeadershipWatch,
@@ -231,7 +229,7 @@ fn truncate(health: &mut ShardHealth) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::HealthReports;
+    use crate::state::health_reports::HealthReports;
     use evenkeel_model::{MemberId, MemberKind, ReplicaDescriptor, ShardId};
 
     #[test]

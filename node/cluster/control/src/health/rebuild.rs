@@ -5,10 +5,11 @@
 
 use super::HealthController;
 use crate::catalogue::view::Subset;
+use crate::error::ControlError;
 use crate::limits::{NODE_SUSPECT_AFTER, RETURN_TIMEOUT};
+use crate::mutants;
 use crate::placement::{NodeView, is_full};
-use crate::registry::reports::KnownNode;
-use crate::{ControlError, mutants};
+use crate::state::reports::KnownNode;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor};

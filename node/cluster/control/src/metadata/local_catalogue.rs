@@ -1,6 +1,6 @@
 //! Updates the map from the local catalogue replica: one full scan, then only the changed rows.
 
-use super::MapUpdater;
+use super::{MapUpdater, is_current};
 use crate::catalogue::{catalogue_name, prefix_end};
 use crate::limits::{DIRTY_KEYS_MAX, MAP_READ_BYTES_MAX, REPLICA_CHECK_INTERVAL, RETRY_PAUSE, YIELD_PAUSE};
 use evenkeel_host::{Disk, Runtime};
@@ -15,12 +15,6 @@ use std::rc::Rc;
 
 /// A key of the catalogue, and its row if there is one.
 type Row = (Vec<u8>, Option<Rc<[u8]>>);
-
-/// Whether a catalogue replica can be read, and no other node is known to have a newer one. A map that followed a replica
-/// cut from its leader would miss new tables and revoked permissions for as long as the cut lasts.
-pub(super) fn is_current<D: Disk, R: Runtime>(replica: &Partition<D, R>) -> bool {
-    replica.serves_eventual() && replica.fresher_member().is_none()
-}
 
 impl<R: Runtime> MapUpdater<R> {
     /// Syncs the map with a catalogue replica until that becomes unreadable or needs a full reload.

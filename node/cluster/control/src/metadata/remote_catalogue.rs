@@ -6,7 +6,7 @@ use super::MapUpdater;
 use crate::limits::{MAP_PAUSE, MAP_PAUSE_MIN, REPLICA_CHECK_INTERVAL, RETRY_PAUSE};
 use crate::members::CallError;
 use crate::mutants::HASH_NOT_COMPARED;
-use crate::registry::reports::address_of;
+use crate::nodes::address_of;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
 use evenkeel_metadata::Comparison;

@@ -1,19 +1,12 @@
 //! Collects route updates from leaders, and recovers missed ones from other maps.
 
-use super::{MapUpdateCounts, MapUpdater};
+use super::{MapUpdateCounts, MapUpdater, NodeCursor};
 use crate::limits::{LED_POLL_INTERVAL, ROUTE_COMPARE_INTERVAL};
 use evenkeel_host::Runtime;
 use evenkeel_model::{NodeId, NodeStatus, ShardAddr, ShardId, TableId};
 use evenkeel_wire::message::{AskLed, MapPart, PartitionLocation};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-
-/// The position reached in a node's route updates.
-#[derive(Clone, Copy, Default)]
-pub(super) struct NodeCursor {
-    incarnation: u64,
-    next: AskLed,
-}
 
 /// A pending request to a node.
 type PendingRequest<'a> = (NodeId, Pin<Box<dyn Future<Output = ()> + 'a>>);

@@ -1,9 +1,9 @@
 //! Tracks each node's load and spare capacity during planning. Each planned step is counted immediately, so the steps
 //! are consistent with each other.
 
-use super::ActiveSteps;
 use super::load_model::{KINDS, LoadModel, Shares};
-use super::view::{GroupView, NodeView, PlacementLimits, ShardLoad, Step, View};
+use super::node_view::NodeView;
+use super::view::{ActiveSteps, GroupView, PlacementLimits, ShardLoad, Step, View};
 use crate::limits::REPLICAS;
 use crate::slices::Slices;
 use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, ReplicaDescriptor, ShardAddr, ShardId};
@@ -41,11 +41,9 @@ impl Eligibility {
 
 /// A node's state during planning.
 pub(super) struct Account {
-    /// The node id.
     pub id: NodeId,
     /// The index of its zone.
     pub zone: usize,
-    /// Its eligibility.
     pub state: Eligibility,
     /// Whether it has been up long enough to receive more load.
     pub is_settled: bool,
@@ -70,9 +68,7 @@ struct Headroom {
     busy: u32,
 }
 
-/// A zone, and its nodes.
 pub(super) struct Zone<'a> {
-    /// Its name.
     pub name: &'a str,
     /// The indexes of the nodes that accept replicas.
     pub eligible: Vec<usize>,
@@ -88,13 +84,11 @@ pub(super) struct Zone<'a> {
 pub(super) struct ReplicaLoad {
     /// As fractions of the cluster totals.
     pub shares: Shares,
-    /// Its size.
     pub bytes: u64,
 }
 
 /// A group whose members are all on registered nodes.
 pub(super) struct Group<'a> {
-    /// The group.
     pub view: &'a GroupView,
     /// The node index of each member.
     pub nodes: Vec<usize>,
@@ -104,7 +98,6 @@ pub(super) struct Group<'a> {
 
 /// A candidate location for a new replica.
 pub(super) struct Candidate {
-    /// The shard.
     pub place: ShardAddr,
     /// The index of its node.
     pub node: usize,

@@ -9,18 +9,12 @@
 mod builder;
 mod quotas;
 
-use super::view::NodeView;
-use crate::limits::REPLICAS;
+use super::node_view::NodeView;
+use super::topology::{Copyset, Topology};
 use crate::slices::Slices;
-use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
+use evenkeel_model::{MemberKind, NodeId, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-
-/// A cluster needs no copysets if no core can have more links than this.
-const LINKS_MAX: usize = 8;
-
-/// Three cores in three zones, in ascending order.
-pub(super) type Copyset = [ShardAddr; REPLICAS];
 
 /// The copysets of a cluster. Without any, which is the default, groups are placed freely.
 #[derive(Debug, Default)]
@@ -28,10 +22,6 @@ pub struct Copysets {
     sets: Vec<Copyset>,
     by_core: HashMap<ShardAddr, Vec<usize>>,
 }
-
-/// The nodes that belong in copysets, with their shard counts, by zone.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Topology(BTreeMap<String, BTreeMap<NodeId, usize>>);
 
 /// The number of groups on each triple of cores.
 #[derive(Default)]
@@ -81,28 +71,6 @@ impl Copysets {
     }
 }
 
-impl Topology {
-    /// A node that is down keeps its copysets during its grace period.
-    pub fn new(nodes: &[NodeView], now_ms: u64, replace_after_ms: u64) -> Topology {
-        let mut topology = Topology::default();
-        for node in nodes {
-            let is_member = !matches!(node.status, NodeStatus::Joining | NodeStatus::Draining);
-            if is_member && !node.shards.is_empty() && !node.is_abandoned(now_ms, replace_after_ms) {
-                topology.0.entry(node.zone.clone()).or_default().insert(node.id, node.shards.len());
-            }
-        }
-        topology
-    }
-
-    pub fn needs_copysets(&self) -> bool {
-        needs_copysets(&self.cores_per_zone())
-    }
-
-    fn cores_per_zone(&self) -> Vec<usize> {
-        self.0.values().map(|nodes| nodes.values().sum()).collect()
-    }
-}
-
 impl Usage {
     /// Counts a group. The catalogue outweighs all others, because balancing never moves it.
     pub fn add(&mut self, id: PartitionId, members: &[ReplicaDescriptor]) {
@@ -114,16 +82,4 @@ impl Usage {
         set.sort_unstable();
         *self.0.entry(set).or_default() += if id == PartitionId::CATALOGUE { 1 << 32 } else { 1 };
     }
-}
-
-/// Whether free placement could give a core too many links.
-pub(super) fn needs_copysets(cores_per_zone: &[usize]) -> bool {
-    let total: usize = cores_per_zone.iter().sum();
-    cores_per_zone.len() >= REPLICAS && cores_per_zone.iter().any(|own| total - own > LINKS_MAX)
-}
-
-/// Hashes a number, because ids often have a regular stride.
-pub(super) fn scatter(number: u64) -> usize {
-    let mix = |value: u64| value.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    (mix(mix(number) ^ (mix(number) >> 32)) >> 32) as usize
 }

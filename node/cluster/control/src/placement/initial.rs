@@ -7,8 +7,10 @@
 //! zones have a node up, it is placed like any other partition.
 
 use super::accounting::is_full;
-use super::copysets::{Copysets, scatter};
-use super::view::{NodeView, ShardLoad};
+use super::copysets::Copysets;
+use super::node_view::NodeView;
+use super::topology::scatter;
+use super::view::ShardLoad;
 use crate::limits::REPLICAS;
 use evenkeel_model::catalogue::PartitionRow;
 use evenkeel_model::{
@@ -29,7 +31,6 @@ enum Rank {
     Up,
     /// Up, but with little headroom.
     Full,
-    /// Still joining.
     Joining,
     Suspect,
     Leaving,

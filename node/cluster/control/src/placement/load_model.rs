@@ -31,12 +31,10 @@ impl LoadModel {
         LoadModel::new(self.capacity.clone())
     }
 
-    /// Adds load to a node.
     pub fn add(&mut self, node: usize, what: &Shares) {
         self.load[node].iter_mut().zip(what).for_each(|(load, share)| *load += share);
     }
 
-    /// Removes load from a node.
     pub fn take(&mut self, node: usize, what: &Shares) {
         self.load[node].iter_mut().zip(what).for_each(|(load, share)| *load -= share);
     }
@@ -68,7 +66,6 @@ impl LoadModel {
 /// A replica or leadership that could move off a node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct MoveCandidate {
-    /// The gain from the move.
     pub gain: f64,
     /// The group, by its index in the view.
     pub group: usize,

@@ -1,6 +1,6 @@
 //! Placement of the log replica that replaces a lost member.
 
-use super::copysets::{needs_copysets, scatter};
+use super::topology::{needs_copysets, scatter};
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
 use evenkeel_wire::message::{ClusterMap, NodeAddress};
 use std::collections::BTreeMap;

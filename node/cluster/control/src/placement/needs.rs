@@ -26,12 +26,10 @@ pub(super) enum Deficit {
     Successor(usize, ReplaceReason),
 }
 
-/// A group with a deficit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Need {
     /// Its storage replicas and members on working nodes. Fewer means higher risk.
     pub left: (usize, usize),
-    /// What it lacks.
     pub deficit: Deficit,
 }
 
@@ -55,7 +53,6 @@ pub(super) enum Reason {
 }
 
 impl Reason {
-    /// A human-readable description.
     pub fn describe(self, zones: &[Zone<'_>]) -> String {
         match self {
             Reason::NoMajority => "a majority of its replicas is on nodes that are down".to_owned(),

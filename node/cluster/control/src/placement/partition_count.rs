@@ -72,7 +72,7 @@ mod tests {
                 KeySchema { partition: KeyAttribute { name: "k".into(), key_type: KeyType::S }, sort: None };
             let throughput =
                 provisioned.map(|(read_units, write_units)| Throughput { read_units, write_units });
-            let mut table = crate::tables::new_table("orders".into(), schema, throughput, 1);
+            let mut table = crate::table_spec::new_table("orders".into(), schema, throughput, 1);
             table.settings.warm.write_units = warm_writes;
             assert_eq!([3, 36, 9600].map(|cores| initial_partitions(&table, cores)), counts, "{table:?}");
         }

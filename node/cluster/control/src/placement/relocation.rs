@@ -6,8 +6,8 @@
 use super::Planner;
 use super::accounting::{Eligibility, Group, ReplicaLoad};
 use super::balance::is_healthy;
-use super::copysets::scatter;
 use super::load_model::{KINDS, LoadModel, MoveCandidate, MoveCandidates};
+use super::topology::scatter;
 use super::view::{Relocation, Step};
 use crate::limits::REPLICAS;
 use evenkeel_model::{PartitionId, ShardAddr};

@@ -8,7 +8,6 @@ use evenkeel_model::{MemberKind, ShardAddr};
 use std::collections::BTreeMap;
 
 impl Planner<'_> {
-    /// Plans repairs.
     pub(crate) async fn repair(&mut self) {
         let view = self.view;
         let mut needs = BTreeMap::new();

@@ -1,13 +1,17 @@
 //! The input and output types of the planner.
 
-use super::Copysets;
+use super::copysets::Copysets;
+use super::node_view::NodeView;
 use crate::limits::REPLICAS;
-use crate::registry::reports::KnownNode;
-use evenkeel_model::{MemberId, MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
+use evenkeel_model::{MemberId, MemberKind, PartitionId, ReplicaDescriptor, ShardAddr};
+use std::collections::HashMap;
 use std::fmt;
 use std::rc::Rc;
 
 pub use evenkeel_wire::message::ShardLoad;
+
+/// Each group's step in progress.
+pub(super) type ActiveSteps<'a> = HashMap<PartitionId, &'a Step>;
 
 /// The cluster at one moment.
 #[derive(Clone, Debug, Default)]
@@ -27,48 +31,12 @@ pub struct View {
     pub now_ms: u64,
 }
 
-/// A node and its load.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeView {
-    /// The node id.
-    pub id: NodeId,
-    /// Its availability zone.
-    pub zone: String,
-    /// Its shards by number, each as it reported last; the default for one that has not reported.
-    pub shards: Vec<ShardLoad>,
-    /// Its state. A degraded node is shown as suspect, so it receives nothing.
-    pub status: NodeStatus,
-    /// Since when, in milliseconds since the Unix epoch.
-    pub since_ms: u64,
-}
-
-impl NodeView {
-    /// Whether it is permanently gone, or has been down past the grace period.
-    pub fn is_abandoned(&self, now_ms: u64, replace_after_ms: u64) -> bool {
-        match self.status {
-            NodeStatus::Down => now_ms.saturating_sub(self.since_ms) >= replace_after_ms,
-            life => life == NodeStatus::Gone,
-        }
-    }
-}
-
-impl From<KnownNode> for NodeView {
-    fn from(known: KnownNode) -> NodeView {
-        // A node shut down before its drain finished gets no grace period.
-        let status = if known.is_shut_down() { NodeStatus::Gone } else { known.status };
-        let KnownNode { row, shards, .. } = known;
-        NodeView { id: row.id, zone: row.zone, shards, status, since_ms: row.since_ms }
-    }
-}
-
 /// A partition's group and the load of each replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupView {
-    /// The partition.
     pub id: PartitionId,
     /// Size of one replica.
     pub bytes: u64,
-    /// The members.
     pub descriptors: Vec<ReplicaDescriptor>,
     /// The member that leads, if one is known to.
     pub leader: Option<MemberId>,
@@ -124,18 +92,15 @@ impl Default for PlacementLimits {
 pub enum Step {
     /// A new member replaces a follower.
     Replace {
-        /// The group.
         partition: PartitionId,
         /// The member to remove.
         lost: MemberId,
         /// The new member's address.
         to: ShardAddr,
-        /// The new member's kind.
         kind: MemberKind,
     },
     /// The leader hands over, and a new storage replica then replaces it.
     MoveLeader {
-        /// The group.
         partition: PartitionId,
         /// The leader.
         lost: MemberId,
@@ -145,22 +110,15 @@ pub enum Step {
         interim: MemberId,
     },
     /// Members are replaced one after another, which takes the group to a copyset.
-    Relocate {
-        /// The group.
-        partition: PartitionId,
-        /// The replacements.
-        relocation: Relocation,
-    },
+    Relocate { partition: PartitionId, relocation: Relocation },
     /// Two members join a single-member group.
     Grow {
-        /// The group.
         partition: PartitionId,
         /// Their addresses.
         to: [ShardAddr; 2],
     },
     /// A leadership transfer.
     Lead {
-        /// The group.
         partition: PartitionId,
         /// The one that should lead.
         member: MemberId,
@@ -213,7 +171,6 @@ impl Step {
 /// Partitions whose next step is blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedPartitions {
-    /// The human-readable reason.
     pub reason: String,
     /// How many partitions wait for this reason.
     pub partitions: u64,
@@ -232,39 +189,10 @@ impl fmt::Display for BlockedPartitions {
     }
 }
 
-/// The planner's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The steps, groups most at risk first. All may run concurrently.
     pub steps: Vec<Step>,
     /// Blocked partitions, one entry per reason.
     pub waiting: Vec<BlockedPartitions>,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use evenkeel_model::catalogue::NodeRow;
-
-    #[test]
-    fn a_node_that_is_switched_off_before_it_is_empty_is_not_waited_for() {
-        let row = NodeRow {
-            id: NodeId(3),
-            zone: "a".to_owned(),
-            host: "127.0.0.1".to_owned(),
-            port_base: 7000,
-            shards: 1,
-            store: 1,
-            replaces: None,
-            life: NodeStatus::Draining,
-            since_ms: 5,
-        };
-        let shards = vec![ShardLoad::default()];
-        for (seconds, status) in [(9, NodeStatus::Draining), (10, NodeStatus::Gone)] {
-            let silent_ns = seconds * 1_000_000_000;
-            let known = KnownNode { row: row.clone(), status: row.life, silent_ns, shards: shards.clone() };
-            let view = NodeView::from(known);
-            assert_eq!((view.id, view.status, view.since_ms), (NodeId(3), status, 5));
-        }
-    }
 }

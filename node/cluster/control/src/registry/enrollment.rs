@@ -4,8 +4,9 @@
 //! irreversible, so it waits while any partition may need the old data.
 
 use super::NodeController;
+use crate::error::ControlError;
 use crate::limits::NODE_DOWN_AFTER;
-use crate::{ControlError, mutants};
+use crate::mutants;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::enrollment::EnrollmentRow;
 use evenkeel_model::{NodeId, NodeStatus};

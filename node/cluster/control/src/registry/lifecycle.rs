@@ -1,11 +1,11 @@
 //! Node states: persisted on each change, driven by heartbeats, timeouts and operators.
 
-use super::NodeController;
-use crate::ControlError;
 use crate::catalogue::Term;
+use crate::error::ControlError;
 use crate::limits::{NODE_CHECK_INTERVAL, NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
 use crate::placement::is_full;
-use crate::registry::reports::{KnownNode, lists};
+use crate::registry::NodeController;
+use crate::state::reports::{KnownNode, lists};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::NodeRow;
 use evenkeel_model::{NodeId, NodeStatus};
@@ -61,11 +61,10 @@ impl NodeController<'_> {
     /// # Errors
     /// It leads, but does not know the nodes yet.
     pub(crate) fn check_ready(self, term: Term) -> Result<(), ControlError> {
-        if self.reports.is_for_term(term) {
-            Ok(())
-        } else {
-            Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into())
+        if !self.reports.is_for_term(term) {
+            return Err(ReadError::NotLeader(Box::new(self.catalogue.partition().redirect())).into());
         }
+        Ok(())
     }
 
     /// Starts accepting heartbeats, with the nodes in the catalogue.

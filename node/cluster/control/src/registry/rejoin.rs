@@ -6,28 +6,15 @@
 
 use crate::catalogue::Term;
 use crate::control::controller;
-use crate::groups::reconfiguration::waiting;
+use crate::error::{ControlError, StepError, waiting};
 use crate::limits::GROUPS_AT_ONCE;
-use crate::{ControlError, StepError};
+use crate::state::rejoins::RejoinProgress;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{Generation, NodeId, PartitionId, ShardAddr, TableId};
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, HashSet};
-
-/// Repair progress for a shard's replicas, in one incarnation of its node.
-pub(crate) struct RejoinProgress {
-    term: Term,
-    incarnation: u64,
-    /// Partitions from this id on postdate the loss, so the shard cannot have lost them. `None` until known.
-    fresh: Option<PartitionId>,
-    is_done: bool,
-    /// When the shard first reported its loss, in milliseconds since the Unix epoch.
-    since_ms: u64,
-    /// The partitions whose replica here is known to be lost, and is not replaced yet.
-    lost: HashSet<PartitionId>,
-}
 
 /// The outcome for one member.
 enum MemberOutcome {
@@ -41,7 +28,7 @@ enum MemberOutcome {
 
 controller! {
     /// Replaces the replicas of shards that have lost WAL records.
-    struct RejoinController { rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>> }
+    fn rejoins() -> RejoinController { rejoining: RefCell<HashMap<ShardAddr, RejoinProgress>> }
 }
 
 impl<'a> RejoinController<'a> {

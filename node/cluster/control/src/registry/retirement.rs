@@ -5,8 +5,9 @@
 
 use super::NodeController;
 use crate::catalogue::Term;
+use crate::error::ControlError;
 use crate::limits::{CENSUS_INTERVAL, RETIREMENT_RETRY};
-use crate::{ControlError, mutants};
+use crate::mutants;
 use evenkeel_audit::{Event, Identity, Source};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::NodeRow;

@@ -3,10 +3,12 @@
 use super::RepairController;
 use crate::catalogue::Term;
 use crate::catalogue::view::Subset;
-use crate::groups::reconfiguration::{Command, GroupGuard, waiting};
+use crate::commands::Command;
+use crate::error::{ControlError, StepError, waiting};
+use crate::groups::reconfiguration::GroupGuard;
 use crate::placement::{Copysets, NodeView, Relocation, Topology, Usage};
 use crate::slices::Slices;
-use crate::{ControlError, StepError};
+use crate::state::survey::CachedCopysets;
 use evenkeel_host::Runtime;
 use evenkeel_model::{MemberKind, PartitionId, ReplicaDescriptor};
 use evenkeel_wire::message::{PassLead, ReplaceMember};
@@ -14,14 +16,6 @@ use std::rc::Rc;
 
 /// Copysets are derived again when only 1/N of the groups that lacked a replica still do.
 const SHORT_PART: usize = 8;
-
-/// Copysets, with what they were derived from.
-pub(super) struct CachedCopysets {
-    copysets: Rc<Copysets>,
-    topology: Topology,
-    /// The groups that lacked a replica. Their rows did not show to which cores those may return.
-    short: usize,
-}
 
 impl RepairController<'_> {
     /// The copysets of these nodes.

@@ -4,7 +4,7 @@
 //! permission. Without such a user, the pairing grants it.
 
 use super::ReplicaController;
-use crate::ControlError;
+use crate::error::ControlError;
 use evenkeel_audit::{Event, Identity, Outcome, Source};
 use evenkeel_model::catalogue::Permission::{self, Manage, Read, Write};
 use evenkeel_model::catalogue::global::{Descriptor, Member, MemberState};
@@ -90,7 +90,7 @@ impl ReplicaController<'_> {
             self.control.append_audit(vec![decision]).await?;
         }
         if actions != UPDATE {
-            self.state.authorized.borrow_mut().insert(table.to_owned(), event);
+            self.replicas.authorized.borrow_mut().insert(table.to_owned(), event);
         }
         Ok(())
     }
@@ -123,12 +123,12 @@ impl ReplicaController<'_> {
     pub(super) async fn audited<T>(self, action: &str, table: &str, change: impl Future<Output = T>) -> T {
         let own = self.replica_event(action, table, Identity::certificate("node"));
         let authorized =
-            self.state.authorized.borrow().get(table).filter(|event| event.event_name == action).cloned();
+            self.replicas.authorized.borrow().get(table).filter(|event| event.event_name == action).cloned();
         let is_authorized = authorized.is_some();
         let event = Event { event_time: own.event_time.clone(), ..authorized.unwrap_or(own) };
         let (result, unused) = self.control.audited(event, change).await;
         if is_authorized && unused.is_none() {
-            self.state.authorized.borrow_mut().remove(table);
+            self.replicas.authorized.borrow_mut().remove(table);
         }
         result
     }

@@ -3,63 +3,9 @@
 //! The raise stays in the local row, as a lower bound on the descriptor's capacity. It becomes part of the next change that
 //! this region has ordered, so of two concurrent values the higher one wins.
 
-use super::ordering::Deadline;
-use super::{ReplicaController, membership, template};
-use crate::ControlError;
+use super::template;
 use evenkeel_model::catalogue::global::{Capacity, Descriptor, GlobalTableRow};
 use evenkeel_model::catalogue::{Rates, Throughput};
-use std::time::Duration;
-
-impl ReplicaController<'_> {
-    /// Like [`change_descriptor`](Self::change_descriptor), but an edit that only raises capacity needs no other region.
-    pub(super) async fn change_settings(
-        self,
-        name: &str,
-        deadline: Deadline,
-        edit: impl AsyncFn(&GlobalTableRow, &mut Descriptor) -> Result<(), ControlError>,
-    ) -> Result<GlobalTableRow, ControlError> {
-        let error = match self.change_descriptor(name, deadline, &edit).await {
-            Ok(row) => return Ok(row),
-            Err(error) => error,
-        };
-        let known = self.row(name).await?;
-        if known.link(membership::orderer(&known).id).is_none_or(|link| link.fault.is_none()) {
-            return Err(error);
-        }
-        let mut next = effective(&known);
-        edit(&known, &mut next).await?;
-        if raise(known.descriptor.clone(), &next, known.own) != next {
-            return Err(error);
-        }
-        let next = Some(next);
-        let store = |row: &mut GlobalTableRow| {
-            if row.raised == known.raised {
-                row.raised.clone_from(&next);
-            }
-        };
-        Some(self.update(&known, store).await?).filter(|row| row.raised == next).ok_or(error)
-    }
-
-    /// Has the raised capacity ordered, now that the ordering replica is back.
-    pub(super) async fn share_raised_capacity(
-        self,
-        name: &str,
-        timeout: Duration,
-    ) -> Result<(), ControlError> {
-        let unchanged = async |_: &GlobalTableRow, _: &mut Descriptor| Ok(());
-        self.change_descriptor(name, self.deadline(timeout), unchanged).await.map(drop)
-    }
-
-    /// Drops the raise in `before`, which the descriptor of `ordered` includes or supersedes.
-    pub(super) async fn forget_raised(
-        self,
-        before: &GlobalTableRow,
-        ordered: GlobalTableRow,
-    ) -> Result<GlobalTableRow, ControlError> {
-        let Some(shared) = &before.raised else { return Ok(ordered) };
-        self.update(&ordered, |row| drop(row.raised.take_if(|raised| *raised == *shared))).await
-    }
-}
 
 /// The descriptor that the local table follows.
 pub(super) fn effective(row: &GlobalTableRow) -> Descriptor {
@@ -67,7 +13,7 @@ pub(super) fn effective(row: &GlobalTableRow) -> Descriptor {
 }
 
 /// Gives a descriptor at least the capacity that `floor` has for the table, its indexes and the replica `own`.
-fn raise(mut next: Descriptor, floor: &Descriptor, own: u64) -> Descriptor {
+pub(super) fn raise(mut next: Descriptor, floor: &Descriptor, own: u64) -> Descriptor {
     let table = greater(&template::capacity_of(&next.template), &template::capacity_of(&floor.template));
     let shared = &mut next.template;
     (shared.throughput, shared.settings.on_demand_max, shared.settings.warm) =

@@ -2,7 +2,7 @@
 //! another region, and takes writes until it drains.
 
 use super::ReplicaController;
-use crate::StepError;
+use crate::error::StepError;
 use crate::limits::{GROUPS_AT_ONCE, RECOVERY_DAYS_MAX};
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::{PartitionRow, TableRow};

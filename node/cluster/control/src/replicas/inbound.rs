@@ -2,10 +2,10 @@
 
 use super::ordering::{VECTOR_PROBE, unpaired};
 use super::reconciler::CALL_INTERVALS;
-use super::template::not_a_member;
-use super::{ReplicaController, membership, template};
-use crate::ControlError;
-use crate::tables::validation::table_name;
+use super::template::{self, not_a_member};
+use super::{ReplicaController, membership};
+use crate::error::ControlError;
+use crate::table_spec::validation::table_name;
 use evenkeel_model::catalogue::TableStatus;
 use evenkeel_model::catalogue::global::{Descriptor, GlobalTableRow, Member, MemberState};
 use evenkeel_wire::message::{ReplicaCall, ReplicaReply, ReplicaRequest};

@@ -1,9 +1,10 @@
 //! Creates, converts, updates and deletes the table that holds the local replica.
 
 use super::{ReplicaController, capacity, membership, template};
+use crate::background::Completion;
 use crate::catalogue::Term;
-use crate::tables::new_table;
-use crate::{Completion, ControlError};
+use crate::error::ControlError;
+use crate::table_spec::new_table;
 use evenkeel_model::catalogue::features::{IndexStatus, Stream, StreamView};
 use evenkeel_model::catalogue::global::{
     Descriptor, GlobalTableRow, Member, MemberState, Overrides, global_table_key,
@@ -91,12 +92,14 @@ impl ReplicaController<'_> {
             return Ok(());
         }
         let (term, tables, now_ms) = (lock.term, self.control.tables(), self.control.now_ms());
-        let TableRow { name, schema, mut duties, .. } = template::of_table(&row.descriptor.template);
-        duties.stream = duties.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
-        duties.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
+        let TableRow { name, schema, duties: mut features, .. } =
+            template::of_table(&row.descriptor.template);
+        features.stream = features.stream.map(|stream| Stream { made_ms: now_ms, ..stream });
+        features.global.iter_mut().for_each(|index| index.status = IndexStatus::Backfilling);
         let (throughput, settings) = template::local_settings(row);
         let settings = TableSettings::new(settings);
-        let mut table = TableRow { duties, settings, ..new_table(name, schema, throughput, now_ms) };
+        let mut table =
+            TableRow { duties: features, settings, ..new_table(name, schema, throughput, now_ms) };
         let writes = async {
             let hidden = self
                 .control

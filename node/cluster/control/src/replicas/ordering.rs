@@ -3,9 +3,10 @@
 //! The region that takes a request validates it and computes the next descriptor. The ordering replica stores that by
 //! compare-and-swap, so a repeated proposal has no second effect.
 
-use super::membership::{self, Exchange, HISTORY_MARGIN, Response};
+use super::exchange::{Exchange, Response};
+use super::membership::{self, HISTORY_MARGIN};
 use super::{ReplicaController, capacity, template};
-use crate::ControlError;
+use crate::error::ControlError;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::global::{Descriptor, Fault, FaultKind, GlobalTableRow, HISTORY_MAX, Member};
@@ -116,7 +117,7 @@ impl ReplicaController<'_> {
         let check = async |member: &Member| {
             if local.as_ref() == Some(&member.region) {
                 // An earlier request of another region is not the cause of what follows.
-                self.state.authorized.borrow_mut().remove(table);
+                self.replicas.authorized.borrow_mut().remove(table);
                 return self.check_descriptor(&next).await;
             }
             self.check_region(&member.region, table, self.encode_check(&next, false), deadline).await
@@ -229,6 +230,55 @@ impl ReplicaController<'_> {
             self.advance(row, &[exchange], |_| ()).await?
         };
         Ok(updated.descriptor.descends_from(&next).then_some(updated))
+    }
+
+    /// Like [`change_descriptor`](Self::change_descriptor), but an edit that only raises capacity needs no other region.
+    pub(super) async fn change_settings(
+        self,
+        name: &str,
+        deadline: Deadline,
+        edit: impl AsyncFn(&GlobalTableRow, &mut Descriptor) -> Result<(), ControlError>,
+    ) -> Result<GlobalTableRow, ControlError> {
+        let error = match self.change_descriptor(name, deadline, &edit).await {
+            Ok(row) => return Ok(row),
+            Err(error) => error,
+        };
+        let known = self.row(name).await?;
+        if known.link(membership::orderer(&known).id).is_none_or(|link| link.fault.is_none()) {
+            return Err(error);
+        }
+        let mut next = capacity::effective(&known);
+        edit(&known, &mut next).await?;
+        if capacity::raise(known.descriptor.clone(), &next, known.own) != next {
+            return Err(error);
+        }
+        let next = Some(next);
+        let store = |row: &mut GlobalTableRow| {
+            if row.raised == known.raised {
+                row.raised.clone_from(&next);
+            }
+        };
+        Some(self.update(&known, store).await?).filter(|row| row.raised == next).ok_or(error)
+    }
+
+    /// Has the raised capacity ordered, now that the ordering replica is back.
+    pub(super) async fn share_raised_capacity(
+        self,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<(), ControlError> {
+        let unchanged = async |_: &GlobalTableRow, _: &mut Descriptor| Ok(());
+        self.change_descriptor(name, self.deadline(timeout), unchanged).await.map(drop)
+    }
+
+    /// Drops the raise in `before`, which the descriptor of `ordered` includes or supersedes.
+    async fn forget_raised(
+        self,
+        before: &GlobalTableRow,
+        ordered: GlobalTableRow,
+    ) -> Result<GlobalTableRow, ControlError> {
+        let Some(shared) = &before.raised else { return Ok(ordered) };
+        self.update(&ordered, |row| drop(row.raised.take_if(|raised| *raised == *shared))).await
     }
 }
 

@@ -6,8 +6,9 @@
 use super::ReplicaController;
 use super::activity::{Activity, PAUSE_INTERVALS_MAX};
 use super::progress::{self, LinkTotals};
+use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
-use crate::{ControlError, StepError, mutants};
+use crate::mutants;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::global::{GlobalTableRow, Link, MemberState};

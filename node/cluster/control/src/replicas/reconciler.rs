@@ -3,13 +3,18 @@
 //! Each round applies the shared settings, polls the partitions, reads the peers' rows and writes the local one. Rounds
 //! follow each other quickly after a change, then slow down to a period that grows with the number of partitions.
 
-use super::membership::{self, Exchange, Exit};
+use super::exchange::Exchange;
+use super::membership::{self, Exit};
 use super::ordering::check_orderer;
 use super::partitions::Responses;
 use super::{ReplicaController, progress};
 use crate::catalogue::Term;
-use crate::tables::indexes::has_index_in_flight;
-use crate::{ControlError, DropGuard, StepError, mutants};
+use crate::drop_guard::DropGuard;
+use crate::error::{ControlError, StepError};
+use crate::mutants;
+use crate::regions::Regions;
+use crate::state::replicas::Signal;
+use crate::table_spec::has_index_in_flight;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::{all, unless};
 use evenkeel_model::Timestamp;
@@ -19,9 +24,8 @@ use evenkeel_wire::message::ReplicaRequest;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Notify;
 
-/// The timeout of a background call to another region, in [`super::Regions::interval`]s.
+/// The timeout of a background call to another region, in [`Regions::interval`]s.
 pub(super) const CALL_INTERVALS: u32 = 5;
 /// The bounds of the steady period, in intervals.
 const PERIOD_INTERVALS_MIN: usize = 2;
@@ -33,15 +37,6 @@ const TABLES_PER_INTERVAL: usize = 10;
 const ROUNDS_PER_INTERVAL_MAX: u32 = 20;
 /// How long a round waits for a deleted replica's last writes to be archived.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(25);
-
-/// Messages to a running reconciler.
-#[derive(Default)]
-pub(super) struct Signal {
-    notify: Notify,
-    is_woken: Cell<bool>,
-    /// Whether the peers should read the local row soon.
-    pub has_news: Cell<bool>,
-}
 
 impl ReplicaController<'_> {
     /// Starts the reconcilers of a new leader term.
@@ -57,27 +52,27 @@ impl ReplicaController<'_> {
     /// Makes a table's reconciler run a round soon, and starts it if necessary.
     pub(super) fn wake(self, term: Term, name: &str) -> Rc<Signal> {
         let key = (term, name.to_owned());
-        if let Some(signal) = self.state.tasks.borrow().get(&key) {
+        if let Some(signal) = self.replicas.tasks.borrow().get(&key) {
             signal.is_woken.set(true);
             signal.notify.notify_waiters();
             return Rc::clone(signal);
         }
         let signal = Rc::new(Signal::default());
-        self.state.tasks.borrow_mut().insert(key.clone(), Rc::clone(&signal));
+        self.replicas.tasks.borrow_mut().insert(key.clone(), Rc::clone(&signal));
         let (control, own) = (Rc::clone(self.control), Rc::clone(&signal));
         self.runtime.spawn(async move {
             let (_work, replicas) = (control.begin_work(), control.replicas());
             unless(control.catalogue.term_ended.notified(), Box::pin(replicas.reconcile(term, &key.1, &own)))
                 .await;
-            replicas.state.tasks.borrow_mut().remove(&key);
+            control.replicas.tasks.borrow_mut().remove(&key);
         });
         signal
     }
 
     /// Runs until the table is no longer global, or the term ends.
     async fn reconcile(self, term: Term, name: &str, signal: &Signal) {
-        let Ok(interval) = self.regions().map(super::Regions::interval) else { return };
-        let (total, counted) = (&self.state.partition_count, Cell::new(0));
+        let Ok(interval) = self.regions().map(Regions::interval) else { return };
+        let (total, counted) = (&self.replicas.partition_count, Cell::new(0));
         let count = |partitions| total.set(total.get() + partitions - counted.replace(partitions));
         let _uncount = DropGuard(|| count(0));
         let pause_min = interval / ROUNDS_PER_INTERVAL_MAX;
@@ -89,8 +84,8 @@ impl ReplicaController<'_> {
                 Err(error) => retry.failed(format_args!("replicas of table {name}: {error}")),
             }
             count(responses.partitions.len());
-            let load =
-                total.get() / PARTITIONS_PER_INTERVAL + self.state.tasks.borrow().len() / TABLES_PER_INTERVAL;
+            let load = total.get() / PARTITIONS_PER_INTERVAL
+                + self.replicas.tasks.borrow().len() / TABLES_PER_INTERVAL;
             pause =
                 (pause * 3 / 2).min(interval * load.clamp(PERIOD_INTERVALS_MIN, PERIOD_INTERVALS_MAX) as u32);
             self.runtime.sleep(pause_min).await;

@@ -2,11 +2,12 @@
 
 use super::inbound::name_taken;
 use super::ordering::{Deadline, unavailable, unpaired};
-use super::template::not_a_member;
-use super::{ReplicaController, SharedChange, membership, template};
-use crate::tables::indexes::has_index_in_flight;
-use crate::tables::validation::table_name;
-use crate::{Completion, ControlError};
+use super::template::{self, SharedChange, not_a_member};
+use super::{ReplicaController, membership};
+use crate::background::Completion;
+use crate::error::ControlError;
+use crate::table_spec::has_index_in_flight;
+use crate::table_spec::validation::table_name;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::global::{Descriptor, GlobalTableRow, Member, MemberState, Overrides};
 use evenkeel_model::catalogue::{TableRow, TableStatus, split_table_security_name};

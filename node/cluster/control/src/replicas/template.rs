@@ -1,10 +1,11 @@
 //! A global table's shared settings: taken from a table, edited by requests, and applied to each replica. No I/O.
 
-use crate::ControlError;
-use crate::tables::features::{change_expiry, change_indexes, change_stream};
-use crate::tables::index_capacity::IndexCapacity;
-use crate::tables::indexes::has_index_in_flight;
-use crate::tables::validation::{check_features, throughput};
+use crate::error::ControlError;
+use crate::table_spec::features::{change_expiry, change_indexes, change_stream};
+use crate::table_spec::has_index_in_flight;
+use crate::table_spec::index_capacity::IndexCapacity;
+use crate::table_spec::validation::features::check_features;
+use crate::table_spec::validation::throughput;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Stream, StreamView};
 use evenkeel_model::catalogue::global::{
@@ -181,7 +182,7 @@ pub(super) fn of_table(table: &TableRow) -> TableRow {
         .stream
         .filter(|stream| stream.is_on)
         .map_or(StreamView::NewAndOldImages, |stream| stream.view);
-    let duties = TableFeatures {
+    let features = TableFeatures {
         version: FIRST_VERSION,
         local: table.duties.local.clone(),
         global: shared_indexes(table),
@@ -193,7 +194,7 @@ pub(super) fn of_table(table: &TableRow) -> TableRow {
         throughput: table.throughput,
         on_demand_since_ms: table.on_demand_since_ms,
         settings: TableSettings { restored: None, class_changed_ms: None, ..table.settings },
-        duties,
+        duties: features,
         ..TableRow::new(TableId::default(), table.name.clone(), table.schema.clone())
     }
 }

@@ -4,7 +4,8 @@ mod format;
 mod settings;
 mod world;
 
-use super::membership::{self, Exchange};
+use super::exchange::Exchange;
+use super::membership;
 use super::progress::{self, LinkTotals};
 use crate::ControlError;
 use evenkeel_host::Runtime;
@@ -113,9 +114,7 @@ fn a_disassociated_table_stays_and_nothing_polls_it() {
         assert!(
             world.snapshot(at).configs.values().all(|config| config.peers.is_empty() && config.is_serving)
         );
-        assert!(
-            world.row(at).detached.is_none() && world.control(at).replicas().state.tasks.borrow().is_empty()
-        );
+        assert!(world.row(at).detached.is_none() && world.control(at).replicas.tasks.borrow().is_empty());
     }
     fails(world.add("a", "b"), "already existed as tables");
 }

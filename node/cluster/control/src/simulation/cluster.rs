@@ -2,8 +2,8 @@
 
 use super::host::Clock;
 use crate::limits::{GROUPS_CHANGED_MAX, GROUPS_IN_TURN_MAX};
+use crate::members::{CallError, MemberState, Members, Reply};
 use crate::placement::{NodeView, pick_shard};
-use crate::{CallError, MemberState, Members, Reply};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
 use evenkeel_model::{

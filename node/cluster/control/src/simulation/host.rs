@@ -1,8 +1,9 @@
 //! The simulated core of the control plane: virtual time, and a catalogue replica in memory that always leads.
 
-use crate::groups::reconfiguration::Command;
+use crate::agent::reconfiguration::ReconfigureError;
+use crate::commands::Command;
 use crate::host::{AppliedWrite, BoxFuture, CatalogueReplica, Fallible, LocalShard};
-use crate::{MemberState, ReconfigureError};
+use crate::members::MemberState;
 use evenkeel_host::memory::TestRuntime;
 use evenkeel_host::{Runtime, Urgency};
 use evenkeel_model::catalogue::PartitionRow;

@@ -5,9 +5,10 @@
 use super::SplitController;
 use crate::catalogue::Term;
 use crate::catalogue::view::Subset;
+use crate::drop_guard::DropGuard;
+use crate::error::ControlError;
 use crate::limits::{SHARD_PARTITIONS_MAX, SHARDS_PER_SPLIT, SPLITS_AT_ONCE};
 use crate::placement::{initial_partitions, shard_count};
-use crate::{ControlError, DropGuard};
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::streams::remnant_of;
 use evenkeel_model::catalogue::{PartitionRow, PlannedSplit, TableRow, TableStatus};

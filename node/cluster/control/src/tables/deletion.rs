@@ -9,15 +9,14 @@
 //!
 //! The children of a splitting partition are dropped too. They have no rows yet, but the parent's row lists them.
 
-use crate::background::BackgroundTask;
 use crate::catalogue::Term;
-use crate::control::controller;
-use crate::groups::members_of;
-use crate::groups::reconfiguration::{GroupGuard, waiting};
-use crate::groups::row_sync::is_newer;
+use crate::control::{Control, controller};
+use crate::error::{ControlError, StepError, waiting};
+use crate::groups::reconfiguration::GroupGuard;
+use crate::groups::{is_newer, members_of};
 use crate::limits::GROUPS_AT_ONCE;
 use crate::placement::NodeView;
-use crate::{Control, ControlError, StepError};
+use crate::state::background_task::BackgroundTask;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::{
     PartitionRow, TableRow, partition_key, recovery_key, security_key, table_key, table_security_name,
@@ -40,7 +39,7 @@ struct DropProgress {
 
 controller! {
     /// Drops the replicas of deleted tables.
-    struct CleanupController { sweeping: BackgroundTask }
+    fn cleanup() -> CleanupController { sweeping: BackgroundTask }
 }
 
 impl CleanupController<'_> {

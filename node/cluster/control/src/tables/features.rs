@@ -2,46 +2,29 @@
 //!
 //! Validation errors use DynamoDB's wording where it exists.
 
-use super::TableController;
-use crate::ControlError;
 use crate::catalogue::Term;
+use crate::error::ControlError;
 use crate::limits::RETRY_PAUSE;
-use crate::tables::index_capacity::IndexCapacity;
-use crate::tables::indexes::has_index_in_flight;
-use crate::tables::validation::check_features;
+use crate::table_spec::features::{change_expiry, change_indexes, change_stream, first_features, malformed};
+use crate::table_spec::index_capacity::IndexCapacity;
+use crate::table_spec::validation::features::check_features;
+use crate::tables::{TableController, TableSecurity};
 use evenkeel_host::Runtime;
 use evenkeel_host::join::all;
-use evenkeel_model::catalogue::features::{Expiry, GlobalIndex, IndexStatus, Stream};
-use evenkeel_model::catalogue::{
-    FIRST_VERSION, RowError, SecurityRow, TableFeatures, TableRow, table_security_name,
-};
-use evenkeel_model::{NodeStatus, ShardAddr, ShardId, TableId, encode_item};
+use evenkeel_model::catalogue::features::GlobalIndex;
+use evenkeel_model::catalogue::{TableFeatures, TableRow};
+use evenkeel_model::{NodeStatus, ShardAddr, ShardId, encode_item};
 use evenkeel_policy::{Holder, StoredPolicy};
 use evenkeel_wire::message::{
-    ArchivedCreateTable, ArchivedExpiryChange, ArchivedIndexChange, ArchivedStreamChange,
-    ArchivedUpdateFullTable, ArchivedUpdateTable, SSE_ROW,
+    ArchivedCreateTable, ArchivedIndexChange, ArchivedUpdateFullTable, ArchivedUpdateTable,
 };
+use evenkeel_wire::refusal::phrase::DURING_UPGRADE;
 use evenkeel_wire::table_command::TableCommand;
 use std::time::Duration;
 
 /// The WAL version from which a node maintains vector indexes, and cannot return to a release that ignores them.
 const VECTOR_INDEXES_FROM: u16 = 8;
 const VERSION_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The security settings that a table is created with.
-pub(crate) struct TableSecurity {
-    policy: Option<StoredPolicy>,
-    sse_key: Option<Vec<u8>>,
-}
-
-impl TableSecurity {
-    pub(super) fn rows(&self, table: &TableRow) -> Vec<SecurityRow> {
-        let row = |name, value| SecurityRow { name, revision: table.created_ms, value };
-        let policy = self.policy.iter().map(|policy| row(policy.holder.row_name(table.id), policy.encode()));
-        let sse = self.sse_key.clone().map(|key| row(table_security_name(table.id, SSE_ROW), key));
-        policy.chain(sse).collect()
-    }
-}
 
 impl TableController<'_> {
     fn requested_security(
@@ -100,11 +83,12 @@ impl TableController<'_> {
         {
             self.require_vector_support().await?;
         }
-        let (mut table, told) = self.change_table(change, command.settings, features, &capacity).await?;
+        let (mut table, propagated) =
+            self.change_table(change, command.settings, features, &capacity).await?;
         if features.is_some()
             && table.duties.told < table.duties.version
-            && let Some(told) = told
-            && self.is_finished(told, began_ns, max_wait).await
+            && let Some(propagated) = propagated
+            && self.is_finished(propagated, began_ns, max_wait).await
         {
             table.duties.told = table.duties.version;
         }
@@ -140,9 +124,9 @@ impl TableController<'_> {
         if versions.fold(control.shard.log_version(), u16::min) >= VECTOR_INDEXES_FROM {
             return Ok(());
         }
-        invalid(
-            "vector indexes: not available during an upgrade; upgrade all nodes, then run `evenkeel rollout --finish`",
-        )
+        Err(ControlError::Invalid(format!(
+            "vector indexes: {DURING_UPGRADE}; upgrade all nodes, then run `evenkeel rollout --finish`"
+        )))
     }
 
     /// Updates the features in a table's row. Returns the index rows that change with it.
@@ -176,121 +160,4 @@ impl TableController<'_> {
         );
         Ok(rows)
     }
-}
-
-fn invalid<T>(text: impl Into<String>) -> Result<T, ControlError> {
-    Err(ControlError::Invalid(text.into()))
-}
-
-pub(crate) fn malformed(error: RowError) -> ControlError {
-    ControlError::Invalid(format!("cannot decode the table's index, stream and TTL settings: {error}"))
-}
-
-/// The initial features of a table.
-fn first_features(wanted: TableFeatures, now_ms: u64) -> TableFeatures {
-    let TableFeatures { mut local, global, stream, expiry, .. } = wanted;
-    for (at, index) in local.iter_mut().enumerate() {
-        // There are far fewer, or the table is rejected.
-        index.id = u8::try_from(at + 1).unwrap_or(u8::MAX);
-    }
-    let global: Vec<_> = global.into_iter().map(|index| first_index(index, now_ms)).collect();
-    let stream = stream.map(|wanted| Stream { since: FIRST_VERSION, made_ms: now_ms, is_on: true, ..wanted });
-    let has_any = !local.is_empty() || !global.is_empty() || stream.is_some() || expiry.is_some();
-    let version = if has_any { FIRST_VERSION } else { 0 };
-    TableFeatures { version, local, global, stream, expiry, ..TableFeatures::default() }
-}
-
-/// The initial features of a restored table. Local indexes are part of its data and keep their ids; global indexes are
-/// backfilled.
-pub(crate) fn restored_features(wanted: TableFeatures, now_ms: u64) -> TableFeatures {
-    let TableFeatures { local, global, .. } = wanted;
-    let global: Vec<_> = global
-        .into_iter()
-        .map(|index| GlobalIndex { status: IndexStatus::Backfilling, ..first_index(index, now_ms) })
-        .collect();
-    let version = if local.is_empty() && global.is_empty() { 0 } else { FIRST_VERSION };
-    TableFeatures { version, local, global, ..TableFeatures::default() }
-}
-
-/// A new global index, without a hidden table yet.
-fn first_index(wanted: GlobalIndex, now_ms: u64) -> GlobalIndex {
-    GlobalIndex { table: TableId::default(), status: IndexStatus::Creating, made_ms: now_ms, ..wanted }
-}
-
-pub(crate) fn change_stream(
-    table: &mut TableRow,
-    change: &ArchivedStreamChange,
-    now_ms: u64,
-) -> Result<(), ControlError> {
-    let stream = &mut table.duties.stream;
-    match (change, stream.as_mut().filter(|stream| stream.is_on)) {
-        (ArchivedStreamChange::On(_), Some(_)) => {
-            invalid(format!("Table already has an enabled stream: TableName: {}", table.name))
-        }
-        (ArchivedStreamChange::On(view), None) => {
-            // The time is the stream's label, so it must differ from that of its predecessor.
-            let made_ms = now_ms.max(stream.map_or(0, |old| old.made_ms + 1));
-            // The stream starts with the row's next version.
-            *stream = Some(Stream { view: view.into(), since: 0, made_ms, is_on: true });
-            Ok(())
-        }
-        (ArchivedStreamChange::Off, Some(stream)) => {
-            stream.is_on = false;
-            Ok(())
-        }
-        (ArchivedStreamChange::Off, None) => {
-            invalid(format!("Table has no stream to disable: TableName: {}", table.name))
-        }
-    }
-}
-
-pub(crate) fn change_expiry(table: &mut TableRow, change: &ArchivedExpiryChange) -> Result<(), ControlError> {
-    let now = table.duties.expiry.as_ref().map(|expiry| expiry.attribute.as_str());
-    table.duties.expiry = match (change, now) {
-        (ArchivedExpiryChange::On(attribute), Some(now)) if attribute.as_str() == now => {
-            return invalid("TimeToLive is already enabled");
-        }
-        (ArchivedExpiryChange::On(_), Some(now)) => {
-            return invalid(format!(
-                "TimeToLive is active on a different AttributeName: current AttributeName is {now}"
-            ));
-        }
-        (ArchivedExpiryChange::On(attribute), None) => Some(Expiry { attribute: attribute.to_string() }),
-        (ArchivedExpiryChange::Off, Some(_)) => None,
-        (ArchivedExpiryChange::Off, None) => return invalid("TimeToLive is already disabled"),
-    };
-    Ok(())
-}
-
-/// Only one index is created or deleted at a time. An index may be deleted during its backfill.
-pub(crate) fn change_indexes(
-    table: &mut TableRow,
-    change: &ArchivedIndexChange,
-    now_ms: u64,
-) -> Result<(), ControlError> {
-    let is_in_flight = has_index_in_flight(table);
-    let indexes = &mut table.duties.global;
-    match change {
-        ArchivedIndexChange::Create(_) if is_in_flight => {
-            return Err(ControlError::IndexInProgress(table.name.clone()));
-        }
-        ArchivedIndexChange::Create(wanted) => {
-            let index = first_index(GlobalIndex::decode(wanted).map_err(malformed)?, now_ms);
-            if indexes.iter().any(|other| other.name == index.name) {
-                return invalid("Attempting to create an index which already exists");
-            }
-            indexes.push(index);
-        }
-        ArchivedIndexChange::Delete(name) => {
-            let name = name.as_str();
-            let Some(index) = indexes.iter_mut().find(|index| index.name == name) else {
-                return invalid(format!("Cannot delete an index that is not a GlobalSecondaryIndex: {name}"));
-            };
-            if is_in_flight && index.status != IndexStatus::Backfilling {
-                return Err(ControlError::IndexInProgress(table.name.clone()));
-            }
-            index.status = IndexStatus::Deleting;
-        }
-    }
-    Ok(())
 }

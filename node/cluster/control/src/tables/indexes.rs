@@ -13,11 +13,11 @@
 
 use crate::catalogue::Term;
 use crate::control::controller;
-use crate::groups::reconfiguration::waiting;
+use crate::drop_guard::DropGuard;
+use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{COMMAND_BACKOFF, COMMAND_BACKOFF_MAX, GROUPS_AT_ONCE, RETRY_PAUSE};
-use crate::tables::index_capacity::IndexCapacity;
-use crate::tables::new_table;
-use crate::{ControlError, DropGuard, StepError};
+use crate::table_spec::index_capacity::IndexCapacity;
+use crate::table_spec::new_table;
 use evenkeel_host::join::all;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus, Role, index_table};
 use evenkeel_model::catalogue::{FIRST_VERSION, PartitionRow, TableFeatures, TableRow, TableStatus};
@@ -41,7 +41,6 @@ enum Action {
     Replicate,
 }
 
-/// The backfill progress of an index.
 #[derive(Default)]
 struct BackfillProgress {
     /// The hidden table.
@@ -55,7 +54,7 @@ struct BackfillProgress {
 
 controller! {
     /// Creates, backfills and deletes global indexes.
-    struct IndexController { indexing: RefCell<BTreeSet<(Term, TableId)>> }
+    fn indexes() -> IndexController { indexing: RefCell<BTreeSet<(Term, TableId)>> }
 }
 
 impl IndexController<'_> {
@@ -290,16 +289,6 @@ impl IndexController<'_> {
     }
 }
 
-/// Whether a global index is being created, backfilled or deleted. Only a new table has several at once.
-pub(crate) fn has_index_in_flight(table: &TableRow) -> bool {
-    table.duties.global.iter().any(|index| index.status != IndexStatus::Active)
-}
-
-/// The base table name of a hidden table. Other names are unchanged.
-pub(crate) fn table_of(name: &str) -> &str {
-    name.split_once(':').map_or(name, |(table, _)| table)
-}
-
 /// The row of a new index's hidden table. Its items are keyed by the full index key, of which the schema holds only the
 /// first attributes.
 fn hidden_table(table: &TableRow, index: &GlobalIndex, capacity: &IndexCapacity) -> TableRow {
@@ -312,13 +301,13 @@ fn hidden_table(table: &TableRow, index: &GlobalIndex, capacity: &IndexCapacity)
     // The partitions of a vector index need its definition. The copy is active, so that no step is ever due for it.
     let definition = index.is_vector().then(|| GlobalIndex { status: IndexStatus::Active, ..index.clone() });
     let throughput = capacity.throughput_of(table, &index.name, None);
-    let duties = TableFeatures {
+    let features = TableFeatures {
         version: FIRST_VERSION,
         role: Role::Index,
         global: Vec::from_iter(definition),
         ..TableFeatures::default()
     };
-    let mut row = TableRow { duties, ..new_table(name, schema, throughput, index.made_ms) };
+    let mut row = TableRow { duties: features, ..new_table(name, schema, throughput, index.made_ms) };
     capacity.apply_settings(&index.name, &mut row, index.made_ms);
     row
 }

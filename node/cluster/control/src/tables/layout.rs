@@ -1,13 +1,13 @@
 //! Places new tables on the available nodes. A group that loses its majority during table creation cannot elect a
 //! leader to replace members, so the table is then placed again.
 
-use super::TableController;
 use crate::catalogue::Term;
+use crate::error::{ControlError, StepError};
 use crate::limits::GROUPS_AT_ONCE;
 use crate::members::CallError;
-use crate::placement::NodeView;
-use crate::tables::indexes::table_of;
-use crate::{ControlError, StepError, placement};
+use crate::placement::{self, NodeView};
+use crate::table_spec::table_of;
+use crate::tables::TableController;
 use evenkeel_host::Runtime;
 use evenkeel_host::join::at_most;
 use evenkeel_model::catalogue::features::Role;

@@ -1,9 +1,9 @@
 //! The transaction ledger: a hidden table, created on first use.
 
-use super::TableController;
-use crate::ControlError;
-use crate::tables::index_capacity::IndexCapacity;
-use crate::tables::new_table;
+use crate::error::ControlError;
+use crate::table_spec::index_capacity::IndexCapacity;
+use crate::table_spec::new_table;
+use crate::tables::TableController;
 use evenkeel_model::catalogue::features::{Expiry, LEDGER, Role, ledger};
 use evenkeel_model::catalogue::{FIRST_VERSION, TableFeatures, TableRow};
 use evenkeel_model::encode_item;
@@ -14,11 +14,12 @@ impl TableController<'_> {
     pub(crate) async fn make_ledger(self, max_wait: Duration) -> Result<Vec<u8>, ControlError> {
         self.await_feature_support(max_wait).await?;
         let expiry = Some(Expiry { attribute: ledger::GONE_AT.to_owned() });
-        let duties =
+        let features =
             TableFeatures { version: FIRST_VERSION, role: Role::Ledger, expiry, ..TableFeatures::default() };
         let row = new_table(LEDGER.to_owned(), ledger::schema(), None, self.control.now_ms());
-        let created =
-            self.add_table(TableRow { duties, ..row }, &IndexCapacity::default(), None, None, max_wait).await;
+        let created = self
+            .add_table(TableRow { duties: features, ..row }, &IndexCapacity::default(), None, None, max_wait)
+            .await;
         if !matches!(created, Err(ControlError::Exists(_) | ControlError::InUse { .. })) {
             return created;
         }

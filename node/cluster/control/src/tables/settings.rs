@@ -5,10 +5,10 @@
 //! Resending is idempotent.
 
 use super::TableController;
+use crate::background::Completion;
 use crate::catalogue::Term;
-use crate::groups::reconfiguration::waiting;
+use crate::error::{ControlError, StepError, waiting};
 use crate::limits::{GROUPS_AT_ONCE, TABLES_AT_ONCE};
-use crate::{Completion, ControlError, StepError};
 use evenkeel_host::join::{all, at_most};
 use evenkeel_model::catalogue::{
     PartitionRow, PartitionSettings, SettingsAckRow, TableRow, TableStatus, told_key,
@@ -52,17 +52,19 @@ impl TableController<'_> {
     }
 
     async fn propagate_all_settings(self, term: Term) -> Result<(), StepError> {
-        let told = self.catalogue.settings_acks().await?;
-        let mut told: BTreeMap<TableId, u64> = told.into_iter().map(|row| (row.table, row.version)).collect();
+        let acked_versions = self.catalogue.settings_acks().await?;
+        let mut acked_versions: BTreeMap<TableId, u64> =
+            acked_versions.into_iter().map(|row| (row.table, row.version)).collect();
         // In a single-replica cluster, a partition may have resumed without its last entries.
         let may_forget = self.catalogue.partition().redirect().members.places.len() == 1;
         let mut tables = self.catalogue.tables().await?;
         tables.retain(|table| {
-            let is_acked = told.remove(&table.id).is_some_and(|version| version >= table.version);
+            let is_acked = acked_versions.remove(&table.id).is_some_and(|version| version >= table.version);
             table.status == TableStatus::Active && (may_forget || !is_acked)
         });
         // What is left belongs to tables that are gone.
-        let forgotten = all(told.into_keys().map(|table| self.catalogue.delete(term, told_key(table)))).await;
+        let forgotten =
+            all(acked_versions.into_keys().map(|table| self.catalogue.delete(term, told_key(table)))).await;
         forgotten.into_iter().collect::<Result<(), ControlError>>()?;
         let sends = tables.iter().map(|table| self.propagate_settings(term, table.id, &table.name));
         let ended = at_most(TABLES_AT_ONCE, sends).await;
@@ -82,14 +84,14 @@ impl TableController<'_> {
     ) -> Result<(), StepError> {
         let is_open = |table: &TableRow| table.id == id && table.status == TableStatus::Active;
         let Some(table) = self.catalogue.table(name).await?.filter(is_open) else { return Ok(()) };
-        let told = self.send_to_groups(&table).await;
+        let sent = self.send_to_groups(&table).await;
         let _lock = self.catalogue.lock_table(name).await?;
         let now = self.catalogue.table(name).await?.filter(is_open);
         let Some(mut now) = now.filter(|now| now.version == table.version) else {
             // The table is being deleted, or a concurrent update sends the newer settings.
             return Ok(());
         };
-        told?;
+        sent?;
         if now.is_split != table.is_split {
             // The scan assumed consecutive ids and missed the new children.
             return Err(StepError::Waiting(format!("table {name} has been split for the first time")));

@@ -4,13 +4,13 @@
 //! is not dropped. Its partitions stop serving items, and one write then renames it to its remnant, which frees the name.
 //! The remnant is repaired like any table, and deleted when its last stream expires, or earlier to bound resources.
 
-use crate::background::BackgroundTask;
 use crate::catalogue::Term;
 use crate::catalogue::view::Subset;
-use crate::control::controller;
+use crate::control::{Control, controller};
+use crate::error::{ControlError, StepError};
 use crate::limits::RETRY_PAUSE;
 use crate::placement::{is_full, shard_count};
-use crate::{Control, ControlError, StepError};
+use crate::state::background_task::BackgroundTask;
 use evenkeel_host::Runtime;
 use evenkeel_model::catalogue::features::Stream;
 use evenkeel_model::catalogue::streams::{
@@ -73,7 +73,7 @@ impl Budget {
 
 controller! {
     /// Retires streams, and deletes them when they expire.
-    struct StreamController { expiry: BackgroundTask }
+    fn streams() -> StreamController { stream_expiry: BackgroundTask }
 }
 
 impl StreamController<'_> {
@@ -236,7 +236,7 @@ impl StreamController<'_> {
         let work = move |control: Rc<Control>| async move { control.streams().expire_all(term).await };
         self.control.background_task(
             term,
-            |control| control.streams().expiry,
+            |control| control.streams().stream_expiry,
             "deleting expired streams",
             work,
         );

@@ -63,7 +63,7 @@ impl Map {
                 if has_upper {
                     location.upper = location.upper.take().or_else(|| bounds.pop());
                 } else {
-                    bounds.extend(location.upper.take())
+                    bounds.extend(location.upper.take());
                 }
                 read_location(route, next, location);
                 for place in location.copies.iter().chain(&location.logs) {

@@ -1,7 +1,8 @@
 //! Builds copysets: keeps the triples in use that fit the quotas, then pairs of the others, and fills the gaps.
 
 use super::quotas::Quotas;
-use super::{Copyset, REPLICAS, Topology, scatter};
+use crate::limits::REPLICAS;
+use crate::placement::topology::{Copyset, Topology, scatter};
 use crate::slices::Slices;
 use evenkeel_model::{NodeId, ShardAddr};
 use std::collections::HashMap;

@@ -1,6 +1,7 @@
 //! Divides the positions in copysets among zones, nodes and cores, in proportion to their size.
 
-use super::{REPLICAS, Topology};
+use crate::limits::REPLICAS;
+use crate::placement::topology::Topology;
 use evenkeel_model::{NodeId, ShardAddr, ShardId};
 use std::collections::HashMap;
 
@@ -10,7 +11,6 @@ const COPYSETS_PER_CORE: usize = 2;
 /// The positions that are still free. What does not divide evenly goes to the cores that claim it first, so that
 /// rounding changes no copyset in use.
 pub(super) struct Quotas {
-    /// The number of copysets.
     pub copysets: usize,
     pub zones: Vec<ZoneQuota>,
     nodes: HashMap<NodeId, NodeQuota>,

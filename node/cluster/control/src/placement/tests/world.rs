@@ -50,7 +50,6 @@ impl World {
         id
     }
 
-    /// Sets the shard count of every node.
     pub(super) fn set_shards(&mut self, count: usize) {
         self.view.nodes.iter_mut().for_each(|node| node.shards = vec![ShardLoad::default(); count]);
     }
@@ -180,7 +179,6 @@ impl World {
         }
     }
 
-    /// The next plan.
     pub(super) fn plan(&mut self) -> Plan {
         self.elect();
         self.report();
@@ -222,11 +220,12 @@ impl World {
                 for (lost, to) in relocation.moves() {
                     let group = self.view.groups.iter().find(|group| group.id == partition).unwrap();
                     let interim = group.descriptors.iter().find(|other| other.member != lost).unwrap().member;
-                    self.execute(&if group.leader == Some(lost) {
+                    let step = if group.leader == Some(lost) {
                         Step::MoveLeader { partition, lost, to, interim }
                     } else {
                         Step::Replace { partition, lost, to, kind: MemberKind::Storage }
-                    });
+                    };
+                    self.execute(&step);
                 }
                 return;
             }

@@ -2,15 +2,18 @@
 //!
 //! Their futures are boxed. The body of a public `async fn` would be compiled again in every crate that awaits it.
 
-use crate::host::BoxFuture;
-use crate::{Control, ControlError, Overview};
+use crate::control::Control;
+use crate::error::ControlError;
+use crate::health::census::Overview;
+use crate::host::{BoxFuture, Fallible};
+use evenkeel_audit::{Event, Head, Trail};
 use evenkeel_model::catalogue::global::GlobalTableRow;
 use evenkeel_model::{NodeId, ShardAddr, Timestamp};
 use evenkeel_wire::message::{
     ArchivedChangeSecurity, ArchivedChangeUser, ArchivedRegisterNode, ArchivedResealSecret, ArchivedSetUser,
-    ChangeReplicas, ClusterHealth, ClusterState, HealthReport, HealthReportAck, NodeChange, Recovery,
-    RecoveryChange, ReplicaCall, ReplicaReply, Restoring, SecurityChanged, ShardReport, ShardReportAck,
-    ShardWishes, TableRestorePoint,
+    AuditPage, ChangeReplicas, ClusterHealth, ClusterState, HealthReport, HealthReportAck, NodeChange,
+    Recovery, RecoveryChange, ReplicaCall, ReplicaReply, Restoring, SecurityChanged, ShardReport,
+    ShardReportAck, ShardWishes, TableRestorePoint,
 };
 use evenkeel_wire::table_command::TableCommand;
 use std::rc::Rc;
@@ -182,5 +185,31 @@ impl Control {
     /// This member does not lead the catalogue, or cannot read it.
     pub async fn global_tables(&self) -> Result<Vec<GlobalTableRow>, ControlError> {
         self.catalogue.global_tables().await
+    }
+
+    /// Runs a request, and stores `event` atomically with its first change to the catalogue. Returns the event if it
+    /// made none.
+    pub async fn audited<T>(&self, event: Event, request: impl Future<Output = T>) -> (T, Option<Event>) {
+        self.catalogue.audited(event, request).await
+    }
+
+    /// Stores a batch of events; durable on return.
+    pub fn append_audit(&self, events: Vec<Event>) -> Fallible<'_, (), ControlError> {
+        Box::pin(self.catalogue.append_audit(events))
+    }
+
+    /// The state of a trail.
+    pub fn audit_head(&self, trail: Trail) -> Fallible<'_, Head, ControlError> {
+        Box::pin(self.catalogue.head(trail))
+    }
+
+    /// Consecutive events, from the first row that has one after this number.
+    pub fn audit_events(&self, trail: Trail, after: u64) -> Fallible<'_, AuditPage, ControlError> {
+        Box::pin(self.catalogue.audit_events(trail, after))
+    }
+
+    /// Records that a trail is archived up to this event.
+    pub fn set_audit_archived(&self, trail: Trail, last: u64) -> Fallible<'_, (), ControlError> {
+        Box::pin(self.catalogue.set_audit_archived(trail, last))
     }
 }

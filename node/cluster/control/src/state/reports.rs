@@ -9,9 +9,11 @@
 
 use crate::catalogue::Term;
 use crate::limits::{APPLICANTS_MAX, NODE_DOWN_AFTER, NODE_SUSPECT_AFTER};
+use crate::nodes::address_of;
+use crate::placement::NodeView;
 use evenkeel_model::catalogue::{NodeRow, PartitionRow};
 use evenkeel_model::{MemberId, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr, ShardId};
-use evenkeel_wire::message::{ClusterMap, GroupReport, MapNode, NodeAddress, ShardLoad, ShardReport};
+use evenkeel_wire::message::{ClusterMap, GroupReport, MapNode, ShardLoad, ShardReport};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,7 +24,6 @@ use std::rc::Rc;
 pub struct KnownNode {
     /// Its row, whose state does not reflect brief outages.
     pub row: NodeRow,
-    /// Its current state.
     pub status: NodeStatus,
     /// Time since its last heartbeat.
     pub silent_ns: u64,
@@ -34,6 +35,15 @@ impl KnownNode {
     /// Whether it was shut down while draining. Such a node is never recorded as down.
     pub fn is_shut_down(&self) -> bool {
         self.status == NodeStatus::Draining && self.silent_ns >= NODE_DOWN_AFTER.as_nanos() as u64
+    }
+}
+
+impl From<KnownNode> for NodeView {
+    fn from(known: KnownNode) -> NodeView {
+        // A node shut down before its drain finished gets no grace period.
+        let status = if known.is_shut_down() { NodeStatus::Gone } else { known.status };
+        let KnownNode { row, shards, .. } = known;
+        NodeView { id: row.id, zone: row.zone, shards, status, since_ms: row.since_ms }
     }
 }
 
@@ -67,12 +77,6 @@ struct LastReport {
     load: ShardLoad,
 }
 
-/// The address in a node's row.
-pub(crate) fn address_of(row: &NodeRow) -> NodeAddress {
-    let NodeRow { id, port_base, shards, .. } = *row;
-    NodeAddress { id, zone: row.zone.clone(), host: row.host.clone(), port_base, shards }
-}
-
 /// Whether a partition's row lists the members of its group, in whatever order.
 pub(crate) fn lists(row: &PartitionRow, descriptors: &[ReplicaDescriptor]) -> bool {
     row.replicas.len() == descriptors.len()
@@ -86,7 +90,6 @@ impl Reports {
         state.nodes.values().map(|row| state.known(row, now_ns)).collect()
     }
 
-    /// A registered node.
     pub fn node(&self, id: NodeId, now_ns: u64) -> Option<KnownNode> {
         let state = self.0.borrow();
         state.nodes.get(&id).map(|row| state.known(row, now_ns))
@@ -112,7 +115,7 @@ impl Reports {
     }
 
     /// Records the status line of an empty node that must wait, or that it has got its id.
-    pub(super) fn record_applicant(&self, name: &str, line: Option<String>, now_ns: u64) {
+    pub(crate) fn record_applicant(&self, name: &str, line: Option<String>, now_ns: u64) {
         let applicants = &mut self.0.borrow_mut().applicants;
         applicants.retain(|known, (until_ns, _)| known != name && now_ns < *until_ns);
         if let Some(line) = line.filter(|_| applicants.len() < APPLICANTS_MAX) {
@@ -139,17 +142,17 @@ impl Reports {
     }
 
     /// Whether these reports belong to this term.
-    pub(super) fn is_for_term(&self, term: Term) -> bool {
+    pub(crate) fn is_for_term(&self, term: Term) -> bool {
         self.0.borrow().term == Some(term)
     }
 
     /// A node's row was written.
-    pub(super) fn record_node(&self, row: NodeRow) {
+    pub(crate) fn record_node(&self, row: NodeRow) {
         self.0.borrow_mut().record(row);
     }
 
     /// Restarts a node's timeout. Its new shards would otherwise count as unreachable since the term began.
-    pub(super) fn record_new_shards(&self, id: NodeId, now_ns: u64) {
+    pub(crate) fn record_new_shards(&self, id: NodeId, now_ns: u64) {
         self.0.borrow_mut().grown_ns.insert(id, now_ns);
     }
 
@@ -175,9 +178,9 @@ impl Reports {
     pub(crate) fn record_group(&self, group: &GroupReport, is_listed: bool) {
         let changed = &mut self.0.borrow_mut().changed;
         if is_listed {
-            drop(changed.remove(&group.partition))
+            changed.remove(&group.partition);
         } else {
-            drop(changed.insert(group.partition, group.clone()))
+            changed.insert(group.partition, group.clone());
         }
     }
 
@@ -200,7 +203,7 @@ impl Reports {
     }
 
     /// The state in a node's row.
-    pub(super) fn recorded_state(&self, id: NodeId) -> Option<NodeStatus> {
+    pub(crate) fn recorded_state(&self, id: NodeId) -> Option<NodeStatus> {
         self.0.borrow().nodes.get(&id).map(|row| row.life)
     }
 
@@ -216,12 +219,12 @@ impl Reports {
     }
 
     /// Restarts the heartbeat timeouts after this process has stalled, which says nothing about other nodes.
-    pub(super) fn reset_timeouts(&self, now_ns: u64) {
+    pub(crate) fn reset_timeouts(&self, now_ns: u64) {
         self.0.borrow_mut().since_ns = now_ns;
     }
 
     /// A node's new state, if its row must be updated.
-    pub(super) fn next_node_state(&self, id: NodeId, now_ns: u64) -> Option<NodeStatus> {
+    pub(crate) fn next_node_state(&self, id: NodeId, now_ns: u64) -> Option<NodeStatus> {
         let state = self.0.borrow();
         state.nodes.get(&id).and_then(|row| state.next_node_state(row, now_ns))
     }
@@ -246,7 +249,7 @@ impl Reports {
     }
 
     /// The members on which no shard sends heartbeats.
-    pub(super) fn dead_nodes(&self, now_ns: u64) -> Vec<NodeId> {
+    pub(crate) fn dead_nodes(&self, now_ns: u64) -> Vec<NodeId> {
         let state = self.0.borrow();
         let is_dead = |row: &&NodeRow| {
             let reports = places(row.id, row.shards).filter_map(|place| state.shards.get(&place));
@@ -264,7 +267,7 @@ impl Reports {
     }
 
     /// Rebuilds the cluster map if it has changed.
-    pub(super) fn rebuild_map(&self, catalogue: Vec<ShardAddr>, now_ns: u64) {
+    pub(crate) fn rebuild_map(&self, catalogue: Vec<ShardAddr>, now_ns: u64) {
         let mut state = self.0.borrow_mut();
         let node = |row: &NodeRow| MapNode {
             address: address_of(row),
@@ -503,5 +506,27 @@ mod tests {
         assert_eq!((one.map(), one.map().nodes.len()), (other.map(), 1));
         one.rebuild_map(catalogue, 2 * SECOND);
         assert_ne!(one.map().version, other.map().version, "node 1 is suspect");
+    }
+
+    #[test]
+    fn a_node_that_is_switched_off_before_it_is_empty_is_not_waited_for() {
+        let row = NodeRow {
+            id: NodeId(3),
+            zone: "a".to_owned(),
+            host: "127.0.0.1".to_owned(),
+            port_base: 7000,
+            shards: 1,
+            store: 1,
+            replaces: None,
+            life: NodeStatus::Draining,
+            since_ms: 5,
+        };
+        let shards = vec![ShardLoad::default()];
+        for (seconds, status) in [(9, NodeStatus::Draining), (10, NodeStatus::Gone)] {
+            let silent_ns = seconds * 1_000_000_000;
+            let known = KnownNode { row: row.clone(), status: row.life, silent_ns, shards: shards.clone() };
+            let view = NodeView::from(known);
+            assert_eq!((view.id, view.status, view.since_ms), (NodeId(3), status, 5));
+        }
     }
 }

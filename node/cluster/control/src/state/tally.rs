@@ -1,6 +1,6 @@
 //! Replica counts that are updated one partition at a time.
 
-use super::HealthReports;
+use super::health_reports::HealthReports;
 use crate::limits::{ENDANGERED_MAX, GROUPS_URGENT_MAX};
 use evenkeel_model::catalogue::{PartitionRow, TableStatus};
 use evenkeel_model::{MemberKind, NodeId, NodeStatus, PartitionId, ReplicaDescriptor, ShardAddr};
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a partition's counts depend on, besides its row and the health reports.
 #[derive(Default)]
-pub(super) struct Inputs {
+pub(crate) struct Inputs {
     /// The replica count of a new partition.
     pub wanted: usize,
     pub nodes: BTreeMap<NodeId, NodeStatus>,
@@ -20,7 +20,7 @@ pub(super) struct Inputs {
 
 /// One partition's part in the counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     in_sync: u8,
     voters: u8,
     missing: u8,
@@ -40,7 +40,6 @@ struct MemberTally {
 /// The replica counts of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicasOnNode {
-    /// All replicas.
     pub all: u64,
     /// Those that are their partition's last storage replica.
     pub last: u64,
@@ -50,7 +49,7 @@ pub(crate) struct ReplicasOnNode {
 
 /// Sums over partitions.
 #[derive(Clone, Default)]
-pub(super) struct Totals {
+pub(crate) struct Totals {
     /// The number of partitions with 0, 1, 2 and 3 in-sync storage replicas on running nodes.
     pub partitions: [u64; 4],
     /// The number of partitions with a log replica.
@@ -62,7 +61,7 @@ pub(super) struct Totals {
 
 /// The tallies of all partitions, their sums, and the worst cases in order.
 #[derive(Default)]
-pub(super) struct Tallies {
+pub(crate) struct Tallies {
     pub totals: Totals,
     tallies: BTreeMap<PartitionId, Tally>,
     /// Partitions that miss a replica, by their in-sync replicas and voters.

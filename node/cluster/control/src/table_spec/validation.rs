@@ -2,9 +2,7 @@
 
 pub(crate) mod features;
 
-pub(crate) use features::check_features;
-
-use crate::ControlError;
+use crate::error::ControlError;
 use evenkeel_model::catalogue::Throughput;
 use evenkeel_model::catalogue::stretched::{REGION_COUNT, is_internal_tag};
 use evenkeel_model::limits::{

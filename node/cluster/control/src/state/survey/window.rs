@@ -8,7 +8,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 /// The last group selected from each subset.
 #[derive(Default)]
-pub(super) struct Window(BTreeMap<Subset, PartitionId>);
+pub(crate) struct Window(BTreeMap<Subset, PartitionId>);
 
 impl Window {
     /// Adds about `count` groups to `selected`, in equal parts from each subset. Each subset rotates, so blocked groups

@@ -2,7 +2,7 @@
 //! invalid requests from native clients.
 
 use super::is_name;
-use crate::ControlError;
+use crate::error::ControlError;
 use evenkeel_model::catalogue::features::{GlobalIndex, IndexStatus};
 use evenkeel_model::catalogue::{TableFeatures, TableRow};
 use evenkeel_model::index::{IndexKey, Projection};
@@ -139,7 +139,7 @@ fn expiry_fault(features: &TableFeatures) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tables::new_table;
+    use crate::table_spec::new_table;
     use evenkeel_model::catalogue::features::{Expiry, LocalIndex};
     use evenkeel_model::vector::{Distance, VectorIndex};
     use evenkeel_model::{KeySchema, TableId};
@@ -164,10 +164,10 @@ mod tests {
     }
 
     /// The error for a table keyed by `customer` and `at`, or by `customer` alone.
-    fn fault(has_sort: bool, duties: TableFeatures) -> String {
+    fn fault(has_sort: bool, features: TableFeatures) -> String {
         let sort = has_sort.then(|| key("at", KeyType::N));
         let schema = KeySchema { partition: key("customer", KeyType::S), sort };
-        let table = TableRow { duties, ..new_table("orders".to_owned(), schema, None, 0) };
+        let table = TableRow { duties: features, ..new_table("orders".to_owned(), schema, None, 0) };
         check_features(&table).err().map(|error| error.to_string()).unwrap_or_default()
     }
 

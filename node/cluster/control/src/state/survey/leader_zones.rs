@@ -18,7 +18,7 @@ const RESET_AFTER: Duration = Duration::from_secs(600);
 
 /// The backoff of each replica in a leader zone that does not lead, or recently did not.
 #[derive(Default)]
-pub(super) struct ReturnDelays(BTreeMap<(PartitionId, ShardAddr), Backoff>);
+pub(crate) struct ReturnDelays(BTreeMap<(PartitionId, ShardAddr), Backoff>);
 
 struct Backoff {
     delay: Duration,
@@ -30,12 +30,12 @@ struct Backoff {
 
 impl ReturnDelays {
     /// The groups whose delay is running. It restarts for a group that a plan omits.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = PartitionId> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = PartitionId> {
         self.0.iter().filter(|(_, backoff)| backoff.due.is_some()).map(|(&(id, _), _)| id)
     }
 
     /// Sets [`GroupView::is_return_delayed`]. `now` is monotonic.
-    pub(super) async fn apply(
+    pub(crate) async fn apply(
         &mut self,
         groups: &mut [GroupView],
         nodes: &[NodeView],

@@ -1,7 +1,7 @@
 //! The capacity settings that a request gives to global indexes. They are stored in the indexes' hidden tables.
 
 use super::validation::throughput;
-use crate::ControlError;
+use crate::error::ControlError;
 use evenkeel_model::catalogue::{Rates, SettingsChange, TableRow, Throughput};
 use evenkeel_wire::table_command::TableCommand;
 use std::collections::BTreeMap;
