@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Calls `evenkeel certs` in a directory.
 fn certs(directory: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_evenkeel"));
     command.arg("certs").args(arguments).current_dir(directory).output().expect("the binary starts")

@@ -16,7 +16,6 @@ const FILES: [(&str, &[Section]); 5] = [
     ("client.toml", evenkeel_local::CLIENT_KEYS),
 ];
 
-/// The tables of a file.
 fn tables(sections: &[Section]) -> String {
     let mut text = String::new();
     for section in sections {

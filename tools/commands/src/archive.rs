@@ -10,22 +10,19 @@ mod location;
 mod reencrypt;
 mod verify;
 
-use crate::output::{Output, PrintError};
+use crate::error::{CommandError, Context, SETUP};
+use crate::output::Output;
+use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
+use evenkeel_archive::Group;
 use evenkeel_archive::names::{Folder, SnapshotName};
-use evenkeel_archive::{Group, RebuildError};
-use evenkeel_host::ObjectError;
-use evenkeel_model::catalogue::RowError;
 pub use evenkeel_model::text::date as moment;
-use evenkeel_objects::StoreError;
-use std::path::PathBuf;
 
 pub use backups::{StoredBackup, list_all};
 pub use catalogue::Catalogue;
 pub use location::{Archive, LocationArguments, RetryingStore, open_store, optional_section_of, section_of};
 pub use moment::{exact as exact_moment, parse as parse_moment, shown as shown_moment};
 
-/// Arguments of `evenkeel archive`.
 #[derive(Args, Clone, Debug)]
 pub struct ArchiveArguments {
     #[command(subcommand)]
@@ -60,7 +57,6 @@ enum ArchiveCommand {
     Reencrypt(LocationArguments),
 }
 
-/// What is looked at.
 #[derive(Args, Clone, Debug)]
 struct ReadArguments {
     /// Only this table.
@@ -73,60 +69,6 @@ struct ReadArguments {
     output: Output,
 }
 
-/// Why an archive cannot be read, or what is wrong with it.
-#[derive(Debug, thiserror::Error)]
-pub enum ArchiveError {
-    /// The configuration file gives no usable archive location.
-    #[error("{}: {reason}; pass a node's configuration file with --config, or use --url", path.display())]
-    Config {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The store has no archive.
-    #[error("there is no archive at {0}")]
-    Empty(String),
-    /// The store has archives of several clusters.
-    #[error("{url} holds archives of several clusters; select one with --from: {ids}")]
-    Several {
-        /// The store's URL.
-        url: String,
-        /// The ids of the clusters.
-        ids: String,
-    },
-    /// It has no table of this name.
-    #[error("the archive has no table {0}")]
-    NoTable(String),
-    /// The object store cannot be used.
-    #[error(transparent)]
-    Open(#[from] StoreError),
-    /// The root key cannot be used.
-    #[error(transparent)]
-    RootKey(#[from] evenkeel_keys::KeyError),
-    /// Something cannot be rebuilt.
-    #[error(transparent)]
-    Read(#[from] RebuildError),
-    /// The archived catalogue is unreadable.
-    #[error("the archive cannot be read by this version of Evenkeel: {0}")]
-    Row(#[from] RowError),
-    /// Verification found problems.
-    #[error("{0} problems found in the archive")]
-    Faults(usize),
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-impl From<ObjectError> for ArchiveError {
-    fn from(error: ObjectError) -> ArchiveError {
-        RebuildError::from(error).into()
-    }
-}
-
 /// A partition's snapshots, excluding those that a repair replaced.
 fn snapshots_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
     let bases = folder.bases();
@@ -134,9 +76,8 @@ fn snapshots_of(folder: Folder, group: &Group) -> Vec<SnapshotName> {
     names.filter(|name| name.starts_with(&bases)).filter_map(SnapshotName::parse).collect()
 }
 
-/// Runs the command.
-pub fn run(arguments: &ArchiveArguments) -> Result<(), ArchiveError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+pub fn run(arguments: &ArchiveArguments) -> Result<(), CommandError> {
+    let runtime = waiting_runtime().context(SETUP)?;
     runtime.block_on(async {
         match &arguments.command {
             ArchiveCommand::Backups(look) => backups::run(look).await,

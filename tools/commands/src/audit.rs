@@ -4,9 +4,9 @@ mod show;
 mod source;
 mod verify;
 
-use crate::archive::ArchiveError;
-use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, eprint, print, print_json, size};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
+use crate::output::{Output, columns, eprint, print, print_json, size};
 use clap::{Args, Subcommand};
 use evenkeel_audit::{Event, Identity, KEYS_SUFFIX, SELECTION_PREFIX, Source, Trail};
 use evenkeel_authentication::Session;
@@ -15,7 +15,6 @@ use evenkeel_process::system::now_ms;
 use serde_json::{Map, json};
 use source::{SourceArguments, head};
 
-/// Arguments of `evenkeel audit`.
 #[derive(Args)]
 pub struct AuditArguments {
     #[command(subcommand)]
@@ -55,31 +54,7 @@ enum AuditCommand {
     },
 }
 
-/// Why the audit log cannot be read, or what is wrong with it.
-#[derive(Debug, thiserror::Error)]
-pub enum AuditError {
-    /// The cluster cannot be used.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The cluster rejected a request or did not respond.
-    #[error(transparent)]
-    Request(#[from] evenkeel_client::Error),
-    /// The archive cannot be read.
-    #[error(transparent)]
-    Archive(#[from] ArchiveError),
-    /// Verification found problems.
-    #[error("{0} problems found in the audit log")]
-    Problems(usize),
-    /// Some lines were not printed.
-    #[error("{0} damaged events were skipped; run `evenkeel audit verify`")]
-    Damaged(usize),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// Runs the command.
-pub fn run(arguments: &AuditArguments) -> Result<(), AuditError> {
+pub fn run(arguments: &AuditArguments) -> Result<(), CommandError> {
     match &arguments.command {
         AuditCommand::Show(show) => show.source.open(async |source| show::run(source, show).await),
         AuditCommand::Verify(arguments) => {
@@ -108,7 +83,7 @@ pub async fn record_session(client: &Client, session: &Session) {
     }
 }
 
-fn select(cluster: &ClusterArguments, table: &str, events: Option<&str>) -> Result<(), ClusterError> {
+fn select(cluster: &ClusterArguments, table: &str, events: Option<&str>) -> Result<(), CommandError> {
     cluster.ask(async |client| {
         // The setting outlives its table. Otherwise the table must exist, which catches typos.
         let is_set = client.security_rows().await?.get(&format!("{SELECTION_PREFIX}{table}")).is_some();
@@ -122,7 +97,7 @@ fn select(cluster: &ClusterArguments, table: &str, events: Option<&str>) -> Resu
     })
 }
 
-async fn status(client: &Client, output: Output) -> Result<(), ClusterError> {
+async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
     let (mut rows, mut trails, mut has_archive) = (Vec::new(), Vec::new(), false);
     for trail in Trail::ALL {
         let state;

@@ -1,7 +1,8 @@
 //! `evenkeel availability`: client-observed availability, and the incidents that reduced it.
 
-use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, print, print_json, span};
+use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
+use crate::output::{Output, columns, print, print_json, span};
 use clap::Args;
 use evenkeel_availability::{
     DAY_S, EventRow, FailedWindow, History, Line, READS, RETENTION_DAYS, ReporterKind, Subject, Summary,
@@ -18,7 +19,6 @@ const REPORT_DELAY_S: u64 = 60;
 /// Maximum events kept. Only those during degraded windows are shown.
 const EVENTS_MAX: usize = 10_000;
 
-/// Arguments of `evenkeel availability`.
 #[derive(Args, Clone, Debug)]
 pub struct AvailabilityArguments {
     /// Period to report, such as 12h or 7d. The cluster keeps 36 days.
@@ -32,46 +32,20 @@ pub struct AvailabilityArguments {
     cluster: ClusterArguments,
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum AvailabilityError {
-    /// A request to the cluster failed.
-    #[error(transparent)]
-    Cluster(ClusterError),
-    /// The availability table does not exist.
-    #[error("availability is not being recorded: run `evenkeel canary` (docs/observing.md)")]
-    NotRecorded,
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-impl From<ClusterError> for AvailabilityError {
-    fn from(error: ClusterError) -> AvailabilityError {
-        match error {
-            ClusterError::Cluster(Error::TableNotFound { .. }) => AvailabilityError::NotRecorded,
-            error => AvailabilityError::Cluster(error),
-        }
-    }
-}
-
-/// The availability report.
 struct Report {
     /// In seconds since 1970.
     time_s: Range<u64>,
-    /// The table filter, if any.
     table: Option<String>,
     summary: Summary,
     events: Vec<EventRow>,
 }
 
-/// Runs the command.
-pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
+pub fn run(arguments: &AvailabilityArguments) -> Result<(), CommandError> {
     let AvailabilityArguments { since, table, cluster } = arguments;
     let Range { start: from_s, end: until_s } = period_of(*since, now_s());
     let (mut history, mut events) = (History::new(from_s, until_s), Vec::new());
     let first_day = from_s / DAY_S;
-    cluster.ask(async |client| {
+    let read = cluster.ask(async |client| {
         // A node may have been down for days.
         let earlier = client.events_of(first_day.saturating_sub(RETENTION_DAYS)..first_day).await?;
         events.extend(earlier.into_iter().filter(|event| event.reaches(from_s)));
@@ -89,6 +63,12 @@ pub fn run(arguments: &AvailabilityArguments) -> Result<(), AvailabilityError> {
             client.told_of(day, take).await?;
         }
         Ok(())
+    });
+    read.map_err(|error| match error.downcast_ref() {
+        Some(Error::TableNotFound { .. }) => {
+            failure!("availability is not being recorded: run `evenkeel canary` (docs/observing.md)")
+        }
+        _ => error,
     })?;
     let mut summary = history.end();
     if let Some(table) = table {

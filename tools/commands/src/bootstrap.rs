@@ -1,18 +1,17 @@
 //! `evenkeel bootstrap`: forms a cluster from nodes without configured ids, and waits until they are up.
 
 use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client::{ClientFile, TlsFiles};
 use evenkeel_model::NodeStatus;
 use evenkeel_process::{Reminder, TlsSection};
 use serde_json::json;
-use std::error::Error;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Arguments of `evenkeel bootstrap`.
 #[derive(Args)]
 pub struct BootstrapArguments {
     /// Number of nodes to wait for. Three or more need three zones; fewer keep one replica.
@@ -28,8 +27,7 @@ pub struct BootstrapArguments {
     cluster: ClusterArguments,
 }
 
-/// Runs the command.
-pub fn run(arguments: &BootstrapArguments) -> Result<(), Box<dyn Error>> {
+pub fn run(arguments: &BootstrapArguments) -> Result<(), CommandError> {
     let BootstrapArguments { nodes, wait, no_form, cluster } = arguments;
     let (began, file, wanted) = (Instant::now(), ClientFile::read(cluster.file())?, usize::from(*nodes));
     let id = cluster.id()?.ok_or_else(|| {

@@ -23,7 +23,6 @@ pub fn version() -> &'static str {
     &VERSION
 }
 
-/// The commit hash, if known.
 pub fn commit() -> Option<&'static str> {
     COMMIT?.split_whitespace().next()
 }

@@ -1,6 +1,7 @@
 //! `evenkeel canary`: runs a canary from its configuration file.
 
-use crate::server::{self, Cluster, Server, ServerInfo, ServingError};
+use crate::error::CommandError;
+use crate::server::{self, Cluster, Server, ServerInfo};
 use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_driver::Requirements;
@@ -10,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// Arguments of `evenkeel canary`.
 #[derive(Args)]
 pub struct CanaryArguments {
     /// The canary's configuration (TOML); `evenkeel init` writes it.
@@ -21,8 +21,7 @@ pub struct CanaryArguments {
     attached: bool,
 }
 
-/// Runs the canary.
-pub fn run(arguments: &CanaryArguments) -> Result<(), ServingError> {
+pub fn run(arguments: &CanaryArguments) -> Result<(), CommandError> {
     server::run::<CanaryHandle>(&arguments.config, arguments.attached)
 }
 

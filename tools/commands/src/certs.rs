@@ -4,10 +4,11 @@
 
 mod clients;
 
-use crate::output::{Output, PrintError, columns, eprint, print, print_json, span};
-use crate::secrets::{self, SecretsError};
+use crate::error::CommandError;
+use crate::output::{Output, columns, eprint, print, print_json, span};
+use crate::secrets;
 use clap::{Args, Subcommand};
-use evenkeel_local::bundles::{self, BundleError, Bundles};
+use evenkeel_local::bundles::{self, Bundles};
 use evenkeel_local::ca::{CA_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::certificates::IdentityFiles;
 use evenkeel_model::NodeId;
@@ -19,7 +20,6 @@ use std::path::{Path, PathBuf};
 const DAYS_MAX: i64 = 36_500;
 const DAY_S: i64 = 86_400;
 
-/// Arguments of `evenkeel certs`.
 #[derive(Args, Clone, Debug)]
 pub struct CertsArguments {
     #[command(subcommand)]
@@ -128,25 +128,7 @@ struct CertificateOptions {
     days: u32,
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum CertsError {
-    /// A certificate cannot be made, renewed or read.
-    #[error(transparent)]
-    Bundle(#[from] BundleError),
-    /// A certificate or the CA was not retired.
-    #[error(transparent)]
-    Retire(#[from] SecretsError),
-    /// The cluster would not limit a certificate to its user.
-    #[error("{0}")]
-    NotUpgraded(String),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// Runs the command.
-pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
+pub fn run(arguments: &CertsArguments) -> Result<(), CommandError> {
     let directory = arguments.directory.as_path();
     match &arguments.command {
         CertsCommand::Init { days } => {
@@ -180,7 +162,7 @@ pub fn run(arguments: &CertsArguments) -> Result<(), CertsError> {
     }
 }
 
-fn add_router(bundles: &Bundles, wanted: &CertificateOptions, hosts: &[String]) -> Result<(), CertsError> {
+fn add_router(bundles: &Bundles, wanted: &CertificateOptions, hosts: &[String]) -> Result<(), CommandError> {
     const NAME: &str = "router";
     let machine = wanted.machine.as_deref().unwrap_or(NAME);
     // A router that has its certificate already may get one for HTTPS later.
@@ -196,7 +178,7 @@ fn add(
     wanted: &CertificateOptions,
     name: &str,
     owners: &[Owner],
-) -> Result<(), CertsError> {
+) -> Result<(), CommandError> {
     let machine = wanted.machine.as_deref().unwrap_or(name);
     for owner in owners {
         let IdentityFiles { certificate, key, .. } =
@@ -224,7 +206,7 @@ fn warn_of_expiry(bundles: &Bundles, days: u32) {
     }
 }
 
-fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsError> {
+fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CommandError> {
     let bundles = Bundles::open(directory)?;
     let machines = if machines.is_empty() { bundles.machines()? } else { machines.to_vec() };
     for machine in &machines {
@@ -240,7 +222,7 @@ fn renew(directory: &Path, machines: &[String], days: u32) -> Result<(), CertsEr
     Ok(())
 }
 
-fn show(paths: &[PathBuf], output: Output) -> Result<(), CertsError> {
+fn show(paths: &[PathBuf], output: Output) -> Result<(), CommandError> {
     let mut found = Vec::new();
     for path in paths {
         found.extend(bundles::find(path)?);

@@ -1,9 +1,11 @@
 //! The `--cluster` argument.
 
-use crate::output::{Output, PrintError};
+use crate::error::{CommandError, Context, SETUP};
+use crate::output::Output;
+use crate::signals::waiting_runtime;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use evenkeel_client::{Client, ClientConfig, ClientFileError};
+use evenkeel_client::{Client, ClientConfig};
 use evenkeel_model::ClusterId;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -29,33 +31,14 @@ pub struct ClusterArguments {
     pub output: Output,
 }
 
-/// Why a request to a cluster failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ClusterError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The cluster rejected the request or did not respond.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
 /// A command's requests. Erased, so that the code around them is compiled once.
-type Work<'a> = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = Result<(), ClusterError>> + 'a>> + 'a>;
+type Work<'a> = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = Result<(), CommandError>> + 'a>> + 'a>;
 
 impl ClusterArguments {
-    /// The cluster of this client configuration.
     pub fn new(cluster: PathBuf, output: Output) -> ClusterArguments {
         ClusterArguments { cluster, output }
     }
 
-    /// The client configuration.
     pub fn file(&self) -> &Path {
         &self.cluster
     }
@@ -64,20 +47,20 @@ impl ClusterArguments {
     ///
     /// # Errors
     /// The configuration cannot be used.
-    pub fn id(&self) -> Result<Option<ClusterId>, ClusterError> {
+    pub fn id(&self) -> Result<Option<ClusterId>, CommandError> {
         Ok(ClientConfig::from_file(&self.cluster)?.cluster)
     }
 
     /// Runs a closure with a connected client.
     pub fn ask(
         &self,
-        question: impl AsyncFnOnce(&Client) -> Result<(), ClusterError>,
-    ) -> Result<(), ClusterError> {
+        question: impl AsyncFnOnce(&Client) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         self.connect_and_run(Box::new(|client| Box::pin(async move { question(&client).await })))
     }
 
-    fn connect_and_run(&self, work: Work<'_>) -> Result<(), ClusterError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    fn connect_and_run(&self, work: Work<'_>) -> Result<(), CommandError> {
+        let runtime = waiting_runtime().context(SETUP)?;
         let config = ClientConfig::from_file(&self.cluster)?.for_operator();
         runtime.block_on(async {
             let client = Client::connect(config).await?;

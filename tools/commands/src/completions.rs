@@ -5,7 +5,6 @@ use crate::output::{PrintError, print};
 use clap::{Args, CommandFactory};
 use clap_complete::{Shell, generate};
 
-/// Arguments of `evenkeel completions`.
 #[derive(Args)]
 pub struct CompletionsArguments {
     /// The shell.

@@ -1,23 +1,23 @@
 //! `evenkeel config`: loads configuration files as the servers do, without starting anything.
 
-use crate::output::{self, Output, PrintError, columns, eprint};
+use crate::error::{CommandError, Context, failure};
+use crate::output::{self, Output, columns, eprint};
 use clap::{Args, Subcommand};
 use evenkeel_canary::CanaryConfig;
-use evenkeel_client::{ClientConfig, ClientFile, ClientFileError};
+use evenkeel_client::{ClientConfig, ClientFile};
 use evenkeel_keys::{EncryptionSection, KeyError, KeyFile};
 use evenkeel_local::CLIENT_KEYS;
 use evenkeel_model::ClusterId;
+use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::{self, MetadataConfig};
-use evenkeel_node::{NodeConfig, NodeError};
 use evenkeel_process::keys::{Key, Section};
-use evenkeel_process::{AdminSection, ConfigError, Overrides, aliases, at};
-use evenkeel_router::{RouterConfig, StartError};
+use evenkeel_process::{AdminSection, Overrides, aliases, at};
+use evenkeel_router::RouterConfig;
 use serde_json::{Value, json};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 use toml::Table;
 
-/// Arguments of `evenkeel config`.
 #[derive(Args)]
 pub struct ConfigArguments {
     #[command(subcommand)]
@@ -47,80 +47,17 @@ enum ConfigCommand {
     },
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigCommandError {
-    /// The root key file cannot be used.
-    #[error(transparent)]
-    RootKey(#[from] KeyError),
-    /// A server configuration is invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// A client configuration is invalid.
-    #[error(transparent)]
-    Client(#[from] ClientFileError),
-    /// A node, a metadata server or a canary could not use its files.
-    #[error("{}: {source}", path.display())]
-    Node {
-        /// Its file.
-        path: PathBuf,
-        /// What is wrong.
-        source: NodeError,
-    },
-    /// A router could not use the files that it needs.
-    #[error("{}: {source}", path.display())]
-    Router {
-        /// The router's file.
-        path: PathBuf,
-        /// What is wrong.
-        source: StartError,
-    },
-    /// The file cannot be read.
-    #[error("{}: {source}", path.display())]
-    Read {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The file is not TOML, or for something else.
-    #[error("{}: {reason}", path.display())]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        reason: String,
-    },
-    /// Some files are invalid; details were already printed.
-    #[error("{faults} of {files} files are invalid")]
-    Faults {
-        /// Invalid files.
-        faults: usize,
-        /// Files checked.
-        files: usize,
-    },
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// The kind of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A node.
     Node,
-    /// A metadata server.
     Metadata,
-    /// A router.
     Router,
-    /// A canary.
     Canary,
     /// A native client or the CLI.
     Client,
 }
 
-/// Runs the command.
-pub fn run(arguments: &ConfigArguments) -> Result<(), ConfigCommandError> {
+pub fn run(arguments: &ConfigArguments) -> Result<(), CommandError> {
     let overrides = Overrides::among(std::env::vars_os());
     match &arguments.command {
         ConfigCommand::Check { files } => check_all(files, &overrides),
@@ -140,7 +77,7 @@ pub fn run(arguments: &ConfigArguments) -> Result<(), ConfigCommandError> {
     }
 }
 
-fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), ConfigCommandError> {
+fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), CommandError> {
     let mut faults = 0;
     for file in files {
         match check(file, overrides) {
@@ -153,7 +90,7 @@ fn check_all(files: &[PathBuf], overrides: &Overrides) -> Result<(), ConfigComma
     }
     match faults {
         0 => Ok(()),
-        _ => Err(ConfigCommandError::Faults { faults, files: files.len() }),
+        _ => Err(failure!("{faults} of {} files are invalid", files.len())),
     }
 }
 
@@ -163,15 +100,13 @@ fn check_root_key_file(section: &EncryptionSection) -> Result<(), KeyError> {
 }
 
 /// Validates a file and those it refers to. Returns a description of it.
-fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandError> {
-    let path = || file.to_owned();
+fn check(file: &Path, overrides: &Overrides) -> Result<String, CommandError> {
     match kind_of(file, overrides)? {
         Kind::Node => {
             let config = NodeConfig::load_with(file, overrides)?;
             config.admin.iter().try_for_each(AdminSection::check_files)?;
             config.encryption.iter().try_for_each(check_root_key_file)?;
-            evenkeel_node::check_identity(&config)
-                .map_err(|source| ConfigCommandError::Node { path: path(), source })?;
+            evenkeel_node::check_identity(&config).context(file.display())?;
             let forming =
                 if config.cluster.form { "; bootstraps the cluster (first start only)" } else { "" };
             let node = config.node.name.unwrap_or_else(|| config.node.id.to_string());
@@ -180,22 +115,19 @@ fn check(file: &Path, overrides: &Overrides) -> Result<String, ConfigCommandErro
         Kind::Metadata => {
             let config = MetadataConfig::load_with(file, overrides)?;
             config.admin.iter().try_for_each(AdminSection::check_files)?;
-            metadata::check_identity(&config)
-                .map_err(|source| ConfigCommandError::Node { path: path(), source })?;
+            metadata::check_identity(&config).context(file.display())?;
             Ok(format!("a metadata server of cluster {}", config.cluster.id))
         }
         Kind::Router => {
             let config = RouterConfig::load_with(file, overrides)?;
             config.encryption.iter().try_for_each(check_root_key_file)?;
-            evenkeel_router::check_files(&config)
-                .map_err(|source| ConfigCommandError::Router { path: path(), source })?;
+            evenkeel_router::check_files(&config).context(file.display())?;
             Ok(format!("a router of cluster {}", config.cluster.id))
         }
         Kind::Canary => {
             let config = CanaryConfig::load_with(file, overrides)?;
             config.admin.iter().try_for_each(AdminSection::check_files)?;
-            evenkeel_canary::check_files(&config)
-                .map_err(|error| ConfigCommandError::Node { path: path(), source: error.into() })?;
+            evenkeel_canary::check_files(&config).context(file.display())?;
             Ok(format!("a canary of {}", cluster_label(config.cluster_id()?)))
         }
         Kind::Client => {
@@ -209,13 +141,11 @@ fn cluster_label(cluster: Option<ClusterId>) -> String {
     cluster.map_or_else(|| "any cluster".to_owned(), |id| format!("cluster {id}"))
 }
 
-fn read(file: &Path) -> Result<Table, ConfigCommandError> {
-    let path = || file.to_owned();
-    let text =
-        fs::read_to_string(file).map_err(|source| ConfigCommandError::Read { path: path(), source })?;
+fn read(file: &Path) -> Result<Table, CommandError> {
+    let text = fs::read_to_string(file).context(file.display())?;
     text.parse().map_err(|error: toml::de::Error| {
         let reason = evenkeel_model::redact::toml_error(&error);
-        ConfigCommandError::Foreign { path: path(), reason }
+        failure!("{}: {reason}", file.display())
     })
 }
 
@@ -223,12 +153,12 @@ fn read(file: &Path) -> Result<Table, ConfigCommandError> {
 ///
 /// # Errors
 /// It cannot be read, or is for something else.
-pub fn kind_of(file: &Path, overrides: &Overrides) -> Result<Kind, ConfigCommandError> {
+pub fn kind_of(file: &Path, overrides: &Overrides) -> Result<Kind, CommandError> {
     kind(file, &read(file)?, overrides)
 }
 
 /// Detects the kind by a section unique to it.
-fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, ConfigCommandError> {
+fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, CommandError> {
     let has = |section: &str| {
         given.contains_key(section) || overrides.paths().any(|path| path.split('.').next() == Some(section))
     };
@@ -243,23 +173,19 @@ fn kind(file: &Path, given: &Table, overrides: &Overrides) -> Result<Kind, Confi
     found.extend(given.contains_key("seeds").then_some(Kind::Client));
     match found[..] {
         [kind] => Ok(kind),
-        _ => Err(ConfigCommandError::Foreign {
-            path: file.to_owned(),
-            reason:
-                "not an Evenkeel configuration: expected a section [node], [metadata], [http] (router) or \
-                 [canary], or the key seeds (client)"
-                    .to_owned(),
-        }),
+        _ => Err(failure!(
+            "{}: not an Evenkeel configuration: expected a section [node], [metadata], [http] (router) or \
+             [canary], or the key seeds (client)",
+            file.display()
+        )),
     }
 }
 
-/// A key with its value.
 pub struct ConfigEntry {
     /// The dotted key.
     pub path: String,
     /// The source of the value.
     pub from: &'static str,
-    /// The value, if set.
     pub value: Option<toml::Value>,
 }
 
@@ -280,7 +206,7 @@ impl ConfigEntry {
 }
 
 /// Every key of a file, in the order of the documentation.
-pub fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, ConfigCommandError> {
+pub fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, CommandError> {
     let given = read(file)?;
     let kind = kind(file, &given, overrides)?;
     let (sections, values) = match kind {
@@ -295,10 +221,7 @@ pub fn show(file: &Path, overrides: &Overrides) -> Result<Vec<ConfigEntry>, Conf
             (CLIENT_KEYS, values.map(|values| values.into_iter().chain(zone).collect()))
         }
     };
-    let values = values.map_err(|error| ConfigCommandError::Foreign {
-        path: file.to_owned(),
-        reason: format!("cannot display a value: {error}"),
-    })?;
+    let values = values.map_err(|error| failure!("{}: cannot display a value: {error}", file.display()))?;
     let set: Vec<String> = match kind {
         // Clients do not look at the environment.
         Kind::Client => Vec::new(),
@@ -324,9 +247,7 @@ fn shown(section: &Section, given: &Table, values: &Table, set: &[String]) -> Ve
     }
     let show = |key: &Key| {
         let path = section.path(key.name);
-        // An omitted section is disabled, so its defaults do not apply.
-        let default =
-            key.unwritten_default.filter(|_| section.name.is_empty() || at(values, section.name).is_some());
+        let default = key.default_in(section, values);
         let value = at(values, &path).cloned().or_else(|| default?.parse().ok());
         let from = match &value {
             _ if set.contains(&path) => "environment",

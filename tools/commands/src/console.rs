@@ -2,23 +2,21 @@
 
 use crate::cluster::client_file;
 use crate::dev::listen::ListenAddress;
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::{announce, eprint};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
-use evenkeel_client::{Blame, Client, ClientConfig, ClientFileError};
+use evenkeel_client::{Blame, Client, ClientConfig};
 use evenkeel_console::Console;
-use evenkeel_http::{Address, Endpoint, EndpointError, Protocol};
-use evenkeel_process::https::{HTTP1, HttpTlsSection, Https, HttpsError};
+use evenkeel_http::{Address, Endpoint, Protocol};
+use evenkeel_process::https::{HTTP1, HttpTlsSection, Https};
 use evenkeel_router::admin_access::{self, UserSource};
-use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Reconnect backoff.
 const BACKOFF: Duration = Duration::from_secs(1);
 
-/// Arguments of `evenkeel console`.
 #[derive(Args)]
 pub struct ConsoleArguments {
     /// Client configuration file or its directory: the data directory of `evenkeel dev`, or `operator` from `evenkeel
@@ -52,59 +50,35 @@ fn router_url(url: &str) -> Result<Address, &'static str> {
     url.parse().ok().filter(is_http).ok_or("expected a router's URL, such as https://db1:8000")
 }
 
-/// Why the console ended.
-#[derive(Debug, thiserror::Error)]
-pub enum ConsoleError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// A permanent connection error.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// The certificate or its key cannot be used.
-    #[error("--tls-{0}")]
-    Https(#[from] HttpsError),
-    /// The router's host name or CA file cannot be used.
-    #[error("--table-browser: {0}")]
-    Router(#[from] EndpointError),
-    /// Secret access keys would cross the network in plain text.
-    #[error("--table-browser on a non-loopback address requires --tls-certificate, to protect access keys")]
-    TlsRequired,
-    /// The address cannot be bound.
-    #[error("cannot listen on {address}: {source}")]
-    Listen {
-        /// The address.
-        address: SocketAddr,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// Signal or thread setup failed.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] io::Error),
-}
-
 /// Serves the console until stopped. The page is available immediately, even while the cluster is unreachable, when it
 /// is needed most.
-pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
+pub fn run(arguments: &ConsoleArguments) -> Result<(), CommandError> {
     // Created first, so that it outlives the guard's client.
-    let runtime = waiting_runtime()?;
+    let runtime = waiting_runtime().context(SETUP)?;
     let address = arguments.listen.or_port(arguments.console_port);
     let connected = UserSource::default();
     let guard = admin_access::guard(address, connected.clone());
     if arguments.table_browser.is_some() && guard.is_some() && arguments.tls_certificate.is_none() {
-        return Err(ConsoleError::TlsRequired);
+        return Err(failure!(
+            "--table-browser on a non-loopback address requires --tls-certificate, to protect access keys"
+        ));
     }
     let ca = arguments.router_ca.as_deref();
-    let router = arguments.table_browser.as_ref().map(|url| Endpoint::with_key(url, None, ca)).transpose()?;
+    let router = arguments
+        .table_browser
+        .as_ref()
+        .map(|url| Endpoint::with_key(url, None, ca))
+        .transpose()
+        .context("--table-browser")?;
     let mut config = ClientConfig::from_file(&arguments.cluster)?.for_operator();
     config.follow_users = guard.is_some();
     let files = arguments.tls_certificate.clone().zip(arguments.tls_key.clone());
     let https = files.map(|(certificate, key)| Https::watch(&HttpTlsSection { certificate, key }, HTTP1));
-    let (https, _renewal) = https.transpose()?.unzip();
+    let (https, _renewal) = https.transpose().map_err(|error| failure!("--tls-{error}"))?.unzip();
     runtime.block_on(async {
-        let mut signals = StopSignals::catch()?;
+        let mut signals = StopSignals::catch().context(SETUP)?;
         let server = Console::open(connected.clone(), config.clone(), address, guard, https, router);
-        let server = server.map_err(|source| ConsoleError::Listen { address, source })?;
+        let server = server.map_err(|source| failure!("cannot listen on {address}: {source}"))?;
         announce(format_args!("console: {}", server.url()));
         tokio::select! {
             () = signals.received() => return Ok(()),
@@ -120,7 +94,7 @@ pub fn run(arguments: &ConsoleArguments) -> Result<(), ConsoleError> {
 }
 
 /// Retries until connected.
-async fn connect(config: ClientConfig, connected: &UserSource) -> Result<(), ConsoleError> {
+async fn connect(config: ClientConfig, connected: &UserSource) -> Result<(), CommandError> {
     let mut has_warned = false;
     loop {
         match Client::connect(config.clone()).await {

@@ -16,7 +16,6 @@ const COLUMNS: usize = 24;
 /// The size of a panel, in columns and lines of that grid.
 const PANEL: (usize, usize) = (8, 8);
 
-/// Arguments of `evenkeel dashboard`.
 #[derive(Args)]
 pub struct DashboardArguments {
     /// Print alerting rules for Prometheus (YAML) instead.
@@ -114,7 +113,6 @@ mod tests {
             .filter(|metric| aliases::standard(aliases::REPLACED_METRICS, metric.name).is_none())
     }
 
-    /// The names of a metric's series.
     fn series(Metric { name, kind, .. }: Metric) -> Vec<String> {
         match kind {
             MetricKind::Histogram => ["bucket", "sum", "count"].map(|part| format!("{name}_{part}")).into(),

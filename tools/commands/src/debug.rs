@@ -7,7 +7,9 @@ mod local;
 pub mod redact;
 
 use crate::cluster::client_file;
-use crate::output::{PrintError, eprint, print};
+use crate::error::{CommandError, Context, SETUP, failure};
+use crate::output::{eprint, print};
+use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
 use evenkeel_host::join::at_most;
 use evenkeel_machines::{Fleet, Machine};
@@ -17,7 +19,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -26,14 +28,12 @@ use tokio::time::timeout;
 
 /// The file in which `evenkeel dev` records its admin address, whose port it may have chosen itself.
 const ADMIN_ADDRESS_FILE: &str = "admin-address";
-/// Timeout of one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Machines or endpoints queried at a time.
 const CONCURRENCY: usize = 16;
 /// What `--machines` runs on each machine.
 const REMOTE_COMMAND: &str = "evenkeel debug bundle --local --out -";
 
-/// Arguments of `evenkeel debug`.
 #[derive(Args)]
 pub struct DebugArguments {
     #[command(subcommand)]
@@ -76,20 +76,6 @@ struct BundleArguments {
     local: bool,
 }
 
-/// Why no bundle was written.
-#[derive(Debug, thiserror::Error)]
-pub enum DebugError {
-    /// The file cannot be written.
-    #[error("cannot write {0}: {1}; choose another file with --out")]
-    Write(PathBuf, io::Error),
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
 /// The parts that could not be collected, with the reasons.
 #[derive(Default)]
 struct Missing(RefCell<BTreeMap<String, String>>);
@@ -121,11 +107,10 @@ pub fn record_admin_address(data: &Path, address: SocketAddr) {
     }
 }
 
-/// Runs the command.
 pub fn run(
     DebugArguments { command: DebugCommand::Bundle(arguments) }: &DebugArguments,
-) -> Result<(), DebugError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+) -> Result<(), CommandError> {
+    let runtime = waiting_runtime().context(SETUP)?;
     let (created, missing) = (rfc3339(evenkeel_client::now_s()), Missing::default());
     let mut bundle = runtime.block_on(collect(arguments, &missing));
     let missing = missing.0.into_inner();
@@ -139,7 +124,9 @@ pub fn run(
     }
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map_err(|error| DebugError::Write(path.clone(), error))?;
+    written.map_err(|error| {
+        failure!("cannot write {}: {error}; choose another file with --out", path.display())
+    })?;
     Ok(print(&format!("{}\n", path.display()))?)
 }
 

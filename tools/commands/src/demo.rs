@@ -2,9 +2,11 @@
 //!
 //! Every step checks its result, and the first failure ends the demo.
 
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::announce;
-use evenkeel_client::{Client, ClientConfig, ClientFileError};
-use evenkeel_http::{Connections, Endpoint, Fault};
+use crate::signals::waiting_runtime;
+use evenkeel_client::{Client, ClientConfig};
+use evenkeel_http::{Connections, Endpoint};
 use evenkeel_local::{EphemeralDirectory, LocalCluster, LocalConfig, LocalError};
 use evenkeel_model::{AttributeValue, Attributes, Number};
 use serde_json::{Value, json};
@@ -14,39 +16,10 @@ use std::time::{Duration, Instant};
 
 const TABLE: &str = "voyages";
 const SHIP: &str = "Evenkeel";
+const NATIVE: &str = "native client";
 const ITEMS: u64 = 50;
 /// How long a table may take from CREATING to ACTIVE.
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What went wrong.
-#[derive(Debug, thiserror::Error)]
-pub enum DemoError {
-    /// The runtime did not start.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-    /// The cluster did not start or stop.
-    #[error(transparent)]
-    Cluster(#[from] LocalError),
-    /// An HTTP request failed.
-    #[error(transparent)]
-    Http(#[from] Fault),
-    /// The native client is not configured.
-    #[error(transparent)]
-    ClientConfig(#[from] ClientFileError),
-    /// A native request failed.
-    #[error("native client: {0}")]
-    Client(#[from] evenkeel_client::Error),
-    /// A response differs from what was written.
-    #[error("{what}: expected {expected}, found {found}")]
-    Wrong {
-        /// Which step.
-        what: &'static str,
-        /// The expected value.
-        expected: String,
-        /// The actual value.
-        found: String,
-    },
-}
 
 /// Prints each step when it is done, with its time.
 struct Steps {
@@ -61,12 +34,11 @@ impl Steps {
     }
 }
 
-/// Runs the demonstration.
-pub fn run(mut config: LocalConfig) -> Result<(), DemoError> {
+pub fn run(mut config: LocalConfig) -> Result<(), CommandError> {
     let began = Instant::now();
     let directory = temporary_directory()?;
     config.data = directory.data();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = waiting_runtime().context(SETUP)?;
     let mut steps = Steps { last: began };
     announce(format_args!("a cluster in {}", config.data.display()));
 
@@ -100,11 +72,11 @@ fn temporary_directory() -> Result<EphemeralDirectory, LocalError> {
     EphemeralDirectory::create_in(&system)
 }
 
-async fn native_client(file: &Path) -> Result<Client, DemoError> {
-    Ok(Client::connect(ClientConfig::from_file(file)?).await?)
+async fn native_client(file: &Path) -> Result<Client, CommandError> {
+    Client::connect(ClientConfig::from_file(file)?).await.context(NATIVE)
 }
 
-async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(), DemoError> {
+async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(), CommandError> {
     let http = Connections::open(Endpoint::plain(cluster.endpoint()), 1).await?;
     http.manage("CreateTable", &create_table()).await?;
     wait_until_active(&http).await?;
@@ -119,7 +91,7 @@ async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(),
     let client = native_client(&cluster.client_file()).await?;
     steps.done("native client connected over QUIC");
     for leg in ITEMS..2 * ITEMS {
-        client.put(TABLE, native_item(leg)).await?;
+        client.put(TABLE, native_item(leg)).await.context(NATIVE)?;
     }
     steps.done(format_args!("native: {ITEMS} items put one after another, each durable when acknowledged"));
     read_natively(&client, 2 * ITEMS, steps).await?;
@@ -127,7 +99,7 @@ async fn write_and_read(cluster: &LocalCluster, steps: &mut Steps) -> Result<(),
     Ok(())
 }
 
-async fn read_again(cluster: &LocalCluster, steps: &mut Steps) -> Result<(), DemoError> {
+async fn read_again(cluster: &LocalCluster, steps: &mut Steps) -> Result<(), CommandError> {
     let http = Connections::open(Endpoint::plain(cluster.endpoint()), 1).await?;
     read_over_http(&http, 2 * ITEMS, steps).await?;
     let client = native_client(&cluster.client_file()).await?;
@@ -151,7 +123,7 @@ fn create_table() -> Value {
     })
 }
 
-async fn wait_until_active(http: &Connections) -> Result<(), DemoError> {
+async fn wait_until_active(http: &Connections) -> Result<(), CommandError> {
     let deadline = Instant::now() + ACTIVE_TIMEOUT;
     loop {
         let described = http.manage("DescribeTable", &json!({"TableName": TABLE})).await?;
@@ -182,7 +154,7 @@ fn native_item(leg: u64) -> Attributes {
     own.chain([("cargo".to_owned(), AttributeValue::S(cargo(leg)))]).collect()
 }
 
-async fn read_over_http(http: &Connections, legs: u64, steps: &mut Steps) -> Result<(), DemoError> {
+async fn read_over_http(http: &Connections, legs: u64, steps: &mut Steps) -> Result<(), CommandError> {
     let leg = legs / 2;
     let key = json!({"ship": {"S": SHIP}, "leg": {"N": leg.to_string()}});
     let got =
@@ -203,15 +175,15 @@ async fn read_over_http(http: &Connections, legs: u64, steps: &mut Steps) -> Res
     Ok(())
 }
 
-async fn read_natively(client: &Client, legs: u64, steps: &mut Steps) -> Result<(), DemoError> {
+async fn read_natively(client: &Client, legs: u64, steps: &mut Steps) -> Result<(), CommandError> {
     let leg = legs - 1;
-    let got = client.get(TABLE, native_key(leg)).await?;
+    let got = client.get(TABLE, native_key(leg)).await.context(NATIVE)?;
     check_native("native get", Some(&native_item(leg)), got.as_ref())?;
     steps.done(format_args!("native: item {leg} read back"));
     let mut seen = 0;
     let mut after = None;
     loop {
-        let page = client.scan(TABLE, None, after.as_ref()).await?;
+        let page = client.scan(TABLE, None, after.as_ref()).await.context(NATIVE)?;
         seen += page.items.len() as u64;
         after = page.after;
         if after.is_none() {
@@ -223,20 +195,20 @@ async fn read_natively(client: &Client, legs: u64, steps: &mut Steps) -> Result<
     Ok(())
 }
 
-fn check(what: &'static str, expected: &Value, found: &Value) -> Result<(), DemoError> {
+fn check(what: &'static str, expected: &Value, found: &Value) -> Result<(), CommandError> {
     if expected == found {
         return Ok(());
     }
-    Err(DemoError::Wrong { what, expected: expected.to_string(), found: found.to_string() })
+    Err(failure!("{what}: expected {expected}, found {found}"))
 }
 
 fn check_native(
     what: &'static str,
     expected: Option<&Attributes>,
     found: Option<&Attributes>,
-) -> Result<(), DemoError> {
+) -> Result<(), CommandError> {
     if expected == found {
         return Ok(());
     }
-    Err(DemoError::Wrong { what, expected: format!("{expected:?}"), found: format!("{found:?}") })
+    Err(failure!("{what}: expected {expected:?}, found {found:?}"))
 }

@@ -12,12 +12,13 @@ mod sidecars;
 mod stretched;
 
 use crate::encryption::RootKeyOptions;
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::{announce, eprint};
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{demo, telemetry};
 use clap::error::ErrorKind;
 use clap::{Args, Subcommand};
-use evenkeel_authentication::{AccessKey, KeyFileError, SealError, SealingKey};
+use evenkeel_authentication::{AccessKey, SealingKey};
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_driver::IoBackend;
 use evenkeel_http::users::{UserKeyError, get_or_add_key};
@@ -28,22 +29,21 @@ use evenkeel_process::MetricsRenderer;
 use evenkeel_router::config::AuthenticationMode;
 use listen::{ListenArguments, connectable};
 use regions::RegionArguments;
-use sidecars::{SidecarArguments, SidecarError, Sidecars};
+use sidecars::{SidecarArguments, Sidecars};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The default data directory.
 pub const DATA_DEFAULT: &str = "evenkeel-data";
 const BACKEND_VARIABLE: &str = "EVENKEEL_IO_BACKEND";
 const PORT_DEFAULT: u16 = 8000;
 /// The user whose access key is printed.
 const USER: &str = "dev";
+const USER_CONTEXT: &str = "user dev";
 /// Attempts to create the user while the outcome is unknown. Each can take seconds.
 const USER_TRIES: usize = 5;
 
-/// Arguments of `evenkeel dev`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct DevArguments {
@@ -134,47 +134,6 @@ enum DevCommand {
     Link(link::LinkArguments),
 }
 
-/// Why `dev` ended.
-#[derive(Debug, thiserror::Error)]
-pub enum DevError {
-    /// The cluster did not start, or a node stopped by itself.
-    #[error(transparent)]
-    Cluster(#[from] LocalError),
-    /// The demonstration failed.
-    #[error("demonstration: {0}")]
-    Demo(#[from] demo::DemoError),
-    /// The client configuration just written cannot be used.
-    #[error(transparent)]
-    Client(#[from] evenkeel_client::ClientFileError),
-    /// The console or the canary did not start.
-    #[error(transparent)]
-    Sidecar(#[from] SidecarError),
-    /// The first user could not be made or found.
-    #[error("user dev: {0}")]
-    User(#[from] evenkeel_client::Error),
-    /// The key file cannot be used.
-    #[error(transparent)]
-    KeyFile(#[from] KeyFileError),
-    /// The key file does not decrypt the users' secrets.
-    #[error("cannot decrypt the secret of user dev: {0}; restore users.key, or choose another directory")]
-    Secret(#[from] SealError),
-    /// The regions could not be started, paired or controlled.
-    #[error("{0}")]
-    Regions(String),
-    /// Signal or thread setup failed.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-}
-
-impl From<UserKeyError> for DevError {
-    fn from(error: UserKeyError) -> DevError {
-        match error {
-            UserKeyError::Cluster(error) => DevError::User(error),
-            UserKeyError::Secret { source, .. } => DevError::Secret(source),
-        }
-    }
-}
-
 /// The I/O backend without `--io-backend`.
 pub fn default_backend() -> Result<IoBackend, String> {
     match std::env::var_os(BACKEND_VARIABLE).filter(|name| !name.is_empty()) {
@@ -189,7 +148,6 @@ impl DevArguments {
         self.io_backend.map_or_else(default_backend, Ok).map_err(invalid)
     }
 
-    /// The cluster configuration for these arguments.
     fn cluster(&self, metrics: MetricsRenderer) -> Result<LocalConfig, clap::Error> {
         self.addresses.check()?;
         let (api, admin) = (self.addresses.api(PORT_DEFAULT), self.addresses.admin());
@@ -229,8 +187,8 @@ impl DevArguments {
     }
 }
 
-/// Runs the cluster until it is told to stop.
-pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
+/// Runs the cluster until a stop signal.
+pub fn run(arguments: &DevArguments) -> Result<(), CommandError> {
     if let Some(DevCommand::Link(arguments)) = &arguments.command {
         return link::run(arguments);
     }
@@ -238,9 +196,9 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     let mut config = arguments.cluster(metrics).unwrap_or_else(|error| error.exit());
     if arguments.demo {
         crate::build_info::warn_if_unoptimised();
-        return Ok(demo::run(config)?);
+        return demo::run(config).context("demonstration");
     }
-    let (runtime, region_index) = (waiting_runtime()?, arguments.regions.select(&mut config));
+    let (runtime, region_index) = (waiting_runtime().context(SETUP)?, arguments.regions.select(&mut config));
     let is_supervised = region_index.is_some();
     if !is_supervised {
         crate::build_info::warn_if_unoptimised();
@@ -255,8 +213,8 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
     }
     let is_ephemeral = arguments.ephemeral && !is_supervised;
     runtime.block_on(async {
-        let mut signals = StopSignals::catch()?.and_end_of_input(is_supervised);
-        let mut hangup = if is_ephemeral { catch_hangup()? } else { None };
+        let mut signals = StopSignals::catch().context(SETUP)?.and_end_of_input(is_supervised);
+        let mut hangup = if is_ephemeral { catch_hangup().context(SETUP)? } else { None };
         let began = Instant::now();
         let create = || EphemeralDirectory::create_in(&std::env::temp_dir());
         let ephemeral = is_ephemeral.then(create).transpose()?;
@@ -274,12 +232,13 @@ pub fn run(arguments: &DevArguments) -> Result<(), DevError> {
             config.before_routers = Arc::new(move || regions::await_pairing(&is_paired, &cancel));
         }
         let cancel = config.cancel.clone();
-        let mut cluster = match signals.while_starting(cancel, || LocalCluster::start(config)).await? {
-            (Ok(cluster), false) => cluster,
-            (Ok(cluster), true) => return Ok(cluster.stop()?),
-            (Err(LocalError::Cancelled), true) => return Ok(()),
-            (Err(error), _) => return Err(error.into()),
-        };
+        let mut cluster =
+            match signals.while_starting(cancel, || LocalCluster::start(config)).await.context(SETUP)? {
+                (Ok(cluster), false) => cluster,
+                (Ok(cluster), true) => return Ok(cluster.stop()?),
+                (Err(LocalError::Cancelled), true) => return Ok(()),
+                (Err(error), _) => return Err(error.into()),
+            };
         crate::debug::record_admin_address(&data, cluster.admin());
         crate::migrate::record_endpoint(&data, connectable(cluster.endpoint()), &region);
         // A script that waits for the first line may use or restore this user at once.
@@ -344,7 +303,7 @@ async fn announce_rest(
     arguments: &DevArguments,
     region_index: u16,
     key: &AccessKey,
-) -> Result<Sidecars, DevError> {
+) -> Result<Sidecars, CommandError> {
     let beside = Sidecars::start(&arguments.beside, cluster, region_index).await?;
     let region =
         arguments.regions.regions.get(usize::from(region_index)).map_or(REGION_DEFAULT, String::as_str);
@@ -382,26 +341,39 @@ fn announce_access(cluster: &LocalCluster, mode: AuthenticationMode, region: &st
 }
 
 /// The newest access key of the user that `dev` makes.
-async fn first_user(cluster: &LocalCluster) -> Result<AccessKey, DevError> {
+async fn first_user(cluster: &LocalCluster) -> Result<AccessKey, CommandError> {
     let sealing = SealingKey::read(&cluster.key_file())?;
-    let client = Client::connect(ClientConfig::from_file(&cluster.client_file())?).await?;
-    let key = async || get_or_add_key(&client, &sealing, USER, None).await.map_err(DevError::from);
+    let client =
+        Client::connect(ClientConfig::from_file(&cluster.client_file())?).await.context(USER_CONTEXT)?;
+    let key = async || {
+        get_or_add_key(&client, &sealing, USER, None).await.map_err(|error| match error {
+            UserKeyError::Cluster(error) => error.into(),
+            UserKeyError::Secret { source, .. } => failure!(
+                "cannot decrypt the secret of user dev: {source}; restore users.key, or choose another \
+                 directory"
+            ),
+        })
+    };
     let key = retry_unknown(key).await?;
     client.close().await;
     Ok(key)
 }
 
 /// Retries after unknown outcomes on a busy machine. Each attempt picks up the previous one's work.
-async fn retry_unknown<T>(attempt: impl AsyncFn() -> Result<T, DevError>) -> Result<T, DevError> {
+async fn retry_unknown<T>(attempt: impl AsyncFn() -> Result<T, CommandError>) -> Result<T, CommandError> {
     use evenkeel_client::Error::OutcomeUnknown;
-    for _ in 1..USER_TRIES {
-        match attempt().await {
-            Err(DevError::User(error)) if error.is_retry_safe() || matches!(error, OutcomeUnknown { .. }) => {
-            }
-            clear => return clear,
+    let mut tries = 1;
+    loop {
+        let error = match attempt().await {
+            Ok(value) => return Ok(value),
+            Err(error) => error.downcast::<evenkeel_client::Error>()?,
+        };
+        let is_transient = error.is_retry_safe() || matches!(*error, OutcomeUnknown { .. });
+        if !is_transient || tries == USER_TRIES {
+            return Err(error).context(USER_CONTEXT);
         }
+        tries += 1;
     }
-    attempt().await
 }
 
 #[cfg(test)]
@@ -418,7 +390,7 @@ mod tests {
             let attempt = async || {
                 tries.set(tries.get() + 1);
                 let unclear = Error::OutcomeUnknown { message: "busy".to_owned() };
-                if tries.get() < clear { Err(DevError::User(unclear)) } else { Ok(tries.get()) }
+                if tries.get() < clear { Err(unclear.into()) } else { Ok(tries.get()) }
             };
             retry_unknown(attempt).await.ok()
         };
@@ -427,7 +399,7 @@ mod tests {
         assert_eq!(tries.get(), USER_TRIES);
         let refused = async || {
             tries.set(tries.get() + 1);
-            Err::<(), _>(DevError::User(Error::Invalid { message: "no".to_owned() }))
+            Err::<(), _>(Error::Invalid { message: "no".to_owned() }.into())
         };
         assert!(retry_unknown(refused).await.is_err());
         assert_eq!(tries.get(), USER_TRIES + 1, "a clear answer is taken");

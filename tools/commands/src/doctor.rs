@@ -5,12 +5,13 @@
 
 mod key_file;
 
-use crate::config::{ConfigCommandError, Kind, kind_of};
+use crate::config::{Kind, kind_of};
 use crate::dev::{DATA_DEFAULT, default_backend};
-use crate::output::{self, Output, PrintError};
+use crate::error::{CommandError, failure};
+use crate::output::{self, Output};
 use clap::Args;
 use evenkeel_driver::diagnostics::Finding;
-use evenkeel_driver::{CoreError, Requirements, diagnose, probe_core, raise_limits};
+use evenkeel_driver::{Requirements, diagnose, probe_core, raise_limits};
 use evenkeel_local::LocalConfig;
 use evenkeel_node::NodeConfig;
 use evenkeel_node::metadata::MetadataConfig;
@@ -22,7 +23,6 @@ use std::path::{Path, PathBuf};
 /// Open files of a router besides the connections of its clients.
 const ROUTER_FILES: u64 = 256;
 
-/// Arguments of `evenkeel doctor`.
 #[derive(Args, Clone, Debug)]
 pub struct DoctorArguments {
     /// Configuration of the server that will run here [default: check for `evenkeel dev`].
@@ -33,38 +33,14 @@ pub struct DoctorArguments {
     output: Output,
 }
 
-/// Why the checks failed or could not run.
-#[derive(Debug, thiserror::Error)]
-pub enum DoctorError {
-    /// The configuration is wrong.
-    #[error(transparent)]
-    Config(#[from] ConfigCommandError),
-    /// An environment variable is invalid.
-    #[error("{0}")]
-    Environment(String),
-    /// A test core did not start.
-    #[error(transparent)]
-    Core(#[from] CoreError),
-    /// There are fatal findings.
-    #[error("this machine does not meet the requirements: see {}", subjects.join(", "))]
-    Failed {
-        /// What is wrong.
-        subjects: Vec<&'static str>,
-    },
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// Checks the machine and prints the findings.
-pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
+pub fn run(arguments: &DoctorArguments) -> Result<(), CommandError> {
     let (needs, data, drives) = match &arguments.config {
         Some(file) => match server_needs(file)? {
             (needs, Some(node)) => (needs, node.node.data.to_vec(), evenkeel_node::check_drives(&node)),
             (needs, None) => (needs, Vec::new(), Vec::new()),
         },
         None => {
-            let io_backend = default_backend().map_err(DoctorError::Environment)?;
+            let io_backend = default_backend()?;
             let dev = LocalConfig { io_backend, ..LocalConfig::measured(DATA_DEFAULT.into()) };
             (dev.needs(), vec![dev.data], Vec::new())
         }
@@ -85,20 +61,21 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), DoctorError> {
     let subjects: Vec<_> = findings.iter().filter(|one| one.is_fatal()).map(|one| one.subject).collect();
     match tried.err() {
         // Fatal findings prevent cores from starting, and were already printed.
-        _ if !subjects.is_empty() => Err(DoctorError::Failed { subjects }),
+        _ if !subjects.is_empty() => {
+            Err(failure!("this machine does not meet the requirements: see {}", subjects.join(", ")))
+        }
         Some(error) => Err(error.into()),
         None => Ok(()),
     }
 }
 
-/// Logs the findings that `is_told` selects.
-pub fn warn(needs: &Requirements, is_told: impl Fn(&Finding) -> bool) {
-    for finding in diagnose(needs).iter().filter(|finding| finding.fault.is_some() && is_told(finding)) {
+/// Logs the findings that `is_logged` selects.
+pub fn warn(needs: &Requirements, is_logged: impl Fn(&Finding) -> bool) {
+    for finding in diagnose(needs).iter().filter(|finding| finding.fault.is_some() && is_logged(finding)) {
         tracing::warn!("{finding}");
     }
 }
 
-/// A router's system requirements.
 pub fn router_needs(config: &RouterConfig) -> Requirements {
     Requirements {
         files_min: ROUTER_FILES,
@@ -110,7 +87,7 @@ pub fn router_needs(config: &RouterConfig) -> Requirements {
 }
 
 /// The requirements of the configured process, and its configuration if it is a node.
-fn server_needs(file: &Path) -> Result<(Requirements, Option<NodeConfig>), ConfigCommandError> {
+fn server_needs(file: &Path) -> Result<(Requirements, Option<NodeConfig>), CommandError> {
     let overrides = Overrides::among(std::env::vars_os());
     match kind_of(file, &overrides)? {
         Kind::Node => {
@@ -120,10 +97,10 @@ fn server_needs(file: &Path) -> Result<(Requirements, Option<NodeConfig>), Confi
         Kind::Metadata => Ok((MetadataConfig::load_with(file, &overrides)?.needs(), None)),
         Kind::Router => Ok((router_needs(&RouterConfig::load_with(file, &overrides)?), None)),
         Kind::Canary => Ok((Requirements::default(), None)),
-        Kind::Client => Err(ConfigCommandError::Foreign {
-            path: file.to_owned(),
-            reason: "clients have no machine requirements; give a server's configuration file".to_owned(),
-        }),
+        Kind::Client => Err(failure!(
+            "{}: clients have no machine requirements; give a server's configuration file",
+            file.display()
+        )),
     }
 }
 

@@ -6,12 +6,13 @@ mod report;
 pub use options::RootKeyOptions;
 pub use report::EncryptionReport;
 
-use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, eprint, print, print_json};
+use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
+use crate::output::{Output, eprint, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client::Client;
 use evenkeel_client::encryption::{ALIAS_PREFIX, ChangeKeys, NodeKeys, change_keys};
-use evenkeel_keys::{KeyError, KeyFile};
+use evenkeel_keys::KeyFile;
 use evenkeel_model::NodeId;
 use report::{list, node_failures};
 use std::collections::BTreeSet;
@@ -20,7 +21,6 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Arguments of `evenkeel encryption`.
 #[derive(Args, Clone, Debug)]
 pub struct EncryptionArguments {
     #[command(subcommand)]
@@ -68,76 +68,37 @@ enum Command {
     },
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum EncryptionError {
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Request(#[from] evenkeel_client::Error),
-    #[error(transparent)]
-    Key(#[from] KeyError),
-    #[error(transparent)]
-    Print(#[from] PrintError),
-    #[error("the cluster is not encrypted; see docs/encryption.md")]
-    Off,
-    #[error("not all keyrings have confirmed; keep the old keys, fix this and repeat the command:\n  {}", .0.join("\n  "))]
-    Unconfirmed(Vec<String>),
-    #[error(
-        "the nodes have different current root keys ({0}); give all the same key, and repeat the command"
-    )]
-    Different(String),
-    #[error(
-        "the file's current key is {current}, but the cluster uses {used}; copy the file to every node and router, and \
-         run `evenkeel encryption rotate-root-key` first"
-    )]
-    InUse { current: String, used: String },
-}
-
-/// Runs the command.
-pub fn run(arguments: &EncryptionArguments) -> Result<(), EncryptionError> {
+pub fn run(arguments: &EncryptionArguments) -> Result<(), CommandError> {
     match &arguments.command {
         Command::NewKey { file } => new_key(file),
-        Command::Status(cluster) => ask(cluster, async |client| show(client, cluster.output).await),
+        Command::Status(cluster) => cluster.ask(async |client| show(client, cluster.output).await),
         Command::RotateRootKey(cluster) => change(cluster, rotate_root_key),
         Command::RetireKey { file, cluster } => change(cluster, async |_, report| retire_key(file, report)),
         Command::RotateDataKey { wait, cluster } => {
             change(cluster, async |client, report| rotate_data_key(client, report, *wait).await)
         }
         Command::Alias { name, remove, cluster } => {
-            ask(cluster, async |client| alias(client, name.as_deref(), *remove, cluster.output).await)
+            cluster.ask(async |client| alias(client, name.as_deref(), *remove, cluster.output).await)
         }
     }
-}
-
-fn ask(
-    cluster: &ClusterArguments,
-    work: impl AsyncFnOnce(&Client) -> Result<(), EncryptionError>,
-) -> Result<(), EncryptionError> {
-    let mut result = Ok(());
-    cluster.ask(async |client| {
-        result = work(client).await;
-        Ok(())
-    })?;
-    result
 }
 
 /// Runs a change on an encrypted cluster, and shows the new state.
 fn change(
     cluster: &ClusterArguments,
-    work: impl AsyncFnOnce(&Client, &EncryptionReport) -> Result<(), EncryptionError>,
-) -> Result<(), EncryptionError> {
-    ask(cluster, async |client| {
+    work: impl AsyncFnOnce(&Client, &EncryptionReport) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    cluster.ask(async |client| {
         let report = EncryptionReport::read(client).await?;
         if report.nodes.is_empty() {
-            return Err(EncryptionError::Off);
+            return Err(failure!("the cluster is not encrypted; see docs/encryption.md"));
         }
         work(client, &report).await?;
         show(client, cluster.output).await
     })
 }
 
-async fn show(client: &Client, output: Output) -> Result<(), EncryptionError> {
+async fn show(client: &Client, output: Output) -> Result<(), CommandError> {
     let report = EncryptionReport::read(client).await?;
     match output {
         Output::Table => Ok(print(&report.as_text())?),
@@ -145,7 +106,7 @@ async fn show(client: &Client, output: Output) -> Result<(), EncryptionError> {
     }
 }
 
-fn new_key(path: &Path) -> Result<(), EncryptionError> {
+fn new_key(path: &Path) -> Result<(), CommandError> {
     let (file, next) = if path.exists() {
         let mut file = KeyFile::read(path)?;
         file.add_key()?;
@@ -156,7 +117,7 @@ fn new_key(path: &Path) -> Result<(), EncryptionError> {
     Ok(print(&format!("{} has the new root key {}.\n{next}\n", path.display(), file.ids()[0]))?)
 }
 
-async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(), EncryptionError> {
+async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(), CommandError> {
     let root = change_all(client, before, ChangeKeys::RewrapNode, ChangeKeys::RewrapArchive).await?;
     if before.root_keys() == BTreeSet::from([&root]) {
         eprint(
@@ -167,12 +128,17 @@ async fn rotate_root_key(client: &Client, before: &EncryptionReport) -> Result<(
     Ok(())
 }
 
-fn retire_key(path: &Path, report: &EncryptionReport) -> Result<(), EncryptionError> {
+fn retire_key(path: &Path, report: &EncryptionReport) -> Result<(), CommandError> {
     let mut file = KeyFile::read(path)?;
     confirm(report.failures())?;
     let ids = file.ids();
     if report.root_keys() != BTreeSet::from([&ids[0]]) {
-        return Err(EncryptionError::InUse { current: ids[0].clone(), used: list(report.root_keys()) });
+        return Err(failure!(
+            "the file's current key is {}, but the cluster uses {}; copy the file to every node and \
+             router, and run `evenkeel encryption rotate-root-key` first",
+            ids[0],
+            list(report.root_keys())
+        ));
     }
     if ids.len() > 1 {
         file.retire_old_keys()?;
@@ -185,11 +151,7 @@ fn retire_key(path: &Path, report: &EncryptionReport) -> Result<(), EncryptionEr
     Ok(())
 }
 
-async fn rotate_data_key(
-    client: &Client,
-    before: &EncryptionReport,
-    wait: bool,
-) -> Result<(), EncryptionError> {
+async fn rotate_data_key(client: &Client, before: &EncryptionReport, wait: bool) -> Result<(), CommandError> {
     change_all(client, before, ChangeKeys::RotateNode, ChangeKeys::RotateArchive).await?;
     let (mut is_pending, mut shown) = (wait, String::new());
     while is_pending {
@@ -209,7 +171,7 @@ async fn alias(
     name: Option<&str>,
     remove: bool,
     output: Output,
-) -> Result<(), EncryptionError> {
+) -> Result<(), CommandError> {
     if let Some(name) = name {
         client.change_security(&format!("{ALIAS_PREFIX}{name}"), (!remove).then(Vec::new), None).await?;
     }
@@ -227,25 +189,34 @@ async fn change_all(
     before: &EncryptionReport,
     of_nodes: ChangeKeys,
     of_archive: ChangeKeys,
-) -> Result<String, EncryptionError> {
+) -> Result<String, CommandError> {
     let nodes = send(client, &before.cluster.nodes(true), of_nodes).await?;
     let roots: BTreeSet<&String> =
         nodes.iter().flat_map(|(_, keys)| keys).map(|keys| &keys.root_key).collect();
     // Every node must be able to unwrap the archive's keys.
     if roots.len() > 1 {
         let used = nodes.iter().filter_map(|(node, keys)| Some((node, &keys.as_ref().ok()?.root_key)));
-        return Err(EncryptionError::Different(list(used.map(|(node, key)| format!("node {node}: {key}")))));
+        return Err(failure!(
+            "the nodes have different current root keys ({}); give all the same key, and repeat the command",
+            list(used.map(|(node, key)| format!("node {node}: {key}")))
+        ));
     }
     send(client, &[nodes[0].0], of_archive).await?;
     Ok(list(roots))
 }
 
 /// Sends a change that all these nodes must confirm.
-async fn send(client: &Client, nodes: &[NodeId], change: ChangeKeys) -> Result<NodeKeys, EncryptionError> {
+async fn send(client: &Client, nodes: &[NodeId], change: ChangeKeys) -> Result<NodeKeys, CommandError> {
     let nodes = change_keys(client, nodes, change).await?;
     confirm(node_failures(&nodes).collect()).map(|()| nodes)
 }
 
-fn confirm(failures: Vec<String>) -> Result<(), EncryptionError> {
-    if failures.is_empty() { Ok(()) } else { Err(EncryptionError::Unconfirmed(failures)) }
+fn confirm(failures: Vec<String>) -> Result<(), CommandError> {
+    if !failures.is_empty() {
+        return Err(failure!(
+            "not all keyrings have confirmed; keep the old keys, fix this and repeat the command:\n  {}",
+            failures.join("\n  ")
+        ));
+    }
+    Ok(())
 }

@@ -1,6 +1,8 @@
 //! The table of exit statuses, shown in `evenkeel --help` and `docs/commands.md`.
 
-use evenkeel_node::REMOVED_STATUS;
+use crate::error::CommandError;
+use crate::status::Degraded;
+use evenkeel_node::{NodeError, REMOVED_STATUS};
 use std::process::ExitCode;
 
 const MEANINGS: [&str; 5] = [
@@ -12,17 +14,18 @@ const MEANINGS: [&str; 5] = [
 ];
 const _: () = assert!((REMOVED_STATUS as usize) < MEANINGS.len());
 
-/// Lets a supervisor distinguish a node's removal from other failures.
-pub fn removed() -> ExitCode {
-    ExitCode::from(REMOVED_STATUS)
+pub fn status_of(error: &CommandError) -> ExitCode {
+    if error.downcast_ref().is_some_and(NodeError::is_removed) {
+        // A supervisor must not restart a removed node.
+        ExitCode::from(REMOVED_STATUS)
+    } else if error.is::<Degraded>() {
+        // A monitor must distinguish a degraded cluster from an unavailable one.
+        ExitCode::from(4)
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
-/// Lets a monitor distinguish a degraded cluster from an unavailable one.
-pub fn degraded() -> ExitCode {
-    ExitCode::from(4)
-}
-
-/// The table, a line for each status.
 pub fn help() -> String {
     let line = |(status, meaning): (usize, &&str)| format!("Exit status {status}: {meaning}.");
     MEANINGS.iter().enumerate().map(line).collect::<Vec<_>>().join("\n")
@@ -31,6 +34,13 @@ pub fn help() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_status_depends_on_the_type_of_an_error_and_not_its_text() {
+        let degraded = CommandError::from(Degraded(vec!["node 1 is down".to_owned()]));
+        assert_eq!(status_of(&degraded), ExitCode::from(4));
+        assert_eq!(status_of(&degraded.to_string().into()), ExitCode::FAILURE);
+    }
 
     #[test]
     fn every_exit_status_is_documented() {

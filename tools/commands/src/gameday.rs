@@ -1,19 +1,17 @@
 //! `evenkeel gameday`: injects faults from a plan and reports their impact.
 
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::machines::MachinesArguments;
-use crate::output::{PrintError, announce, print};
+use crate::output::{announce, print};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use evenkeel_canary::ALARMS;
-use evenkeel_client::{Client, ClientConfig, ClientFileError};
+use evenkeel_client::{Client, ClientConfig};
 use evenkeel_gameday::{Addresses, GameDay, GamedayError, Plan, list_commands};
-use evenkeel_machines::FleetError;
-use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use tokio::task::LocalSet;
 
-/// Arguments of `evenkeel gameday`.
 #[derive(Args)]
 pub struct GamedayArguments {
     /// TOML file with the faults to inject, their timing and the expected alarms.
@@ -29,43 +27,11 @@ pub struct GamedayArguments {
     dry_run: bool,
 }
 
-/// Why a game day did not run or did not pass.
-#[derive(Debug, thiserror::Error)]
-pub enum GamedayCommandError {
-    /// The plan cannot be used.
-    #[error("{}: {reason}", path.display())]
-    Plan {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The cluster's nodes could not be listed.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// The list of machines cannot be used, or lacks a command.
-    #[error(transparent)]
-    Machines(#[from] FleetError),
-    /// The game day failed.
-    #[error(transparent)]
-    Day(#[from] GamedayError),
-    /// Signal or thread setup failed.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// Runs the command.
-pub fn run(arguments: &GamedayArguments) -> Result<(), GamedayCommandError> {
+pub fn run(arguments: &GamedayArguments) -> Result<(), CommandError> {
     let GamedayArguments { plan: path, machines, out, dry_run } = arguments;
-    let unusable = |reason| GamedayCommandError::Plan { path: path.clone(), reason };
+    let unusable = |reason| failure!("{}: {reason}", path.display());
     let text = std::fs::read_to_string(path).map_err(|error| unusable(error.to_string()))?;
-    waiting_runtime()?.block_on(async {
+    waiting_runtime().context(SETUP)?.block_on(async {
         let client = Client::connect(ClientConfig::from_file(&machines.cluster)?.for_operator()).await?;
         let state = client.cluster_state().await;
         client.close().await;
@@ -75,7 +41,7 @@ pub fn run(arguments: &GamedayArguments) -> Result<(), GamedayCommandError> {
             let addresses = Addresses::find(fleet.machines()).await.map_err(GamedayError::Refused)?;
             return Ok(print(&(list_commands(&fleet, &plan, &addresses)?.join("\n") + "\n"))?);
         }
-        let mut signals = StopSignals::catch()?;
+        let mut signals = StopSignals::catch().context(SETUP)?;
         let day = GameDay {
             plan,
             endpoints: machines.endpoints(&fleet),

@@ -1,5 +1,6 @@
 //! `evenkeel health`: a readiness probe, so that containers and scripts need no HTTP client.
 
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::announce;
 use crate::signals::waiting_runtime;
 use clap::Args;
@@ -12,7 +13,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// Arguments of `evenkeel health`.
 #[derive(Args)]
 pub struct HealthArguments {
     /// URL of the DynamoDB API, or of any server's admin endpoint. End it with /livez to check liveness instead.
@@ -26,28 +26,12 @@ pub struct HealthArguments {
     ca: Option<PathBuf>,
 }
 
-/// Why the check failed.
-#[derive(Debug, thiserror::Error)]
-pub enum HealthError {
-    /// The server is unreachable or not ready.
-    #[error("{url}: {reason}")]
-    NotReady {
-        /// The probed URL.
-        url: String,
-        /// The last response or connection error.
-        reason: String,
-    },
-    /// The runtime did not start.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-}
-
 /// Probes until the server is ready or the time is up.
-pub fn run(HealthArguments { url, wait, ca }: &HealthArguments) -> Result<(), HealthError> {
-    let (runtime, began) = (waiting_runtime()?, Instant::now());
+pub fn run(HealthArguments { url, wait, ca }: &HealthArguments) -> Result<(), CommandError> {
+    let (runtime, began) = (waiting_runtime().context(SETUP)?, Instant::now());
     while let Err(reason) = runtime.block_on(probe(url, ca.as_deref())) {
         if began.elapsed().as_secs() >= *wait {
-            return Err(HealthError::NotReady { url: redact_url(&url.to_string()), reason });
+            return Err(failure!("{}: {reason}", redact_url(&url.to_string())));
         }
         std::thread::sleep(RETRY_PAUSE);
     }

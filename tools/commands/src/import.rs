@@ -11,9 +11,10 @@ mod lanes;
 mod report;
 
 use crate::cluster::client_file;
-use crate::output::{PrintError, eprint};
+use crate::error::{CommandError, Context, failure};
+use crate::output::eprint;
 use encoding_rs::Encoding;
-use evenkeel_client::{Client, ClientConfig, ClientFileError, CreateTable};
+use evenkeel_client::{Client, ClientConfig, CreateTable};
 use evenkeel_model::catalogue::{TableRow, TableStatus};
 use evenkeel_model::{KeyAttribute, KeySchema, KeyType};
 use evenkeel_transfer::Feed;
@@ -22,16 +23,13 @@ use evenkeel_transfer::convert::cells::{CellType, Column};
 use evenkeel_transfer::convert::decimal_mark::DecimalMark;
 use evenkeel_transfer::input::{FolderError, Source, encoding_by_name};
 use evenkeel_transfer::records::Notation;
-use lanes::Stop;
 use report::{List, Report};
-use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// How long a new table may take to become ACTIVE.
 const TABLE_ACTIVE_SECONDS_MAX: u64 = 30;
 
-/// Reads files of items into a table.
 #[derive(clap::Args, Clone, Debug)]
 pub struct ImportArguments {
     /// The table to write to.
@@ -76,7 +74,6 @@ pub struct ImportArguments {
     pub files: Vec<String>,
 }
 
-/// The input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum FormatChoice {
     /// Detect from the start of each file.
@@ -89,82 +86,6 @@ pub enum FormatChoice {
     Ion,
     /// CSV with a header row.
     Csv,
-}
-
-/// Why an import failed, or succeeded only in part.
-#[derive(Debug, thiserror::Error)]
-pub enum ImportError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// A file or folder cannot be imported.
-    #[error(transparent)]
-    Folder(#[from] FolderError),
-    /// An output list would overwrite an input file.
-    #[error("{} is an input file and would be overwritten; choose another output file", .0.display())]
-    ListOverSource(PathBuf),
-    /// A local OS error.
-    #[error("cannot {action}: {source}")]
-    System {
-        /// What was tried.
-        action: String,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// Connecting or a table request failed.
-    #[error("{action}: {source}")]
-    Cluster {
-        /// What was tried.
-        action: &'static str,
-        /// The client's error.
-        source: evenkeel_client::Error,
-    },
-    /// There is no such table.
-    #[error("table {0} does not exist; add --create --partition-key NAME[:TYPE] to create it")]
-    TableNotFound(String),
-    /// The table exists with other keys.
-    #[error("table {table} exists with other keys: {found}, not {wanted}")]
-    SchemaDiffers {
-        /// Its name.
-        table: String,
-        /// Its keys.
-        found: String,
-        /// The keys of the command line.
-        wanted: String,
-    },
-    /// The table did not become ACTIVE.
-    #[error("table {table} is {status} after {seconds} s", status = status.name())]
-    NotActive {
-        /// Its name.
-        table: String,
-        /// Its status.
-        status: TableStatus,
-        /// How long that took.
-        seconds: u64,
-    },
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-    /// The import was aborted.
-    #[error("stopped, {acknowledged} items were acknowledged: {stop}; running the import again is safe")]
-    Stopped {
-        /// Items known to be durable.
-        acknowledged: u64,
-        /// The cause.
-        stop: Stop,
-    },
-    /// Some lines are invalid.
-    #[error(
-        "{bad} bad {} not imported, {acknowledged} items were; correct {} and import the file again, which is safe",
-        if *.bad == 1 { "line was" } else { "lines were" },
-        if *.bad == 1 { "it" } else { "them" }
-    )]
-    BadLines {
-        /// Invalid lines, already reported.
-        bad: u64,
-        /// Items known to be durable.
-        acknowledged: u64,
-    },
 }
 
 /// Reads a key attribute of a table to create.
@@ -225,27 +146,30 @@ impl ImportArguments {
 ///
 /// # Errors
 /// What stopped the import, or the number of bad lines.
-pub fn run(arguments: ImportArguments) -> Result<(), ImportError> {
+pub fn run(arguments: ImportArguments) -> Result<(), CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|source| ImportError::System { action: "start the runtime".to_owned(), source })?;
+        .context("cannot start the runtime")?;
     runtime.block_on(import(arguments))
 }
 
-async fn import(arguments: ImportArguments) -> Result<(), ImportError> {
+async fn import(arguments: ImportArguments) -> Result<(), CommandError> {
     let config = ClientConfig::from_file(&arguments.cluster)?;
     let sources = arguments.sources()?;
     for list in [&arguments.acknowledged, &arguments.bad_lines].into_iter().flatten() {
         if sources.iter().any(|source| source.is_at(list)) {
-            return Err(ImportError::ListOverSource(list.clone()));
+            return Err(failure!(
+                "{} is an input file and would be overwritten; choose another output file",
+                list.display()
+            ));
         }
     }
     let list = |what, path: &Option<PathBuf>| path.as_ref().map(|path| List::create(what, path)).transpose();
     let acknowledged = list("acknowledged", &arguments.acknowledged)?;
     let bad_lines = list("bad", &arguments.bad_lines)?;
-    let failed = |action| move |source| ImportError::Cluster { action, source };
-    let client = Client::connect(config).await.map_err(failed("cannot connect to the cluster"))?;
+
+    let client = Client::connect(config).await.context("cannot connect to the cluster")?;
     let table = open_table(&client, &arguments).await?;
     let mut report = Report::new(&sources, acknowledged, bad_lines);
     let feed = Feed {
@@ -257,7 +181,7 @@ async fn import(arguments: ImportArguments) -> Result<(), ImportError> {
         ..Feed::new(&table)
     };
     let mut events = lanes::start(client, feed, table, arguments.concurrency, report.bar.clone())
-        .map_err(|source| ImportError::System { action: "start the reader".to_owned(), source })?;
+        .context("cannot start the reader")?;
     while let Some(event) = events.recv().await {
         if let Some(stop) = report.take(event) {
             // What other lanes had acknowledged by now is counted, nothing more is sent.
@@ -272,15 +196,15 @@ async fn import(arguments: ImportArguments) -> Result<(), ImportError> {
 }
 
 /// Creates the table if requested, and waits until it is ACTIVE.
-async fn open_table(client: &Client, arguments: &ImportArguments) -> Result<TableRow, ImportError> {
+async fn open_table(client: &Client, arguments: &ImportArguments) -> Result<TableRow, CommandError> {
     use evenkeel_client::Error;
-    let failed = |action| move |source| ImportError::Cluster { action, source };
+
     let wanted = arguments.schema_to_create();
     if let Some(schema) = wanted.clone() {
         let request = CreateTable::new(&arguments.table, schema);
         match client.create_table(request).await {
             Ok(_) | Err(Error::TableExists { .. }) => {}
-            Err(error) => return Err(failed("cannot create the table")(error)),
+            Err(error) => return Err(error).context("cannot create the table"),
         }
     }
     let started = Instant::now();
@@ -288,20 +212,23 @@ async fn open_table(client: &Client, arguments: &ImportArguments) -> Result<Tabl
         let row = match client.describe_table(&arguments.table).await {
             Ok(row) => row,
             Err(Error::TableNotFound { .. }) => {
-                return Err(ImportError::TableNotFound(arguments.table.clone()));
+                return Err(failure!(
+                    "table {} does not exist; add --create --partition-key NAME[:TYPE] to create it",
+                    arguments.table
+                ));
             }
-            Err(error) => return Err(failed("cannot look up the table")(error)),
+            Err(error) => return Err(error).context("cannot look up the table"),
         };
         if let Some(wanted) = wanted.as_ref().filter(|wanted| **wanted != row.schema) {
             let (found, wanted) = (describe_keys(&row.schema), describe_keys(wanted));
-            return Err(ImportError::SchemaDiffers { table: row.name, found, wanted });
+            return Err(failure!("table {} exists with other keys: {found}, not {wanted}", row.name));
         }
         if row.status == TableStatus::Active {
             return Ok(row);
         }
         let seconds = started.elapsed().as_secs();
         if row.status == TableStatus::Deleting || seconds >= TABLE_ACTIVE_SECONDS_MAX {
-            return Err(ImportError::NotActive { table: row.name, status: row.status, seconds });
+            return Err(failure!("table {} is {} after {seconds} s", row.name, row.status.name()));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -15,14 +15,14 @@ mod settings;
 mod steps;
 
 use crate::encryption::RootKeyOptions;
-use crate::output::{PrintError, print};
+use crate::error::{CommandError, failure};
+use crate::output::print;
 use clap::Args;
-use cluster::{Cluster, Machine, TopologyError};
-use evenkeel_authentication::{KeyFileError, SealingKey};
+use cluster::{Cluster, Machine};
+use evenkeel_authentication::SealingKey;
 use evenkeel_local::bundles::{BundleError, Bundles};
 use evenkeel_local::ca::{self, CA_DAYS, CERTIFICATE_DAYS, Owner, Validity};
 use evenkeel_local::{CLIENT_KEYS, new_cluster_id};
-use evenkeel_machines::FleetError;
 use evenkeel_model::NodeId;
 use evenkeel_node::metadata;
 use evenkeel_process::config::is_host;
@@ -41,7 +41,6 @@ const KEY_FILE: &str = "users.key";
 /// The error for a reserved host name.
 const RESERVED_NAME: &str = "names ending in .evenkeel are reserved for cluster roles";
 
-/// Arguments of `evenkeel init`.
 #[derive(Args, Clone, Debug)]
 pub struct InitArguments {
     /// Host names or IP addresses of the machines that each run a node and a router.
@@ -96,57 +95,6 @@ pub struct InitArguments {
     root_key: RootKeyOptions,
 }
 
-/// Why the files were not written.
-#[derive(Debug, thiserror::Error)]
-pub enum InitError {
-    /// The list of data directories is invalid.
-    #[error(transparent)]
-    Data(evenkeel_node::ConfigError),
-    /// The topology is invalid.
-    #[error(transparent)]
-    Cluster(#[from] TopologyError),
-    /// The directory is already in use.
-    #[error("{} already holds a cluster; add machines to it with --add, or choose another directory", directory.display())]
-    Taken {
-        /// The directory.
-        directory: PathBuf,
-    },
-    /// A file cannot be read or written.
-    #[error("{}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// A file is malformed.
-    #[error("{}: {reason}", path.display())]
-    Malformed {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The URL or an option of the archive is invalid.
-    #[error(transparent)]
-    Archive(#[from] evenkeel_objects::StoreError),
-    /// A certificate was not made.
-    #[error(transparent)]
-    Bundle(#[from] BundleError),
-    /// The key file was not made.
-    #[error(transparent)]
-    KeyFile(#[from] KeyFileError),
-    /// The root key cannot be used.
-    #[error(transparent)]
-    RootKey(#[from] evenkeel_keys::KeyError),
-    /// The list of machines cannot be used.
-    #[error(transparent)]
-    Machines(#[from] FleetError),
-    /// The steps cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
 fn parse_host(text: &str) -> Result<(String, String), &'static str> {
     let (host, zone) = text.split_once('=').unwrap_or((text, text));
     match host {
@@ -169,19 +117,19 @@ fn parse_http_name(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// Runs the command.
-pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
+pub fn run(arguments: &InitArguments) -> Result<(), CommandError> {
     let (directory, file) = (arguments.directory.as_path(), arguments.directory.join(CLUSTER_FILE));
-    let before = match arguments.add {
-        true => read(&file)?,
-        false if file.exists() => return Err(InitError::Taken { directory: directory.to_owned() }),
-        false => Cluster::new(
-            new_cluster_id(),
-            arguments.data.iter().cloned().collect(),
-            arguments.http_names.clone(),
-        ),
+    let before = if arguments.add {
+        read(&file)?
+    } else if file.exists() {
+        return Err(failure!(
+            "{} already holds a cluster; add machines to it with --add, or choose another directory",
+            directory.display()
+        ));
+    } else {
+        Cluster::new(new_cluster_id(), arguments.data.iter().cloned().collect(), arguments.http_names.clone())
     };
-    before.data.check().map_err(InitError::Data)?;
+    before.data.check()?;
     let list = canaries::List::read(directory)?;
     let mut settings = if arguments.add {
         Settings::inherit(directory, &before)?
@@ -220,13 +168,13 @@ pub fn run(arguments: &InitArguments) -> Result<(), InitError> {
 }
 
 /// The cluster with the requested machines added.
-fn extended(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, TopologyError> {
+fn extended(before: &Cluster, arguments: &InitArguments) -> Result<Cluster, CommandError> {
     let mut cluster = before.clone();
     let is_first = before.machines.is_empty();
     let are_together = arguments.routers.is_empty() && (is_first || before.has_routers_beside_nodes());
     if let Some(lost) = arguments.replaces {
         if arguments.machines.len() != 1 {
-            return Err(TopologyError::Successors { node: lost });
+            return Err(failure!("exactly one machine can replace node {lost}; add the others separately"));
         }
         cluster.forget_node(lost)?;
     }
@@ -258,7 +206,7 @@ struct Files<'a> {
 
 impl Files<'_> {
     /// Commands must reach the cluster also when none of its first machines is left.
-    fn write_operator(&self, is_new: bool) -> Result<(), InitError> {
+    fn write_operator(&self, is_new: bool) -> Result<(), CommandError> {
         let directory = self.directory.join(OPERATOR);
         if is_new {
             self.bundles.add(OPERATOR, &Owner::Operator, Validity::Days(CERTIFICATE_DAYS))?;
@@ -273,7 +221,7 @@ impl Files<'_> {
     }
 
     /// Writes the files of a machine's new roles; `joins` as for [`Cluster::node_file`].
-    fn write_machine(&self, machine: &Machine, joins: Option<Option<u32>>) -> Result<(), InitError> {
+    fn write_machine(&self, machine: &Machine, joins: Option<Option<u32>>) -> Result<(), CommandError> {
         let (host, term) = (machine.host.as_str(), Validity::Days(CERTIFICATE_DAYS));
         let directory = self.directory.join(host);
         if let Some(node) = machine.node {
@@ -321,27 +269,27 @@ pub fn endpoint(directory: &Path) -> Option<String> {
     read(&directory.join(CLUSTER_FILE)).ok()?.endpoints().into_iter().next()
 }
 
-fn read(file: &Path) -> Result<Cluster, InitError> {
+fn read(file: &Path) -> Result<Cluster, CommandError> {
     let text = fs::read_to_string(file).map_err(file_error(file))?;
     toml::from_str(&text).map_err(malformed(file))
 }
 
 /// Writes a configuration in which each key is explained.
-fn write(path: &Path, keys: &[Section], values: &Value) -> Result<(), InitError> {
+fn write(path: &Path, keys: &[Section], values: &Value) -> Result<(), CommandError> {
     let text = documented(keys, values).map_err(malformed(path))?;
     // The options may hold credentials.
     let mode = if values["archive"]["options"].is_null() { 0o644 } else { 0o600 };
     evenkeel_driver::write_file(path, text.as_bytes(), mode).map_err(file_error(path))
 }
 
-fn file_error(path: &Path) -> impl FnOnce(io::Error) -> InitError {
+fn file_error(path: &Path) -> impl FnOnce(io::Error) -> CommandError {
     let path = path.to_owned();
-    move |source| InitError::File { path, source }
+    move |source| failure!("{}: {source}", path.display())
 }
 
-fn malformed<E: std::fmt::Display>(path: &Path) -> impl FnOnce(E) -> InitError {
+fn malformed<E: std::fmt::Display>(path: &Path) -> impl FnOnce(E) -> CommandError {
     let path = path.to_owned();
-    move |error| InitError::Malformed { path, reason: error.to_string().trim_end().to_owned() }
+    move |error| failure!("{}: {}", path.display(), error.to_string().trim_end())
 }
 
 #[cfg(test)]
@@ -363,7 +311,6 @@ mod tests {
         arguments: InitArguments,
     }
 
-    /// Runs the command in a directory.
     fn init(directory: &Path, words: &[&str]) -> Result<(), String> {
         let words = ["init", "--dir", directory.to_str().unwrap()].into_iter().chain(words.iter().copied());
         let command = Command::try_parse_from(words).map_err(|error| error.to_string())?;

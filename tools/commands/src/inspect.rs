@@ -6,13 +6,15 @@
 mod disk;
 
 use crate::encryption::RootKeyOptions;
-use crate::output::{self, Output, PrintError};
+use crate::error::{CommandError, Context, SETUP, failure};
+use crate::output::{self, Output};
+use crate::signals::waiting_runtime;
 use clap::Args;
 use evenkeel_host::BLOCK_BYTES;
-use evenkeel_keys::{KeyError, RootKey};
+use evenkeel_keys::RootKey;
 use evenkeel_node::config::DataDirectories;
+use evenkeel_storage::DataKeys;
 use evenkeel_storage::engine::inspect::{Inspection, Progress, inspect};
-use evenkeel_storage::{DataKeys, OpenError};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +29,6 @@ const SHARD_PREFIX: &str = "shard-";
 const NODE_PREFIX: &str = "node-";
 const DATA: &str = "data";
 
-/// Arguments of `evenkeel inspect`.
 #[derive(Args, Clone, Debug)]
 pub struct InspectArguments {
     /// Data directory of `evenkeel dev`, a node or a shard. Repeat for several drives.
@@ -46,55 +47,13 @@ pub struct InspectArguments {
     root_key: RootKeyOptions,
 }
 
-/// Why inspection failed, or what it found.
+/// Tolerated for an unused drive of a node that has several.
 #[derive(Debug, thiserror::Error)]
-pub enum InspectError {
-    /// The directory has no node data.
-    #[error("{} holds no node data; give the directory of `evenkeel dev`, of a node, or of a shard", .0.display())]
-    NoData(PathBuf),
-    /// A directory or file cannot be read.
-    #[error("{}: {source}", path.display())]
-    File {
-        /// The path.
-        path: PathBuf,
-        /// The OS error.
-        source: std::io::Error,
-    },
-    /// A node runs on it.
-    #[error("{} is in use by a running node; stop it first", .0.display())]
-    InUse(PathBuf),
-    /// The root key's settings are invalid.
-    #[error(transparent)]
-    RootKey(#[from] KeyError),
-    /// The data keys cannot be read.
-    #[error(transparent)]
-    Keyring(#[from] evenkeel_node::StoreError),
-    /// The device failed.
-    #[error("{}: {source}", shard.display())]
-    Device {
-        /// The shard's directory.
-        shard: PathBuf,
-        /// What happened.
-        source: OpenError,
-    },
-    /// Something is wrong with the files.
-    #[error("{faults} problems found in {data}")]
-    Faults {
-        /// Number of problems.
-        faults: usize,
-        /// The data directories.
-        data: DataDirectories,
-    },
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
+#[error("{} holds no node data; give the directory of `evenkeel dev`, of a node, or of a shard", .0.display())]
+struct NoData(PathBuf);
 
 /// Inspects every shard under the directory.
-pub fn run(arguments: &InspectArguments) -> Result<(), InspectError> {
+pub fn run(arguments: &InspectArguments) -> Result<(), CommandError> {
     let shards = all_shards(&arguments.data)?;
     let mut faults = 0;
     let mut found = Vec::new();
@@ -112,19 +71,22 @@ pub fn run(arguments: &InspectArguments) -> Result<(), InspectError> {
     }
     match faults {
         0 => Ok(()),
-        faults => Err(InspectError::Faults { faults, data: arguments.data.iter().cloned().collect() }),
+        faults => Err(failure!(
+            "{faults} problems found in {}",
+            arguments.data.iter().cloned().collect::<DataDirectories>()
+        )),
     }
 }
 
 /// The directories of shards on several drives, of which some may be unused.
-pub(crate) fn all_shards(drives: &[PathBuf]) -> Result<Vec<PathBuf>, InspectError> {
+pub(crate) fn all_shards(drives: &[PathBuf]) -> Result<Vec<PathBuf>, CommandError> {
     for drive in evenkeel_node::omitted_drives(drives) {
         output::eprint(format_args!("warning: {drive}; add that drive with --data, unless it is lost"));
     }
     let mut found = Vec::new();
     for data in drives {
         match shards(data) {
-            Err(InspectError::NoData(_)) if drives.len() > 1 && data.join("store.toml").exists() => {}
+            Err(error) if error.is::<NoData>() && drives.len() > 1 && data.join("store.toml").exists() => {}
             shards => found.extend(shards?),
         }
     }
@@ -135,7 +97,7 @@ pub(crate) fn all_shards(drives: &[PathBuf]) -> Result<Vec<PathBuf>, InspectErro
 pub(crate) fn keys_of(
     shards: &[PathBuf],
     root: Option<&RootKey>,
-) -> Result<Vec<Option<DataKeys>>, InspectError> {
+) -> Result<Vec<Option<DataKeys>>, CommandError> {
     let drive_of = |shard: &PathBuf| match shard.parent().filter(|drive| drive.join("store.toml").exists()) {
         Some(drive) => drive.to_owned(),
         None => shard.join(".."),
@@ -150,7 +112,7 @@ pub(crate) fn keys_of(
 }
 
 /// The directories of shards at or below a directory, in order.
-fn shards(data: &Path) -> Result<Vec<PathBuf>, InspectError> {
+fn shards(data: &Path) -> Result<Vec<PathBuf>, CommandError> {
     if data.join(LOCK).exists() && data.join("wal").is_dir() {
         return Ok(vec![data.to_owned()]);
     }
@@ -160,13 +122,13 @@ fn shards(data: &Path) -> Result<Vec<PathBuf>, InspectError> {
         found.extend(subdirs(&node.join(DATA), SHARD_PREFIX).unwrap_or_default());
     }
     if found.is_empty() {
-        return Err(InspectError::NoData(data.to_owned()));
+        return Err(NoData(data.to_owned()).into());
     }
     Ok(found)
 }
 
-fn subdirs(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, InspectError> {
-    let failed = |source| InspectError::File { path: directory.to_owned(), source };
+fn subdirs(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, CommandError> {
+    let failed = |source| failure!("{}: {source}", directory.display());
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
@@ -179,10 +141,10 @@ fn subdirs(directory: &Path, prefix: &str) -> Result<Vec<PathBuf>, InspectError>
     Ok(found)
 }
 
-fn inspect_shard(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<Inspection, InspectError> {
+fn inspect_shard(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<Inspection, CommandError> {
     let _lock = lock(shard)?;
     let bar = progress_bar(shard);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = waiting_runtime().context(SETUP)?;
     let work = inspect(ReadOnlyDisk::new(shard), LocalRuntime(Instant::now()), keys, verify, |progress| {
         match progress {
             Progress::Pages(partition, bytes) => {
@@ -193,17 +155,19 @@ fn inspect_shard(shard: &Path, keys: Option<DataKeys>, verify: bool) -> Result<I
     });
     let found = tokio::task::LocalSet::new().block_on(&runtime, work);
     bar.finish_and_clear();
-    found.map_err(|source| InspectError::Device { shard: shard.to_owned(), source })
+    found.context(shard.display())
 }
 
 /// Locks the shard against nodes. Fails if one is running.
-pub(crate) fn lock(shard: &Path) -> Result<File, InspectError> {
+pub(crate) fn lock(shard: &Path) -> Result<File, CommandError> {
     let path = shard.join(LOCK);
-    let failed = |source| InspectError::File { path: path.clone(), source };
+    let failed = |source| failure!("{}: {source}", path.display());
     let file = File::open(&path).map_err(failed)?;
     match file.try_lock_shared() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(InspectError::InUse(shard.to_owned())),
+        Err(TryLockError::WouldBlock) => {
+            Err(failure!("{} is in use by a running node; stop it first", shard.display()))
+        }
         Err(TryLockError::Error(source)) => Err(failed(source)),
     }
 }

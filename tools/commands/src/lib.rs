@@ -24,6 +24,7 @@ mod demo;
 mod dev;
 mod doctor;
 mod encryption;
+mod error;
 mod exit;
 mod gameday;
 mod health;
@@ -199,7 +200,6 @@ enum Command {
     Manual(manual::ManualArguments),
 }
 
-/// Runs the command that the process's arguments name.
 pub fn run() -> ExitCode {
     // A usage error or a request for help is parsed again, so that other runs do not render the groups.
     let Arguments { command } = Arguments::try_parse().unwrap_or_else(|error| {
@@ -215,59 +215,53 @@ pub fn run() -> ExitCode {
         _ => telemetry::DEFAULT_FILTER,
     });
     evenkeel_node::exit_on_core_panic();
-    let result: Result<(), Box<dyn std::error::Error>> = match command {
-        Command::Dev(arguments) => dev::run(&arguments).map_err(Into::into),
-        Command::Node(arguments) => node::run(&arguments).map_err(Into::into),
-        Command::Router(arguments) => router::run(&arguments).map_err(Into::into),
-        Command::Metadata(arguments) => metadata::run(&arguments).map_err(Into::into),
-        Command::Init(arguments) => init::run(&arguments).map_err(Into::into),
+    let result = match command {
+        Command::Dev(arguments) => dev::run(&arguments),
+        Command::Node(arguments) => node::run(&arguments),
+        Command::Router(arguments) => router::run(&arguments),
+        Command::Metadata(arguments) => metadata::run(&arguments),
+        Command::Init(arguments) => init::run(&arguments),
         Command::Bootstrap(arguments) => bootstrap::run(&arguments),
         Command::Role(arguments) => role::run(&arguments),
-        Command::Config(arguments) => config::run(&arguments).map_err(Into::into),
-        Command::User(arguments) => user::run(&arguments).map_err(Into::into),
-        Command::Policy(arguments) => policy::run(&arguments).map_err(Into::into),
-        Command::Certs(arguments) => certs::run(&arguments).map_err(Into::into),
-        Command::Encryption(arguments) => encryption::run(&arguments).map_err(Into::into),
-        Command::Audit(arguments) => audit::run(&arguments).map_err(Into::into),
-        Command::Security(arguments) => security::run(&arguments).map_err(Into::into),
-        Command::Status(arguments) => status::run(&arguments).map_err(Into::into),
+        Command::Config(arguments) => config::run(&arguments),
+        Command::User(arguments) => user::run(&arguments),
+        Command::Policy(arguments) => policy::run(&arguments),
+        Command::Certs(arguments) => certs::run(&arguments),
+        Command::Encryption(arguments) => encryption::run(&arguments),
+        Command::Audit(arguments) => audit::run(&arguments),
+        Command::Security(arguments) => security::run(&arguments),
+        Command::Status(arguments) => status::run(&arguments),
         Command::Region(arguments) => region::run(&arguments),
-        Command::Health(arguments) => health::run(&arguments).map_err(Into::into),
-        Command::Availability(arguments) => availability::run(&arguments).map_err(Into::into),
-        Command::Canary(arguments) => canary::run(&arguments).map_err(Into::into),
-        Command::Gameday(arguments) => gameday::run(&arguments).map_err(Into::into),
-        Command::Rollout(arguments) => rollout::run(&arguments).map_err(Into::into),
-        Command::Console(arguments) => console::run(&arguments).map_err(Into::into),
-        Command::Doctor(arguments) => doctor::run(&arguments).map_err(Into::into),
-        Command::Partition(arguments) => partition::run(&arguments).map_err(Into::into),
-        Command::Data(command) => data::run(&command).map_err(Into::into),
-        Command::Trace(arguments) => trace::run(&arguments).map_err(Into::into),
-        Command::Debug(arguments) => debug::run(&arguments).map_err(Into::into),
+        Command::Health(arguments) => health::run(&arguments),
+        Command::Availability(arguments) => availability::run(&arguments),
+        Command::Canary(arguments) => canary::run(&arguments),
+        Command::Gameday(arguments) => gameday::run(&arguments),
+        Command::Rollout(arguments) => rollout::run(&arguments),
+        Command::Console(arguments) => console::run(&arguments),
+        Command::Doctor(arguments) => doctor::run(&arguments),
+        Command::Partition(arguments) => partition::run(&arguments),
+        Command::Data(command) => data::run(&command),
+        Command::Trace(arguments) => trace::run(&arguments),
+        Command::Debug(arguments) => debug::run(&arguments),
         Command::Dashboard(arguments) => dashboard::run(&arguments).map_err(Into::into),
-        Command::Inspect(arguments) => inspect::run(&arguments).map_err(Into::into),
-        Command::Import(arguments) => import::run(arguments).map_err(Into::into),
+        Command::Inspect(arguments) => inspect::run(&arguments),
+        Command::Import(arguments) => import::run(arguments),
         Command::Migrate(arguments) => migrate::run(&arguments),
         Command::Stream(arguments) => migrate::run_stream(&arguments),
-        Command::Archive(arguments) => archive::run(&arguments).map_err(Into::into),
-        Command::Restore(arguments) => restore::run(&arguments).map_err(Into::into),
-        Command::Recover(arguments) => recover::run(&arguments).map_err(Into::into),
+        Command::Archive(arguments) => archive::run(&arguments),
+        Command::Restore(arguments) => restore::run(&arguments),
+        Command::Recover(arguments) => recover::run(&arguments),
         Command::Bench(arguments) => {
             evenkeel_bench::run(arguments, build_info::version()).map_err(Into::into)
         }
         Command::Completions(arguments) => completions::run(&arguments).map_err(Into::into),
-        Command::Manual(arguments) => manual::run(&arguments).map_err(Into::into),
+        Command::Manual(arguments) => manual::run(&arguments),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             telemetry::eprint(tracing::Level::ERROR, format_args!("evenkeel: {error}"));
-            match error.downcast_ref::<node::NodeCommandError>() {
-                Some(error) if error.is_removed() => exit::removed(),
-                _ if matches!(error.downcast_ref(), Some(status::StatusError::Degraded(_))) => {
-                    exit::degraded()
-                }
-                _ => ExitCode::FAILURE,
-            }
+            exit::status_of(&error)
         }
     }
 }

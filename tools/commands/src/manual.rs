@@ -1,11 +1,11 @@
 //! `evenkeel manual`: the manual pages, made of the same texts as `--help`.
 
 use crate::Arguments;
+use crate::error::{CommandError, failure};
 use clap::{Args, CommandFactory};
+use std::fs;
 use std::path::PathBuf;
-use std::{fs, io};
 
-/// Arguments of `evenkeel manual`.
 #[derive(Args)]
 pub struct ManualArguments {
     /// Output directory, created if missing.
@@ -13,20 +13,11 @@ pub struct ManualArguments {
     directory: PathBuf,
 }
 
-/// The pages cannot be written.
-#[derive(Debug, thiserror::Error)]
-#[error("manual pages in {}: {source}", directory.display())]
-pub struct ManualError {
-    directory: PathBuf,
-    source: io::Error,
-}
-
-/// Runs the command.
-pub fn run(arguments: &ManualArguments) -> Result<(), ManualError> {
+pub fn run(arguments: &ManualArguments) -> Result<(), CommandError> {
     let directory = &arguments.directory;
     let written = fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(Arguments::command(), directory));
-    written.map_err(|source| ManualError { directory: directory.clone(), source })
+    written.map_err(|source| failure!("manual pages in {}: {source}", directory.display()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `evenkeel metadata`: runs a metadata server from its configuration file.
 
-use crate::server::{self, Cluster, Server, ServerInfo, ServingError};
+use crate::error::CommandError;
+use crate::server::{self, Cluster, Server, ServerInfo};
 use clap::Args;
 use evenkeel_node::NodeError;
 use evenkeel_node::metadata::{self, MetadataConfig, MetadataHandle};
@@ -8,7 +9,6 @@ use evenkeel_process::{ConfigError, Overrides, Status};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-/// Arguments of `evenkeel metadata`.
 #[derive(Args)]
 pub struct MetadataArguments {
     /// The server's configuration (TOML); `evenkeel init --metadata` writes it.
@@ -19,8 +19,7 @@ pub struct MetadataArguments {
     attached: bool,
 }
 
-/// Runs the server.
-pub fn run(arguments: &MetadataArguments) -> Result<(), ServingError> {
+pub fn run(arguments: &MetadataArguments) -> Result<(), CommandError> {
     server::run::<MetadataHandle>(&arguments.config, arguments.attached)
 }
 

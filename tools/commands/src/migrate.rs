@@ -1,11 +1,11 @@
 //! `evenkeel migrate` and `evenkeel stream`: their runtime, signals, output and `--cluster`.
 
+use crate::error::CommandError;
 use crate::signals::{StopSignals, waiting_runtime};
 use crate::{cluster, dev, init, output};
 use evenkeel_client::ClientFile;
 use evenkeel_migrate::migration::{self, MigrateArguments};
 use evenkeel_migrate::stream::{self, ClusterEndpoint, StreamArguments};
-use std::error::Error;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,16 +16,14 @@ const ENDPOINT_FILE: &str = "endpoint";
 /// Stream commands log which stream they read.
 pub const STREAM_FILTER: &str = "warn,evenkeel_migrate=info";
 
-/// Runs `evenkeel migrate`.
-pub fn run(arguments: &MigrateArguments) -> Result<(), Box<dyn Error>> {
+pub fn run(arguments: &MigrateArguments) -> Result<(), CommandError> {
     waiting_runtime()?.block_on(async {
         let mut signals = StopSignals::catch()?;
         Ok(migration::run(arguments, |line| output::announce(line), signals.received()).await?)
     })
 }
 
-/// Runs `evenkeel stream`.
-pub fn run_stream(arguments: &StreamArguments) -> Result<(), Box<dyn Error>> {
+pub fn run_stream(arguments: &StreamArguments) -> Result<(), CommandError> {
     waiting_runtime()?.block_on(async {
         let mut signals = StopSignals::catch()?;
         let print = |text: &str| output::print_part(text).map_err(std::io::Error::other);

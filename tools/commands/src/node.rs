@@ -1,15 +1,14 @@
 //! `evenkeel node`: runs a storage node from its configuration file. Subcommands manage a cluster's nodes (`nodes.rs`).
 
-use crate::cluster::ClusterError;
+use crate::error::CommandError;
 use crate::nodes::{self, NodesCommand};
-use crate::server::{self, Cluster, Server, ServerInfo, ServingError};
+use crate::server::{self, Cluster, Server, ServerInfo};
 use clap::Args;
 use evenkeel_node::{NodeConfig, NodeError, NodeHandle};
 use evenkeel_process::{ConfigError, Overrides, Status};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 
-/// Arguments of `evenkeel node`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct NodeArguments {
@@ -23,31 +22,12 @@ pub struct NodeArguments {
     attached: bool,
 }
 
-/// Why the node ended.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeCommandError {
-    /// The node did not start, or stopped by itself.
-    #[error(transparent)]
-    Serving(#[from] ServingError),
-    /// A request to the cluster failed.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-}
-
-impl NodeCommandError {
-    /// Whether the node ended because the cluster has removed it for good.
-    pub fn is_removed(&self) -> bool {
-        matches!(self, NodeCommandError::Serving(ServingError::Server(error)) if error.is_removed())
-    }
-}
-
-/// Runs the node, or the subcommand.
-pub fn run(arguments: &NodeArguments) -> Result<(), NodeCommandError> {
+pub fn run(arguments: &NodeArguments) -> Result<(), CommandError> {
     if let Some(command) = &arguments.command {
-        return Ok(nodes::run(command)?);
+        return nodes::run(command);
     }
     let file = arguments.config.as_ref().expect("clap demands the file where there is no subcommand");
-    Ok(server::run::<NodeHandle>(file, arguments.attached)?)
+    server::run::<NodeHandle>(file, arguments.attached)
 }
 
 // Inherent methods take precedence over trait methods, so these calls do not recurse.

@@ -1,9 +1,11 @@
 //! `evenkeel node list`, `drain` and `remove`: the nodes of a cluster, and how they leave it.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, columns, eprint, print, print_json, size, span};
 use crate::versions;
 use clap::Subcommand;
+use evenkeel_client::health::{self, WaitCause};
 use evenkeel_client::{Client, ClusterState, NodeChange, NodeState};
 use evenkeel_console::json_view::{self, awaited, busy, present};
 use evenkeel_console::names::NodeNames;
@@ -60,11 +62,11 @@ pub enum NodesCommand {
     },
 }
 
-/// Runs the command.
-pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
+pub fn run(command: &NodesCommand) -> Result<(), CommandError> {
     match command {
         NodesCommand::List { cluster } => cluster.ask(async |client| {
-            print_list(&client.cluster_state().await?, &client.node_names().await?, cluster.output)
+            let (state, blocked) = drain_state(client).await?;
+            print_list(&state, &blocked, &client.node_names().await?, cluster.output)
         }),
         NodesCommand::Versions { cluster } => versions::run(cluster),
         NodesCommand::Drain { nodes, force, wait, cancel, cluster } => cluster.ask(async |client| {
@@ -84,7 +86,7 @@ pub fn run(command: &NodesCommand) -> Result<(), ClusterError> {
                 }
                 return Err(error.into());
             }
-            let state = if wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
+            let state = if *wait { until_empty(client, &ids).await? } else { client.cluster_state().await? };
             print_changed(&state, &ids, cluster.output)
         }),
         NodesCommand::Remove { node, cluster } => cluster.ask(async |client| {
@@ -106,20 +108,39 @@ async fn resolve(client: &Client, node: &str) -> Result<NodeId, evenkeel_client:
     found.map(|(id, _)| id).ok_or(evenkeel_client::Error::Invalid { message })
 }
 
+/// The cluster's state and, during a drain, its lines about partitions that cannot move.
+async fn drain_state(client: &Client) -> Result<(ClusterState, Vec<String>), evenkeel_client::Error> {
+    let state = client.cluster_state().await?;
+    if state.waiting.is_empty() || !state.nodes.iter().any(is_still_draining) {
+        return Ok((state, Vec::new()));
+    }
+    let blocked = placement_lines(health::waits(client, &state).await?);
+    Ok((state, blocked))
+}
+
+fn placement_lines(waits: Vec<(Option<WaitCause>, String)>) -> Vec<String> {
+    waits
+        .into_iter()
+        .filter(|(cause, _)| *cause == Some(WaitCause::Placement))
+        .map(|(_, line)| line)
+        .collect()
+}
+
 /// Waits until these nodes have no replicas left to move.
-async fn until_empty(client: &Client, ids: &[NodeId]) -> Result<ClusterState, ClusterError> {
+async fn until_empty(client: &Client, ids: &[NodeId]) -> Result<ClusterState, CommandError> {
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} replicas moved");
     // Shown on a terminal only.
     let bar = ProgressBar::new(0).with_style(style.expect("the template is right"));
     let (mut last_ok, mut known) = (Instant::now(), BTreeMap::new());
     loop {
-        match client.cluster_state().await {
-            Ok(state) => {
+        match drain_state(client).await {
+            Ok((state, blocked)) => {
                 last_ok = Instant::now();
                 let leaving =
                     ids.iter().filter_map(|&id| find(&state, id)).filter(|node| is_still_draining(node));
                 let left: u64 = leaving.clone().map(|node| node.copies).sum();
-                let now: BTreeMap<_, _> = leaving.flat_map(|node| obstacles(&state, node)).collect();
+                let now: BTreeMap<_, _> =
+                    leaving.flat_map(|node| obstacles(&state, &blocked, node)).collect();
                 if left == 0 {
                     bar.finish_and_clear();
                     return Ok(state);
@@ -144,15 +165,14 @@ fn is_still_draining(node: &NodeState) -> bool {
 }
 
 /// What blocks a drain, with a message per reason. Partitions' wait reasons are not attributed to a node.
-fn obstacles(state: &ClusterState, node: &NodeState) -> BTreeMap<String, String> {
+fn obstacles(state: &ClusterState, blocked: &[String], node: &NodeState) -> BTreeMap<String, String> {
     let awaited = awaited(state, node).map(|awaited| {
         let line = kept(node, &awaited);
         (awaited, line)
     });
-    // The prefix of these lines changes as replicas move. Other lines concern table restores.
-    let waiting = state.waiting.iter().filter(|line| line.starts_with("partition "));
-    let waiting = waiting.filter_map(|line| Some((line.split_once(": ")?.1.to_owned(), line.clone())));
-    awaited.into_iter().chain(waiting).collect()
+    // A line opens with a count that falls as replicas move, which is no reason to print it again.
+    let key = |line: &str| line.split_once(": ").map_or(line, |(_, reason)| reason).to_owned();
+    awaited.into_iter().chain(blocked.iter().map(|line| (key(line), line.clone()))).collect()
 }
 
 fn find(state: &ClusterState, node: NodeId) -> Option<&NodeState> {
@@ -169,11 +189,12 @@ pub fn node_status(node: &NodeState) -> &'static str {
 
 fn print_list(
     state: &ClusterState,
+    blocked: &[String],
     names: &BTreeMap<NodeId, String>,
     output: Output,
-) -> Result<(), ClusterError> {
+) -> Result<(), CommandError> {
     match output {
-        Output::Table => print(&(list(state, names) + &blockers(state)))?,
+        Output::Table => print(&(list(state, names) + &blockers(state, blocked)))?,
         Output::Json => {
             let nodes = present(state).map(|node| {
                 let mut json = json_view::node(state, node);
@@ -221,15 +242,16 @@ fn list(state: &ClusterState, names: &BTreeMap<NodeId, String>) -> String {
 }
 
 /// One line per reason that blocks a drain, printed below the list.
-fn blockers(state: &ClusterState) -> String {
+fn blockers(state: &ClusterState, blocked: &[String]) -> String {
     let leaving = state.nodes.iter().filter(|node| is_still_draining(node));
-    let lines: BTreeSet<String> = leaving.flat_map(|node| obstacles(state, node).into_values()).collect();
+    let lines: BTreeSet<String> =
+        leaving.flat_map(|node| obstacles(state, blocked, node).into_values()).collect();
     let space = if lines.is_empty() { "" } else { "\n" };
     lines.iter().fold(space.to_owned(), |text, line| text + line + "\n")
 }
 
 /// Prints one line of text or JSON per node.
-fn print_changed(state: &ClusterState, ids: &[NodeId], output: Output) -> Result<(), ClusterError> {
+fn print_changed(state: &ClusterState, ids: &[NodeId], output: Output) -> Result<(), CommandError> {
     for node in ids.iter().filter_map(|&id| find(state, id)) {
         match output {
             Output::Table => print(&format!("{}\n", changed(state, node)))?,
@@ -327,11 +349,15 @@ pub mod tests {
     #[test]
     fn the_list_shows_what_blocks_a_drain() {
         let full = "partition 4 and 2 more are waiting: no other node in zone a has space for a replica";
-        let waiting = vec![full.to_owned(), "table t is being restored: 0 of 3 partitions".to_owned()];
+        let blocked = placement_lines(vec![
+            (Some(WaitCause::Placement), full.to_owned()),
+            (Some(WaitCause::Capacity), "node 2 has no space for more replicas".to_owned()),
+            (Some(WaitCause::Restore), "table t is being restored: 0 of 3 partitions".to_owned()),
+        ]);
         let blockers = |status| {
             let nodes =
                 vec![node(1, "a", status, 7), node(2, "a", NodeStatus::Up, 7), node(3, "b", status, 7)];
-            blockers(&ClusterState { waiting: waiting.clone(), ..state(nodes) })
+            blockers(&state(nodes), &blocked)
         };
         let alone = "node 3 keeps its 7 replicas until another node of zone b is up";
         assert_eq!(blockers(NodeStatus::Draining), format!("\n{alone}\n{full}\n"));

@@ -8,12 +8,10 @@ use serde_json::Value;
 use std::fmt::Display;
 use std::io::{self, Write};
 
-/// Standard output cannot be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write to standard output: {0}")]
 pub struct PrintError(io::Error);
 
-/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     /// Human-readable text.
@@ -74,7 +72,6 @@ fn without_controls(text: &str) -> String {
     shown
 }
 
-/// Formats warnings, one per line.
 pub fn warning_lines(warnings: &[String]) -> String {
     warnings.iter().map(|text| format!("warning: {text}\n")).collect()
 }

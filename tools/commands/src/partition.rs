@@ -9,18 +9,17 @@ mod scrub;
 mod settings;
 
 use crate::cluster::client_file;
-use crate::output::{Output, PrintError, columns, eprint, print, print_json};
+use crate::error::{CommandError, Context, SETUP, failure};
+use crate::output::{Output, columns, eprint, print, print_json};
+use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
-use evenkeel_client::{
-    Client, ClientConfig, ClientFileError, PartitionDescription, ReplicaDescription, ReplicaReport,
-};
+use evenkeel_client::{Client, ClientConfig, PartitionDescription, ReplicaDescription, ReplicaReport};
 use evenkeel_model::hex::Hex;
 use evenkeel_model::{MemberKind, PartitionId, ShardAddr};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Arguments of `evenkeel partition`.
 #[derive(Args, Clone, Debug)]
 pub struct PartitionArguments {
     #[command(subcommand)]
@@ -80,56 +79,8 @@ enum PartitionCommand {
     },
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum PartitionError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The cluster rejected the request or did not respond.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// There is no such table.
-    #[error("table {0} does not exist")]
-    NoTable(String),
-    /// There is no such partition.
-    #[error("partition {wanted} does not exist; {present}")]
-    NoPartition {
-        /// Its number.
-        wanted: PartitionId,
-        /// A description of the existing partitions.
-        present: String,
-    },
-    /// There is nothing to release.
-    #[error("partition {id} is not quarantined in {data}, or is released already; see `evenkeel status`")]
-    NotQuarantined {
-        /// The partition.
-        id: PartitionId,
-        /// The data directories.
-        data: evenkeel_node::config::DataDirectories,
-    },
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Data(#[from] Box<crate::inspect::InspectError>),
-    /// Replicas differ, or could not be compared; which ones was printed.
-    #[error("{count} of {total} partitions differ or could not be fully compared")]
-    Scrub {
-        /// Affected partitions.
-        count: usize,
-        /// Partitions checked.
-        total: usize,
-    },
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// Runs the command.
-pub fn run(arguments: &PartitionArguments) -> Result<(), PartitionError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+pub fn run(arguments: &PartitionArguments) -> Result<(), CommandError> {
+    let runtime = waiting_runtime().context(SETUP)?;
     let config = || ClientConfig::from_file(&arguments.cluster).map(ClientConfig::for_operator);
     let output = arguments.output;
     runtime.block_on(async {
@@ -155,20 +106,20 @@ pub fn run(arguments: &PartitionArguments) -> Result<(), PartitionError> {
 /// Runs a closure with a connected client.
 async fn ask(
     config: ClientConfig,
-    question: impl AsyncFnOnce(&Client) -> Result<(), PartitionError>,
-) -> Result<(), PartitionError> {
+    question: impl AsyncFnOnce(&Client) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let client = Client::connect(config).await?;
     let done = question(&client).await;
     client.close().await;
     done
 }
 
-async fn print_list(client: &Client, table: Option<&str>, output: Output) -> Result<(), PartitionError> {
+async fn print_list(client: &Client, table: Option<&str>, output: Output) -> Result<(), CommandError> {
     let mut partitions = client.partitions().await?;
     if let Some(table) = table {
         partitions.retain(|partition| partition.table == *table);
         if partitions.is_empty() {
-            return Err(PartitionError::NoTable(table.to_owned()));
+            return Err(failure!("table {table} does not exist"));
         }
     }
     match output {
@@ -181,10 +132,10 @@ async fn print_list(client: &Client, table: Option<&str>, output: Output) -> Res
     Ok(())
 }
 
-async fn print_one(client: &Client, id: PartitionId, output: Output) -> Result<(), PartitionError> {
+async fn print_one(client: &Client, id: PartitionId, output: Output) -> Result<(), CommandError> {
     let partitions = client.partitions().await?;
     let found = partitions.iter().find(|partition| partition.partition == id);
-    let missing = || PartitionError::NoPartition { wanted: id, present: present(&partitions) };
+    let missing = || failure!("partition {id} does not exist; {}", present(&partitions));
     let found = found.ok_or_else(missing)?;
     let known = client.partition_settings(id).await;
     let mut runs = Vec::new();
@@ -209,7 +160,7 @@ async fn print_one(client: &Client, id: PartitionId, output: Output) -> Result<(
     Ok(())
 }
 
-async fn recover(config: ClientConfig, partition: u64, output: Output) -> Result<(), PartitionError> {
+async fn recover(config: ClientConfig, partition: u64, output: Output) -> Result<(), CommandError> {
     let lost = evenkeel_client::accept_loss(config, PartitionId(partition)).await?;
     match output {
         Output::Table => print(&format!("partition {partition} resumes without {lost}\n"))?,
@@ -262,7 +213,6 @@ fn table_name(partition: &PartitionDescription) -> &str {
     if partition.partition == PartitionId::CATALOGUE { "(catalogue)" } else { &partition.table }
 }
 
-/// Which partitions there are.
 fn present(partitions: &[PartitionDescription]) -> String {
     const LISTED_MAX: usize = 10;
     let named = |partition: &PartitionDescription| {
@@ -343,7 +293,6 @@ fn ballot(report: &ReplicaReport) -> String {
     format!("{}.{}", report.ballot.round, report.ballot.replica)
 }
 
-/// A partition and its replicas as JSON.
 pub fn as_json(partition: &PartitionDescription) -> Value {
     let replica = |replica: &ReplicaDescription| {
         let mut row = json!({ "node": replica.node.0, "shard": replica.shard.0, "zone": replica.zone });

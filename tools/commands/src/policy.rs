@@ -2,10 +2,11 @@
 
 pub mod arns;
 
-use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, eprint, print, print_json};
+use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
+use crate::output::{Output, columns, eprint, print, print_json};
 use clap::{Args, Subcommand};
-use evenkeel_client::{Client, Error};
+use evenkeel_client::Client;
 use evenkeel_model::TableId;
 use evenkeel_model::catalogue::{Permissions, SecurityRow, is_hidden};
 use evenkeel_policy::{
@@ -19,7 +20,6 @@ use std::path::{Path, PathBuf};
 /// Room for the largest document in any encoding.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Arguments of `evenkeel policy`.
 #[derive(Args, Clone, Debug)]
 pub struct PolicyArguments {
     #[command(subcommand)]
@@ -86,30 +86,8 @@ struct Target {
     cluster: ClusterArguments,
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-pub enum PolicyCommandError {
-    #[error("cannot read {path}: {1}", path = .0.display())]
-    Read(PathBuf, io::Error),
-    #[error("invalid policy in {path}: {1}", path = .0.display())]
-    Invalid(PathBuf, PolicyError),
-    #[error("{0} does not exist")]
-    NotFound(String),
-    #[error(
-        "{0} does not exist; `evenkeel policy list` shows all policies, and --name selects one of a user's"
-    )]
-    NoPolicy(Holder),
-    #[error(transparent)]
-    Connect(#[from] ClusterError),
-    #[error(transparent)]
-    Cluster(#[from] Error),
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
+pub type Outcome<T = ()> = Result<T, CommandError>;
 
-pub type Outcome<T = ()> = Result<T, PolicyCommandError>;
-
-/// Runs the command.
 pub fn run(arguments: &PolicyArguments) -> Outcome {
     match &arguments.command {
         PolicyCommand::Put { file, target } => {
@@ -131,8 +109,8 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
         PolicyCommand::List(cluster) => {
             connected(cluster, async |client, home| list(client, home, cluster.output).await)
         }
-        PolicyCommand::EnforceArns(arguments) => Ok(arns::enforce(arguments)?),
-        PolicyCommand::IgnoreArns(cluster) => Ok(arns::ignore(cluster)?),
+        PolicyCommand::EnforceArns(arguments) => arns::enforce(arguments),
+        PolicyCommand::IgnoreArns(cluster) => arns::ignore(cluster),
         PolicyCommand::Validate { file, table } => {
             let scope = table.as_deref().map_or(Scope::User, |table| Scope::Resource(Resource::Table(table)));
             let policy = Policy::parse(&file.read()?, scope).map_err(|error| file.invalid(error))?;
@@ -143,12 +121,7 @@ pub fn run(arguments: &PolicyArguments) -> Outcome {
 }
 
 pub fn connected(cluster: &ClusterArguments, work: impl AsyncFnOnce(&Client, &Home) -> Outcome) -> Outcome {
-    let mut outcome = Ok(());
-    cluster.ask(async |client| {
-        outcome = work(client, &Home::from_rows(&client.security_rows().await?)).await;
-        Ok(())
-    })?;
-    outcome
+    cluster.ask(async |client| work(client, &Home::from_rows(&client.security_rows().await?)).await)
 }
 
 async fn put(
@@ -163,7 +136,7 @@ async fn put(
     let policy = stored.compile(home).map_err(|error| file.invalid(error))?;
     if let Some(name) = &target.user {
         let user = client.users().await?.into_iter().find(|user| user.name == *name);
-        let rights = user.ok_or_else(|| PolicyCommandError::NotFound(format!("user {name}")))?.rights;
+        let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
         if policy.has_allow(name) && rights != Permissions::Only([].into()) {
             eprint(format_args!(
                 "warning: user {name} also has the permissions {}, which an Allow does not restrict; remove them with \
@@ -263,13 +236,13 @@ impl FileArgument {
         } else {
             File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         };
-        read.map_err(|error| PolicyCommandError::Read(path.to_owned(), error))?;
+        read.map_err(|error| failure!("cannot read {}: {error}", path.display()))?;
         document_in_file(&bytes).map_err(|error| self.invalid(error))
     }
 
-    pub fn invalid(&self, error: PolicyError) -> PolicyCommandError {
+    pub fn invalid(&self, error: PolicyError) -> CommandError {
         let source = if self.file == Path::new("-") { "standard input".into() } else { self.file.clone() };
-        PolicyCommandError::Invalid(source, error)
+        failure!("invalid policy in {}: {error}", source.display())
     }
 }
 
@@ -281,14 +254,14 @@ impl Target {
                 (Holder::User(self.user.clone().unwrap_or_default(), self.name.clone()), TableId::default())
             }
             Some(name) if is_hidden(name) => {
-                return Err(PolicyCommandError::NotFound(format!("table {name}")));
+                return Err(failure!("table {name} does not exist"));
             }
             Some(name) => {
                 let table = client.describe_table(name).await?;
                 match table.duties.stream {
                     _ if self.table.is_some() => (Holder::Table(table.name), table.id),
                     Some(stream) => (Holder::Stream(table.name, stream.made_ms), table.id),
-                    None => return Err(PolicyCommandError::NotFound(format!("the stream of table {name}"))),
+                    None => return Err(failure!("the stream of table {name} does not exist")),
                 }
             }
         };
@@ -300,6 +273,11 @@ impl Target {
         let (holder, row_name) = self.resolve(client).await?;
         let row = client.security_row(&row_name).await?;
         let stored = row.as_ref().and_then(StoredPolicy::from_row).filter(|stored| stored.holder == holder);
-        row.zip(stored).ok_or(PolicyCommandError::NoPolicy(holder))
+        row.zip(stored).ok_or_else(|| {
+            failure!(
+                "{holder} does not exist; `evenkeel policy list` shows all policies, and --name selects \
+                 one of a user's"
+            )
+        })
     }
 }

@@ -8,7 +8,7 @@
 //! transactions, and [`plan`] combines them. [`scan`] reads the items, and [`load`] writes them.
 
 mod archived;
-mod error;
+
 mod load;
 mod losses;
 mod plan;
@@ -22,13 +22,14 @@ mod transactions;
 use crate::archive::{Archive, optional_section_of};
 use crate::cluster::{ClusterArguments, client_file};
 use crate::encryption::RootKeyOptions;
-use crate::inspect::InspectError;
+use crate::error::{CommandError, Context, failure};
 use crate::output::{Output, eprint, print, print_json};
 use crate::restore::{
-    RestoreError, TargetArguments, UserArguments, restore_cluster_settings, restore_table_policies,
-    restore_user,
+    TargetArguments, UserArguments, restore_cluster_settings, restore_table_policies, restore_user,
 };
+use crate::signals::waiting_runtime;
 use clap::Args;
+use evenkeel_archive::RebuildError;
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_model::ClusterId;
 use load::Loader;
@@ -37,13 +38,14 @@ use serde_json::{Value, json};
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use error::RecoverError;
 pub use losses::Losses;
 pub use plan::Plan;
 pub use scan::Subject;
 pub use survivors::Survivors;
 
-/// Arguments of `evenkeel recover`.
+/// Marks errors of requests to the new cluster, which could be mistaken for the old one's.
+const NEW_CLUSTER: &str = "new cluster";
+
 #[derive(Args, Clone, Debug)]
 pub struct RecoverArguments {
     /// Data directory of a stopped surviving node, or a copy of it. Repeat for every survivor and drive.
@@ -77,20 +79,27 @@ pub struct RecoverArguments {
 }
 
 /// Runs work that reads data directories, which needs local tasks.
-pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, RecoverError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, CommandError> {
+    let runtime = waiting_runtime()?;
     Ok(tokio::task::LocalSet::new().block_on(&runtime, work))
 }
 
-/// Runs the command.
-pub fn run(arguments: &RecoverArguments) -> Result<(), RecoverError> {
+pub fn run(arguments: &RecoverArguments) -> Result<(), CommandError> {
     block_on(Box::pin(arguments.run()))?
 }
 
+fn unaccepted_loss(loss: &str) -> CommandError {
+    failure!("{loss}; add survivors with --data, or give --accept-loss to continue without that data")
+}
+
+fn unreadable_archive(error: RebuildError) -> CommandError {
+    failure!("cannot read the old archive: {error}; omit --config to recover without it")
+}
+
 impl RecoverArguments {
-    async fn run(&self) -> Result<(), RecoverError> {
+    async fn run(&self) -> Result<(), CommandError> {
         let section = self.config.as_deref().map(optional_section_of).transpose()?.flatten();
-        let root = self.root_key.or_config(self.config.as_deref()).map_err(InspectError::RootKey)?;
+        let root = self.root_key.or_config(self.config.as_deref())?;
         let survivors = Survivors::open(&self.data, root.as_ref()).await?;
         let archive = section.map(|section| Archive::open(section, survivors.cluster, root)).transpose()?;
         let plan =
@@ -100,7 +109,10 @@ impl RecoverArguments {
             Output::Json => eprint(report::text(&plan).trim_end()),
         }
         if plan.catalogue_range.sources.is_empty() {
-            return Err(RecoverError::NoCatalogue);
+            return Err(failure!(
+                "no replica of the catalogue was found; add survivors with --data or the archive with \
+                 --config, or export the tables by id"
+            ));
         }
         let (mut result, mut losses) = (report::json(&plan), Losses::default());
         match &self.into {
@@ -118,15 +130,20 @@ impl RecoverArguments {
     }
 
     /// Adds what the tables turn out to lack to `losses`.
-    async fn recover(&self, plan: &Plan, file: &Path, losses: &mut Losses) -> Result<Value, RecoverError> {
+    async fn recover(&self, plan: &Plan, file: &Path, losses: &mut Losses) -> Result<Value, CommandError> {
         if !self.accept_loss && !plan.losses().is_empty() {
-            return Err(RecoverError::Loss("the plan lists lost data".to_owned()));
+            return Err(unaccepted_loss("the plan lists lost data"));
         }
         let config = ClientConfig::from_file(file)?.for_operator();
         let new = config.cluster.filter(|new| *new != plan.cluster);
-        let new = new.ok_or_else(|| RecoverError::NotNew(file.to_owned()))?;
+        let new = new.ok_or_else(|| {
+            failure!(
+                "{} must have the id of a new cluster; create one with `evenkeel init --dir NEW`",
+                file.display()
+            )
+        })?;
         let progress = ProgressFile::open(file.with_file_name(format!("recover-{new}.json")))?;
-        let client = Client::connect(config).await?;
+        let client = Client::connect(config).await.context(NEW_CLUSTER)?;
         let users = self.users.missing(&client, file, &plan.catalogue).await?;
         self.confirm(plan.cluster, new).await?;
 
@@ -144,18 +161,21 @@ impl RecoverArguments {
             losses.append(progress.map(|progress| progress.losses.clone()).unwrap_or_default());
         }
         if failed > 0 {
-            return Err(RecoverError::Unfinished(failed));
+            return Err(failure!(
+                "{failed} tables and the users are not recovered yet; fix the causes above, and repeat the \
+                 command"
+            ));
         }
         for table in &plan.tables {
-            restore_table_policies(&client, &plan.catalogue, &table.row).await?;
+            restore_table_policies(&client, &plan.catalogue, &table.row).await.context(NEW_CLUSTER)?;
         }
-        restore_cluster_settings(&client, &plan.catalogue).await?;
+        restore_cluster_settings(&client, &plan.catalogue).await.context(NEW_CLUSTER)?;
         // Users come after the tables, so that applications cannot use a partly loaded one.
         for user in &users {
             restore_user(&client, &plan.catalogue, user).await?;
         }
         let backups = match target {
-            Some(target) => target.adopt_backups(None).await.map_err(RestoreError::from)?,
+            Some(target) => target.adopt_backups(None).await?,
             None => 0,
         };
         client.close().await;
@@ -169,7 +189,7 @@ impl RecoverArguments {
         Ok(json!({ "cluster": new.to_string(), "tables": tables, "users": users, "backups": backups }))
     }
 
-    async fn confirm(&self, old: ClusterId, new: ClusterId) -> Result<(), RecoverError> {
+    async fn confirm(&self, old: ClusterId, new: ClusterId) -> Result<(), CommandError> {
         if self.yes {
             return Ok(());
         }
@@ -180,6 +200,9 @@ impl RecoverArguments {
         // The client's connections must stay alive meanwhile.
         let line = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await;
         let answer = line.map_err(io::Error::from)?.transpose()?.unwrap_or_default();
-        answer.trim().eq_ignore_ascii_case("yes").then_some(()).ok_or(RecoverError::Unconfirmed)
+        if !answer.trim().eq_ignore_ascii_case("yes") {
+            return Err(failure!("not confirmed, so nothing was changed; answer yes, or give --yes"));
+        }
+        Ok(())
     }
 }

@@ -7,7 +7,7 @@ pub mod status;
 pub mod stretch;
 mod verify;
 
-use crate::cluster::ClusterError;
+use crate::error::CommandError;
 use clap::{Args, Subcommand};
 use evenkeel_client::global_tables::GlobalTableRow;
 use evenkeel_client::{Client, Error};
@@ -16,7 +16,6 @@ use std::time::Duration;
 /// Longer than a node waits for the other region.
 const PING_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// Arguments of `evenkeel region`.
 #[derive(Args)]
 pub struct RegionArguments {
     #[command(subcommand)]
@@ -52,18 +51,14 @@ enum RegionCommand {
     Stretch(stretch::StretchArguments),
 }
 
-/// Why the command failed.
-type CommandError = Box<dyn std::error::Error>;
-
-/// Runs the command.
 pub fn run(arguments: &RegionArguments) -> Result<(), CommandError> {
     match &arguments.command {
-        RegionCommand::Pair(arguments) => Ok(pair::run(arguments)?),
-        RegionCommand::Status(arguments) => Ok(status::run(arguments)?),
+        RegionCommand::Pair(arguments) => pair::run(arguments),
+        RegionCommand::Status(arguments) => status::run(arguments),
         RegionCommand::Verify(arguments) => verify::run(arguments),
         RegionCommand::Remove(arguments) => remove::run(arguments),
-        RegionCommand::Detach(arguments) => Ok(detach::run(arguments)?),
-        RegionCommand::Stretch(arguments) => Ok(stretch::run(arguments)?),
+        RegionCommand::Detach(arguments) => detach::run(arguments),
+        RegionCommand::Stretch(arguments) => stretch::run(arguments),
     }
 }
 
@@ -75,7 +70,7 @@ async fn ping(client: &Client, region: &str) -> Result<Duration, String> {
 }
 
 /// The named global tables, or all.
-async fn global_tables(client: &Client, names: &[String]) -> Result<Vec<GlobalTableRow>, ClusterError> {
+async fn global_tables(client: &Client, names: &[String]) -> Result<Vec<GlobalTableRow>, CommandError> {
     let mut tables = client.global_tables().await?;
     if let Some(name) = names.iter().find(|name| tables.iter().all(|table| table.name() != *name)) {
         client.describe_table(name).await?;

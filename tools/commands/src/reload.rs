@@ -31,7 +31,6 @@ impl ReloadSignal {
     }
 }
 
-/// Reports the result of a reload.
 pub fn report_reload(file: &Path, changes: Result<Changes, ConfigError>) {
     match changes {
         Ok(changes) => eprint(Level::INFO, format_args!("{} reloaded: {changes}", file.display())),

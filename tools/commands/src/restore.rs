@@ -8,16 +8,14 @@ mod policies;
 mod target;
 mod users;
 
-use crate::archive::{ArchiveError, exact_moment, parse_moment, shown_moment};
-use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, eprint, print, print_json};
-use crate::user::UserError;
+use crate::archive::{parse_moment, shown_moment};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
+use crate::output::{Output, eprint, print, print_json};
 use backup::BackupRestore;
 use clap::{Args, Subcommand};
 use cluster::ClusterRestore;
-use evenkeel_archive::RebuildError;
 use evenkeel_client::{Client, CreateTable, Error, RestoreTable, Restoring, index_tables};
-use evenkeel_host::ObjectError;
 use evenkeel_model::catalogue::features::IndexStatus;
 use evenkeel_model::catalogue::{
     LEADER_ZONE_TAG, Restored, SettingsChange, TableFeatures, TableRow, TableStatus,
@@ -25,7 +23,6 @@ use evenkeel_model::catalogue::{
 use evenkeel_model::{NodeStatus, Part, Timestamp};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub use cluster::missing_features;
@@ -41,7 +38,6 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the archive may take to get the last entries of a table.
 const CUT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Arguments of `evenkeel restore`.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreArguments {
     #[command(subcommand)]
@@ -73,117 +69,27 @@ enum RestoreCommand {
     Cluster(ClusterRestore),
 }
 
-/// Why something was not restored.
+/// A failure whose message already names the table.
 #[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
-    /// A request to the cluster failed.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The archive cannot be read.
-    #[error(transparent)]
-    Archive(#[from] ArchiveError),
-    /// The cluster aborted the restore.
-    #[error("table {table} was not restored: {reason}")]
-    Failed {
-        /// The table.
-        table: String,
-        /// The cause.
-        reason: String,
-    },
-    /// A table's items were restored, but not its remaining features.
-    #[error("its items are restored, but not its stream, TTL or point-in-time recovery: {0}")]
-    Features(Error),
-    /// The archive does not reach the requested time.
-    #[error(
-        "the archive is complete for all tables only up to {}; restore to that time by omitting --at, or give --salvage \
-         to include newer writes, with parts of transactions",
-        exact_moment(*.0)
-    )]
-    TooLate(Timestamp),
-    /// The latest complete time is unknown.
-    #[error("cannot determine the latest complete time: {0}; --salvage restores without it")]
-    NoRestorePoint(ArchiveError),
-    /// The table was deleted while a transaction was open.
-    #[error("the archive lacks the outcome of a transaction; the table is complete with --at {}", exact_moment(*.0))]
-    Unresolved(Timestamp),
-    /// No backup matches.
-    #[error("the store has no backup {0}; `evenkeel archive backups` lists them")]
-    NoBackup(String),
-    /// Several backups match.
-    #[error("several backups are named {name}; give one of their ids: {ids}")]
-    AmbiguousBackup {
-        /// The name.
-        name: String,
-        /// Their ids.
-        ids: String,
-    },
-    /// The target cluster keeps an archive only on request, and has not seen the request.
-    #[error(
-        "the target cluster does not start its archive; give a configuration of its nodes as --target-config, and its id \
-         as `cluster` in the client configuration"
-    )]
-    ArchiveOff,
-    /// The target cluster's keyring cannot be located.
-    #[error("the target cluster is encrypted; give its id as `cluster` in the client configuration")]
-    NoClusterId,
-    /// The key file cannot be used.
-    #[error(transparent)]
-    KeyFile(#[from] UserError),
-    /// The key file is not the lost cluster's.
-    #[error(
-        "key file {} is not the lost cluster's: its users' secrets were encrypted with another key file; \
-         start the new cluster with the old users.key, or give --without-users",
-        .0.display()
-    )]
-    WrongKeyFile(PathBuf),
-    /// Some tables were not restored.
-    #[error("{0} tables were not fully restored; fix the errors above and run the command again")]
-    Unfinished(usize),
+#[error("table {table} was not restored: {reason}")]
+struct NotRestored {
+    table: String,
+    reason: String,
 }
 
-impl From<Error> for RestoreError {
-    fn from(error: Error) -> RestoreError {
-        ClusterError::from(error).into()
-    }
-}
-
-impl From<PrintError> for RestoreError {
-    fn from(error: PrintError) -> RestoreError {
-        ClusterError::from(error).into()
-    }
-}
-
-impl From<RebuildError> for RestoreError {
-    fn from(error: RebuildError) -> RestoreError {
-        ArchiveError::from(error).into()
-    }
-}
-
-impl From<ObjectError> for RestoreError {
-    fn from(error: ObjectError) -> RestoreError {
-        ArchiveError::from(error).into()
-    }
-}
-
-/// Runs the command.
-pub fn run(arguments: &RestoreArguments) -> Result<(), RestoreError> {
+pub fn run(arguments: &RestoreArguments) -> Result<(), CommandError> {
     let cluster = match &arguments.command {
         RestoreCommand::Table { cluster, .. } => cluster,
         RestoreCommand::Cluster(restore) => &restore.cluster,
         RestoreCommand::Backup(restore) => &restore.cluster,
     };
-    let mut done = Ok(());
-    cluster.ask(async |client| {
-        done = match &arguments.command {
-            RestoreCommand::Table { source, target, at, cluster } => {
-                restore_table(client, (source, target), *at, cluster.output).await
-            }
-            RestoreCommand::Cluster(restore) => restore.run(client).await,
-            RestoreCommand::Backup(restore) => restore.run(client).await,
-        };
-        Ok(())
-    })?;
-    done
+    cluster.ask(async |client| match &arguments.command {
+        RestoreCommand::Table { source, target, at, cluster } => {
+            restore_table(client, (source, target), *at, cluster.output).await
+        }
+        RestoreCommand::Cluster(restore) => restore.run(client).await,
+        RestoreCommand::Backup(restore) => restore.run(client).await,
+    })
 }
 
 async fn restore_table(
@@ -191,7 +97,7 @@ async fn restore_table(
     (source, target): (&str, &str),
     at: Option<Timestamp>,
     output: Output,
-) -> Result<(), RestoreError> {
+) -> Result<(), CommandError> {
     let cut = client.within(CUT_TIMEOUT).cut_table(source, at).await?;
     let (is_copy, name) = (true, target.to_owned());
     let capacity = index_tables::capacity(&cut.table, &index_tables::read(client, &cut.table).await?);
@@ -205,7 +111,7 @@ fn print_restored(
     (source, target): (&str, &str),
     time: Timestamp,
     output: Output,
-) -> Result<(), RestoreError> {
+) -> Result<(), CommandError> {
     let at = shown_moment(time);
     match output {
         Output::Table => print(&format!("table {target} restored from {source} as of {at}\n"))?,
@@ -268,7 +174,7 @@ pub fn kept_features(row: &TableRow) -> TableFeatures {
 }
 
 /// Waits until a restoring table is active and returns its row.
-async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreError> {
+async fn until_active(client: &Client, table: &str) -> Result<TableRow, CommandError> {
     let style = ProgressStyle::with_template("{prefix}  {bar:30} {bytes} of {total_bytes}  {msg}");
     // Shown on a terminal only.
     let bar =
@@ -288,7 +194,7 @@ async fn until_active(client: &Client, table: &str) -> Result<TableRow, RestoreE
                 let waiting = waiting.unwrap_or_default();
                 let reason =
                     if waiting.is_empty() { "see the nodes' logs for the cause".to_owned() } else { waiting };
-                return Err(RestoreError::Failed { table: table.to_owned(), reason });
+                return Err(NotRestored { table: table.to_owned(), reason }.into());
             }
             // The catalogue may be electing a leader.
             Err(error) if last_ok.elapsed() > RETRY_TIMEOUT => return Err(error.into()),

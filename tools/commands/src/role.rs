@@ -1,8 +1,9 @@
 //! `evenkeel role`: manages the roles that applications assume with OIDC tokens.
 
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json};
-use crate::policy::{FileArgument, Outcome, PolicyCommandError, connected, warn};
+use crate::policy::{FileArgument, Outcome, connected, warn};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use evenkeel_authentication::AccessKey;
@@ -16,7 +17,6 @@ use std::path::PathBuf;
 
 const ARN_PREFIX: &str = "arn:aws:iam::000000000000:";
 
-/// Arguments of `evenkeel role`.
 #[derive(Args)]
 pub struct RoleArguments {
     #[command(subcommand)]
@@ -88,9 +88,8 @@ fn tag_claim(text: &str) -> Result<(String, String), &'static str> {
     pair.map(|(key, claim)| (key.to_lowercase(), claim.to_owned())).ok_or("expected KEY=CLAIM")
 }
 
-/// Runs the command.
-pub fn run(arguments: &RoleArguments) -> Result<(), Box<dyn std::error::Error>> {
-    Ok(match &arguments.command {
+pub fn run(arguments: &RoleArguments) -> Result<(), CommandError> {
+    match &arguments.command {
         RoleCommand::Put(definition) => connected(&definition.target.cluster, async |client, home| {
             put(client, &definition.target, definition.role(home)?).await
         }),
@@ -105,7 +104,7 @@ pub fn run(arguments: &RoleArguments) -> Result<(), Box<dyn std::error::Error>> 
             client.change_security(&target.row, None, None).await?;
             target.report(&role, "deleted ")
         }),
-    }?)
+    }
 }
 
 /// Writes conditionally, so that a concurrent deletion cannot be undone together with its sessions.
@@ -154,7 +153,7 @@ fn describe(row: &str, role: &Role) -> Value {
 impl Target {
     async fn read(&self, client: &Client) -> Outcome<Role> {
         let role = client.security_row(&self.row).await?.as_ref().and_then(Role::from_row);
-        role.ok_or_else(|| PolicyCommandError::NotFound(self.row.replace('/', " ")))
+        role.ok_or_else(|| failure!("{} does not exist", self.row.replace('/', " ")))
     }
 
     fn report(&self, role: &Role, verb: &str) -> Outcome {

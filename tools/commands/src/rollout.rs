@@ -2,7 +2,7 @@
 
 mod commands;
 mod driver;
-mod error;
+
 mod events;
 mod executor;
 mod finish;
@@ -11,12 +11,12 @@ mod kubernetes;
 mod shell;
 mod steps;
 
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::machines::MachinesArguments;
 use crate::output::{announce, eprint, print};
 use crate::signals::{StopSignals, waiting_runtime};
 use clap::Args;
 use driver::Driver;
-pub use error::RolloutError;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
 use evenkeel_client::{Client, ClientConfig, ClientFile};
 use executor::Executor;
@@ -31,7 +31,6 @@ use tokio::sync::watch;
 /// The rollout canary's requests per second: two for each of five routers.
 const CANARY_PER_SECOND: u32 = 10;
 
-/// Arguments of `evenkeel rollout`.
 #[derive(Args, Clone, Debug)]
 pub struct RolloutArguments {
     /// Debian package of the new version.
@@ -86,7 +85,6 @@ pub struct RolloutArguments {
     yes: bool,
 }
 
-/// The two versions, as packages.
 struct Packages {
     next: PathBuf,
     former: PathBuf,
@@ -101,9 +99,8 @@ impl Packages {
     }
 }
 
-/// Runs the command.
-pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
-    waiting_runtime()?.block_on(async {
+pub fn run(arguments: &RolloutArguments) -> Result<(), CommandError> {
+    waiting_runtime().context(SETUP)?.block_on(async {
         if let (Some(selector), Some(token_file)) = (&arguments.kubernetes, &arguments.admin_token_file) {
             return kubernetes::run(arguments, selector, token_file).await;
         }
@@ -114,19 +111,17 @@ pub fn run(arguments: &RolloutArguments) -> Result<(), RolloutError> {
     })
 }
 
-/// Upgrades the machines.
-async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(), RolloutError> {
+async fn upgrade(arguments: &RolloutArguments, packages: Packages) -> Result<(), CommandError> {
     if let Some(missing) = [&packages.next, &packages.former].into_iter().find(|package| !package.is_file()) {
-        return Err(RolloutError::Refused(format!("{} is not a file", missing.display())));
+        return Err(refused(format!("{} is not a file", missing.display())));
     }
     let client =
         Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?.for_operator()).await?;
     let fleet = arguments.machines.fleet(&client.cluster_state().await?)?;
     let (from, at_once) = (arguments.from.as_deref(), usize::from(arguments.at_once));
     let steps = Steps::new(fleet.machines(), from, at_once, arguments.watch);
-    let steps = steps.ok_or_else(|| {
-        RolloutError::Refused(format!("the cluster has no machine named {}", from.unwrap_or("")))
-    })?;
+    let steps =
+        steps.ok_or_else(|| refused(format!("the cluster has no machine named {}", from.unwrap_or(""))))?;
     if arguments.dry_run {
         client.close().await;
         return Ok(print(&commands::of_all(&fleet, steps, &packages)?)?);
@@ -142,8 +137,8 @@ async fn execute(
     steps: Steps,
     client: Client,
     endpoints: Vec<String>,
-) -> Result<(), RolloutError> {
-    let (interrupted, canary) = (interrupts()?, canary(arguments, endpoints)?);
+) -> Result<(), CommandError> {
+    let (interrupted, canary) = (interrupts().context(SETUP)?, canary(arguments, endpoints)?);
     let mut work = Executor::new(driver, arguments.timeout, client, canary, interrupted);
     // Pods show their revision, so a Kubernetes rollout always resumes an interrupted one.
     let done = work.execute(steps, arguments.from.is_some() || arguments.kubernetes.is_some()).await;
@@ -152,7 +147,7 @@ async fn execute(
 }
 
 /// Starts the canary that measures client impact.
-fn canary(arguments: &RolloutArguments, endpoints: Vec<String>) -> Result<CanaryHandle, RolloutError> {
+fn canary(arguments: &RolloutArguments, endpoints: Vec<String>) -> Result<CanaryHandle, CommandError> {
     let client = ClientFile::read(&arguments.machines.cluster)?;
     let mut config = CanaryConfig::inside(&client, "rollout", endpoints, CANARY_PER_SECOND);
     config.canary.authorities.clone_from(&arguments.machines.ca);
@@ -178,4 +173,9 @@ fn interrupts() -> io::Result<watch::Sender<bool>> {
         }
     });
     Ok(interrupted)
+}
+
+/// A failed precondition.
+fn refused(reason: String) -> CommandError {
+    failure!("no machine was changed: {reason}")
 }

@@ -1,5 +1,6 @@
 //! `evenkeel router`: runs a router from its configuration file.
 
+use crate::error::{CommandError, Context, SETUP};
 use crate::output::announce;
 use crate::reload::{ReloadSignal, report_reload};
 use crate::service_manager::ServiceManager;
@@ -9,13 +10,11 @@ use clap::Args;
 use evenkeel_driver::raise_limits;
 use evenkeel_process::Overrides;
 use evenkeel_router::{ConfigError, RouterConfig};
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Arguments of `evenkeel router`.
 #[derive(Args)]
 pub struct RouterArguments {
     /// The router's configuration (TOML); `evenkeel init` writes it.
@@ -29,22 +28,7 @@ pub struct RouterArguments {
     attached: bool,
 }
 
-/// Why the router ended.
-#[derive(Debug, thiserror::Error)]
-pub enum RouterCommandError {
-    /// The configuration is wrong.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The router did not start.
-    #[error(transparent)]
-    Start(#[from] evenkeel_router::StartError),
-    /// Signal or thread setup failed.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] io::Error),
-}
-
-/// Runs the router.
-pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
+pub fn run(arguments: &RouterArguments) -> Result<(), CommandError> {
     let config = load(arguments)?;
     telemetry::log_as(config.log);
     if !arguments.attached {
@@ -54,15 +38,15 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
     raise_limits();
     doctor::warn(&doctor::router_needs(&config), |finding| finding.is_fatal() || !arguments.attached);
     let metrics = telemetry::collect_metrics();
-    let runtime = waiting_runtime()?;
+    let runtime = waiting_runtime().context(SETUP)?;
     let ended = runtime.block_on(async {
-        let mut signals = StopSignals::catch()?.and_end_of_input(arguments.attached);
-        let mut reload = ReloadSignal::catch()?;
+        let mut signals = StopSignals::catch().context(SETUP)?.and_end_of_input(arguments.attached);
+        let mut reload = ReloadSignal::catch().context(SETUP)?;
         let mut manager = ServiceManager::from_environment();
         manager.starting("the cluster is reachable");
         let starting = tokio::task::spawn_blocking(|| evenkeel_router::start_waiting(config, metrics));
         let mut router = tokio::select! {
-            started = starting => started.map_err(io::Error::from)??,
+            started = starting => started.context(SETUP)??,
             () = signals.received() => return Ok(()),
         };
         manager.ready();
@@ -73,7 +57,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
                 () = signals.received() => break,
                 _ = tick.tick() => manager.tick(router.check_live(), router.health()),
                 is_wanted = reload.received() => if is_wanted {
-                    report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new)))
+                    report_reload(&arguments.config, load(arguments).and_then(|new| router.reload(&new)));
                 } else {
                     break;
                 },
@@ -81,7 +65,7 @@ pub fn run(arguments: &RouterArguments) -> Result<(), RouterCommandError> {
         }
         manager.stopping();
         // Only a second signal ends the delay early; the end of standard input does not.
-        let mut signals = StopSignals::catch()?;
+        let mut signals = StopSignals::catch().context(SETUP)?;
         let delay = router.begin_drain();
         if !delay.is_zero() {
             tracing::info!("waiting {delay:?} for load balancers to stop sending requests");

@@ -11,12 +11,14 @@ mod revocation;
 pub use key_file::rotate_key_file;
 
 use crate::cluster::client_file;
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::machines::members;
-use crate::output::{Output, PrintError, eprint};
+use crate::output::{Output, eprint};
+use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
-use evenkeel_client::{Client, ClientConfig, ClientFileError, NodeVersions};
+use evenkeel_client::{Client, ClientConfig, NodeVersions};
 use evenkeel_local::bundles::BundleError;
-use evenkeel_machines::{Action, Fleet, FleetError, Machine, quoted};
+use evenkeel_machines::{Action, Fleet, Machine, quoted};
 use evenkeel_trust::Credentials;
 use std::collections::BTreeSet;
 use std::io;
@@ -86,37 +88,8 @@ pub struct Delivery {
     force: bool,
 }
 
-/// Why a secret was not retired.
-#[derive(Debug, thiserror::Error)]
-pub enum SecretsError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The cluster rejected a request or did not respond.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// A certificate or key file cannot be read or written.
-    #[error(transparent)]
-    Files(#[from] BundleError),
-    /// The list of machines cannot be used.
-    #[error(transparent)]
-    Machines(#[from] FleetError),
-    /// The request makes no sense.
-    #[error("{0}")]
-    Invalid(String),
-    /// Continuing could cause an outage.
-    #[error("{0}; --force continues anyway")]
-    Unsafe(String),
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(io::Error),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
 /// Runs a command on the CA in this directory.
-pub fn run(command: &RetireCommand, directory: &Path) -> Result<(), SecretsError> {
+pub fn run(command: &RetireCommand, directory: &Path) -> Result<(), CommandError> {
     match command {
         RetireCommand::Revoke(arguments) => revocation::run(arguments, directory),
         RetireCommand::Revoked { target, output } => {
@@ -139,13 +112,12 @@ impl Target {
 
 fn with_client(
     file: &Path,
-    work: impl AsyncFnOnce(&Client) -> Result<(), SecretsError>,
-) -> Result<(), SecretsError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    work: impl AsyncFnOnce(&Client) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let config = ClientConfig::from_file(file)?.for_operator();
     // An unnamed process does not report, so the command never waits for itself.
     config.tls.trust().describe(|credentials| credentials.process.clear());
-    runtime.map_err(SecretsError::Process)?.block_on(async {
+    waiting_runtime().context(SETUP)?.block_on(async {
         let client = Client::connect(config).await?;
         let result = work(&client).await;
         client.close().await;
@@ -181,22 +153,23 @@ fn pending_names(
 
 impl Delivery {
     /// Fails with this reason, or only warns under `--force`.
-    fn object(&self, reason: String) -> Result<(), SecretsError> {
+    fn object(&self, reason: String) -> Result<(), CommandError> {
         if !self.force {
-            return Err(SecretsError::Unsafe(reason));
+            return Err(failure!("{reason}; --force continues anyway"));
         }
         eprint(format_args!("warning: {reason}"));
         Ok(())
     }
 
     /// Checks, before any file changes, that the cluster supports these commands and the caller may use them.
-    async fn prepare(&self, client: &Client, replaces_files: bool) -> Result<Option<Fleet>, SecretsError> {
+    async fn prepare(&self, client: &Client, replaces_files: bool) -> Result<Option<Fleet>, CommandError> {
         let is_old =
             |node: &&NodeVersions| node.versions.as_ref().is_ok_and(|versions| versions.log < SINCE_VERSION);
         if let Some(NodeVersions { node, .. }) = client.node_versions().await?.iter().find(is_old) {
-            return Err(SecretsError::Invalid(format!(
-                "node {node} still uses an earlier release's formats; complete the upgrade with `evenkeel rollout --finish`"
-            )));
+            return Err(failure!(
+                "node {node} still uses an earlier release's formats; complete the upgrade with `evenkeel \
+                 rollout --finish`"
+            ));
         }
         let has_old_routers = client.loaded_credentials().await?.iter().any(|report| report.has_old_routers);
         if has_old_routers && replaces_files {
@@ -212,7 +185,7 @@ impl Delivery {
         fleet: Option<&Fleet>,
         instruction: &str,
         files: impl Fn(&Machine) -> Result<Vec<PathBuf>, BundleError>,
-    ) -> Result<(), SecretsError> {
+    ) -> Result<(), CommandError> {
         let Some(fleet) = fleet else {
             eprint(instruction);
             return Ok(());
@@ -242,7 +215,7 @@ impl Delivery {
         nodes: &[u32],
         what: &str,
         lacks: impl Fn(&Credentials) -> bool,
-    ) -> Result<(), SecretsError> {
+    ) -> Result<(), CommandError> {
         let began = Instant::now();
         loop {
             let reports = client.loaded_credentials().await;

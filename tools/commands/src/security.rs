@@ -1,6 +1,7 @@
 //! `evenkeel security`: the switch that ends the access which earlier releases gave to every certificate and user.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, print, print_json};
 use clap::{Args, Subcommand};
 use evenkeel_client::{Client, Error};
@@ -14,7 +15,6 @@ const CHECKED_FROM: u16 = 5;
 pub const WARNING: &str = "warning: security enforcement is off: every certificate without a user is an administrator, \
     and users without bucket permissions can use the routers' buckets; see `evenkeel security enforce --help`\n";
 
-/// Arguments of `evenkeel security`.
 #[derive(Args, Clone, Debug)]
 pub struct SecurityArguments {
     #[command(subcommand)]
@@ -36,8 +36,7 @@ enum SecurityCommand {
     Warn(ClusterArguments),
 }
 
-/// Runs the command.
-pub fn run(SecurityArguments { command }: &SecurityArguments) -> Result<(), ClusterError> {
+pub fn run(SecurityArguments { command }: &SecurityArguments) -> Result<(), CommandError> {
     let (cluster, enforces) = match command {
         SecurityCommand::Status(cluster) => (cluster, None),
         SecurityCommand::Enforce(cluster) => (cluster, Some(true)),
@@ -58,7 +57,6 @@ pub fn run(SecurityArguments { command }: &SecurityArguments) -> Result<(), Clus
     })
 }
 
-/// The state of the switch.
 pub fn as_json(is_enforced: bool) -> Value {
     json!({
         "enforcement": if is_enforced { "enforce" } else { "warn" },

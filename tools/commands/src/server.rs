@@ -2,6 +2,7 @@
 
 mod users;
 
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::announce;
 use crate::reload::{ReloadSignal, report_reload};
 use crate::service_manager::ServiceManager;
@@ -14,7 +15,6 @@ use evenkeel_process::{
     Status, Warning,
 };
 use evenkeel_router::admin_access::{self, UserSource};
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -24,7 +24,6 @@ pub use users::Cluster;
 
 /// A server that runs on threads of this process.
 pub trait Server: Sized + Send + 'static {
-    /// Its configuration.
     type Config: Send + 'static;
     /// What its start waits for.
     const WAITS_UNTIL: &'static str;
@@ -33,7 +32,6 @@ pub trait Server: Sized + Send + 'static {
 
     /// Reads its file, and checks it.
     fn load(file: &Path, overrides: &Overrides) -> Result<Self::Config, ConfigError>;
-    /// The settings needed before startup.
     fn info(config: &Self::Config) -> ServerInfo;
     /// Completes the configuration with what only the cluster knows.
     fn prepare(_config: &mut Self::Config, _startup: &Startup) -> Result<(), NodeError> {
@@ -44,15 +42,12 @@ pub trait Server: Sized + Send + 'static {
     fn start(config: Self::Config, cancel: &AtomicBool) -> Result<Self, NodeError>;
     /// Resolves when it has ended by itself.
     fn ended(&mut self) -> impl Future<Output = ()>;
-    /// The health check.
     fn health(&self) -> Result<(), String>;
-    /// Its threads' liveness signal.
     fn pulse(&self) -> Arc<Liveness>;
     /// The certificate status for operators.
     fn certificate_warning(&self) -> Warning;
     /// Applies the reloadable settings.
     fn reload(&mut self, new: &Self::Config) -> Result<Changes, ConfigError>;
-    /// Stops it gracefully.
     fn stop(self) -> Result<(), NodeError>;
 }
 
@@ -90,11 +85,8 @@ pub struct Startup {
 
 /// The settings needed before a server starts.
 pub struct ServerInfo {
-    /// The log format.
     pub log: LogFormat,
-    /// System requirements.
     pub needs: Requirements,
-    /// The admin endpoint's settings, if it has one.
     pub admin: Option<AdminSection>,
     /// What `/status` says of it.
     pub status: Status,
@@ -102,29 +94,10 @@ pub struct ServerInfo {
     pub cluster: Cluster,
 }
 
-/// Why the server ended.
-#[derive(Debug, thiserror::Error)]
-pub enum ServingError {
-    /// It did not start, or stopped by itself.
-    #[error(transparent)]
-    Server(#[from] NodeError),
-    /// The admin address cannot be bound.
-    #[error("admin.listen: cannot listen on {address}: {source}")]
-    Admin {
-        /// The address.
-        address: SocketAddr,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// Signal or thread setup failed.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] io::Error),
-}
-
 /// Runs a server from its configuration file until a stop signal or, if `attached`, EOF on stdin.
-pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
+pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), CommandError> {
     let load = || S::load(file, &Overrides::among(std::env::vars_os()));
-    let mut config = load().map_err(NodeError::from)?;
+    let mut config = load()?;
     let ServerInfo { log, needs, admin, status, cluster } = S::info(&config);
     status.set("commit", crate::build_info::commit());
     telemetry::log_as(log);
@@ -134,21 +107,21 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     let (readiness, status, known) = (Arc::<Readiness>::default(), Arc::new(status), UserSource::default());
     let legacy_metrics = admin.as_ref().is_some_and(AdminSection::exports_legacy_metrics);
     let metrics = telemetry::collect_metrics();
-    let https = admin.as_ref().map_or(Ok(None), AdminSection::https).map_err(NodeError::from)?;
+    let https = admin.as_ref().map_or(Ok(None), AdminSection::https)?;
     let guard = admin
         .as_ref()
         .map_or(Ok(None), |admin| admin.with_token(admin_access::guard(admin.listen, known.clone())));
-    let (guard, admin) = (guard.map_err(NodeError::from)?, admin.map(|section| section.listen));
+    let (guard, admin) = (guard?, admin.map(|section| section.listen));
     let following = guard.is_some().then(|| users::follow(file.to_owned(), cluster, known));
     let shown =
         Admin { metrics, legacy_metrics, readiness: readiness.clone(), status: status.clone(), guard, https };
     // Created before the endpoint, so that it outlives the guard's client.
-    let runtime = waiting_runtime()?;
+    let runtime = waiting_runtime().context(SETUP)?;
     let admin = admin.map(|listen| open_admin(listen, shown)).transpose()?;
     runtime.block_on(async {
         let _following = following.map(tokio::spawn);
-        let mut signals = StopSignals::catch()?.and_end_of_input(attached);
-        let mut reload = ReloadSignal::catch()?;
+        let mut signals = StopSignals::catch().context(SETUP)?.and_end_of_input(attached);
+        let mut reload = ReloadSignal::catch().context(SETUP)?;
         let mut manager = ServiceManager::from_environment();
         manager.starting(S::WAITS_UNTIL);
         let cancel = Arc::new(AtomicBool::new(false));
@@ -160,7 +133,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
         };
         let start =
             move || S::prepare(&mut config, &startup).and_then(|()| S::start(config, &startup.cancel));
-        let mut server = match signals.while_starting(cancel, start).await? {
+        let mut server = match signals.while_starting(cancel, start).await.context(SETUP)? {
             (Ok(server), false) => server,
             (Ok(server), true) => return Ok(server.stop()?),
             (Err(NodeError::Stopped { .. }), true) => return Ok(()),
@@ -188,7 +161,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
                     manager.tick(status.check_live(), server.health());
                 }
                 is_wanted = reload.received() => if is_wanted {
-                    report_reload(file, load().and_then(|new| server.reload(&new)))
+                    report_reload(file, load().and_then(|new| server.reload(&new)));
                 } else {
                     break;
                 },
@@ -200,6 +173,7 @@ pub fn run<S: Server>(file: &Path, attached: bool) -> Result<(), ServingError> {
     })
 }
 
-fn open_admin(address: SocketAddr, admin: Admin) -> Result<AdminEndpoint, ServingError> {
-    AdminEndpoint::open(address, admin).map_err(|source| ServingError::Admin { address, source })
+fn open_admin(address: SocketAddr, admin: Admin) -> Result<AdminEndpoint, CommandError> {
+    AdminEndpoint::open(address, admin)
+        .map_err(|source| failure!("admin.listen: cannot listen on {address}: {source}"))
 }

@@ -22,7 +22,6 @@ pub struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// The one that the environment names.
     pub fn from_environment() -> ServiceManager {
         ServiceManager::at(std::env::var_os("NOTIFY_SOCKET").as_deref())
     }
@@ -40,7 +39,6 @@ impl ServiceManager {
         self.send(&format!("STATUS=starting; waiting until {waits_until}"));
     }
 
-    /// Reports readiness.
     pub fn ready(&self) {
         self.send("READY=1");
     }
@@ -66,7 +64,6 @@ impl ServiceManager {
         }
     }
 
-    /// Reports a graceful shutdown.
     pub fn stopping(&self) {
         self.send("STOPPING=1\nSTATUS=stopping\nWATCHDOG=1");
     }

@@ -73,7 +73,7 @@ impl StopSignals {
     }
 }
 
-/// A single-threaded runtime for timers and signals.
+/// A single-threaded runtime, for commands that mostly wait for requests, timers and signals.
 pub fn waiting_runtime() -> io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }

@@ -4,8 +4,9 @@ mod archive;
 mod check;
 mod outage;
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
 use crate::encryption::EncryptionReport;
+use crate::error::CommandError;
 use crate::nodes::node_status;
 use crate::output::{Output, columns, print, print_json, span, warning_lines};
 use crate::secrets::{CA_REPLACEMENT, CA_WARNING};
@@ -31,7 +32,6 @@ use std::collections::BTreeMap;
 /// A node's missing heartbeats are shown after this many milliseconds.
 const SILENT_MS: u64 = 10_000;
 
-/// Arguments of `evenkeel status`.
 #[derive(Args, Clone, Debug)]
 pub struct StatusArguments {
     #[command(flatten)]
@@ -44,16 +44,10 @@ pub struct StatusArguments {
     json: bool,
 }
 
-/// Why the command failed.
+/// The reasons why `--check` failed. It has its own exit status.
 #[derive(Debug, thiserror::Error)]
-pub enum StatusError {
-    /// The status cannot be read or printed.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The check failed for these reasons.
-    #[error("the cluster is degraded:\n  {}", .0.join("\n  "))]
-    Degraded(Vec<String>),
-}
+#[error("the cluster is degraded:\n  {}", .0.join("\n  "))]
+pub struct Degraded(pub Vec<String>);
 
 /// The status of a cluster that responds.
 pub struct Report {
@@ -77,7 +71,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Queries the cluster.
     pub async fn read(client: &Client) -> Result<Report, evenkeel_client::Error> {
         let ClusterHealth { state, problems, .. } = health::describe(client).await?;
         // Nodes of an earlier version know of none.
@@ -141,8 +134,7 @@ impl Report {
     }
 }
 
-/// Runs the command.
-pub fn run(arguments: &StatusArguments) -> Result<(), StatusError> {
+pub fn run(arguments: &StatusArguments) -> Result<(), CommandError> {
     let output = if arguments.json { Output::Json } else { arguments.cluster.output };
     let mut reasons = Vec::new();
     let result = arguments.cluster.ask(async |client| {
@@ -153,11 +145,15 @@ pub fn run(arguments: &StatusArguments) -> Result<(), StatusError> {
             Output::Json => Ok(print_json(&report.as_json())?),
         }
     });
-    if matches!(&result, Err(ClusterError::Cluster(error)) if error.blame() != Blame::Application) {
+    if let Err(error) = &result
+        && error
+            .downcast_ref::<evenkeel_client::Error>()
+            .is_some_and(|error| error.blame() != Blame::Application)
+    {
         outage::report(&arguments.cluster, output)?;
     }
     result?;
-    if arguments.check && !reasons.is_empty() { Err(StatusError::Degraded(reasons)) } else { Ok(()) }
+    if arguments.check && !reasons.is_empty() { Err(Degraded(reasons).into()) } else { Ok(()) }
 }
 
 async fn issuer_faults(client: &Client, state: &ClusterState) -> Vec<String> {

@@ -74,7 +74,6 @@ fn lines(text: Format<Full>) -> Lines {
     Lines { text, json }
 }
 
-/// Switches the log format.
 pub fn log_as(format: LogFormat) {
     IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }

@@ -1,7 +1,8 @@
 //! `evenkeel trace`: the slowest requests, or one request's trace from the router to the disks.
 
-use crate::cluster::{ClusterArguments, ClusterError};
-use crate::output::{Output, PrintError, columns, eprint, print, print_json};
+use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
+use crate::output::{Output, columns, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client::{Client, FoundTrace, SlowRecord, SlowRequest, TracePart};
 use evenkeel_console::json_view;
@@ -9,7 +10,6 @@ use evenkeel_model::{NodeId, NodeStatus};
 use serde_json::Value;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Arguments of `evenkeel trace`.
 #[derive(Args, Clone, Debug)]
 pub struct TraceArguments {
     /// Request id, from the response header x-amzn-RequestId. Without it, the slowest requests are listed.
@@ -25,32 +25,14 @@ pub struct TraceArguments {
     cluster: ClusterArguments,
 }
 
-/// Why there is nothing to show.
-#[derive(Debug, thiserror::Error)]
-pub enum TraceError {
-    /// The nodes could not be queried.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// None of them knows the request.
-    #[error("no trace found for request {request}; `evenkeel trace --help` explains which requests are kept")]
-    Unknown {
-        /// Its id.
-        request: String,
-    },
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
-
-/// Runs the command.
-pub fn run(arguments: &TraceArguments) -> Result<(), TraceError> {
+pub fn run(arguments: &TraceArguments) -> Result<(), CommandError> {
     match &arguments.request {
         Some(request) => show(request, &arguments.cluster),
         None => list(arguments),
     }
 }
 
-fn list(&TraceArguments { minutes, limit, ref cluster, .. }: &TraceArguments) -> Result<(), TraceError> {
+fn list(&TraceArguments { minutes, limit, ref cluster, .. }: &TraceArguments) -> Result<(), CommandError> {
     let since = minutes.and_then(|minutes| SystemTime::now().checked_sub(Duration::from_secs(60) * minutes));
     let mut requests = Vec::new();
     cluster.ask(async |client| {
@@ -87,7 +69,7 @@ fn list_text(requests: &[SlowRequest], now: SystemTime) -> String {
     columns(head, &requests.iter().map(row).collect::<Vec<_>>())
 }
 
-fn show(request: &str, cluster: &ClusterArguments) -> Result<(), TraceError> {
+fn show(request: &str, cluster: &ClusterArguments) -> Result<(), CommandError> {
     let mut parts = Vec::new();
     cluster.ask(async |client| {
         let found = client.find_trace(request).await?;
@@ -96,7 +78,9 @@ fn show(request: &str, cluster: &ClusterArguments) -> Result<(), TraceError> {
         Ok(())
     })?;
     if parts.is_empty() {
-        return Err(TraceError::Unknown { request: request.to_owned() });
+        return Err(failure!(
+            "no trace found for request {request}; `evenkeel trace --help` explains which requests are kept"
+        ));
     }
     match cluster.output {
         Output::Table => print(&text(&parts))?,

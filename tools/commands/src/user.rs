@@ -7,14 +7,14 @@ mod apply;
 pub mod permissions;
 
 use crate::cluster::client_file;
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::{self, Output, PrintError};
-use crate::secrets::{self, Delivery, SecretsError};
+use crate::secrets::{self, Delivery};
+use crate::signals::waiting_runtime;
 use clap::{Args, Subcommand};
 use evenkeel_authentication::access_key::open_secret;
-use evenkeel_authentication::{AccessKey, KeyFileError, SealingKey, Session, hash_password, new_password};
-use evenkeel_client::{
-    Client, ClientConfig, ClientFile, ClientFileError, NewAccessKey, UserAction, UserSettings, sessions,
-};
+use evenkeel_authentication::{AccessKey, SealingKey, Session, hash_password, new_password};
+use evenkeel_client::{Client, ClientConfig, ClientFile, NewAccessKey, UserAction, UserSettings, sessions};
 use evenkeel_http::users::{add_user_key, create_with};
 use evenkeel_model::catalogue::{AccessKeyRow, Permissions, PermissionsError, UserRow};
 use evenkeel_model::text::date::rfc3339;
@@ -22,7 +22,6 @@ use evenkeel_process::certificate::now_s;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-/// Arguments of `evenkeel user`.
 #[derive(Args, Clone, Debug)]
 pub struct UserArguments {
     #[command(subcommand)]
@@ -120,55 +119,17 @@ enum UserCommand {
     },
 }
 
-/// Why the command failed.
+/// Tolerated by a restore, which needs the key file only for a check.
 #[derive(Debug, thiserror::Error)]
-pub enum UserError {
-    /// The client's configuration cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The key file cannot be used.
-    #[error(transparent)]
-    KeyFile(#[from] KeyFileError),
-    /// No key file is named.
-    #[error("{} names no key_file; add it, or give --key-file", .0.display())]
-    NoKeyFile(PathBuf),
-    /// The key file is not the cluster's.
-    #[error(
-        "key file {} is not this cluster's: its users' secrets were encrypted with another key file; use \
-         the routers' users.key, or replace it with `evenkeel user rotate NAME --replace --new-key-file`",
-        .0.display()
-    )]
-    WrongKeyFile(PathBuf),
-    /// The cluster rejected the request or did not respond.
-    #[error(transparent)]
-    Cluster(#[from] evenkeel_client::Error),
-    /// There is no such user.
-    #[error("user {0} does not exist")]
-    NotFound(String),
-    /// A declared secret cannot be used.
-    #[error("{0}")]
-    Declaration(String),
-    /// The permissions are invalid.
-    #[error(transparent)]
-    Rights(#[from] PermissionsError),
-    /// A local OS error.
-    #[error("cannot initialize the process: {0}")]
-    Process(#[from] std::io::Error),
-    /// The key file was not rotated.
-    #[error(transparent)]
-    Rotation(#[from] SecretsError),
-    /// The result cannot be printed.
-    #[error(transparent)]
-    Print(#[from] PrintError),
-}
+#[error("{} names no key_file; add it, or give --key-file", .0.display())]
+pub struct NoKeyFile(PathBuf);
 
-/// Runs the command.
-pub fn run(arguments: &UserArguments) -> Result<(), UserError> {
+pub fn run(arguments: &UserArguments) -> Result<(), CommandError> {
     if let UserCommand::Key { file } = &arguments.command {
         SealingKey::create(file)?;
         return Ok(output::print(&format!("{}\n", file.display()))?);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = waiting_runtime().context(SETUP)?;
     let printed = runtime.block_on(async {
         let client = Client::connect(ClientConfig::from_file(&arguments.cluster)?.for_operator()).await?;
         let printed = execute(arguments, &client).await;
@@ -200,7 +161,7 @@ async fn report_change(arguments: &UserArguments, client: &Client) {
     }
 }
 
-async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value>, UserError> {
+async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value>, CommandError> {
     let key = || sealing_key(arguments, client);
     match &arguments.command {
         UserCommand::Create { name, allow } if allow.is_empty() => {
@@ -240,7 +201,7 @@ async fn execute(arguments: &UserArguments, client: &Client) -> Result<Vec<Value
             let generation =
                 client.security_row(&sessions::setting(name)).await?.as_ref().map(sessions::generation);
             if !client.users().await?.iter().any(|user| user.name == *name) {
-                return Err(UserError::NotFound(name.clone()));
+                return Err(failure!("user {name} does not exist"));
             }
             let session = Session { generation, ..Session::begin(name, now_s() + i64::from(*minutes) * 60) };
             let token = session.token(&key().await?);
@@ -275,7 +236,7 @@ async fn change(
     sealing: &SealingKey,
     user: &str,
     action: impl FnOnce(NewAccessKey) -> UserAction,
-) -> Result<Vec<Value>, UserError> {
+) -> Result<Vec<Value>, CommandError> {
     Ok(vec![key_json(user, &add_user_key(client, sealing, user, action).await?)])
 }
 
@@ -308,10 +269,10 @@ fn key_table(keys: &[Value]) -> String {
     output::columns(["USER", "ACCESS KEY", "CREATED", "PERMISSIONS"], &Vec::from_iter(keys.iter().map(row)))
 }
 
-async fn sealing_key(arguments: &UserArguments, client: &Client) -> Result<SealingKey, UserError> {
+async fn sealing_key(arguments: &UserArguments, client: &Client) -> Result<SealingKey, CommandError> {
     let (file, key) = read_key_file(arguments.key_file.as_deref(), &arguments.cluster)?;
     if !arguments.new_key_file && !is_key_of(&key, &client.users().await?) {
-        return Err(UserError::WrongKeyFile(file));
+        return Err(wrong_key_file(&file));
     }
     Ok(key)
 }
@@ -320,12 +281,15 @@ async fn sealing_key(arguments: &UserArguments, client: &Client) -> Result<Seali
 ///
 /// # Errors
 /// There is none, or it cannot be used.
-pub fn read_key_file(given: Option<&Path>, client_file: &Path) -> Result<(PathBuf, SealingKey), UserError> {
+pub fn read_key_file(
+    given: Option<&Path>,
+    client_file: &Path,
+) -> Result<(PathBuf, SealingKey), CommandError> {
     let named = match given {
         Some(file) => Some(file.to_owned()),
         None => ClientFile::read(client_file)?.key_file,
     };
-    let file = named.ok_or_else(|| UserError::NoKeyFile(client_file.to_owned()))?;
+    let file = named.ok_or_else(|| NoKeyFile(client_file.to_owned()))?;
     let key = SealingKey::read(&file)?;
     Ok((file, key))
 }
@@ -356,4 +320,12 @@ fn shown(value: &Value) -> String {
         Value::Array(words) => words.iter().map(shown).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
+}
+
+pub fn wrong_key_file(file: &Path) -> CommandError {
+    failure!(
+        "key file {} is not this cluster's: its users' secrets were encrypted with another key file; use \
+         the routers' users.key, or replace it with `evenkeel user rotate NAME --replace --new-key-file`",
+        file.display()
+    )
 }

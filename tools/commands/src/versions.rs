@@ -1,6 +1,7 @@
 //! `evenkeel node versions`: each node's build and protocol versions.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, columns, print, print_json};
 use evenkeel_client::{NodeVersions, VersionSupport, Versions};
 use evenkeel_process::build::UNOPTIMISED;
@@ -8,8 +9,7 @@ use evenkeel_storage::LOG_VERSION;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Runs the command.
-pub fn run(cluster: &ClusterArguments) -> Result<(), ClusterError> {
+pub fn run(cluster: &ClusterArguments) -> Result<(), CommandError> {
     cluster.ask(async |client| {
         let nodes = client.node_versions().await?;
         match cluster.output {

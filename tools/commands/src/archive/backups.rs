@@ -1,6 +1,7 @@
 //! `evenkeel archive backups`: the backups in an object store, read without any cluster.
 
-use super::{Archive, ArchiveError, ReadArguments, shown_moment};
+use super::{Archive, ReadArguments, shown_moment};
+use crate::error::CommandError;
 use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names;
@@ -89,7 +90,7 @@ pub async fn list_all(store: &impl Objects, folder: &str) -> Result<Vec<ObjectIn
     }
 }
 
-pub(super) async fn run(look: &ReadArguments) -> Result<(), ArchiveError> {
+pub(super) async fn run(look: &ReadArguments) -> Result<(), CommandError> {
     let (archive, clusters) = look.place.open_all().await?;
     let mut backups = StoredBackup::read_all(&archive, &clusters).await?;
     backups.retain(|found| look.table.as_ref().is_none_or(|name| *name == found.table.name));

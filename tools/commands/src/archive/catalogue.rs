@@ -1,7 +1,7 @@
 //! A cluster's catalogue, rebuilt from its archive.
 
-use super::ArchiveError;
 use super::location::Archive;
+use crate::error::{CommandError, failure};
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest};
 use evenkeel_model::catalogue::{
@@ -10,7 +10,6 @@ use evenkeel_model::catalogue::{
 };
 use evenkeel_model::{Attributes, ItemView, PartitionId, TableId, Timestamp};
 
-/// The catalogue at a point in time.
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
     pub tables: Vec<TableRow>,
@@ -25,7 +24,7 @@ pub struct Catalogue {
 
 impl Catalogue {
     /// Rebuilds the catalogue.
-    pub async fn read(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, ArchiveError> {
+    pub async fn read(archive: &Archive, until: RebuildLimit) -> Result<Catalogue, CommandError> {
         let (table, partition) = (TableId::CATALOGUE, PartitionId::CATALOGUE);
         let wanted = RebuildRequest::all(Folder { cluster: archive.cluster, table, partition }, until);
         let (mut catalogue, mut fault) = (Catalogue::default(), None);
@@ -35,7 +34,7 @@ impl Catalogue {
         };
         let rebuilt = archive.rebuild(&wanted, take).await?;
         match fault {
-            Some(fault) => Err(fault.into()),
+            Some(fault) => Err(failure!("the archive cannot be read by this version of Evenkeel: {fault}")),
             None => Ok(Catalogue { time: rebuilt.time, ..catalogue }),
         }
     }
@@ -47,7 +46,6 @@ impl Catalogue {
         rows
     }
 
-    /// Adds an item of the catalogue's partition.
     pub fn add(&mut self, item: &Item) -> Result<(), RowError> {
         let has = |prefix: Vec<u8>| item.key.starts_with(&prefix);
         if has(tables_prefix()) {

@@ -1,12 +1,13 @@
 //! `evenkeel archive init`: lets a cluster write to an empty store that replaces a lost one.
 
-use super::{ArchiveError, LocationArguments};
+use super::LocationArguments;
+use crate::error::CommandError;
 use crate::output::print;
 use evenkeel_archive::names::marker;
 use evenkeel_host::Objects;
 
 /// Creates the marker.
-pub async fn run(place: &LocationArguments) -> Result<(), ArchiveError> {
+pub async fn run(place: &LocationArguments) -> Result<(), CommandError> {
     let archive = place.open().await?;
     let marker = marker(archive.cluster);
     archive.store.put(&marker, Default::default()).await?;

@@ -1,6 +1,7 @@
 //! `evenkeel archive list`: the tables in an archive.
 
-use super::{Archive, ArchiveError, Catalogue, ReadArguments, shown_moment, snapshots_of};
+use super::{Archive, Catalogue, ReadArguments, shown_moment, snapshots_of};
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, size};
 use evenkeel_archive::names::{GapName, LogName, parent_in, tables};
 use evenkeel_archive::{Group, RebuildLimit, Walk};
@@ -24,8 +25,7 @@ struct Summary {
     seen: BTreeSet<PartitionId>,
 }
 
-/// Lists the tables.
-pub async fn run(look: &ReadArguments) -> Result<(), ArchiveError> {
+pub async fn run(look: &ReadArguments) -> Result<(), CommandError> {
     let archive = look.place.open().await?;
     let names = names(&archive).await;
     let mut summaries: BTreeMap<TableId, Summary> = BTreeMap::new();
@@ -37,7 +37,7 @@ pub async fn run(look: &ReadArguments) -> Result<(), ArchiveError> {
     if let Some(wanted) = &look.table {
         summaries.retain(|table, _| name(table).as_ref() == Some(wanted));
         if summaries.is_empty() {
-            return Err(ArchiveError::NoTable(wanted.clone()));
+            return Err(failure!("the archive has no table {wanted}"));
         }
     }
     let rows = summaries.iter().map(|(table, summary)| (*table, name(table), summary));

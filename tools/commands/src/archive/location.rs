@@ -1,7 +1,7 @@
 //! Which archive a command reads.
 
-use super::ArchiveError;
 use crate::encryption::RootKeyOptions;
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::inspect::LocalRuntime;
 use clap::Args;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
@@ -45,13 +45,9 @@ pub struct LocationArguments {
 /// A store whose failed requests are retried.
 pub type RetryingStore = EncryptedStore<RetryStore<Store, LocalRuntime>>;
 
-/// An archive that can be read.
 pub struct Archive {
-    /// The object store, with retries.
     pub store: RetryingStore,
-    /// Where the store is.
     pub section: StoreSection,
-    /// The owning cluster.
     pub cluster: ClusterId,
     /// Spill space for rebuilds.
     pub scratch: ScratchStore<Store>,
@@ -74,13 +70,12 @@ struct ArchiveSection {
 }
 
 impl LocationArguments {
-    /// Opens the archive.
-    pub async fn open(&self) -> Result<Archive, ArchiveError> {
+    pub async fn open(&self) -> Result<Archive, CommandError> {
         self.open_other(None).await
     }
 
     /// The same, but among several clusters `own` is no candidate.
-    pub async fn open_other(&self, own: Option<ClusterId>) -> Result<Archive, ArchiveError> {
+    pub async fn open_other(&self, own: Option<ClusterId>) -> Result<Archive, CommandError> {
         let (archive, mut clusters) = self.open_all().await?;
         if clusters.len() > 1 {
             clusters.retain(|cluster| Some(*cluster) != own);
@@ -89,7 +84,7 @@ impl LocationArguments {
     }
 
     /// All clusters that the arguments match, and the archive of the first.
-    pub async fn open_all(&self) -> Result<(Archive, Vec<ClusterId>), ArchiveError> {
+    pub async fn open_all(&self) -> Result<(Archive, Vec<ClusterId>), CommandError> {
         let section = match &self.url {
             Some(url) => StoreSection {
                 url: url.clone(),
@@ -102,7 +97,7 @@ impl LocationArguments {
             Some(cluster) => vec![cluster],
             None => clusters(&connect(&section)?).await?,
         };
-        let cluster = *clusters.first().ok_or_else(|| ArchiveError::Empty(section.url.clone()))?;
+        let cluster = *clusters.first().ok_or_else(|| failure!("there is no archive at {}", section.url))?;
         let root_key = self.root_key.or_config(self.url.is_none().then_some(self.config.as_path()))?;
         Ok((Archive::open(section, cluster, root_key)?, clusters))
     }
@@ -112,11 +107,11 @@ impl LocationArguments {
 ///
 /// # Errors
 /// The URL or the options are invalid.
-pub fn open_store(section: &StoreSection, keyring: Keyring) -> Result<RetryingStore, ArchiveError> {
+pub fn open_store(section: &StoreSection, keyring: Keyring) -> Result<RetryingStore, CommandError> {
     Ok(EncryptedStore::new(connect(section)?, Arc::new(keyring)))
 }
 
-fn connect(section: &StoreSection) -> Result<RetryStore<Store, LocalRuntime>, ArchiveError> {
+fn connect(section: &StoreSection) -> Result<RetryStore<Store, LocalRuntime>, CommandError> {
     let store = Store::open(section, |name| std::env::var(name).ok())?;
     Ok(RetryStore::new(store, LocalRuntime(Instant::now()), StoreLimits::default()))
 }
@@ -125,14 +120,13 @@ fn connect(section: &StoreSection) -> Result<RetryStore<Store, LocalRuntime>, Ar
 ///
 /// # Errors
 /// The file is unreadable, or names none.
-pub fn section_of(path: &Path) -> Result<StoreSection, ArchiveError> {
-    let reason = "missing section [archive]".to_owned();
-    optional_section_of(path)?.ok_or(ArchiveError::Config { path: path.to_owned(), reason })
+pub fn section_of(path: &Path) -> Result<StoreSection, CommandError> {
+    optional_section_of(path)?.ok_or_else(|| unusable_config(path, "missing section [archive]"))
 }
 
 /// The same for a file that need not name a store.
-pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, ArchiveError> {
-    let fault = |reason: String| ArchiveError::Config { path: path.to_owned(), reason };
+pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, CommandError> {
+    let fault = |reason: String| unusable_config(path, &reason);
     let text = std::fs::read_to_string(path).map_err(|error| fault(error.to_string()))?;
     let file: ConfigFile = toml::from_str(&text).map_err(|error| fault(error.to_string()))?;
     Ok(file.archive.map(|ArchiveSection { url, options, instance_credentials }| StoreSection {
@@ -142,13 +136,16 @@ pub fn optional_section_of(path: &Path) -> Result<Option<StoreSection>, ArchiveE
     }))
 }
 
-fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, ArchiveError> {
+fn only(clusters: Vec<ClusterId>, url: &str) -> Result<ClusterId, CommandError> {
     match clusters.as_slice() {
         &[cluster] => Ok(cluster),
-        [] => Err(ArchiveError::Empty(url.to_owned())),
+        [] => Err(failure!("there is no archive at {url}")),
         several => {
             let ids: Vec<String> = several.iter().map(ClusterId::to_string).collect();
-            Err(ArchiveError::Several { url: url.to_owned(), ids: ids.join(", ") })
+            Err(failure!(
+                "{url} holds archives of several clusters; select one with --from: {}",
+                ids.join(", ")
+            ))
         }
     }
 }
@@ -159,14 +156,13 @@ impl Archive {
         section: StoreSection,
         cluster: ClusterId,
         root_key: Option<RootKey>,
-    ) -> Result<Archive, ArchiveError> {
+    ) -> Result<Archive, CommandError> {
         let (store, directory) =
-            (open_store(&section, Keyring::existing(cluster, root_key))?, TempDir::new()?);
+            (open_store(&section, Keyring::existing(cluster, root_key))?, TempDir::new().context(SETUP)?);
         let scratch = ScratchStore::new(Store::directory(directory.path())?, store.keyring());
         Ok(Archive { store, section, cluster, scratch, _directory: directory })
     }
 
-    /// The root key that it was opened with.
     pub fn root_key(&self) -> Option<RootKey> {
         self.store.keyring().root_key().cloned()
     }
@@ -183,6 +179,10 @@ impl Archive {
         };
         rebuild(&self.store, &self.scratch, wanted, REBUILD_BYTES_MAX, take).await
     }
+}
+
+fn unusable_config(path: &Path, reason: &str) -> CommandError {
+    failure!("{}: {reason}; pass a node's configuration file with --config, or use --url", path.display())
 }
 
 #[cfg(test)]
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn the_only_cluster_needs_no_name() {
         let only = |ids: &[u128]| only(ids.iter().copied().map(ClusterId).collect(), "file:///archive");
-        assert!(matches!(only(&[]), Err(ArchiveError::Empty(_))));
+        assert!(only(&[]).unwrap_err().to_string().starts_with("there is no archive at "));
         assert_eq!(only(&[7]).unwrap(), ClusterId(7));
         assert!(only(&[7, 8]).unwrap_err().to_string().contains("--from"));
     }

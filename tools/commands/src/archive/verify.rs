@@ -1,6 +1,7 @@
 //! `evenkeel archive verify`: checks that every backup and recovery point can be restored.
 
-use super::{Archive, ArchiveError, Catalogue, ReadArguments, shown_moment, snapshots_of};
+use super::{Archive, Catalogue, ReadArguments, shown_moment, snapshots_of};
+use crate::error::{CommandError, failure};
 use crate::output::{Output, print, print_json};
 use evenkeel_archive::names::{Folder, GapName, LogName, SnapshotName, backups, table_folder, tables};
 use evenkeel_archive::{
@@ -18,7 +19,6 @@ use std::collections::BTreeSet;
 const NS_PER_MS: u64 = 1_000_000;
 const MS_PER_DAY: u64 = 24 * 3600 * 1000;
 
-/// Verification progress and findings.
 struct VerifyReport<'a> {
     archive: &'a Archive,
     catalogue: Catalogue,
@@ -33,15 +33,15 @@ struct VerifyReport<'a> {
 /// Verifies the archive.
 ///
 /// # Errors
-/// See [`ArchiveError`]; [`ArchiveError::Faults`] if anything is wrong.
-pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), ArchiveError> {
+/// Also if verification finds a problem.
+pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), CommandError> {
     let archive = look.place.open().await?;
     let catalogue = Catalogue::read(&archive, RebuildLimit::End).await?;
     let only = match &look.table {
         None => None,
         Some(name) => {
             let table = catalogue.tables.iter().find(|table| table.name == *name);
-            Some(table.ok_or_else(|| ArchiveError::NoTable(name.clone()))?.id)
+            Some(table.ok_or_else(|| failure!("the archive has no table {name}"))?.id)
         }
     };
     let mut verified = VerifyReport {
@@ -65,7 +65,7 @@ pub async fn run(look: &ReadArguments, reads_content: bool) -> Result<(), Archiv
         }
         Output::Json => print_json(&json!({ "partitions": partitions, "bytes": bytes, "faults": faults }))?,
     }
-    if faults.is_empty() { Ok(()) } else { Err(ArchiveError::Faults(faults.len())) }
+    if faults.is_empty() { Ok(()) } else { Err(failure!("{} problems found in the archive", faults.len())) }
 }
 
 /// Shown on a terminal only.
@@ -75,7 +75,7 @@ pub(super) fn bar() -> ProgressBar {
 }
 
 impl VerifyReport<'_> {
-    async fn tables(&mut self, only: Option<TableId>) -> Result<(), ArchiveError> {
+    async fn tables(&mut self, only: Option<TableId>) -> Result<(), CommandError> {
         let cluster = self.archive.cluster;
         let folder = only.map_or_else(|| tables(cluster), |table| table_folder(cluster, table));
         let mut walk = Walk::new(&self.archive.store, folder);
@@ -101,7 +101,7 @@ impl VerifyReport<'_> {
         folder: Folder,
         group: &Group,
         gaps: &[GapName],
-    ) -> Result<(), ArchiveError> {
+    ) -> Result<(), CommandError> {
         self.partitions += 1;
         self.bar.set_message(format!("partition {}", folder.partition));
         let logs: Vec<LogName> = group.objects.iter().filter_map(|log| LogName::parse(&log.name)).collect();
@@ -132,7 +132,7 @@ impl VerifyReport<'_> {
     }
 
     /// Records a fault if content cannot be restored.
-    async fn check(&mut self, wanted: &RebuildRequest, what: &str) -> Result<(), ArchiveError> {
+    async fn check(&mut self, wanted: &RebuildRequest, what: &str) -> Result<(), CommandError> {
         let Archive { store, scratch, .. } = self.archive;
         let checked = if self.reads_content {
             check_content(store, scratch, wanted).await.map(drop)
@@ -148,7 +148,7 @@ impl VerifyReport<'_> {
     }
 
     /// The same for the first second to which a partition can be restored.
-    async fn check_begin(&mut self, folder: Folder, from: Timestamp) -> Result<(), ArchiveError> {
+    async fn check_begin(&mut self, folder: Folder, from: Timestamp) -> Result<(), CommandError> {
         let wanted = RebuildRequest::all(folder, RebuildLimit::Time(from));
         match plan(&self.archive.store, &wanted).await {
             // Nothing was written since, so the last state still applies.
@@ -174,7 +174,7 @@ impl VerifyReport<'_> {
         }
     }
 
-    async fn read(&mut self, folder: Folder, object: &ObjectInfo) -> Result<(), ArchiveError> {
+    async fn read(&mut self, folder: Folder, object: &ObjectInfo) -> Result<(), CommandError> {
         let content = match self.archive.store.get(&object.name).await {
             // The cluster garbage-collected it after the listing.
             Err(ObjectError::Absent(_)) => return Ok(()),
@@ -191,7 +191,7 @@ impl VerifyReport<'_> {
         Ok(())
     }
 
-    async fn backups(&mut self, only: Option<TableId>) -> Result<(), ArchiveError> {
+    async fn backups(&mut self, only: Option<TableId>) -> Result<(), CommandError> {
         let (cluster, store) = (self.archive.cluster, &self.archive.store);
         let (folder, mut after) = (backups(cluster), String::new());
         loop {
@@ -213,7 +213,7 @@ impl VerifyReport<'_> {
         }
     }
 
-    async fn backup(&mut self, backup: &Backup, only: Option<TableId>) -> Result<(), ArchiveError> {
+    async fn backup(&mut self, backup: &Backup, only: Option<TableId>) -> Result<(), CommandError> {
         let is_expired = backup.expires_ms.is_some_and(|expires_ms| expires_ms <= self.now_ms);
         for part in backup.parts.iter().filter(|_| !is_expired) {
             if only.is_none_or(|only| only == part.source.table) {

@@ -1,8 +1,8 @@
 //! `evenkeel audit show`: merges the trails by time, a page of each at once.
 
-use super::AuditError;
 use super::source::{Source, SourceArguments, parse_time};
 use crate::archive::parse_moment;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, eprint, print, print_part};
 use clap::Args;
 use evenkeel_audit::{Category, Event, Link, ObjectName, Outcome, Trail, escape};
@@ -89,7 +89,7 @@ struct Cursor {
 }
 
 impl Cursor {
-    async fn open(source: Source<'_>, trail: Trail, since_ms: u64) -> Result<Cursor, AuditError> {
+    async fn open(source: Source<'_>, trail: Trail, since_ms: u64) -> Result<Cursor, CommandError> {
         let ((head, has_archive), mut objects) = (source.head(trail).await?, VecDeque::new());
         if matches!(source, Source::Archive(_)) {
             objects = source.objects(trail).await?.into();
@@ -119,7 +119,7 @@ impl Cursor {
     }
 
     /// Reads until there is a match or the trail ends.
-    async fn fill(&mut self, source: Source<'_>, arguments: &ShowArguments) -> Result<(), AuditError> {
+    async fn fill(&mut self, source: Source<'_>, arguments: &ShowArguments) -> Result<(), CommandError> {
         while self.matches.is_empty() {
             let (first, last, text) = if let Some(name) = self.objects.pop_front() {
                 (name.first, name.last, source.object(self.trail, name).await?)
@@ -156,7 +156,7 @@ impl Cursor {
     }
 }
 
-pub(super) async fn run(source: Source<'_>, arguments: &ShowArguments) -> Result<(), AuditError> {
+pub(super) async fn run(source: Source<'_>, arguments: &ShowArguments) -> Result<(), CommandError> {
     let (mut cursors, mut latest, output) = (Vec::new(), VecDeque::new(), arguments.source.cluster.output);
     for trail in Trail::ALL.into_iter().filter(|trail| arguments.needs(*trail)) {
         cursors.push(Cursor::open(source, trail, arguments.source.since.unwrap_or(0)).await?);
@@ -186,7 +186,7 @@ pub(super) async fn run(source: Source<'_>, arguments: &ShowArguments) -> Result
     }
     match cursors.iter().map(|cursor| cursor.damaged).sum() {
         0 => Ok(()),
-        damaged => Err(AuditError::Damaged(damaged)),
+        damaged => Err(failure!("{damaged} damaged events were skipped; run `evenkeel audit verify`")),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Where events are read from: a running cluster, which also serves its archive, or an archive alone.
 
-use super::AuditError;
-use crate::archive::{Archive, ArchiveError, LocationArguments, parse_moment};
+use crate::archive::{Archive, LocationArguments, parse_moment};
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, Context, SETUP};
+use crate::signals::waiting_runtime;
 use clap::Args;
 use clap::builder::ArgPredicate::IsPresent;
 use evenkeel_audit::{Head, ObjectName, Trail};
@@ -44,19 +45,13 @@ pub(super) enum Source<'a> {
 impl SourceArguments {
     pub fn open(
         &self,
-        work: impl AsyncFnOnce(Source<'_>) -> Result<(), AuditError>,
-    ) -> Result<(), AuditError> {
+        work: impl AsyncFnOnce(Source<'_>) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         if self.archive {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let work = async { work(Source::Archive(&self.location.open().await?)).await };
-            return runtime.map_err(ArchiveError::from)?.block_on(work);
+            return waiting_runtime().context(SETUP)?.block_on(work);
         }
-        let mut result = Ok(());
-        self.cluster.ask(async |client| {
-            result = work(Source::Cluster(client)).await;
-            Ok(())
-        })?;
-        result
+        self.cluster.ask(async |client| work(Source::Cluster(client)).await)
     }
 }
 
@@ -69,7 +64,7 @@ pub(super) async fn head(client: &Client, trail: Trail) -> Result<(Head, bool), 
 
 impl Source<'_> {
     /// As [`head`]. An archive alone has the state of an empty trail.
-    pub async fn head(self, trail: Trail) -> Result<(Head, bool), AuditError> {
+    pub async fn head(self, trail: Trail) -> Result<(Head, bool), CommandError> {
         match self {
             Source::Cluster(client) => Ok(head(client, trail).await?),
             Source::Archive(_) => Ok((Head::default(), true)),
@@ -77,14 +72,14 @@ impl Source<'_> {
     }
 
     /// The cluster's next events after this one; `None` at the end.
-    pub async fn events(self, trail: Trail, after: u64) -> Result<Option<AuditPage>, AuditError> {
+    pub async fn events(self, trail: Trail, after: u64) -> Result<Option<AuditPage>, CommandError> {
         let Source::Cluster(client) = self else { return Ok(None) };
         let page = audit::read(client, trail as u8, AuditPart::Events(after)).await?;
         Ok(Some(page).filter(|page| page.last > after))
     }
 
     /// The archive's objects, in order.
-    pub async fn objects(self, trail: Trail) -> Result<Vec<ObjectName>, AuditError> {
+    pub async fn objects(self, trail: Trail) -> Result<Vec<ObjectName>, CommandError> {
         let (mut objects, mut after) = (Vec::new(), String::new());
         loop {
             let mut names: Vec<String> = match self {
@@ -93,8 +88,7 @@ impl Source<'_> {
                     page.text.lines().map(str::to_owned).collect()
                 }
                 Source::Archive(Archive { store, cluster, .. }) => {
-                    let page =
-                        store.list(&trail.folder(*cluster), &after).await.map_err(ArchiveError::from)?;
+                    let page = store.list(&trail.folder(*cluster), &after).await?;
                     page.objects.into_iter().map(|object| object.name).collect()
                 }
             };
@@ -105,14 +99,14 @@ impl Source<'_> {
     }
 
     /// The lines of an object.
-    pub async fn object(self, trail: Trail, name: ObjectName) -> Result<String, AuditError> {
+    pub async fn object(self, trail: Trail, name: ObjectName) -> Result<String, CommandError> {
         match self {
             Source::Cluster(client) => {
                 Ok(audit::read(client, trail as u8, AuditPart::Object(name.to_string())).await?.text)
             }
             Source::Archive(Archive { store, cluster, .. }) => {
                 let content = store.get(&format!("{}{name}", trail.folder(*cluster))).await;
-                Ok(String::from_utf8_lossy(&content.map_err(ArchiveError::from)?).into_owned())
+                Ok(String::from_utf8_lossy(&content?).into_owned())
             }
         }
     }

@@ -1,12 +1,12 @@
 //! `evenkeel audit verify`.
 
-use super::AuditError;
 use super::source::{Source, SourceArguments};
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, print, print_json};
 use evenkeel_audit::{Head, Trail, Verifier};
 use serde_json::json;
 
-pub(super) async fn run(source: Source<'_>, arguments: &SourceArguments) -> Result<(), AuditError> {
+pub(super) async fn run(source: Source<'_>, arguments: &SourceArguments) -> Result<(), CommandError> {
     let (mut rows, mut trails, mut problems) = (Vec::new(), Vec::new(), Vec::new());
     for trail in Trail::ALL {
         let (head, has_archive) = source.head(trail).await?;
@@ -37,7 +37,10 @@ pub(super) async fn run(source: Source<'_>, arguments: &SourceArguments) -> Resu
         Output::Table => print(&format!("{table}{}\n", problems.join("\n")))?,
         Output::Json => print_json(&json!({ "trails": trails, "problems": problems }))?,
     }
-    if problems.is_empty() { Ok(()) } else { Err(AuditError::Problems(problems.len())) }
+    if !problems.is_empty() {
+        return Err(failure!("{} problems found in the audit log", problems.len()));
+    }
+    Ok(())
 }
 
 async fn check_archive(
@@ -45,7 +48,7 @@ async fn check_archive(
     trail: Trail,
     head: &Head,
     since_ms: u64,
-) -> Result<Verifier, AuditError> {
+) -> Result<Verifier, CommandError> {
     let (objects, mut verifier) = (source.objects(trail).await?, Verifier::default());
     let (skipped, checked) =
         objects.split_at(objects.iter().take_while(|name| name.written_ms < since_ms).count());
@@ -66,7 +69,7 @@ async fn check_cluster(
     trail: Trail,
     head: &Head,
     archive: &Verifier,
-) -> Result<Verifier, AuditError> {
+) -> Result<Verifier, CommandError> {
     let anchor = archive.hash.clone().map(|hash| (archive.last, hash));
     let mut verifier = Verifier { last: head.trimmed, anchor, ..Verifier::default() };
     let last = if matches!(source, Source::Cluster(_)) { head.last.max(archive.last) } else { 0 };

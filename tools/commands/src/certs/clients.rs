@@ -1,8 +1,10 @@
 //! Certificates of applications and administrators.
 
-use super::{CertificateOptions, CertsError, add};
+use super::{CertificateOptions, add};
+use crate::error::CommandError;
 use crate::output::eprint;
 use crate::security::require_upgraded;
+use crate::signals::waiting_runtime;
 use evenkeel_client::{Client, ClientConfig, ClientFile, Error, TlsFiles};
 use evenkeel_local::bundles::{BundleError, Bundles};
 use evenkeel_local::ca::Owner;
@@ -19,7 +21,7 @@ pub fn parse_user(name: &str) -> Result<String, &'static str> {
     is_user_name(name).then(|| name.to_owned()).ok_or(rule)
 }
 
-pub fn add_admin(bundles: &Bundles, wanted: &CertificateOptions) -> Result<(), CertsError> {
+pub fn add_admin(bundles: &Bundles, wanted: &CertificateOptions) -> Result<(), CommandError> {
     add(bundles, wanted, "admin", &[Owner::Admin])?;
     let path = bundles.bundle(wanted.machine.as_deref().unwrap_or("admin"))?.join("client.toml");
     let Ok(before) = fs::read_to_string(&path) else { return Ok(()) };
@@ -36,7 +38,7 @@ pub fn add_client(
     wanted: &CertificateOptions,
     user: Option<&str>,
     cluster: Option<&Path>,
-) -> Result<(), CertsError> {
+) -> Result<(), CommandError> {
     let bundles = Bundles::open(directory)?;
     let Some(user) = user else {
         add(&bundles, wanted, "client", &[Owner::Client])?;
@@ -57,7 +59,7 @@ pub fn add_client(
         Some(Ok(false)) => eprint(format_args!(
             "warning: the certificate is rejected until you run `evenkeel user create {user}`"
         )),
-        Some(Err(Error::Invalid { message })) => return Err(CertsError::NotUpgraded(message)),
+        Some(Err(Error::Invalid { message })) => return Err(message.into()),
         Some(Err(_)) | None => eprint(
             "warning: the cluster was not checked; nodes of earlier releases give this certificate full access, so \
              finish any upgrade before you hand it out",
@@ -82,7 +84,7 @@ fn application_file(cluster: &Path) -> Option<String> {
 /// Whether an upgraded cluster has this user; `None` if it cannot be reached.
 fn has_user(cluster: &Path, user: &str) -> Option<Result<bool, Error>> {
     let config = ClientConfig::from_file(cluster).ok()?.for_operator();
-    tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?.block_on(async {
+    waiting_runtime().ok()?.block_on(async {
         let client = tokio::time::timeout(CHECK_TIMEOUT, Client::connect(config)).await.ok()?.ok()?;
         let users = require_upgraded(&client).await.and(client.users().await);
         client.close().await;

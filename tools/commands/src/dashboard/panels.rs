@@ -1,16 +1,11 @@
 //! The dashboard's panels and their PromQL queries.
 
-/// Panels under a common name.
 pub struct Row {
-    /// The name.
     pub title: &'static str,
-    /// The panels, from left to right.
     pub panels: &'static [Panel],
 }
 
-/// A graph.
 pub struct Panel {
-    /// What it shows.
     pub title: &'static str,
     /// How to interpret it.
     pub text: &'static str,

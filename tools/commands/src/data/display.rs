@@ -1,6 +1,6 @@
 //! Item output: a table of plain values, or lossless DynamoDB JSON.
 
-use super::DataError;
+use crate::error::{CommandError, Context};
 use crate::output::{Output, columns, lines, print_part};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,12 +13,16 @@ use std::collections::BTreeSet;
 
 const CELL_CHARACTERS_MAX: usize = 48;
 
+pub fn decode(stored: &[u8]) -> Result<compact::Item<'_>, CommandError> {
+    compact::Item::read(stored).context("cannot decode a stored item")
+}
+
 /// Writes a stored item in DynamoDB's JSON.
 ///
 /// # Errors
 /// It is malformed.
-pub fn write_json(out: &mut Vec<u8>, stored: &[u8]) -> Result<(), DataError> {
-    write_attributes(out, compact::Item::read(stored)?.attributes());
+pub fn write_json(out: &mut Vec<u8>, stored: &[u8]) -> Result<(), CommandError> {
+    write_attributes(out, decode(stored)?.attributes());
     Ok(())
 }
 
@@ -26,7 +30,7 @@ pub fn write_json(out: &mut Vec<u8>, stored: &[u8]) -> Result<(), DataError> {
 ///
 /// # Errors
 /// It is malformed.
-pub fn json(stored: &[u8]) -> Result<String, DataError> {
+pub fn json(stored: &[u8]) -> Result<String, CommandError> {
     let mut out = Vec::with_capacity(2 * stored.len());
     write_json(&mut out, stored)?;
     Ok(String::from_utf8(out).expect("JSON is UTF-8"))
@@ -43,9 +47,9 @@ pub fn describe(item: &Attributes, schema: &KeySchema) -> String {
 }
 
 /// Formats search results in columns, with their scores first.
-pub fn scored(found: &[VectorMatch], schema: &KeySchema) -> Result<String, DataError> {
-    let read = |one: &VectorMatch| Ok(compact::Item::read(one.item.received())?.to_attributes());
-    let items = found.iter().map(read).collect::<Result<Vec<_>, DataError>>()?;
+pub fn scored(found: &[VectorMatch], schema: &KeySchema) -> Result<String, CommandError> {
+    let read = |one: &VectorMatch| Ok(decode(one.item.received())?.to_attributes());
+    let items = found.iter().map(read).collect::<Result<Vec<_>, CommandError>>()?;
     let mut names = names(&items, schema);
     // A selection may omit the keys.
     names.retain(|name| items.iter().any(|item| item.get(name).is_some()));
@@ -120,7 +124,6 @@ pub struct ItemPrinter<'a> {
 }
 
 impl<'a> ItemPrinter<'a> {
-    /// Creates a printer.
     pub fn new(output: Output, schema: &'a KeySchema) -> ItemPrinter<'a> {
         ItemPrinter { output, schema, any: false }
     }
@@ -129,7 +132,7 @@ impl<'a> ItemPrinter<'a> {
     ///
     /// # Errors
     /// They cannot be printed.
-    pub fn show(&mut self, items: &[Attributes]) -> Result<bool, DataError> {
+    pub fn show(&mut self, items: &[Attributes]) -> Result<bool, CommandError> {
         if items.is_empty() {
             return Ok(true);
         }
@@ -146,7 +149,7 @@ impl<'a> ItemPrinter<'a> {
     ///
     /// # Errors
     /// It cannot be printed.
-    pub fn end(self) -> Result<(), DataError> {
+    pub fn end(self) -> Result<(), CommandError> {
         let rest = match (self.output, self.any) {
             (Output::Json, true) => "]\n".to_owned(),
             (Output::Json, false) => "[]\n".to_owned(),
@@ -158,7 +161,7 @@ impl<'a> ItemPrinter<'a> {
     }
 
     /// A part of one array, with an item on each line.
-    fn as_json(&self, items: &[Attributes]) -> Result<String, DataError> {
+    fn as_json(&self, items: &[Attributes]) -> Result<String, CommandError> {
         let mut text = String::new();
         for (at, item) in items.iter().enumerate() {
             text.push_str(if at == 0 && !self.any { "[" } else { "," });

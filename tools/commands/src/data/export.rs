@@ -5,9 +5,9 @@
 mod folder;
 
 use super::display::write_json;
-use super::{DataError, ask};
 use crate::cluster::ClusterArguments;
 use crate::encryption::RootKeyOptions;
+use crate::error::{CommandError, Context, failure};
 use crate::output::{Output, eprint, print, print_json, print_part};
 use crate::recover::{self, Losses, Plan, Subject, Survivors};
 use clap::Args;
@@ -30,7 +30,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Arguments of `evenkeel export`.
 #[derive(Args, Clone, Debug)]
 pub struct ExportArguments {
     /// The table to read.
@@ -54,7 +53,6 @@ pub struct ExportArguments {
     root_key: RootKeyOptions,
 }
 
-/// An export in progress.
 struct Export {
     sink: Sink,
     /// JSON lines that are not written yet.
@@ -76,15 +74,15 @@ enum Sink {
 /// Exports the table.
 ///
 /// # Errors
-/// See [`DataError`]; there is no file then, unless there was one before.
-pub fn run(arguments: &ExportArguments) -> Result<(), DataError> {
+/// A failed export leaves no file, unless there was one before.
+pub fn run(arguments: &ExportArguments) -> Result<(), CommandError> {
     if !arguments.data.is_empty() {
         return recover::block_on(Box::pin(export_offline(arguments)))?;
     }
-    ask(&arguments.cluster, async |client| export_online(arguments, client).await)
+    arguments.cluster.ask(async |client| export_online(arguments, client).await)
 }
 
-async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(), DataError> {
+async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(), CommandError> {
     let table = client.table(&arguments.table).await?;
     let bytes = if arguments.is_to_stdout() { 0 } else { client.table_counts(&table).await?.1 };
     let mut export = Export::begin(arguments, &table, bytes)?;
@@ -108,9 +106,8 @@ async fn export_online(arguments: &ExportArguments, client: &Client) -> Result<(
 }
 
 /// Exports the items that `evenkeel recover` would copy.
-async fn export_offline(arguments: &ExportArguments) -> Result<(), DataError> {
-    let root =
-        arguments.root_key.root_key().map_err(|error| recover::RecoverError::Directory(error.into()))?;
+async fn export_offline(arguments: &ExportArguments) -> Result<(), CommandError> {
+    let root = arguments.root_key.root_key()?;
     let survivors = Survivors::open(&arguments.data, root.as_ref()).await?;
     let plan = Plan::build(survivors, None, arguments.accept_loss, false).await?;
     let table = plan.table(&arguments.table)?;
@@ -139,7 +136,7 @@ impl ExportArguments {
 }
 
 impl Export {
-    fn begin(arguments: &ExportArguments, table: &TableRow, bytes: u64) -> Result<Export, DataError> {
+    fn begin(arguments: &ExportArguments, table: &TableRow, bytes: u64) -> Result<Export, CommandError> {
         let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} eta {eta}");
         // Shown on a terminal only.
         let bar = ProgressBar::new(bytes).with_style(style.expect("the template is right"));
@@ -151,7 +148,7 @@ impl Export {
         Ok(Export { sink, lines: Vec::new(), is_closed: false, items: 0, bar, began: Instant::now() })
     }
 
-    fn add(&mut self, item: &[u8]) -> Result<(), DataError> {
+    fn add(&mut self, item: &[u8]) -> Result<(), CommandError> {
         self.items += 1;
         self.bar.inc(stored_item_bytes(item));
         if let Sink::Folder(folder) = &mut self.sink {
@@ -163,7 +160,7 @@ impl Export {
         if self.lines.len() < BUFFER_BYTES { Ok(()) } else { self.flush() }
     }
 
-    fn flush(&mut self) -> Result<(), DataError> {
+    fn flush(&mut self) -> Result<(), CommandError> {
         match &mut self.sink {
             Sink::Stdout => {
                 self.is_closed |= !print_part(std::str::from_utf8(&self.lines).expect("JSON is UTF-8"))?
@@ -176,7 +173,7 @@ impl Export {
     }
 
     /// Only an offline export has `losses`.
-    fn finish(mut self, output: Output, losses: Option<&Losses>) -> Result<(), DataError> {
+    fn finish(mut self, output: Output, losses: Option<&Losses>) -> Result<(), CommandError> {
         self.flush()?;
         let (items, bytes) = (self.items, self.bar.position());
         self.bar.finish_and_clear();
@@ -204,7 +201,7 @@ impl Export {
 }
 
 /// Reads the next page, retrying during elections and overload.
-async fn read_page(client: &Client, table: &TableRow, rest: &RangeRequest) -> Result<ItemPage, DataError> {
+async fn read_page(client: &Client, table: &TableRow, rest: &RangeRequest) -> Result<ItemPage, CommandError> {
     let began = Instant::now();
     loop {
         match client.range_encoded(table, rest).await {
@@ -229,7 +226,7 @@ enum Writer {
 }
 
 impl NewFile {
-    fn create(path: &Path) -> Result<NewFile, DataError> {
+    fn create(path: &Path) -> Result<NewFile, CommandError> {
         let is_special = fs::metadata(path).is_ok_and(|found| !found.is_file());
         let partial = if is_special {
             path.to_owned()
@@ -238,7 +235,7 @@ impl NewFile {
             name.push(".part");
             PathBuf::from(name)
         };
-        let fault = |source| DataError::File { path: partial.clone(), source };
+        let fault = |source| failure!("{}: {source}", partial.display());
         let file = BufWriter::new(File::create(&partial).map_err(fault)?);
         let writer = if path.extension().is_some_and(|extension| extension == "gz") {
             Writer::Gzip(GzEncoder::new(file, Compression::default()))
@@ -248,22 +245,22 @@ impl NewFile {
         Ok(NewFile { writer: Some(writer), path: path.to_owned(), partial })
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), DataError> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
         let written = match &mut self.writer {
             Some(Writer::Plain(file)) => file.write_all(bytes),
             Some(Writer::Gzip(file)) => file.write_all(bytes),
             None => Ok(()),
         };
-        written.map_err(|source| DataError::File { path: self.partial.clone(), source })
+        written.context(self.partial.display())
     }
 
     /// Syncs and renames the file.
-    fn finish(mut self) -> Result<(), DataError> {
+    fn finish(mut self) -> Result<(), CommandError> {
         let finished = match self.writer.take() {
             Some(writer) => self.commit(writer),
             None => Ok(()),
         };
-        finished.map_err(|source| DataError::File { path: self.path.clone(), source })
+        finished.context(self.path.display())
     }
 
     fn commit(&self, writer: Writer) -> io::Result<()> {

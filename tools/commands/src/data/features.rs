@@ -1,7 +1,8 @@
 //! Parsing and display of table features: indexes, streams and TTL.
 
-use super::{DataError, ask, vectors};
+use super::vectors;
 use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::import::key_attribute;
 use clap::Subcommand;
 use evenkeel_client::{Client, ExpiryChange, FeaturesChange, IndexChange, StreamChange, TableChange};
@@ -43,8 +44,8 @@ pub enum IndexCommand {
 /// Runs the command; `show` prints the table as it is then.
 pub fn run(
     command: &IndexCommand,
-    show: impl Fn(&TableRow, &ClusterArguments) -> Result<(), DataError>,
-) -> Result<(), DataError> {
+    show: impl Fn(&TableRow, &ClusterArguments) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let (table, change, cluster) = match command {
         IndexCommand::Add { table, index, keys_only, cluster } => {
             let projection = if *keys_only { Projection::KeysOnly } else { Projection::All };
@@ -53,28 +54,28 @@ pub fn run(
         }
         IndexCommand::AddVector(arguments) => {
             let cluster = &arguments.cluster;
-            return ask(cluster, async |client| show(&arguments.add(client).await?, cluster));
+            return cluster.ask(async |client| show(&arguments.add(client).await?, cluster));
         }
         IndexCommand::Delete { table, name, cluster } => (table, IndexChange::Delete(name.clone()), cluster),
     };
-    ask(cluster, async |client| {
+    cluster.ask(async |client| {
         let change = FeaturesChange { index: Some(change), ..FeaturesChange::default() };
         show(&update(client, table, change).await?, cluster)
     })
 }
 
 /// Sets or clears a table's TTL attribute. Returns the table's row.
-pub async fn expire(client: &Client, table: &str, by: Option<&str>) -> Result<TableRow, DataError> {
+pub async fn expire(client: &Client, table: &str, by: Option<&str>) -> Result<TableRow, CommandError> {
     let expiry = by.map_or(ExpiryChange::Off, |attribute| ExpiryChange::On(attribute.to_owned()));
     update(client, table, FeaturesChange { expiry: Some(expiry), ..FeaturesChange::default() }).await
 }
 
 /// Enables or disables a table's stream. Returns the table's row.
-pub async fn stream(client: &Client, table: &str, stream: StreamChange) -> Result<TableRow, DataError> {
+pub async fn stream(client: &Client, table: &str, stream: StreamChange) -> Result<TableRow, CommandError> {
     update(client, table, FeaturesChange { stream: Some(stream), ..FeaturesChange::default() }).await
 }
 
-async fn update(client: &Client, table: &str, change: FeaturesChange) -> Result<TableRow, DataError> {
+async fn update(client: &Client, table: &str, change: FeaturesChange) -> Result<TableRow, CommandError> {
     let (others, settings) = (TableChange::default(), SettingsChange::default());
     Ok(client.update_full_table(table, others, settings, change).await?)
 }
@@ -163,7 +164,6 @@ fn projected(projection: &Projection) -> String {
     }
 }
 
-/// A table's features as name and description pairs.
 pub fn describe(features: &TableFeatures) -> Vec<[String; 2]> {
     let global = features.secondary().map(|index| {
         let keys = keys(index.key.partition.iter().chain(&index.key.sort));
@@ -188,7 +188,6 @@ pub fn describe(features: &TableFeatures) -> Vec<[String; 2]> {
     global.chain(local).chain(vectors).chain(stream).chain(expiry).collect()
 }
 
-/// A table's features as JSON fields.
 pub fn as_json(features: &TableFeatures) -> [(&'static str, Value); 5] {
     let key = |key: &KeyAttribute| json!({ "name": key.name, "type": key.key_type.name() });
     let global = features.secondary().map(|index| {
@@ -232,14 +231,14 @@ mod tests {
 
     #[test]
     fn indexes_are_typed_and_read_alike() {
-        let mut duties = table_features(
+        let mut features = table_features(
             &[index("byPort=port,day:N").unwrap(), index("byCargo=cargo").unwrap()],
             &[local_index("byTons=tons:N").unwrap(), local_index("byName=name").unwrap()],
         );
-        duties.global[1].projection = Projection::Include(vec!["price".to_owned()]);
-        duties.stream = Some(Stream { view: StreamView::KeysOnly, since: 1, made_ms: 0, is_on: true });
-        duties.expiry = Some(Expiry { attribute: "until".to_owned() });
-        let lines: Vec<String> = describe(&duties).iter().map(|line| line.join(" = ")).collect();
+        features.global[1].projection = Projection::Include(vec!["price".to_owned()]);
+        features.stream = Some(Stream { view: StreamView::KeysOnly, since: 1, made_ms: 0, is_on: true });
+        features.expiry = Some(Expiry { attribute: "until".to_owned() });
+        let lines: Vec<String> = describe(&features).iter().map(|line| line.join(" = ")).collect();
         assert_eq!(
             lines,
             [
@@ -251,8 +250,8 @@ mod tests {
                 "TTL attribute = until",
             ]
         );
-        assert_eq!(duties.local.iter().map(|index| index.id).collect::<Vec<_>>(), [1, 2]);
-        let actual: Value = as_json(&duties).into_iter().collect();
+        assert_eq!(features.local.iter().map(|index| index.id).collect::<Vec<_>>(), [1, 2]);
+        let actual: Value = as_json(&features).into_iter().collect();
         assert_eq!(actual["indexes"][0]["status"], "being made");
         assert_eq!(actual["indexes"][0]["sort_key"][0], json!({ "name": "day", "type": "N" }));
         assert_eq!((&actual["stream"], &actual["expires_by"]), (&json!("KEYS_ONLY"), &json!("until")));

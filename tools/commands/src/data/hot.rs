@@ -1,6 +1,7 @@
 //! `evenkeel table hot`: a table's hottest partitions and keys, and their mitigation.
 
-use super::{DataError, display};
+use super::display;
+use crate::error::CommandError;
 use crate::output::columns;
 use evenkeel_client::{Heat, HotKey, PartitionHeat, Remedy};
 use evenkeel_model::catalogue::{Rates, TableRow};
@@ -137,8 +138,8 @@ fn bound(lower: &[u8]) -> String {
 ///
 /// # Errors
 /// A key cannot be read.
-pub fn as_json(partitions: &[PartitionHeat], schema: &KeySchema) -> Result<Value, DataError> {
-    let row = |partition: &PartitionHeat| -> Result<Value, DataError> {
+pub fn as_json(partitions: &[PartitionHeat], schema: &KeySchema) -> Result<Value, CommandError> {
+    let row = |partition: &PartitionHeat| -> Result<Value, CommandError> {
         let mut row = json!({
             "partition": partition.partition.0,
             "lower": Hex(&partition.lower).to_string(),
@@ -151,7 +152,7 @@ pub fn as_json(partitions: &[PartitionHeat], schema: &KeySchema) -> Result<Value
                 row["write_units"] = json!(heat.used.writes.as_f64());
                 row["refused"] = json!(f64::from(heat.refused_permille) / 1000.0);
                 row["remedy"] = json!(evenkeel_console::json_view::remedy(heat.remedy));
-                let keys: Result<Vec<Value>, DataError> =
+                let keys: Result<Vec<Value>, CommandError> =
                     heat.keys.iter().map(|key| key_as_json(key, schema)).collect();
                 row["keys"] = Value::Array(keys?);
             }
@@ -162,7 +163,7 @@ pub fn as_json(partitions: &[PartitionHeat], schema: &KeySchema) -> Result<Value
 }
 
 /// The key as item attributes. A truncated key lacks all or part of its last value.
-fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, DataError> {
+fn key_as_json(key: &HotKey, schema: &KeySchema) -> Result<Value, CommandError> {
     let (partition, sort) = decode_beginning(&key.key).unzip();
     let names = [Some(&schema.partition), schema.sort.as_ref()].into_iter().flatten();
     let values = [partition, sort.flatten()].into_iter().flatten();

@@ -1,12 +1,12 @@
 //! Command-line keys: values only, since the schema supplies names and types.
 
-use super::DataError;
+use crate::error::{CommandError, failure};
 use clap::Args;
 use evenkeel_model::catalogue::TableRow;
+use evenkeel_model::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use evenkeel_model::{AttributeValue, Attributes, KeyAttribute, KeyValue};
 use evenkeel_transfer::convert::cells;
 
-/// The key of one item.
 #[derive(Args, Clone, Debug)]
 pub struct ItemKey {
     /// The value of the partition key; a binary one in base64.
@@ -22,21 +22,20 @@ impl ItemKey {
     ///
     /// # Errors
     /// A value of another type, or one too few or too many.
-    fn of(&self, table: &TableRow) -> Result<Attributes, DataError> {
+    fn of(&self, table: &TableRow) -> Result<Attributes, CommandError> {
         let schema = &table.schema;
         let partition = (schema.partition.name.clone(), attribute(&schema.partition, &self.partition)?);
         let sort = match (&schema.sort, &self.sort) {
             (None, None) => None,
             (Some(sort), Some(text)) => Some((sort.name.clone(), attribute(sort, text)?)),
-            (None, Some(_)) => {
-                return Err(DataError::SortKey(table.name.clone(), schema.partition.name.clone()));
-            }
+            (None, Some(_)) => return Err(no_sort_key(table)),
             (Some(sort), None) => {
-                return Err(DataError::NoSortKey {
-                    table: table.name.clone(),
-                    name: sort.name.clone(),
-                    partition: schema.partition.name.clone(),
-                });
+                return Err(failure!(
+                    "table {} also has the sort key {}; give its value after the value of {}",
+                    table.name,
+                    sort.name,
+                    schema.partition.name
+                ));
             }
         };
         Ok([partition].into_iter().chain(sort).collect())
@@ -46,24 +45,34 @@ impl ItemKey {
     ///
     /// # Errors
     /// As of [`ItemKey::of`], and values of no possible length.
-    pub fn encoded(&self, table: &TableRow) -> Result<Vec<u8>, DataError> {
-        table.schema.key_of(&self.of(table)?).map_err(|_| DataError::KeyLength)
+    pub fn encoded(&self, table: &TableRow) -> Result<Vec<u8>, CommandError> {
+        table.schema.key_of(&self.of(table)?).map_err(|_| {
+            failure!(
+                "a partition key must have 1 to {PARTITION_KEY_BYTES_MAX} bytes, a sort key 1 to \
+                 {SORT_KEY_BYTES_MAX}"
+            )
+        })
     }
 }
 
 /// Parses a key value as an item attribute.
-pub fn attribute(of: &KeyAttribute, text: &str) -> Result<AttributeValue, DataError> {
-    let (name, key_type) = (of.name.clone(), of.key_type.name());
-    cells::value(text, of.key_type.into()).map_err(|reason| DataError::Key { name, key_type, reason })
+pub fn attribute(of: &KeyAttribute, text: &str) -> Result<AttributeValue, CommandError> {
+    let (name, key_type) = (&of.name, of.key_type.name());
+    cells::value(text, of.key_type.into())
+        .map_err(|reason| failure!("key attribute {name} of type {key_type}: {reason}"))
 }
 
 /// A value of a key attribute, as queries take it.
 ///
 /// # Errors
 /// It is of another type.
-pub fn value(of: &KeyAttribute, text: &str) -> Result<KeyValue, DataError> {
+pub fn value(of: &KeyAttribute, text: &str) -> Result<KeyValue, CommandError> {
     let value = attribute(of, text)?;
     Ok(KeyValue::from_attribute(&value, of.key_type).expect("the value was read as one of this type"))
+}
+
+pub fn no_sort_key(table: &TableRow) -> CommandError {
+    failure!("table {} has no sort key; give only the value of {}", table.name, table.schema.partition.name)
 }
 
 #[cfg(test)]
@@ -95,7 +104,7 @@ pub mod tests {
         assert_eq!(found.get("id"), Some(&AttributeValue::N(Number::parse("-5").unwrap())));
         assert_eq!(found.get("part"), Some(&AttributeValue::B(vec![0, 1])));
         let empty = ItemKey { partition: String::new(), sort: None }.encoded(&one);
-        assert!(matches!(empty, Err(DataError::KeyLength)));
+        assert!(empty.unwrap_err().to_string().starts_with("a partition key must have 1 to "));
         let refused = [
             (key(&one, "a", Some("b")), "table voyages has no sort key; give only the value of ship"),
             (key(&two, "5", None), "table voyages also has the sort key part"),

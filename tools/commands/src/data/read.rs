@@ -1,16 +1,14 @@
 //! `evenkeel get`, `query` and `scan`: strongly consistent reads.
 
-use super::display::{ItemPrinter, describe, json};
-use super::keys::{ItemKey, value};
-use super::{DataError, ask};
+use super::display::{ItemPrinter, decode, describe, json};
+use super::keys::{ItemKey, no_sort_key, value};
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, print};
 use clap::Args;
 use evenkeel_client::{Consistency, Error, PageKey, Query, ResultPage, SortCondition};
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::compact::Item;
 
-/// Arguments of `evenkeel get`.
 #[derive(Args, Clone, Debug)]
 pub struct GetArguments {
     /// Table name.
@@ -21,7 +19,6 @@ pub struct GetArguments {
     cluster: ClusterArguments,
 }
 
-/// Arguments of `evenkeel scan`.
 #[derive(Args, Clone, Debug)]
 pub struct ScanArguments {
     /// Table name.
@@ -33,7 +30,6 @@ pub struct ScanArguments {
     cluster: ClusterArguments,
 }
 
-/// Arguments of `evenkeel query`.
 #[derive(Args, Clone, Debug)]
 pub struct QueryArguments {
     /// Table name.
@@ -53,7 +49,6 @@ pub struct QueryArguments {
     cluster: ClusterArguments,
 }
 
-/// Which sort keys are wanted.
 #[derive(Args, Clone, Debug)]
 struct SortArguments {
     /// Lowest sort key, inclusive.
@@ -68,10 +63,10 @@ struct SortArguments {
 }
 
 impl SortArguments {
-    fn condition(&self, table: &TableRow) -> Result<SortCondition, DataError> {
+    fn condition(&self, table: &TableRow) -> Result<SortCondition, CommandError> {
         let key = |text: &str| match &table.schema.sort {
             Some(sort) => value(sort, text),
-            None => Err(DataError::SortKey(table.name.clone(), table.schema.partition.name.clone())),
+            None => Err(no_sort_key(table)),
         };
         Ok(match (&self.from, &self.to, &self.begins_with) {
             (Some(from), Some(to), _) => SortCondition::Between(key(from)?, key(to)?),
@@ -86,24 +81,23 @@ impl SortArguments {
 /// Shows one item.
 ///
 /// # Errors
-/// See [`DataError`]; there is no such item.
-pub fn get(arguments: &GetArguments) -> Result<(), DataError> {
-    ask(&arguments.cluster, async |client| {
+/// Also if there is no such item.
+pub fn get(arguments: &GetArguments) -> Result<(), CommandError> {
+    arguments.cluster.ask(async |client| {
         let table = client.table(&arguments.table).await?;
         let key = arguments.key.encoded(&table)?;
         let found = client.get_encoded(&table, &key, Consistency::Strong).await?;
-        let stored = found.ok_or_else(|| DataError::NoItem(table.name.clone()))?;
+        let stored = found.ok_or_else(|| failure!("table {} has no item with this key", table.name))?;
         let text = match arguments.cluster.output {
-            Output::Table => describe(&Item::read(stored.received())?.to_attributes(), &table.schema),
+            Output::Table => describe(&decode(stored.received())?.to_attributes(), &table.schema),
             Output::Json => json(stored.received())? + "\n",
         };
         Ok(print(&text)?)
     })
 }
 
-/// Shows the items of a table.
-pub fn scan(arguments: &ScanArguments) -> Result<(), DataError> {
-    ask(&arguments.cluster, async |client| {
+pub fn scan(arguments: &ScanArguments) -> Result<(), CommandError> {
+    arguments.cluster.ask(async |client| {
         let table = client.table(&arguments.table).await?;
         let page =
             async |limit, after: Option<PageKey>| client.scan(&table.name, limit, after.as_ref()).await;
@@ -111,9 +105,8 @@ pub fn scan(arguments: &ScanArguments) -> Result<(), DataError> {
     })
 }
 
-/// Shows the items with one partition key.
-pub fn query(arguments: &QueryArguments) -> Result<(), DataError> {
-    ask(&arguments.cluster, async |client| {
+pub fn query(arguments: &QueryArguments) -> Result<(), CommandError> {
+    arguments.cluster.ask(async |client| {
         let table = client.table(&arguments.table).await?;
         let query = Query {
             sort: arguments.sort.condition(&table)?,
@@ -132,7 +125,7 @@ async fn show(
     output: Output,
     limit: Option<u32>,
     page: impl AsyncFn(Option<u32>, Option<PageKey>) -> Result<ResultPage, Error>,
-) -> Result<(), DataError> {
+) -> Result<(), CommandError> {
     let mut printer = ItemPrinter::new(output, &table.schema);
     let (mut left, mut begin) = (limit, None);
     loop {

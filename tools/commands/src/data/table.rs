@@ -1,8 +1,9 @@
 //! `evenkeel table`: creates, lists, describes, updates and deletes tables, and shows their hot keys.
 
 use super::features::{self, IndexCommand};
-use super::{DataError, ask, hot};
+use super::hot;
 use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::import::key_attribute;
 use crate::output::{Output, columns, print, print_json, size, span};
 use clap::{Args, Subcommand};
@@ -20,7 +21,6 @@ use std::time::{Duration, Instant};
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What can be done with tables.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TableCommand {
     /// Create a table and wait until it is active.
@@ -96,7 +96,6 @@ pub enum TableCommand {
     },
 }
 
-/// Arguments of `evenkeel table create`.
 #[derive(Args, Clone, Debug)]
 pub struct CreateArguments {
     /// Table name: 3 to 255 characters from a-z, A-Z, 0-9, _, . and -
@@ -137,14 +136,13 @@ fn tag(text: &str) -> Result<(String, String), &'static str> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Runs the command.
-pub fn run(command: &TableCommand) -> Result<(), DataError> {
+pub fn run(command: &TableCommand) -> Result<(), CommandError> {
     match command {
-        TableCommand::Create(arguments) => ask(&arguments.cluster, async |client| {
+        TableCommand::Create(arguments) => arguments.cluster.ask(async |client| {
             let created = arguments.create(client).await?;
             print_one(&until_active(client, created).await?, Some((0, 0)), arguments.cluster.output)
         }),
-        TableCommand::List { cluster } => ask(cluster, async |client| {
+        TableCommand::List { cluster } => cluster.ask(async |client| {
             let mut tables = client.tables().await?;
             tables.retain(|row| !is_hidden(&row.name));
             match cluster.output {
@@ -155,7 +153,7 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
             }
             Ok(())
         }),
-        TableCommand::Describe { name, cluster } => ask(cluster, async |client| {
+        TableCommand::Describe { name, cluster } => cluster.ask(async |client| {
             let row = client.describe_table(name).await?;
             let counts = match row.status {
                 TableStatus::Active => Some(client.table_counts(&row).await?),
@@ -163,7 +161,7 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
             };
             print_one(&row, counts, cluster.output)
         }),
-        TableCommand::Hot { name, cluster } => ask(cluster, async |client| {
+        TableCommand::Hot { name, cluster } => cluster.ask(async |client| {
             let partitions = hot::by_load(client.heat(name).await?);
             let table = client.describe_table(name).await?;
             match cluster.output {
@@ -175,13 +173,13 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
         TableCommand::Index(command) => {
             features::run(command, |row, cluster| print_one(row, None, cluster.output))
         }
-        TableCommand::Expiry { name, attribute, cluster, .. } => ask(cluster, async |client| {
+        TableCommand::Expiry { name, attribute, cluster, .. } => cluster.ask(async |client| {
             print_one(&features::expire(client, name, attribute.as_deref()).await?, None, cluster.output)
         }),
-        TableCommand::Stream { name, stream, cluster } => ask(cluster, async |client| {
+        TableCommand::Stream { name, stream, cluster } => cluster.ask(async |client| {
             print_one(&features::stream(client, name, *stream).await?, None, cluster.output)
         }),
-        TableCommand::LeaderZone { name, zone, off, cluster } => ask(cluster, async |client| {
+        TableCommand::LeaderZone { name, zone, off, cluster } => cluster.ask(async |client| {
             let row = if zone.is_some() || *off {
                 client.set_leader_zone(name, zone.as_deref()).await?
             } else {
@@ -196,7 +194,7 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
             }
             Ok(())
         }),
-        TableCommand::Delete { name, cluster } => ask(cluster, async |client| {
+        TableCommand::Delete { name, cluster } => cluster.ask(async |client| {
             let row = client.delete_table(name).await?;
             match cluster.output {
                 Output::Table => print(&format!("table {} is deleted\n", row.name))?,
@@ -208,7 +206,7 @@ pub fn run(command: &TableCommand) -> Result<(), DataError> {
 }
 
 impl CreateArguments {
-    async fn create(&self, client: &Client) -> Result<TableRow, DataError> {
+    async fn create(&self, client: &Client) -> Result<TableRow, CommandError> {
         let table = self.table();
         if self.indexes.is_empty() && self.local_indexes.is_empty() {
             return Ok(client.create_table(table).await?);
@@ -231,7 +229,7 @@ impl CreateArguments {
     }
 }
 
-async fn until_active(client: &Client, created: TableRow) -> Result<TableRow, DataError> {
+async fn until_active(client: &Client, created: TableRow) -> Result<TableRow, CommandError> {
     let (mut row, began) = (created, Instant::now());
     while row.status == TableStatus::Creating && began.elapsed() < ACTIVE_TIMEOUT {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -241,7 +239,7 @@ async fn until_active(client: &Client, created: TableRow) -> Result<TableRow, Da
 }
 
 /// Prints a table, with how many items and bytes it holds, if that is known.
-fn print_one(row: &TableRow, counts: Option<(u64, u64)>, output: Output) -> Result<(), DataError> {
+fn print_one(row: &TableRow, counts: Option<(u64, u64)>, output: Output) -> Result<(), CommandError> {
     match output {
         Output::Table => print(&description(row, counts, now_ms()))?,
         Output::Json => print_json(&as_json(row, counts))?,

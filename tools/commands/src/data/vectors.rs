@@ -1,8 +1,9 @@
 //! `evenkeel search` and `table index add-vector`.
 
 use super::display::{json, scored};
-use super::{DataError, argument_or_input, ask, keys};
+use super::{argument_or_input, keys};
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, Context, failure};
 use crate::import::key_attribute;
 use crate::output::{Output, print};
 use clap::Args;
@@ -26,7 +27,6 @@ const OPERATORS: [(&str, Comparison); 6] = [
     ("=", AttributePath::equals),
 ];
 
-/// Arguments of `evenkeel table index add-vector`.
 #[derive(Args, Clone, Debug)]
 pub struct AddArguments {
     /// Table name.
@@ -58,7 +58,6 @@ pub struct AddArguments {
     pub cluster: ClusterArguments,
 }
 
-/// Arguments of `evenkeel search`.
 #[derive(Args, Clone, Debug)]
 pub struct SearchArguments {
     /// Table name.
@@ -90,7 +89,7 @@ fn distance(text: &str) -> Result<Distance, &'static str> {
 
 impl AddArguments {
     /// Adds the index, and returns the table's row.
-    pub async fn add(&self, client: &Client) -> Result<TableRow, DataError> {
+    pub async fn add(&self, client: &Client) -> Result<TableRow, CommandError> {
         let mut index = VectorIndex::new(&self.name, &self.attribute, self.dimensions, self.distance);
         (index.hash, index.filters) = (self.hash.clone(), self.filters.clone());
         index.projection = if self.keys_only { Projection::KeysOnly } else { Projection::All };
@@ -104,15 +103,18 @@ impl AddArguments {
 }
 
 /// Shows the nearest items with their scores.
-pub fn search(arguments: &SearchArguments) -> Result<(), DataError> {
-    let vector: Vec<f32> =
-        serde_json::from_str(&argument_or_input(&arguments.vector)?).map_err(DataError::Vector)?;
-    ask(&arguments.cluster, async |client| {
+pub fn search(arguments: &SearchArguments) -> Result<(), CommandError> {
+    let vector: Vec<f32> = serde_json::from_str(&argument_or_input(&arguments.vector)?)
+        .context("the vector must be a JSON array of numbers, as in [0.5, -1]")?;
+    arguments.cluster.ask(async |client| {
         let table = client.describe_table(&arguments.table).await?;
         let (_, index) = find(&table, &arguments.index)?;
         let mut search = client.items(&*table.name).index(&*index.name).search(vector, arguments.top_k);
         if let Some(text) = &arguments.hash {
-            let hash = index.hash.as_ref().ok_or_else(|| DataError::NoHash(index.name.clone()))?;
+            let hash = index
+                .hash
+                .as_ref()
+                .ok_or_else(|| failure!("index {} has no HASH attribute; omit --hash", index.name))?;
             search = search.hash(keys::value(hash, text)?);
         }
         for text in &arguments.filters {
@@ -133,18 +135,22 @@ pub fn search(arguments: &SearchArguments) -> Result<(), DataError> {
     })
 }
 
-fn find(table: &TableRow, name: &str) -> Result<(IndexStatus, VectorIndex), DataError> {
+fn find(table: &TableRow, name: &str) -> Result<(IndexStatus, VectorIndex), CommandError> {
     let found = table.duties.vectors().find(|(index, _)| index.name == name);
-    let (state, index) =
-        found.ok_or_else(|| DataError::NoVectorIndex(table.name.clone(), name.to_owned()))?;
+    let (state, index) = found.ok_or_else(|| failure!("table {} has no vector index {name}", table.name))?;
     Ok((state.status, index))
 }
 
-fn filter(index: &VectorIndex, text: &str) -> Result<Condition, DataError> {
+fn filter(index: &VectorIndex, text: &str) -> Result<Condition, CommandError> {
     let parsed = index.filters.iter().find_map(|key| {
         let rest = text.strip_prefix(&key.name)?.trim_start();
         OPERATORS.iter().find_map(|(operator, compare)| Some((key, compare, rest.strip_prefix(operator)?)))
     });
-    let (key, compare, value) = parsed.ok_or_else(|| DataError::Filter(text.to_owned()))?;
+    let (key, compare, value) = parsed.ok_or_else(|| {
+        failure!(
+            "{text:?} is not a comparison of one of the index's filter attributes, which `table describe` \
+             lists"
+        )
+    })?;
     Ok(compare(attribute(&key.name), keys::attribute(key, value.trim_start())?))
 }

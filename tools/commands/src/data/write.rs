@@ -1,16 +1,16 @@
 //! `evenkeel put` and `delete`. JSON output has the old item, so that scripts can restore it.
 
+use super::argument_or_input;
 use super::display::json;
 use super::keys::ItemKey;
-use super::{DataError, argument_or_input, ask};
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
 use crate::output::{Output, print};
 use clap::Args;
 use evenkeel_client::StoredItem;
 use evenkeel_model::compact;
 use evenkeel_transfer::convert::{self, Change, Format};
 
-/// Arguments of `evenkeel put`.
 #[derive(Args, Clone, Debug)]
 pub struct PutArguments {
     /// Table name.
@@ -21,7 +21,6 @@ pub struct PutArguments {
     cluster: ClusterArguments,
 }
 
-/// Arguments of `evenkeel delete`.
 #[derive(Args, Clone, Debug)]
 pub struct DeleteArguments {
     /// Table name.
@@ -35,16 +34,20 @@ pub struct DeleteArguments {
 /// Puts an item.
 ///
 /// # Errors
-/// See [`DataError`]; nothing was written then, unless the cluster's error says that this is not known.
-pub fn put(arguments: &PutArguments) -> Result<(), DataError> {
+/// Nothing was written, unless the cluster's error says that this is not known.
+pub fn put(arguments: &PutArguments) -> Result<(), CommandError> {
     let text = argument_or_input(&arguments.item)?;
-    ask(&arguments.cluster, async |client| {
+    arguments.cluster.ask(async |client| {
         let table = client.table(&arguments.table).await?;
         let format = convert::detect(&text, &table.schema.partition.name).unwrap_or(Format::Plain);
         let change = convert::change(&text, format, &table.schema);
         let Change { key, item } =
-            change.map_err(|reason| DataError::Item { table: table.name.clone(), reason })?;
-        let item = compact::encode(&item.ok_or(DataError::Deletion)?);
+            change.map_err(|reason| failure!("invalid item for table {}: {reason}", table.name))?;
+        let item = compact::encode(&item.ok_or_else(|| {
+            failure!(
+                "the input is a deletion record, not an item; use `evenkeel delete` or `evenkeel import`"
+            )
+        })?);
         let old = client.put_encoded(&table, &key, &item, true).await?;
         print_old(arguments.cluster.output, old.as_ref(), ["created a new item", "replaced an existing item"])
     })
@@ -54,8 +57,8 @@ pub fn put(arguments: &PutArguments) -> Result<(), DataError> {
 ///
 /// # Errors
 /// As of [`put`].
-pub fn delete(arguments: &DeleteArguments) -> Result<(), DataError> {
-    ask(&arguments.cluster, async |client| {
+pub fn delete(arguments: &DeleteArguments) -> Result<(), CommandError> {
+    arguments.cluster.ask(async |client| {
         let table = client.table(&arguments.table).await?;
         let old = client.delete_encoded(&table, &arguments.key.encoded(&table)?, true).await?;
         print_old(arguments.cluster.output, old.as_ref(), ["there was no such item", "deleted"])
@@ -63,7 +66,7 @@ pub fn delete(arguments: &DeleteArguments) -> Result<(), DataError> {
 }
 
 /// Prints the previous item's status. `words` are the text messages for absent and present.
-fn print_old(output: Output, old: Option<&StoredItem>, words: [&str; 2]) -> Result<(), DataError> {
+fn print_old(output: Output, old: Option<&StoredItem>, words: [&str; 2]) -> Result<(), CommandError> {
     let text = match (output, old) {
         (Output::Table, old) => format!("{}\n", words[usize::from(old.is_some())]),
         (Output::Json, None) => "{\"old\":null}\n".to_owned(),

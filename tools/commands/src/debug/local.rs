@@ -2,12 +2,12 @@
 
 use super::{ADMIN_ADDRESS_FILE, BundleArguments, CONCURRENCY, Missing, redact};
 use crate::config::{self, ConfigEntry};
+use crate::error::CommandError;
 use evenkeel_host::join::at_most;
 use evenkeel_http::{AdminClient, redact_url};
 use evenkeel_process::Overrides;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::fs;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -113,7 +113,7 @@ fn dialable(listen: &str) -> Option<String> {
 async fn scrape(address: &str, client: &AdminClient, missing: &Missing) -> (String, Value) {
     let scheme = if address.contains("://") { "" } else { "http://" };
     let base = address.trim_end_matches("/metrics").trim_end_matches('/');
-    let get = async |path: &str| -> Result<String, Box<dyn Error>> {
+    let get = async |path: &str| -> Result<String, CommandError> {
         let response = client.get(base, path).await?;
         match response.status().as_u16() {
             200 => Ok(String::from_utf8_lossy(response.body()).into_owned()),
@@ -125,7 +125,7 @@ async fn scrape(address: &str, client: &AdminClient, missing: &Missing) -> (Stri
         let mut status: Value = serde_json::from_str(&get("/status").await?)?;
         redact::messages(&mut status);
         let metrics: Value = get("/metrics").await?.lines().collect();
-        Ok::<_, Box<dyn Error>>(json!({ "status": status, "metrics": metrics }))
+        Ok::<_, CommandError>(json!({ "status": status, "metrics": metrics }))
     };
     let name = redact_url(&format!("{scheme}{base}"));
     let collected = missing.collect(&format!("metrics of {name}"), both).await;

@@ -2,8 +2,9 @@
 //!
 //! The command sends one line of JSON to a Unix socket in the data directory, and prints the response.
 
+use super::DATA_DEFAULT;
 use super::network::Link;
-use super::{DATA_DEFAULT, DevError};
+use crate::error::CommandError;
 use crate::output::{announce, columns, eprint};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,6 @@ use tokio::net::{UnixListener, UnixStream};
 const SOCKET_FILE: &str = "links.sock";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Arguments of `evenkeel dev link`.
 #[derive(Args)]
 pub struct LinkArguments {
     #[command(subcommand)]
@@ -52,8 +52,7 @@ enum LinkCommand {
 /// The link of each pair of regions.
 pub type Links = BTreeMap<[String; 2], Arc<Link>>;
 
-/// Runs the command.
-pub fn run(LinkArguments { command, data }: &LinkArguments) -> Result<(), DevError> {
+pub fn run(LinkArguments { command, data }: &LinkArguments) -> Result<(), CommandError> {
     let exchange = |path: &Path| -> io::Result<Result<String, String>> {
         let mut stream = std::os::unix::net::UnixStream::connect(path)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
@@ -63,7 +62,7 @@ pub fn run(LinkArguments { command, data }: &LinkArguments) -> Result<(), DevErr
     let response = with_socket_path(data, exchange).unwrap_or_else(|error| {
         Err(format!("no `evenkeel dev --regions` is running in {}: {error}; check --data", data.display()))
     });
-    announce(response.map_err(DevError::Regions)?.trim_end());
+    announce(response?.trim_end());
     Ok(())
 }
 

@@ -8,7 +8,6 @@ use std::str::FromStr;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// The address and port flags.
 #[derive(Args)]
 pub struct ListenArguments {
     /// Address of the DynamoDB API, as IP or IP:PORT. Use 0.0.0.0 in a container.

@@ -1,9 +1,9 @@
 //! Pairs the regions of `evenkeel dev --regions` through its relays. Their ports change, so this runs at every start.
 
-use super::DevError;
 use super::link::Links;
 use super::network::{ANY_PORT, Link, relay};
 use super::regions::RegionArguments;
+use crate::error::{CommandError, Context, SETUP, failure};
 use evenkeel_client::{Client, ClientConfig, ClientFile};
 use evenkeel_model::catalogue::pairing::{Gateway, LocalRegion, PeerRegion};
 use evenkeel_model::{ClusterId, NodeStatus, ShardAddr, ShardId};
@@ -28,14 +28,14 @@ struct Region {
 }
 
 /// Pairs every region with every other, for all tables and with forwarding. Returns once requests get through.
-pub async fn pair_all(arguments: &RegionArguments, data: &Path) -> Result<Links, DevError> {
+pub async fn pair_all(arguments: &RegionArguments, data: &Path) -> Result<Links, CommandError> {
     let (mut regions, mut links, mut reserved) = (Vec::new(), Links::new(), Vec::new());
     for name in &arguments.regions {
         regions.push(Region::connect(name, data, &mut reserved).await?);
     }
     for (index, one) in regions.iter().enumerate() {
         for other in &regions[index + 1..] {
-            let link = Link::start(arguments.region_delay, arguments.region_loss)?;
+            let link = Link::start(arguments.region_delay, arguments.region_loss).context(SETUP)?;
             one.pair(other, &link).await?;
             other.pair(one, &link).await?;
             links.insert([one.own.name.clone(), other.own.name.clone()], link);
@@ -47,7 +47,7 @@ pub async fn pair_all(arguments: &RegionArguments, data: &Path) -> Result<Links,
     }
     for Region { client, own, .. } in regions {
         for other in arguments.regions.iter().filter(|other| **other != own.name) {
-            let ping = async || Ok::<_, Box<dyn std::error::Error>>(client.ping_region(other).await??);
+            let ping = async || Ok::<_, CommandError>(client.ping_region(other).await??);
             retry(&own.name, ping).await?;
         }
         client.close().await;
@@ -57,32 +57,33 @@ pub async fn pair_all(arguments: &RegionArguments, data: &Path) -> Result<Links,
 
 impl Region {
     /// Connects and chooses the gateways. `reserved` holds their ports.
-    async fn connect(name: &str, data: &Path, reserved: &mut Vec<UdpSocket>) -> Result<Region, DevError> {
+    async fn connect(name: &str, data: &Path, reserved: &mut Vec<UdpSocket>) -> Result<Region, CommandError> {
         let file = data.join(name).join("client.toml");
         let config = ClientConfig::from_file(&file)?;
         let cluster = config.cluster.expect("the region has just written its id");
-        let ca = std::fs::read_to_string(ClientFile::read(&file)?.tls.ca)?;
+        let ca = std::fs::read_to_string(ClientFile::read(&file)?.tls.ca).context(SETUP)?;
         let client = retry(name, async || Client::connect(config.clone()).await).await?;
         let mut nodes = retry(name, async || client.cluster_state().await).await?.nodes;
         nodes.retain(|node| node.life != NodeStatus::Gone);
         let mut gateways = Vec::new();
         for node in nodes.iter().take(GATEWAYS_MAX) {
-            let socket = reserve_port()?;
+            let socket = reserve_port().context(SETUP)?;
             let (shard, address) =
-                (ShardAddr { node: node.address.id, shard: ShardId(0) }, socket.local_addr()?);
+                (ShardAddr { node: node.address.id, shard: ShardId(0) }, socket.local_addr().context(SETUP)?);
             gateways.push(Gateway::new(shard, address.port(), address.to_string()));
             reserved.push(socket);
         }
         Ok(Region { client, own: LocalRegion::new(name, gateways), cluster, ca })
     }
 
-    async fn pair(&self, other: &Region, link: &Arc<Link>) -> Result<(), DevError> {
+    async fn pair(&self, other: &Region, link: &Arc<Link>) -> Result<(), CommandError> {
         let mut peer =
             PeerRegion::new(&other.own.name, other.cluster, &other.ca, Vec::new(), vec!["*".to_owned()]);
         peer.forwarding = true;
         for gateway in &other.own.gateways {
             let (target, link) = (SocketAddr::from((Ipv4Addr::LOCALHOST, gateway.port)), link.clone());
-            peer.gateways.push(relay(ANY_PORT, target, move |_| Some(link.clone()))?.to_string());
+            peer.gateways
+                .push(relay(ANY_PORT, target, move |_| Some(link.clone())).context(SETUP)?.to_string());
         }
         retry(&self.own.name, async || self.client.pair_region(&peer).await).await
     }
@@ -97,14 +98,13 @@ fn reserve_port() -> io::Result<UdpSocket> {
     UdpSocket::bind(&ports[..])
 }
 
-async fn retry<T, E: Display>(region: &str, step: impl AsyncFn() -> Result<T, E>) -> Result<T, DevError> {
+async fn retry<T, E: Display>(region: &str, step: impl AsyncFn() -> Result<T, E>) -> Result<T, CommandError> {
     let began = Instant::now();
     loop {
         match step().await {
             Err(_) if began.elapsed() < STEP_TIMEOUT => tokio::time::sleep(RETRY_PAUSE).await,
             result => {
-                return result
-                    .map_err(|error| DevError::Regions(format!("cannot pair region {region}: {error}")));
+                return result.map_err(|error| failure!("cannot pair region {region}: {error}"));
             }
         }
     }

@@ -6,7 +6,8 @@
 //! DIR/regions.lock, links.sock   the supervisor's lock, and the socket of `evenkeel dev link`
 //! ```
 
-use super::{DevError, catch_hangup, link, pairing};
+use super::{catch_hangup, link, pairing};
+use crate::error::{CommandError, Context, SETUP, failure};
 use crate::output::{announce, eprint};
 use crate::signals::StopSignals;
 use clap::Args;
@@ -36,7 +37,6 @@ const UNPAIRED: &str = "unpaired";
 /// A region's last line of output, which the supervisor does not print.
 pub const END_OF_OUTPUT: &str = "--";
 
-/// The flags for several regions.
 #[derive(Args)]
 pub struct RegionArguments {
     /// Run one cluster per region, paired for global tables, such as us-east-1,eu-west-1. They listen on consecutive
@@ -144,7 +144,6 @@ pub fn await_pairing(is_paired: &AtomicBool, cancel: &AtomicBool) -> Result<(), 
     Ok(())
 }
 
-/// The processes of the regions.
 #[derive(Default)]
 struct Processes {
     /// Dropped to stop them.
@@ -176,10 +175,10 @@ impl Processes {
         Ok(output)
     }
 
-    async fn stop(self) -> Result<(), DevError> {
+    async fn stop(self) -> Result<(), CommandError> {
         drop(self.inputs);
         match self.exits.join_all().await.into_iter().find(|(_, is_success)| !is_success) {
-            Some((name, _)) => Err(DevError::Regions(format!("region {name} did not stop cleanly"))),
+            Some((name, _)) => Err(failure!("region {name} did not stop cleanly")),
             None => Ok(()),
         }
     }
@@ -190,9 +189,9 @@ pub async fn supervise(
     arguments: &RegionArguments,
     data: PathBuf,
     is_ephemeral: bool,
-) -> Result<(), DevError> {
-    let mut signals = StopSignals::catch()?;
-    let mut hangup = if is_ephemeral { catch_hangup()? } else { None };
+) -> Result<(), CommandError> {
+    let mut signals = StopSignals::catch().context(SETUP)?;
+    let mut hangup = if is_ephemeral { catch_hangup().context(SETUP)? } else { None };
     let ephemeral = is_ephemeral.then(|| EphemeralDirectory::create_in(&std::env::temp_dir())).transpose()?;
     let data = ephemeral.as_ref().map_or(data, EphemeralDirectory::data);
     let _lock = lock(&data, &arguments.regions)?;
@@ -209,7 +208,7 @@ pub async fn supervise(
 }
 
 /// Creates and locks the directory, unless it holds anything but regions.
-fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
+fn lock(data: &Path, regions: &[String]) -> Result<File, CommandError> {
     let unusable = |source| LocalError::Directory { data: data.to_owned(), source };
     evenkeel_driver::create_dir(data).map_err(unusable)?;
     let is_region = |entry: fs::DirEntry| regions.iter().any(|name| entry.file_name() == name.as_str());
@@ -219,11 +218,11 @@ fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
         );
     }
     if !data.join(LOCK_FILE).exists() && !fs::read_dir(data).map_err(unusable)?.flatten().all(is_region) {
-        return Err(DevError::Regions(format!(
-            "{} is not empty and was not created with --regions; choose another directory with --data. To use an \
-             existing cluster as a region, move its directory to DIR/REGION",
+        return Err(failure!(
+            "{} is not empty and was not created with --regions; choose another directory with --data. To \
+             use an existing cluster as a region, move its directory to DIR/REGION",
             data.display()
-        )));
+        ));
     }
     let file = File::create(data.join(LOCK_FILE)).map_err(unusable)?;
     match file.try_lock() {
@@ -234,17 +233,27 @@ fn lock(data: &Path, regions: &[String]) -> Result<File, DevError> {
 }
 
 /// Starts and pairs the regions, and fails once none is left.
-async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Processes) -> Result<(), DevError> {
+async fn serve(
+    arguments: &RegionArguments,
+    data: &Path,
+    processes: &mut Processes,
+) -> Result<(), CommandError> {
     let names = &arguments.regions;
     let mut outputs: Vec<_> =
-        names.iter().map(|name| processes.spawn(data, name)).collect::<Result<_, _>>()?;
-    let failed = |name| DevError::Regions(format!("region {name} did not start; the reason is above"));
+        names.iter().map(|name| processes.spawn(data, name)).collect::<Result<_, _>>().context(SETUP)?;
+    let failed = |name| failure!("region {name} did not start; the reason is above");
     for (name, output) in names.iter().zip(&mut outputs) {
-        output.next_line().await?.filter(|line| line == UNPAIRED).ok_or_else(|| failed(name))?;
+        output
+            .next_line()
+            .await
+            .context(SETUP)?
+            .filter(|line| line == UNPAIRED)
+            .ok_or_else(|| failed(name))?;
     }
     link::serve(data, pairing::pair_all(arguments, data).await?);
-    let first = ClientFile::read(&std::path::absolute(data)?.join(&names[0]).join("client.toml"))?;
-    fs::write(data.join("client.toml"), toml::to_string(&first).map_err(std::io::Error::other)?)?;
+    let first =
+        ClientFile::read(&std::path::absolute(data).context(SETUP)?.join(&names[0]).join("client.toml"))?;
+    fs::write(data.join("client.toml"), toml::to_string(&first).context(SETUP)?).context(SETUP)?;
     // The first region's port opens last, so a client that waits for it can call every region.
     let mut started = Vec::new();
     for ((name, output), input) in names.iter().zip(outputs).zip(&mut processes.inputs).rev() {
@@ -259,7 +268,7 @@ async fn serve(arguments: &RegionArguments, data: &Path, processes: &mut Process
     while let Some(Ok((name, _))) = processes.exits.join_next().await {
         eprint(format_args!("region {name} has exited"));
     }
-    Err(DevError::Regions("all regions have exited".to_owned()))
+    Err(failure!("all regions have exited"))
 }
 
 /// Prints each region's endpoint, and how to cut one off.

@@ -2,20 +2,19 @@
 
 use super::listen::connectable;
 use super::regions::nth_port;
+use crate::error::{CommandError, Context, failure};
 use clap::Args;
 use evenkeel_canary::{CanaryConfig, CanaryHandle};
-use evenkeel_client::{Client, ClientConfig, ClientFile, ClientFileError};
+use evenkeel_client::{Client, ClientConfig, ClientFile};
 use evenkeel_console::Console;
 use evenkeel_http::Endpoint;
 use evenkeel_local::LocalCluster;
-use evenkeel_process::{ConfigError, WebServer};
+use evenkeel_process::WebServer;
 use evenkeel_router::admin_access::{self, UserSource};
-use std::io;
 use std::net::SocketAddr;
 
 const CANARY_PER_SECOND: u32 = 1;
 
-/// What is wanted.
 #[derive(Args)]
 pub struct SidecarArguments {
     /// Serve the console and its table browser on this port of the --listen address; 0 picks a free port [default: no
@@ -34,44 +33,22 @@ pub struct Sidecars {
     canary: Option<CanaryHandle>,
 }
 
-/// Why an optional service did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum SidecarError {
-    /// The client configuration just written cannot be used.
-    #[error(transparent)]
-    Config(#[from] ClientFileError),
-    /// The console cannot reach the cluster.
-    #[error("console: {0}")]
-    Cluster(#[from] evenkeel_client::Error),
-    /// The console's port cannot be bound.
-    #[error("--console-port {port}: {source}")]
-    Listen {
-        /// The port.
-        port: u16,
-        /// The OS error.
-        source: io::Error,
-    },
-    /// The canary did not start.
-    #[error("--canary: {0}")]
-    Canary(#[from] ConfigError),
-}
-
 impl Sidecars {
     /// Starts the requested services for a running cluster.
     ///
     /// # Errors
-    /// See [`SidecarError`]. What had been started is stopped again.
+    /// What had been started is stopped again.
     pub async fn start(
         arguments: &SidecarArguments,
         cluster: &LocalCluster,
         region_index: u16,
-    ) -> Result<Sidecars, SidecarError> {
+    ) -> Result<Sidecars, CommandError> {
         let mut sidecars = Sidecars::default();
         if arguments.canary {
             let endpoints = cluster.endpoints().iter().map(|address| format!("http://{address}")).collect();
             let file = ClientFile::read(&cluster.client_file())?;
             let config = CanaryConfig::inside(&file, "dev", endpoints, CANARY_PER_SECOND);
-            sidecars.canary = Some(evenkeel_canary::start(config)?);
+            sidecars.canary = Some(evenkeel_canary::start(config).context("--canary")?);
         }
         if let Some(port) = arguments.console_port {
             match console(nth_port(port, region_index), cluster).await {
@@ -85,12 +62,10 @@ impl Sidecars {
         Ok(sidecars)
     }
 
-    /// Where the console is, if there is one.
     pub fn console(&self) -> Option<SocketAddr> {
         self.console.as_ref().map(|(server, _)| server.address())
     }
 
-    /// Stops the services gracefully.
     pub async fn stop(self) {
         if let Some((server, client)) = self.console {
             drop(server);
@@ -100,11 +75,11 @@ impl Sidecars {
     }
 }
 
-async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client), SidecarError> {
+async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client), CommandError> {
     let address = SocketAddr::new(cluster.endpoint().ip(), port);
     let mut config = ClientConfig::from_file(&cluster.client_file())?;
     config.follow_users = admin_access::requires_auth(address);
-    let client = Client::connect(config.clone()).await?;
+    let client = Client::connect(config.clone()).await.context("console")?;
     let users = UserSource::new(client.clone().into());
     let guard = admin_access::guard(address, users.clone());
     let router = Endpoint::plain(connectable(cluster.endpoint()));
@@ -112,7 +87,7 @@ async fn console(port: u16, cluster: &LocalCluster) -> Result<(WebServer, Client
         Ok(server) => Ok((server, client)),
         Err(source) => {
             client.close().await;
-            Err(SidecarError::Listen { port, source })
+            Err(failure!("--console-port {port}: {source}"))
         }
     }
 }

@@ -3,7 +3,8 @@
 use super::link::Links;
 use super::network::{Link, relay};
 use super::regions::RegionArguments;
-use super::{DevError, retry_unknown};
+use super::retry_unknown;
+use crate::error::{CommandError, Context, SETUP};
 use crate::region::stretch::declare;
 use evenkeel_client::{Client, ClientConfig};
 use evenkeel_local::{LocalConfig, LocalError, Stretch, region_address};
@@ -18,7 +19,7 @@ use tokio::runtime::Handle;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adapts the configuration, and returns the links between the regions.
-pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Result<Links, DevError> {
+pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Result<Links, CommandError> {
     if config.data.join(super::regions::LOCK_FILE).exists() {
         return Err(LocalError::Regions {
             data: config.data.clone(),
@@ -28,17 +29,18 @@ pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Resul
     }
     let (regions, mut links, mut by_addresses) = (arguments.regions.clone(), Links::new(), HashMap::new());
     for (one, other) in [(0, 1), (0, 2), (1, 2)] {
-        let link = Link::start(arguments.region_delay, arguments.region_loss)?;
+        let link = Link::start(arguments.region_delay, arguments.region_loss).context(SETUP)?;
         by_addresses
             .extend([[one, other], [other, one]].map(|ends| (ends.map(region_address), link.clone())));
         links.insert([one, other].map(|index| regions[index].clone()), link);
     }
     // The relays must keep running while the main thread waits for the cluster to stop.
-    let relays = crate::signals::waiting_runtime()?;
+    let relays = crate::signals::waiting_runtime().context(SETUP)?;
     let runtime = relays.handle().clone();
     std::thread::Builder::new()
         .name("relays".to_owned())
-        .spawn(move || relays.block_on(std::future::pending::<()>()))?;
+        .spawn(move || relays.block_on(std::future::pending::<()>()))
+        .context(SETUP)?;
     let relay = move |front, target: SocketAddr| {
         let (_context, links) = (runtime.enter(), by_addresses.clone());
         relay(front, target, move |source| links.get(&[source, target.ip()]).cloned()).map(drop)
@@ -47,7 +49,7 @@ pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Resul
     (config.zones, config.routers, config.region) = (Some(3), 3, regions[0].clone());
     let (runtime, file, cancel) = (Handle::current(), config.data.join("client.toml"), config.cancel.clone());
     config.before_routers = Arc::new(move || {
-        let failed = |error: DevError| LocalError::Router(format!("cannot declare the regions: {error}"));
+        let failed = |error: CommandError| LocalError::Router(format!("cannot declare the regions: {error}"));
         while !runtime.block_on(retry_unknown(async || is_declared(&file, &regions).await)).map_err(failed)? {
             if cancel.load(Ordering::Relaxed) {
                 return Err(LocalError::Cancelled);
@@ -60,7 +62,7 @@ pub fn configure(arguments: &RegionArguments, config: &mut LocalConfig) -> Resul
 }
 
 /// Declares the regions, and returns whether a new client already knows of them.
-async fn is_declared(file: &Path, regions: &[String]) -> Result<bool, DevError> {
+async fn is_declared(file: &Path, regions: &[String]) -> Result<bool, CommandError> {
     let client = Client::connect(ClientConfig::from_file(file)?).await?;
     declare(&client, regions).await?;
     client.close().await;

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 const HEADING: &str = "Root key (encryption at rest)";
 
-/// Where the root key is.
 #[derive(Args, Clone, Debug, Default)]
 pub struct RootKeyOptions {
     /// Root key file.
@@ -62,7 +61,6 @@ impl RootKeyOptions {
         Some(self.section()).filter(|section| encrypt || *section != EncryptionSection::default())
     }
 
-    /// The root key that the flags name.
     pub fn root_key(&self) -> Result<Option<RootKey>, KeyError> {
         RootKey::new(&self.section())
     }

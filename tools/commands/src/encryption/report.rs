@@ -18,7 +18,6 @@ pub struct EncryptionReport {
 const SEVERAL_ROOT_KEYS: &str = "several root keys are in use: give every node all of them, and run `evenkeel encryption rotate-root-key`";
 
 impl EncryptionReport {
-    /// Queries the cluster.
     pub async fn read(client: &Client) -> Result<EncryptionReport, Error> {
         let cluster = encryption::describe(client).await?;
         Ok(EncryptionReport { nodes: encryption::node_keys(client, &cluster.nodes(true)).await?, cluster })
@@ -117,7 +116,6 @@ impl EncryptionReport {
         columns(["KEYRING", "ROOT KEY", "DATA KEYS"], &Vec::from_iter(nodes.chain(archive))) + &self.summary()
     }
 
-    /// The same for scripts.
     pub fn as_json(&self) -> Value {
         let nodes = self.nodes.iter().map(|(node, keys)| match keys {
             Ok(NodeKeyState { root_key, data_keys, failure }) => {

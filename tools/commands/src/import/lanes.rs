@@ -18,46 +18,33 @@ const EVENTS_MAX: usize = 1024;
 pub enum Event {
     /// The write is durable.
     Acknowledged {
-        /// Where it came from.
         origin: Origin,
         /// The item's size by DynamoDB's rules; `None` for a deletion.
         item_bytes: Option<u64>,
     },
     /// The record is invalid and was not written.
     Bad {
-        /// Where it came from.
         origin: Origin,
-        /// The error message.
         reason: String,
     },
     /// Something that the user should know about a source.
     Warning(String),
     /// End of input, with the number of records read.
     EndOfInput(u64),
-    /// Reading or writing was aborted.
     Stopped(Stop),
 }
 
-/// Why the import cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub enum Stop {
-    /// A source cannot be read further.
     #[error(transparent)]
     Read(#[from] ReadFault),
-    /// A write failed.
     #[error("{0}")]
     Put(#[from] Error),
     /// The reader or a lane has died.
     #[error(transparent)]
     Worker(#[from] WorkerDied),
-    /// A requested line list cannot be written.
     #[error("cannot write the list of {what} lines: {source}")]
-    List {
-        /// Which lines.
-        what: &'static str,
-        /// The OS error.
-        source: io::Error,
-    },
+    List { what: &'static str, source: io::Error },
 }
 
 /// An in-flight record's origin and item size.

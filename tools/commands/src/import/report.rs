@@ -1,7 +1,7 @@
 //! Progress and summary output of an import.
 
-use super::ImportError;
 use super::lanes::{Event, Stop};
+use crate::error::{CommandError, failure};
 use crate::output;
 use evenkeel_transfer::input::Source;
 use evenkeel_transfer::{Origin, check_complete};
@@ -20,9 +20,8 @@ pub struct List {
 }
 
 impl List {
-    /// Creates the file.
-    pub fn create(what: &'static str, path: &Path) -> Result<List, ImportError> {
-        let failed = |source| ImportError::System { action: format!("create {}", path.display()), source };
+    pub fn create(what: &'static str, path: &Path) -> Result<List, CommandError> {
+        let failed = |source| failure!("cannot create {}: {source}", path.display());
         Ok(List { what, file: BufWriter::new(File::create(path).map_err(failed)?) })
     }
 
@@ -50,7 +49,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// Creates a report that writes the given lists.
     pub fn new(sources: &[Source], acknowledged: Option<List>, bad_lines: Option<List>) -> Report {
         Report {
             names: sources.iter().map(Source::name).collect(),
@@ -120,7 +118,7 @@ impl Report {
     ///
     /// # Errors
     /// What stopped the import, or the number of bad lines.
-    pub fn finish(mut self) -> Result<(), ImportError> {
+    pub fn finish(mut self) -> Result<(), CommandError> {
         self.bar.finish_and_clear();
         for list in [&mut self.acknowledged, &mut self.bad_lines].into_iter().flatten() {
             if let Err(stop) = list.write(BufWriter::flush) {
@@ -130,7 +128,9 @@ impl Report {
         let acknowledged = self.items + self.deleted;
         let died = check_complete(self.read, acknowledged + self.bad).err();
         if let Some(stop) = self.stop.or(died.map(Stop::from)) {
-            return Err(ImportError::Stopped { acknowledged, stop });
+            return Err(failure!(
+                "stopped, {acknowledged} items were acknowledged: {stop}; running the import again is safe"
+            ));
         }
         if self.read == Some(0) {
             output::eprint("warning: the input is empty: it holds no items, so nothing was imported");
@@ -145,7 +145,12 @@ impl Report {
         output::print(&summary)?;
         match self.bad {
             0 => Ok(()),
-            bad => Err(ImportError::BadLines { bad, acknowledged }),
+            bad => Err(failure!(
+                "{bad} bad {} not imported, {acknowledged} items were; correct {} and import the file \
+                 again, which is safe",
+                if bad == 1 { "line was" } else { "lines were" },
+                if bad == 1 { "it" } else { "them" }
+            )),
         }
     }
 }
@@ -165,6 +170,7 @@ fn progress_bar(sources: &[Source]) -> ProgressBar {
 mod tests {
     use super::*;
     use evenkeel_transfer::ReadFault;
+    use evenkeel_transfer::WorkerDied;
 
     #[test]
     fn a_dead_reader_or_lane_is_not_the_end_of_input() {
@@ -172,10 +178,11 @@ mod tests {
             let mut report = Report::new(&[Source::StandardInput], None, None);
             report.take(Event::Acknowledged { origin: Origin { source: 0, line: 1 }, item_bytes: Some(5) });
             assert!(end.and_then(|end| report.take(end)).is_none());
-            assert!(matches!(
-                report.finish(),
-                Err(ImportError::Stopped { acknowledged: 1, stop: Stop::Worker(_) })
-            ));
+            let message = report.finish().unwrap_err().to_string();
+            assert!(
+                message.starts_with(&format!("stopped, 1 items were acknowledged: {WorkerDied};")),
+                "{message}"
+            );
         }
     }
 

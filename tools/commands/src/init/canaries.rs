@@ -2,7 +2,8 @@
 //! earlier version has made lack both until `init --add --canaries`.
 
 use super::cluster::{Cluster, Machine};
-use super::{InitError, Settings, file_error, malformed};
+use super::{Settings, file_error, malformed};
+use crate::error::CommandError;
 use evenkeel_machines::{Fleet, Machine as Listed, written};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub fn write_file(
     cluster: &Cluster,
     settings: &Settings,
     host: &str,
-) -> Result<(), InitError> {
+) -> Result<(), CommandError> {
     let is_match = |machine: &&Machine| machine.host == host && machine.has_router;
     match cluster.machines.iter().find(is_match) {
         Some(machine) if !path(directory, machine).exists() => {
@@ -45,7 +46,7 @@ pub struct List {
 impl List {
     /// # Errors
     /// If the file exists but is invalid.
-    pub fn read(directory: &Path) -> Result<List, InitError> {
+    pub fn read(directory: &Path) -> Result<List, CommandError> {
         let path = directory.join(LIST_FILE);
         let former = if path.exists() {
             let text = fs::read_to_string(&path).map_err(file_error(&path))?;
@@ -60,7 +61,7 @@ impl List {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn write(self, directory: &Path, cluster: &Cluster, hosts: &[&str]) -> Result<(), InitError> {
+    pub fn write(self, directory: &Path, cluster: &Cluster, hosts: &[&str]) -> Result<(), CommandError> {
         let (text, former) = self.former.unzip();
         let is_changed = |machine: &&Machine| former.is_none() || hosts.contains(&machine.host.as_str());
         let changed = cluster.machines.iter().filter(is_changed);

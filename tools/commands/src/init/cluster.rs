@@ -1,5 +1,6 @@
 //! A cluster's topology, and the configuration it implies for each process. Does no I/O.
 
+use crate::error::{CommandError, failure};
 use evenkeel_node::config::DataDirectories;
 use evenkeel_process::config::{AUTO, in_url};
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,6 @@ use std::ops::Not;
 
 /// UDP port of the first shard of each node.
 const NODE_PORT: u16 = 7101;
-/// UDP port of metadata servers.
 const METADATA_PORT: u16 = 7100;
 const HTTP_PORT: u16 = 8000;
 /// Admin endpoints, on loopback.
@@ -30,11 +30,9 @@ pub struct Cluster {
     pub id: String,
     /// The number of the last node. None is used twice, even if its node is gone.
     last_node: u32,
-    /// Where nodes keep their data.
     pub data: DataDirectories,
     /// Names of the API besides those of the machines.
     pub http_names: Vec<String>,
-    /// Its machines.
     #[serde(default)]
     pub machines: Vec<Machine>,
 }
@@ -45,23 +43,17 @@ pub struct Cluster {
 pub struct Machine {
     /// The name or address under which others reach it.
     pub host: String,
-    /// Its availability zone.
     pub zone: String,
-    /// Whether it runs a router.
     pub has_router: bool,
-    /// Whether it runs a metadata server.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub has_metadata: bool,
-    /// Its node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Node>,
 }
 
-/// The node of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Node {
-    /// Its number.
     pub id: u32,
     /// Its shards, unless they follow its machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -107,45 +99,7 @@ impl Machine {
     }
 }
 
-/// A topology error.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TopologyError {
-    /// It would have two nodes.
-    #[error("{host} already has a node; if node {node} is permanently lost, use `--add --replaces {node}`")]
-    TwoNodes {
-        /// The machine.
-        host: String,
-        /// The node that it has.
-        node: u32,
-    },
-    /// It would have two routers.
-    #[error("{host} has a router already")]
-    TwoRouters {
-        /// The machine.
-        host: String,
-    },
-    /// It would have two metadata servers.
-    #[error("{host} has a metadata server already")]
-    TwoMetadataServers {
-        /// The machine.
-        host: String,
-    },
-    /// A replacement needs exactly one machine.
-    #[error("exactly one machine can replace node {node}; add the others separately")]
-    Successors {
-        /// The lost node.
-        node: u32,
-    },
-    /// There is nothing to replace.
-    #[error("the cluster has no node {node}")]
-    NoNode {
-        /// The node that was asked for.
-        node: u32,
-    },
-}
-
 impl Cluster {
-    /// A cluster without machines.
     pub fn new(id: String, data: DataDirectories, http_names: Vec<String>) -> Cluster {
         Cluster { id, last_node: 0, data, http_names, machines: Vec::new() }
     }
@@ -160,14 +114,13 @@ impl Cluster {
     }
 
     /// Gives a machine a node.
-    ///
-    /// # Errors
-    /// [`TopologyError::TwoNodes`].
-    pub fn add_node(&mut self, host: &str, zone: &str, shards: Option<u16>) -> Result<(), TopologyError> {
+    pub fn add_node(&mut self, host: &str, zone: &str, shards: Option<u16>) -> Result<(), CommandError> {
         let id = self.last_node + 1;
         let machine = self.machine(host, zone);
         if let Some(Node { id: node, .. }) = machine.node {
-            return Err(TopologyError::TwoNodes { host: host.to_owned(), node });
+            return Err(failure!(
+                "{host} already has a node; if node {node} is permanently lost, use `--add --replaces {node}`"
+            ));
         }
         (machine.node, machine.zone) = (Some(Node { id, shards }), zone.to_owned());
         self.last_node = id;
@@ -175,54 +128,44 @@ impl Cluster {
     }
 
     /// Gives a machine a router.
-    ///
-    /// # Errors
-    /// [`TopologyError::TwoRouters`].
-    pub fn add_router(&mut self, host: &str, zone: &str) -> Result<(), TopologyError> {
+    pub fn add_router(&mut self, host: &str, zone: &str) -> Result<(), CommandError> {
         let machine = self.machine(host, zone);
         if std::mem::replace(&mut machine.has_router, true) {
-            Err(TopologyError::TwoRouters { host: host.to_owned() })
-        } else {
-            Ok(())
+            return Err(failure!("{host} has a router already"));
         }
+        Ok(())
     }
 
     /// Gives a machine a metadata server.
-    ///
-    /// # Errors
-    /// [`TopologyError::TwoMetadataServers`].
-    pub fn add_metadata(&mut self, host: &str, zone: &str) -> Result<(), TopologyError> {
+    pub fn add_metadata(&mut self, host: &str, zone: &str) -> Result<(), CommandError> {
         let machine = self.machine(host, zone);
         if std::mem::replace(&mut machine.has_metadata, true) {
-            Err(TopologyError::TwoMetadataServers { host: host.to_owned() })
-        } else {
-            Ok(())
+            return Err(failure!("{host} has a metadata server already"));
         }
+        Ok(())
     }
 
     /// Removes a permanently lost node.
-    ///
-    /// # Errors
-    /// [`TopologyError::NoNode`].
-    pub fn forget_node(&mut self, node: u32) -> Result<(), TopologyError> {
+    pub fn forget_node(&mut self, node: u32) -> Result<(), CommandError> {
         let is_lost = |machine: &&mut Machine| machine.node.is_some_and(|known| known.id == node);
-        let machine = self.machines.iter_mut().find(is_lost).ok_or(TopologyError::NoNode { node })?;
+        let machine = self
+            .machines
+            .iter_mut()
+            .find(is_lost)
+            .ok_or_else(|| failure!("the cluster has no node {node}"))?;
         machine.node = None;
         self.machines.retain(Machine::has_any);
         Ok(())
     }
 
-    /// Whether a machine runs a router.
     pub fn has_router(&self, host: &str) -> bool {
         self.machines.iter().any(|machine| machine.host == host && machine.has_router)
     }
 
-    /// Whether a machine runs a metadata server.
     pub fn has_metadata(&self, host: &str) -> bool {
         self.machines.iter().any(|machine| machine.host == host && machine.has_metadata)
     }
 
-    /// Whether routers run on the machines of nodes.
     pub fn has_routers_beside_nodes(&self) -> bool {
         self.machines.iter().any(|machine| machine.has_router && machine.node.is_some())
     }
@@ -298,7 +241,6 @@ impl Cluster {
         machines.map(|machine| format!("{}:{METADATA_PORT}", in_url(&machine.host))).collect()
     }
 
-    /// A metadata server's configuration.
     pub fn metadata_file(&self, machine: &Machine) -> Value {
         json!({
             "metadata": { "listen": machine.wildcard(METADATA_PORT) },
@@ -308,7 +250,6 @@ impl Cluster {
         })
     }
 
-    /// A router's configuration.
     pub fn router_file(&self, machine: &Machine) -> Value {
         json!({
             "http": {
@@ -349,7 +290,6 @@ impl Cluster {
         })
     }
 
-    /// The operator's client configuration.
     pub fn client_file(&self) -> Value {
         json!({
             "seeds": self.seeds(),
@@ -395,10 +335,10 @@ mod tests {
         let before = cluster(&[("db1", "a"), ("db2", "b"), ("db3", "c")]);
         let mut after = before.clone();
         assert_eq!(
-            after.add_node("db2", "b", Some(2)),
-            Err(TopologyError::TwoNodes { host: "db2".into(), node: 2 })
+            after.add_node("db2", "b", Some(2)).unwrap_err().to_string(),
+            "db2 already has a node; if node 2 is permanently lost, use `--add --replaces 2`"
         );
-        assert_eq!(after.forget_node(9), Err(TopologyError::NoNode { node: 9 }));
+        assert_eq!(after.forget_node(9).unwrap_err().to_string(), "the cluster has no node 9");
         after.forget_node(2).unwrap();
         after.add_node("db2", "b", Some(4)).unwrap();
         let fresh = Node { id: 4, shards: Some(4) };

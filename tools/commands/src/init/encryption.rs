@@ -1,7 +1,8 @@
 //! `init --encrypt`. The operator's directory holds the original of the root key, and each machine gets a copy.
 
 use super::cluster::Cluster;
-use super::{InitError, OPERATOR, file_error, malformed};
+use super::{OPERATOR, file_error, malformed};
+use crate::error::CommandError;
 use evenkeel_keys::{EncryptionSection, KeyFile, RootKey};
 use serde_json::{Value, json};
 use std::fs;
@@ -9,7 +10,6 @@ use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-/// The section's name.
 pub const SECTION: &str = "encryption";
 const ROOT_KEY: &str = "root.key";
 /// The settings that name a file, and the name of its copy.
@@ -17,7 +17,7 @@ const FILES: [(&str, &str); 3] =
     [("key_file", ROOT_KEY), ("vault_token_file", "vault.token"), ("vault_ca_file", "vault-ca.pem")];
 
 /// Checks the flags before anything is written. Vault is not contacted.
-pub fn check(requested: &EncryptionSection, directory: &Path) -> Result<(), InitError> {
+pub fn check(requested: &EncryptionSection, directory: &Path) -> Result<(), CommandError> {
     RootKey::new(requested)?;
     let Some(given) = requested.key_file.as_deref().map(KeyFile::read).transpose()? else { return Ok(()) };
     let kept = directory.join(OPERATOR).join(ROOT_KEY);
@@ -28,7 +28,7 @@ pub fn check(requested: &EncryptionSection, directory: &Path) -> Result<(), Init
 }
 
 /// Puts the files into the operator's directory, and returns the section for nodes and routers.
-pub fn prepare(mut requested: EncryptionSection, directory: &Path) -> Result<Value, InitError> {
+pub fn prepare(mut requested: EncryptionSection, directory: &Path) -> Result<Value, CommandError> {
     let operator = directory.join(OPERATOR);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&operator).map_err(file_error(&operator))?;
     if requested == EncryptionSection::default() {
@@ -50,7 +50,7 @@ pub fn prepare(mut requested: EncryptionSection, directory: &Path) -> Result<Val
 }
 
 /// Copies the files that a section names next to a configuration, from the operator's directory or else `source`.
-pub fn copy_files(section: &Value, source: &Path, config: &Path) -> Result<(), InitError> {
+pub fn copy_files(section: &Value, source: &Path, config: &Path) -> Result<(), CommandError> {
     for name in FILES.iter().filter_map(|(key, _)| section[key].as_str()).filter(|name| !name.contains('/')) {
         let candidates = [source.with_file_name(OPERATOR).join(name), source.join(name)];
         if let Some(from) = candidates.iter().find(|path| path.exists()) {
@@ -61,7 +61,7 @@ pub fn copy_files(section: &Value, source: &Path, config: &Path) -> Result<(), I
 }
 
 /// Adds the section to existing routers, which need it for an encrypted archive. Returns notes for the script.
-pub fn update_routers(section: &Value, source: &Path, cluster: &Cluster) -> Result<String, InitError> {
+pub fn update_routers(section: &Value, source: &Path, cluster: &Cluster) -> Result<String, CommandError> {
     let mut notes = String::new();
     for host in cluster.machines.iter().map(|machine| &machine.host) {
         let path = source.with_file_name(host).join("router.toml");
@@ -80,7 +80,7 @@ pub fn update_routers(section: &Value, source: &Path, cluster: &Cluster) -> Resu
     Ok(notes)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<(), InitError> {
+fn copy(from: &Path, to: &Path) -> Result<(), CommandError> {
     let content = fs::read(from).map_err(file_error(from))?;
     evenkeel_driver::write_file(to, &content, 0o600).map_err(file_error(to))
 }

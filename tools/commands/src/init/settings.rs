@@ -1,7 +1,8 @@
 //! The settings of new machines: those of `--archive`, or with `--add` those in the files of the existing machines.
 
 use super::cluster::Cluster;
-use super::{InitError, OPERATOR, encryption, file_error, malformed, write};
+use super::{OPERATOR, encryption, file_error, malformed, write};
+use crate::error::CommandError;
 use clap::Args;
 use evenkeel_keys::EncryptionSection;
 use evenkeel_model::redact::toml_error;
@@ -116,7 +117,7 @@ impl Settings {
     }
 
     /// The settings of an existing cluster. Where machines differ in a section, its most common non-empty version wins.
-    pub fn inherit(directory: &Path, cluster: &Cluster) -> Result<Settings, InitError> {
+    pub fn inherit(directory: &Path, cluster: &Cluster) -> Result<Settings, CommandError> {
         let mut inherited = Settings::default();
         for file in FILES {
             let mut sections: BTreeMap<String, Vec<(&str, Value)>> = BTreeMap::new();
@@ -150,7 +151,7 @@ impl Settings {
         requested: EncryptionSection,
         directory: &Path,
         before: &Cluster,
-    ) -> Result<(), InitError> {
+    ) -> Result<(), CommandError> {
         let is_encryption = |setting: &Setting| setting.name == encryption::SECTION;
         let (value, source) = match self.settings.iter().find(|setting| is_encryption(setting)) {
             Some(kept) if requested == EncryptionSection::default() => {
@@ -169,7 +170,7 @@ impl Settings {
     }
 
     /// Writes a generated configuration with these settings, and copies the files that they name.
-    pub fn write(&self, path: &Path, keys: &[Section], mut config: Value) -> Result<(), InitError> {
+    pub fn write(&self, path: &Path, keys: &[Section], mut config: Value) -> Result<(), CommandError> {
         for setting in self.settings.iter().filter(|setting| path.ends_with(setting.file)) {
             let Some(section) = setting.value.as_object() else {
                 config[&setting.name] = setting.value.clone();
@@ -197,7 +198,7 @@ impl Settings {
     }
 }
 
-fn read_inheritable(path: &Path) -> Result<Map<String, Value>, InitError> {
+fn read_inheritable(path: &Path) -> Result<Map<String, Value>, CommandError> {
     let text = fs::read_to_string(path).map_err(file_error(path))?;
     let mut config: Map<String, Value> =
         toml::from_str(&text).map_err(|error| malformed(path)(toml_error(&error)))?;

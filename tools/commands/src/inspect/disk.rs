@@ -28,7 +28,6 @@ pub struct ReadOnlyDisk {
 type Replacement = Option<Vec<u8>>;
 
 impl ReadOnlyDisk {
-    /// The shard of this directory.
     pub fn new(directory: &Path) -> ReadOnlyDisk {
         ReadOnlyDisk { directory: directory.into(), replaced: Rc::default() }
     }
@@ -38,7 +37,6 @@ impl ReadOnlyDisk {
         self.replaced.borrow_mut().insert(offset, bytes);
     }
 
-    /// Where a file is.
     pub fn path(&self, file: FileId) -> PathBuf {
         match file {
             FileId::Pages => self.directory.join(PAGES),

@@ -106,7 +106,6 @@ pub fn text(found: &[ScrubResult]) -> String {
     text
 }
 
-/// The result as JSON.
 pub fn as_json(compared: &ReferenceCompared) -> Value {
     json!({
         "slot": compared.slot.0,

@@ -1,23 +1,25 @@
 //! `evenkeel partition release`: ends the quarantine of a partition's replicas in a data directory.
 
-use super::PartitionError;
-use crate::inspect::{InspectError, all_shards};
+use crate::error::{CommandError, Context, failure};
+use crate::inspect::all_shards;
 use crate::output::{Output, print, print_json};
 use evenkeel_model::PartitionId;
+use evenkeel_node::config::DataDirectories;
 use serde_json::json;
 use std::path::PathBuf;
 
-pub fn run(id: PartitionId, data: &[PathBuf], rebuild: bool, output: Output) -> Result<(), PartitionError> {
+pub fn run(id: PartitionId, data: &[PathBuf], rebuild: bool, output: Output) -> Result<(), CommandError> {
     let mut released = Vec::new();
-    for path in all_shards(data).map_err(Box::new)? {
-        match evenkeel_node::release_quarantine(&path, id, rebuild) {
-            Ok(true) => released.push(path.display().to_string()),
-            Ok(false) => {}
-            Err(source) => return Err(Box::new(InspectError::File { path, source }).into()),
+    for path in all_shards(data)? {
+        if evenkeel_node::release_quarantine(&path, id, rebuild).context(path.display())? {
+            released.push(path.display().to_string());
         }
     }
     if released.is_empty() {
-        return Err(PartitionError::NotQuarantined { id, data: data.iter().cloned().collect() });
+        return Err(failure!(
+            "partition {id} is not quarantined in {}, or is released already; see `evenkeel status`",
+            data.iter().cloned().collect::<DataDirectories>()
+        ));
     }
     let effect = if rebuild { "is rebuilt from the other replicas" } else { "returns to service" };
     let line = |shard| format!("{shard}: partition {id} {effect} when you restart the node\n");

@@ -1,6 +1,7 @@
 //! `evenkeel partition scrub`: checks on demand that all replicas match.
 
-use super::{PartitionError, present, reference, table_name};
+use super::{present, reference, table_name};
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, print, print_json};
 use evenkeel_client::{
     Client, PartitionDescription, ReferenceCompared, ReplicaComparison, ReplicaDifference,
@@ -13,10 +14,8 @@ use serde_json::{Value, json};
 /// A range of encoded keys: its lower bound, and its upper one if it has one.
 pub type Range = (Vec<u8>, Option<Vec<u8>>);
 
-/// A partition's scrub results.
 pub struct ScrubResult {
     pub partition: PartitionDescription,
-    /// The comparison between replicas.
     pub copies: ReplicaComparison,
     /// The comparison of the leader with the archive, if requested.
     pub reference: Option<ReferenceCompared>,
@@ -37,7 +36,7 @@ pub async fn run(
     what: &str,
     with_reference: bool,
     output: Output,
-) -> Result<(), PartitionError> {
+) -> Result<(), CommandError> {
     let chosen = choose(client.partitions().await?, what)?;
     let no_archive = if with_reference { reference::missing(client).await } else { None };
     let bar = progress_bar(chosen.len());
@@ -63,7 +62,7 @@ pub async fn run(
     }
     match found.iter().filter(|scrubbed| !scrubbed.is_equal()).count() {
         0 => Ok(()),
-        count => Err(PartitionError::Scrub { count, total: found.len() }),
+        count => Err(failure!("{count} of {} partitions differ or could not be fully compared", found.len())),
     }
 }
 
@@ -71,7 +70,7 @@ pub async fn run(
 fn choose(
     partitions: Vec<PartitionDescription>,
     what: &str,
-) -> Result<Vec<PartitionDescription>, PartitionError> {
+) -> Result<Vec<PartitionDescription>, CommandError> {
     let wanted = what.parse().ok().map(PartitionId);
     let by_number = partitions.iter().find(|partition| Some(partition.partition) == wanted);
     if let Some(partition) = by_number {
@@ -81,8 +80,8 @@ fn choose(
     let chosen: Vec<_> = partitions.iter().filter(of_table).cloned().collect();
     match wanted {
         _ if !chosen.is_empty() => Ok(chosen),
-        Some(wanted) => Err(PartitionError::NoPartition { wanted, present: present(&partitions) }),
-        None => Err(PartitionError::NoTable(what.to_owned())),
+        Some(wanted) => Err(failure!("partition {wanted} does not exist; {}", present(&partitions))),
+        None => Err(failure!("table {what} does not exist")),
     }
 }
 
@@ -119,7 +118,6 @@ fn verdict(replicas: usize, compared: &ReplicaComparison) -> String {
     }
 }
 
-/// Formats key ranges as text.
 pub fn named(ranges: &[Range]) -> String {
     let name = |(lower, upper): &Range| {
         let upper = upper.as_deref().map_or("the end".to_owned(), |upper| Hex(upper).to_string());
@@ -129,7 +127,6 @@ pub fn named(ranges: &[Range]) -> String {
     ranges.iter().map(name).collect::<Vec<_>>().join("; ")
 }
 
-/// Formats key ranges as JSON.
 pub fn listed(ranges: &[Range]) -> Vec<Value> {
     let list = |(lower, upper): &Range| {
         let upper = upper.as_deref().map(|upper| Hex(upper).to_string());

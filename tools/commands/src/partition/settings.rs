@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 /// The leader's response, or the error.
 pub type LeaderSettings = Result<PartitionSettings, Error>;
 
-/// One line of text.
 pub fn as_text(known: &LeaderSettings) -> String {
     let settings = match known {
         Err(error) => return format!("table settings: unknown, {error}"),

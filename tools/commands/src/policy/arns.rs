@@ -1,6 +1,7 @@
 //! `evenkeel policy enforce-arns`: the switch that compares the regions and accounts in policies with the cluster's.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, print, print_json};
 use clap::Args;
 use evenkeel_client::{Client, Error};
@@ -30,7 +31,7 @@ fn account(text: &str) -> Result<String, &'static str> {
 
 pub(super) fn enforce(
     EnforceArguments { account, region, dry_run, cluster }: &EnforceArguments,
-) -> Result<(), ClusterError> {
+) -> Result<(), CommandError> {
     cluster.ask(async |client| {
         let rows = client.security_rows().await?;
         let invalid = |message: String| Err(Error::Invalid { message }.into());
@@ -59,7 +60,7 @@ pub(super) fn enforce(
     })
 }
 
-pub(super) fn ignore(cluster: &ClusterArguments) -> Result<(), ClusterError> {
+pub(super) fn ignore(cluster: &ClusterArguments) -> Result<(), CommandError> {
     cluster.ask(async |client| {
         let rows = client.security_rows().await?;
         // The name stays for aws:RequestedRegion.
@@ -69,7 +70,7 @@ pub(super) fn ignore(cluster: &ClusterArguments) -> Result<(), ClusterError> {
     })
 }
 
-fn report(output: Output, home: &Home, findings: &[String], dry_run: bool) -> Result<(), ClusterError> {
+fn report(output: Output, home: &Home, findings: &[String], dry_run: bool) -> Result<(), CommandError> {
     let (region, account) = (home.region.as_deref().filter(|_| home.checks_region), home.account.as_deref());
     if output == Output::Json {
         return Ok(print_json(&json!({ "region": region, "account": account, "findings": findings }))?);

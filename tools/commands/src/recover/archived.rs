@@ -4,12 +4,12 @@
 //! The recovery's cut is the archive's own restore point, or the survivors' last entry if that is later. A partition is
 //! read beyond the cut only until its first transaction with another partition.
 
-use super::error::RecoverError;
 use super::ranges::Source;
 use super::scan::Scanner;
 use super::survivors::Replica;
 use super::transactions::{History, transaction_of};
-use crate::archive::{Archive, ArchiveError, exact_moment};
+use crate::archive::{Archive, exact_moment};
+use crate::error::CommandError;
 use crate::restore::Cut;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Plan, RebuildError, RebuildLimit, RebuildRequest, children, plan, visit_entries};
@@ -20,7 +20,6 @@ use evenkeel_storage::wal::record::RecordView;
 use evenkeel_storage::{PayloadView, Position};
 use std::rc::Rc;
 
-/// The cut of a recovery.
 pub struct RecoveryCut<'a> {
     pub archive: &'a Archive,
     /// The archive has all partitions up to this time.
@@ -31,13 +30,14 @@ pub struct RecoveryCut<'a> {
 
 impl<'a> RecoveryCut<'a> {
     /// `survived` is the latest time that the survivors know of.
-    pub async fn find(archive: &'a Archive, survived: Timestamp) -> Result<RecoveryCut<'a>, RecoverError> {
+    pub async fn find(archive: &'a Archive, survived: Timestamp) -> Result<RecoveryCut<'a>, CommandError> {
         let complete = match Cut::find(archive).await {
             Ok(Some(cut)) if cut.point.uncovered.is_empty() => cut.point.time,
-            Ok(_) | Err(ArchiveError::Read(RebuildError::Missing(_) | RebuildError::Corrupt { .. })) => {
-                Timestamp(0)
-            }
-            Err(error) => return Err(error.into()),
+            Ok(_) => Timestamp(0),
+            Err(error) => match error.downcast_ref() {
+                Some(RebuildError::Missing(_) | RebuildError::Corrupt { .. }) => Timestamp(0),
+                _ => return Err(error),
+            },
         };
         Ok(RecoveryCut { archive, complete, time: complete.max(survived) })
     }

@@ -3,12 +3,13 @@
 //! The table starts on demand, with only its local indexes. Global indexes are backfilled afterwards, because they would
 //! reject items that are older than the index and do not fit its key. Throughput limits, stream and TTL come last.
 
-use super::error::RecoverError;
+use super::NEW_CLUSTER;
 use super::plan::{Plan, TablePlan};
 use super::progress::{ProgressFile, TableProgress};
 use super::ranges::KeyRange;
 use super::report::item_name;
 use super::scan::Subject;
+use crate::error::{CommandError, Context};
 use crate::output::eprint;
 use crate::restore::{definition, kept_features, missing_features, without_unknown_zone};
 use evenkeel_client::{Client, CreateTable, Error, FeaturesChange, IndexChange, RecoveryChange, TableChange};
@@ -30,7 +31,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Tables that the new cluster's canaries create by themselves.
 const MONITORING_TABLES: [&str; 2] = [evenkeel_availability::TABLE, evenkeel_availability::CANARY_TABLE];
 
-/// Loads the tables of a plan.
+/// A table that this recovery did not create.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the new cluster has a table of this name that is not known to come from these sources; it is unchanged, \
+         and is replaced only if you delete it"
+)]
+struct ForeignTable;
+
 pub struct Loader<'a> {
     pub client: &'a Client,
     pub plan: &'a Plan,
@@ -39,10 +47,10 @@ pub struct Loader<'a> {
 
 impl Loader<'_> {
     /// Loads a table, or resumes that. Returns a summary for the operator.
-    pub async fn load(&mut self, table: &TablePlan) -> Result<String, RecoverError> {
+    pub async fn load(&mut self, table: &TablePlan) -> Result<String, CommandError> {
         let name = table.row.name.as_str();
         let mut progress = match self.create_or_resume(table).await {
-            Err(RecoverError::TableExists) if MONITORING_TABLES.contains(&name) => {
+            Err(error) if error.is::<ForeignTable>() && MONITORING_TABLES.contains(&name) => {
                 return Ok("the new cluster keeps its own".to_owned());
             }
             progress => progress?,
@@ -50,7 +58,7 @@ impl Loader<'_> {
         if progress.is_done {
             return Ok(format!("already recovered{}", progress.losses.suffix()));
         }
-        let target = Arc::new(self.wait_until_active(name).await?);
+        let target = Arc::new(self.wait_until_active(name).await.context(NEW_CLUSTER)?);
         progress.id = Some(target.id.0);
         self.progress.save(name, &progress)?;
 
@@ -69,28 +77,29 @@ impl Loader<'_> {
         }
         bar.finish_and_clear();
 
-        retry(|| self.configure(&table.row)).await?;
+        retry(|| self.configure(&table.row)).await.context(NEW_CLUSTER)?;
         progress.is_done = true;
         self.progress.save(name, &progress)?;
         Ok(format!("{} items recovered{}", progress.items, progress.losses.suffix()))
     }
 
-    async fn create_or_resume(&mut self, table: &TablePlan) -> Result<TableProgress, RecoverError> {
+    async fn create_or_resume(&mut self, table: &TablePlan) -> Result<TableProgress, CommandError> {
         let (name, fingerprint) = (&table.row.name, fingerprint(table));
         match retry(|| self.client.describe_table(name)).await {
             Ok(existing) => {
                 let is_same = |saved: &&TableProgress| {
                     saved.fingerprint == fingerprint && saved.id.is_none_or(|id| id == existing.id.0)
                 };
-                return self.progress.get(name).filter(is_same).cloned().ok_or(RecoverError::TableExists);
+                return self.progress.get(name).filter(is_same).cloned().ok_or_else(|| ForeignTable.into());
             }
             Err(Error::TableNotFound { .. }) => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error).context(NEW_CLUSTER),
         }
         let progress = TableProgress { fingerprint, ..TableProgress::default() };
         self.progress.save(name, &progress)?;
         let (request, settings) = definition(&table.row, false);
-        let request = retry(|| without_unknown_zone(self.client, request.clone())).await?;
+        let request =
+            retry(|| without_unknown_zone(self.client, request.clone())).await.context(NEW_CLUSTER)?;
         let request = CreateTable { throughput: None, deletion_protection: false, ..request };
         let settings = SettingsChange { on_demand_max: Default::default(), ..settings };
         let features = TableFeatures { local: table.row.duties.local.clone(), ..TableFeatures::default() };
@@ -98,7 +107,7 @@ impl Loader<'_> {
         {
             // An attempt with an unknown outcome may have created it.
             Ok(_) | Err(Error::TableExists { .. }) => Ok(progress),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(error).context(NEW_CLUSTER),
         }
     }
 
@@ -107,7 +116,7 @@ impl Loader<'_> {
         range: &KeyRange,
         target: &Arc<TableRow>,
         bar: &ProgressBar,
-    ) -> Result<(), RecoverError> {
+    ) -> Result<(), CommandError> {
         let check = |joined: Result<(Result<(), Error>, Vec<u8>), JoinError>| match joined
             .map_err(std::io::Error::from)?
         {
@@ -115,7 +124,7 @@ impl Loader<'_> {
                 let item = item_name(&(target.name.clone(), key));
                 self.plan.scanner.report_loss(format!("the new cluster rejects item {item}: {message}"))
             }
-            (written, _) => written.map(|()| bar.inc(1)).map_err(RecoverError::from),
+            (written, _) => written.map(|()| bar.inc(1)).context(NEW_CLUSTER),
         };
         let mut writes = JoinSet::new();
         let write = async |key: &[u8], image: &[u8]| {

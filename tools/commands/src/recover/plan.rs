@@ -1,13 +1,14 @@
 //! What can be recovered, from where, and what is lost.
 
 use super::archived::{RecoveryCut, archived_sources};
-use super::error::RecoverError;
 use super::losses::Losses;
 use super::ranges::{KeyRange, Overlay, Source, choose};
 use super::scan::{Scanner, Subject};
 use super::survivors::Survivors;
 use super::transactions::{History, ItemKey, Transaction, transaction_of};
+use super::unreadable_archive;
 use crate::archive::{Archive, Catalogue};
+use crate::error::{CommandError, Context, failure};
 use crate::restore::tables_as_of;
 use evenkeel_archive::Item;
 use evenkeel_model::catalogue::features::LEDGER;
@@ -20,6 +21,8 @@ use evenkeel_partition::{CommitAction, PreparedItem};
 use evenkeel_storage::Counts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+
+const MALFORMED_ITEM: &str = "a stored item is malformed";
 
 /// The recoverable state of a cluster.
 pub struct Plan {
@@ -52,7 +55,7 @@ impl Plan {
         archive: Option<Archive>,
         accepts_loss: bool,
         salvages: bool,
-    ) -> Result<Plan, RecoverError> {
+    ) -> Result<Plan, CommandError> {
         let Survivors { cluster, shards, mut replicas, mut history } = survivors;
         let scanner = Scanner::new(shards, archive, accepts_loss, salvages);
         let survived = replicas
@@ -64,7 +67,9 @@ impl Plan {
             Some(archive) => Some(RecoveryCut::find(archive, survived).await?),
             None => None,
         };
-        let archived = archived_sources(&scanner, &[&PartitionRow::catalogue(Vec::new())]).await?;
+        let archived = archived_sources(&scanner, &[&PartitionRow::catalogue(Vec::new())])
+            .await
+            .map_err(unreadable_archive)?;
         let own = replicas.remove(&TableId::CATALOGUE).unwrap_or_default();
         let catalogue_range = choose(&own, &archived, &[]).remove(0);
         let (mut catalogue, nodes) = read_catalogue(&scanner, &catalogue_range).await?;
@@ -84,10 +89,10 @@ impl Plan {
                 }
             }
             let listed = catalogue.partitions_of(row.id);
-            let mut archived = archived_sources(&scanner, &listed).await?;
+            let mut archived = archived_sources(&scanner, &listed).await.map_err(unreadable_archive)?;
             if let Some(cut) = cut.as_ref().filter(|_| row.name != LEDGER) {
                 for source in &mut archived {
-                    let note = cut.trim(source, &own, &mut history).await?;
+                    let note = cut.trim(source, &own, &mut history).await.map_err(unreadable_archive)?;
                     notes.extend(note.map(|note| format!("table {}: {note}", row.name)));
                 }
             }
@@ -105,7 +110,7 @@ impl Plan {
         for range in ledger.iter().flat_map(|ledger| &ledger.ranges) {
             let add = async |_: &[u8], image: &[u8]| {
                 history.add_ledger_row(image);
-                Ok::<_, RecoverError>(())
+                Ok(())
             };
             scanner.items(Subject::Ledger, range, add).await?;
         }
@@ -132,12 +137,11 @@ impl Plan {
         })
     }
 
-    /// The table of this name.
-    pub fn table(&self, name: &str) -> Result<&TablePlan, RecoverError> {
+    pub fn table(&self, name: &str) -> Result<&TablePlan, CommandError> {
         let all = || self.tables.iter().chain(&self.unnamed);
         all().find(|table| table.row.name == name).ok_or_else(|| {
             let known: Vec<&str> = all().map(|table| table.row.name.as_str()).collect();
-            RecoverError::NoTable { name: name.to_owned(), known: known.join(", ") }
+            failure!("the directory has no table {name}; it has: {}", known.join(", "))
         })
     }
 
@@ -157,7 +161,6 @@ impl Plan {
 }
 
 impl TablePlan {
-    /// The range that contains a key.
     pub fn range_of(&self, key: &[u8]) -> &KeyRange {
         &self.ranges[self.ranges.partition_point(|range| range.lower.as_slice() <= key) - 1]
     }
@@ -188,7 +191,7 @@ impl TablePlan {
         scanner: &Scanner,
         history: &History,
         prepared: &mut BTreeMap<u128, BTreeSet<ItemKey>>,
-    ) -> Result<(), RecoverError> {
+    ) -> Result<(), CommandError> {
         for range in &mut self.ranges {
             let Some(best) = range.sources.first() else { continue };
             // The rows are at the start of the source's partition, which may be wider than the range.
@@ -196,7 +199,7 @@ impl TablePlan {
             let usable = range.sources.iter().take_while(|source| source.row.owns(&lower)).count();
             let mut committed = Overlay::new();
             let mut resolve = async |key: &[u8], image: &[u8]| {
-                let item = PreparedItem::parse(image)?;
+                let item = PreparedItem::parse(image).context(MALFORMED_ITEM)?;
                 if let Some(id) = transaction_of(key).filter(|_| range.contains(item.key)) {
                     prepared.entry(id).or_default().insert((self.row.name.clone(), item.key.to_vec()));
                     match history.commit_time(id).map(|_| item.fate) {
@@ -207,7 +210,7 @@ impl TablePlan {
                         Some(CommitAction::Stays) | None => None,
                     };
                 }
-                Ok::<_, RecoverError>(())
+                Ok(())
             };
             let (subject, sources) = (Subject::Prepared(&self.row.name), &range.sources[..usable]);
             scanner.rows(subject, sources, (&lower, Some(&upper)), &Overlay::new(), &mut resolve).await?;
@@ -220,13 +223,15 @@ impl TablePlan {
 async fn read_catalogue(
     scanner: &Scanner,
     range: &KeyRange,
-) -> Result<(Catalogue, Vec<NodeRow>), RecoverError> {
+) -> Result<(Catalogue, Vec<NodeRow>), CommandError> {
     let (mut catalogue, mut nodes) = (Catalogue::default(), Vec::new());
     let add = async |key: &[u8], image: &[u8]| {
         if key.starts_with(&nodes_prefix()) {
-            nodes.push(NodeRow::from_attributes(&ItemView::parse(image)?.to_attributes())?);
+            nodes.push(NodeRow::from_attributes(
+                &ItemView::parse(image).context(MALFORMED_ITEM)?.to_attributes(),
+            )?);
         }
-        Ok::<_, RecoverError>(catalogue.add(&Item { key: key.into(), image: image.into() })?)
+        Ok(catalogue.add(&Item { key: key.into(), image: image.into() })?)
     };
     scanner.items(Subject::Catalogue, range, add).await?;
     catalogue.tables.sort_by(|one, other| one.name.cmp(&other.name));

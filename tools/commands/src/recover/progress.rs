@@ -1,13 +1,12 @@
 //! The file from which an interrupted recovery resumes. It also keeps a repeated one from overwriting newer writes.
 
-use super::error::RecoverError;
 use super::losses::Losses;
+use crate::error::{CommandError, failure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
-/// One table's progress.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct TableProgress {
     /// Identifies the state that is copied.
@@ -31,10 +30,10 @@ pub struct ProgressFile {
 
 impl ProgressFile {
     /// Reads the file, if it exists.
-    pub fn open(path: PathBuf) -> Result<ProgressFile, RecoverError> {
+    pub fn open(path: PathBuf) -> Result<ProgressFile, CommandError> {
         match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                Err(RecoverError::Progress { path, source })
+                Err(failure!("cannot use the progress file {}: {source}", path.display()))
             }
             tables => Ok(ProgressFile { path, tables: tables.unwrap_or_default() }),
         }
@@ -45,10 +44,10 @@ impl ProgressFile {
     }
 
     /// Records a table's progress durably.
-    pub fn save(&mut self, table: &str, progress: &TableProgress) -> Result<(), RecoverError> {
+    pub fn save(&mut self, table: &str, progress: &TableProgress) -> Result<(), CommandError> {
         self.tables.insert(table.to_owned(), progress.clone());
         let bytes = serde_json::to_vec(&self.tables).expect("all keys are strings");
         evenkeel_driver::write_file(&self.path, &bytes, 0o644)
-            .map_err(|source| RecoverError::Progress { path: self.path.clone(), source })
+            .map_err(|source| failure!("cannot use the progress file {}: {source}", self.path.display()))
     }
 }

@@ -46,7 +46,6 @@ pub struct Source {
     pub tail: Overlay,
 }
 
-/// Adds writes to an overlay.
 pub fn apply(overlay: &mut Overlay, operations: &[Operation]) {
     overlay.extend(operations.iter().cloned().map(|operation| match operation {
         Operation::Put { key, image } => (key, Some(image)),
@@ -160,7 +159,6 @@ fn entry_after(replica: &Replica, position: Position) -> Option<&(Entry, u128)> 
 }
 
 impl KeyRange {
-    /// Whether a key lies in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.lower.as_slice() <= key && self.upper.as_deref().is_none_or(|upper| key < upper)
     }

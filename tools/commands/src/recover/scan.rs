@@ -4,11 +4,12 @@ mod gaps;
 #[cfg(test)]
 mod tests;
 
-use super::error::RecoverError;
 use super::losses::Losses;
 use super::ranges::{KeyRange, Overlay, Source, apply};
 use super::survivors::Shard;
+use super::{unaccepted_loss, unreadable_archive};
 use crate::archive::Archive;
+use crate::error::CommandError;
 use evenkeel_archive::limits::REBUILD_BYTES_MAX;
 use evenkeel_archive::names::Folder;
 use evenkeel_archive::{Item, RebuildLimit, RebuildRequest, rebuild};
@@ -62,9 +63,9 @@ impl Scanner {
     }
 
     /// Prints and records a loss if the operator has accepted losses, and fails otherwise.
-    pub fn report_loss(&self, loss: String) -> Result<(), RecoverError> {
+    pub fn report_loss(&self, loss: String) -> Result<(), CommandError> {
         if !self.accepts_loss {
-            return Err(RecoverError::Loss(loss));
+            return Err(unaccepted_loss(&loss));
         }
         self.losses.borrow_mut().report(loss);
         Ok(())
@@ -76,12 +77,12 @@ impl Scanner {
     }
 
     /// Passes the key and the image of each item to `take`.
-    pub async fn items<E: From<RecoverError>>(
+    pub async fn items(
         &self,
         subject: Subject<'_>,
         range: &KeyRange,
-        mut take: impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+        mut take: impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let mut take_item =
             async |key: &[u8], image: &[u8]| if is_item(key) { take(key, image).await } else { Ok(()) };
         let bounds = (&range.lower[..], range.upper.as_deref());
@@ -89,14 +90,14 @@ impl Scanner {
     }
 
     /// The same for all rows, including system rows. `overlay` must lie within the bounds.
-    pub async fn rows<E: From<RecoverError>>(
+    pub async fn rows(
         &self,
         subject: Subject<'_>,
         sources: &[Source],
         bounds: Bounds<'_>,
         overlay: &Overlay,
-        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let mut take = async |key: &[u8], image: &[u8]| take(key, &unpacked(image)).await;
         let Some((best, others)) = sources.split_first() else { return emit(overlay, &mut take).await };
         if best.replica.is_none() {
@@ -131,12 +132,12 @@ impl Scanner {
     }
 
     /// Passes rows to `take` as they are stored. This reads a whole log, however small the range.
-    async fn archived_rows<E: From<RecoverError>>(
+    async fn archived_rows(
         &self,
         source: &Source,
         (lower, upper): Bounds<'_>,
-        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let archive = self.archive.as_ref().expect("the source was found in the archive");
         let folder = Folder { cluster: archive.cluster, table: source.row.table, partition: source.row.id };
         let (lower, upper) = (lower.to_vec(), upper.map(<[u8]>::to_vec));
@@ -158,7 +159,7 @@ impl Scanner {
         let _guard = self.rebuilding.lock().await;
         let rebuilt = rebuild(&archive.store, &archive.scratch, &wanted, REBUILD_BYTES_MAX, take_page).await;
         taken?;
-        rebuilt.map_err(RecoverError::from)?;
+        rebuilt.map_err(unreadable_archive)?;
         Ok(())
     }
 }
@@ -173,7 +174,10 @@ impl Window {
     }
 
     /// Passes the rows that are known to be current to `take`, as they are stored.
-    async fn emit<E>(&self, take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
+    async fn emit(
+        &self,
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         for (key, image) in self.chunk.rows().iter().filter(|(key, _)| !self.newer.contains_key(key)) {
             take(key, image).await?;
         }
@@ -181,10 +185,10 @@ impl Window {
     }
 }
 
-async fn emit<E>(
+async fn emit(
     overlay: &Overlay,
-    take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-) -> Result<(), E> {
+    take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     for (key, image) in overlay {
         if let Some(image) = image {
             take(key, image).await?;

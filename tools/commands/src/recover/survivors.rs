@@ -1,8 +1,8 @@
 //! The replicas in the data directories of stopped nodes.
 
-use super::error::RecoverError;
 use super::transactions::History;
-use crate::inspect::{InspectError, LocalRuntime, ReadOnlyDisk, all_shards, keys_of, lock};
+use crate::error::{CommandError, Context, failure};
+use crate::inspect::{LocalRuntime, ReadOnlyDisk, all_shards, keys_of, lock};
 use crate::output::eprint;
 use evenkeel_host::{Disk, FileId};
 use evenkeel_keys::RootKey;
@@ -38,7 +38,6 @@ pub struct Shard {
     _lock: File,
 }
 
-/// A surviving replica.
 pub struct Replica {
     /// Index of its [`Shard`].
     pub shard: usize,
@@ -51,7 +50,7 @@ pub struct Replica {
 
 impl Survivors {
     /// Opens every shard in the directories. An unreadable one is reported and treated as lost.
-    pub async fn open(directories: &[PathBuf], root: Option<&RootKey>) -> Result<Survivors, RecoverError> {
+    pub async fn open(directories: &[PathBuf], root: Option<&RootKey>) -> Result<Survivors, CommandError> {
         let (paths, mut locked) = (all_shards(directories)?, Vec::new());
         for path in &paths {
             check_format(path)?;
@@ -65,12 +64,16 @@ impl Survivors {
                     eprint(format_args!("warning: skipping {}: {error}", path.display()));
                     continue;
                 }
-                opened => opened.map_err(|source| InspectError::Device { shard: path.clone(), source })?,
+                opened => opened.context(path.display())?,
             };
             let files = &shard.files;
             let expected = shards.first().map_or(files.cluster, |first| first.files.cluster);
             if files.cluster != expected {
-                return Err(RecoverError::MixedClusters { path, expected, found: files.cluster });
+                return Err(failure!(
+                    "{} belongs to cluster {}, but the other directories to {expected}",
+                    path.display(),
+                    files.cluster
+                ));
             }
             for log in recovery.partitions {
                 let Some(row) = row_of(&log.meta) else {
@@ -92,7 +95,9 @@ impl Survivors {
             }
             shards.push(shard);
         }
-        let cluster = shards.first().ok_or(RecoverError::NoShard)?.files.cluster;
+        let Some(cluster) = shards.first().map(|shard| shard.files.cluster) else {
+            return Err(failure!("no shard is readable; `evenkeel inspect --verify` shows the faults"));
+        };
         Ok(Survivors { cluster, shards, replicas, history })
     }
 }
@@ -149,10 +154,12 @@ impl Shard {
 }
 
 /// Rejects a shard whose node directory a later version has closed to this one.
-fn check_format(shard: &Path) -> Result<(), RecoverError> {
+fn check_format(shard: &Path) -> Result<(), CommandError> {
     let store = std::fs::read_to_string(shard.with_file_name("store.toml")).unwrap_or_default();
     match store.parse::<toml::Table>() {
-        Ok(store) if store.contains_key("format") => Err(RecoverError::LaterVersion(shard.to_owned())),
+        Ok(store) if store.contains_key("format") => {
+            Err(failure!("{} was written by a later version of Evenkeel; use that version", shard.display()))
+        }
         _ => Ok(()),
     }
 }

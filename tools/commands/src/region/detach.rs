@@ -1,6 +1,7 @@
 //! `evenkeel region detach`: turns removed replicas into ordinary tables.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, print, print_json};
 use clap::Args;
 use evenkeel_client::global_tables::{GlobalTableRow, ReplicaChange};
@@ -11,7 +12,6 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Arguments of `evenkeel region detach`.
 #[derive(Args)]
 pub struct DetachArguments {
     /// Tables that `evenkeel region status` reports as no longer replicated.
@@ -21,8 +21,7 @@ pub struct DetachArguments {
     cluster: ClusterArguments,
 }
 
-/// Runs the command.
-pub fn run(arguments: &DetachArguments) -> Result<(), ClusterError> {
+pub fn run(arguments: &DetachArguments) -> Result<(), CommandError> {
     arguments.cluster.ask(async |client| {
         let mut rows = Vec::new();
         for name in &arguments.tables {

@@ -3,7 +3,8 @@
 mod file;
 mod gateways;
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, eprint, print, print_json};
 use crate::security::require_upgraded;
 use clap::{ArgGroup, Args};
@@ -13,7 +14,6 @@ use gateways::GatewayArguments;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Arguments of `evenkeel region pair`.
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("step").args(["file", "export"]).required(true).multiple(true))]
 pub struct PairArguments {
@@ -53,12 +53,12 @@ fn table_pattern(text: &str) -> Result<String, &'static str> {
         .ok_or("expected a table name, a prefix followed by *, or * for all tables")
 }
 
-fn invalid(message: impl Into<String>) -> ClusterError {
+fn invalid(message: impl Into<String>) -> CommandError {
     Error::Invalid { message: message.into() }.into()
 }
 
 /// Runs the command. Nothing changes unless all arguments are valid.
-pub fn run(arguments: &PairArguments) -> Result<(), ClusterError> {
+pub fn run(arguments: &PairArguments) -> Result<(), CommandError> {
     let peer = arguments.file.as_deref().map(file::read).transpose().map_err(invalid)?;
     arguments.cluster.ask(async |client| {
         require_upgraded(client).await.map_err(|error| match error {
@@ -86,7 +86,7 @@ pub fn run(arguments: &PairArguments) -> Result<(), ClusterError> {
 }
 
 impl PairArguments {
-    async fn local_region(&self, client: &Client, pairings: &Pairings) -> Result<LocalRegion, ClusterError> {
+    async fn local_region(&self, client: &Client, pairings: &Pairings) -> Result<LocalRegion, CommandError> {
         let name = self.name.as_deref().or(pairings.name()).ok_or_else(|| {
             invalid("this cluster has no region name yet; run `evenkeel region pair --name NAME --export FILE` first")
         })?;
@@ -107,7 +107,7 @@ impl PairArguments {
     }
 
     /// This region as other regions see it.
-    fn describe(&self, own: &LocalRegion) -> Result<PeerRegion, ClusterError> {
+    fn describe(&self, own: &LocalRegion) -> Result<PeerRegion, CommandError> {
         let path = self.cluster.file();
         let cluster = self.cluster.id()?.ok_or_else(|| {
             invalid(format!("{} has no `cluster` key; set it to the nodes' cluster.id", path.display()))
@@ -123,7 +123,7 @@ impl PairArguments {
         mut peer: PeerRegion,
         own: &PeerRegion,
         pairings: &Pairings,
-    ) -> Result<PeerRegion, ClusterError> {
+    ) -> Result<PeerRegion, CommandError> {
         let (name, keys) = (&peer.name, file::fingerprints(&peer));
         if peer.cluster == own.cluster || *name == own.name {
             return Err(invalid(format!(
@@ -160,7 +160,7 @@ impl PairArguments {
         own: &PeerRegion,
         peer: Option<&PeerRegion>,
         link_error: Option<&str>,
-    ) -> Result<(), ClusterError> {
+    ) -> Result<(), CommandError> {
         if self.cluster.output == Output::Json {
             let peer = peer.map(|peer| {
                 json!({

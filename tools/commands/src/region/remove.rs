@@ -1,7 +1,8 @@
 //! `evenkeel region remove`: removes a lost region's replicas without its consent.
 
-use super::{CommandError, global_tables};
+use super::global_tables;
 use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_client::Client;
@@ -14,7 +15,6 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Arguments of `evenkeel region remove`.
 #[derive(Args)]
 pub struct RemoveArguments {
     /// The region to remove.
@@ -41,14 +41,8 @@ pub struct RemoveArguments {
     cluster: ClusterArguments,
 }
 
-/// Runs the command.
 pub fn run(arguments: &RemoveArguments) -> Result<(), CommandError> {
-    let mut result = Ok(());
-    arguments.cluster.ask(async |client| {
-        result = arguments.remove(client).await;
-        Ok(())
-    })?;
-    result
+    arguments.cluster.ask(async |client| arguments.remove(client).await)
 }
 
 impl RemoveArguments {

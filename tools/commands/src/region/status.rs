@@ -1,6 +1,7 @@
 //! `evenkeel region status`, and the lines about global tables in `evenkeel status`.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, columns, print, print_json, size, span, warning_lines};
 use clap::Args;
 use evenkeel_client::Client;
@@ -15,7 +16,6 @@ use tokio::task::JoinSet;
 /// The round-trip time to a region, or why it is unreachable.
 type Probe = Result<Duration, String>;
 
-/// Arguments of `evenkeel region status`.
 #[derive(Args)]
 pub struct StatusArguments {
     /// Tables to show. Default: all global tables.
@@ -25,8 +25,7 @@ pub struct StatusArguments {
     cluster: ClusterArguments,
 }
 
-/// Runs the command.
-pub fn run(arguments: &StatusArguments) -> Result<(), ClusterError> {
+pub fn run(arguments: &StatusArguments) -> Result<(), CommandError> {
     arguments.cluster.ask(async |client| {
         let pairings = client.pairings().await?;
         let (peers, retired) = tokio::join!(probe(client, &pairings), retired_authorities(client, &pairings));

@@ -1,6 +1,7 @@
 //! `evenkeel region stretch`: declares that a cluster's zones are regions.
 
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::CommandError;
 use crate::output::{Output, print, print_json};
 use clap::Args;
 use evenkeel_client::{Client, Error};
@@ -10,7 +11,6 @@ use evenkeel_model::catalogue::stretched::{REGION_COUNT, STRETCHED_SETTING};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Arguments of `evenkeel region stretch`.
 #[derive(Args)]
 pub struct StretchArguments {
     /// Withdraw the declaration. No data moves.
@@ -20,8 +20,7 @@ pub struct StretchArguments {
     cluster: ClusterArguments,
 }
 
-/// Runs the command.
-pub fn run(arguments: &StretchArguments) -> Result<(), ClusterError> {
+pub fn run(arguments: &StretchArguments) -> Result<(), CommandError> {
     arguments.cluster.ask(async |client| {
         let regions = if arguments.off { Vec::new() } else { zones(client).await? };
         if client.stretched_regions().await? != regions {

@@ -1,8 +1,9 @@
 //! `evenkeel region verify`: compares global tables between regions on demand, and repairs them.
 
-use super::{CommandError, global_tables};
+use super::global_tables;
 use crate::cluster::ClusterArguments;
 use crate::data::display;
+use crate::error::CommandError;
 use crate::output::{Output, print, print_json};
 use clap::Args;
 use evenkeel_client::{Client, KeyDifference, RegionComparison, VerifyOptions};
@@ -12,7 +13,6 @@ use evenkeel_model::text::{date, duration};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Arguments of `evenkeel region verify`.
 #[derive(Args)]
 pub struct VerifyArguments {
     /// Tables to verify. Default: all global tables.
@@ -28,14 +28,8 @@ pub struct VerifyArguments {
     cluster: ClusterArguments,
 }
 
-/// Runs the command.
 pub fn run(arguments: &VerifyArguments) -> Result<(), CommandError> {
-    let mut result = Ok(());
-    arguments.cluster.ask(async |client| {
-        result = arguments.verify(client).await;
-        Ok(())
-    })?;
-    result
+    arguments.cluster.ask(async |client| arguments.verify(client).await)
 }
 
 impl VerifyArguments {

@@ -2,15 +2,15 @@
 
 use super::point::check_resolved;
 use super::target::TargetArguments;
-use super::{RestoreError, order, print_restored, until_active};
+use super::{NotRestored, order, print_restored, until_active};
 use crate::archive::{LocationArguments, StoredBackup, exact_moment, parse_moment};
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, failure};
 use clap::Args;
 use evenkeel_client::{Client, index_tables};
 use evenkeel_model::Timestamp;
 use evenkeel_model::catalogue::TableRow;
 
-/// Arguments of `evenkeel restore backup`.
 #[derive(Args, Clone, Debug)]
 pub struct BackupRestore {
     /// The backup's id, ARN or name; see `evenkeel archive backups`.
@@ -29,14 +29,14 @@ pub struct BackupRestore {
 }
 
 impl BackupRestore {
-    pub(super) async fn run(&self, client: &Client) -> Result<(), RestoreError> {
+    pub(super) async fn run(&self, client: &Client) -> Result<(), CommandError> {
         let (archive, clusters) = self.place.open_all().await?;
         let StoredBackup { mut backup, table, cluster } =
             self.select(StoredBackup::read_all(&archive, &clusters).await?)?;
         let time = self.at.unwrap_or(backup.time);
         if time > backup.time {
             let reason = format!("--at is later than the backup, {}", exact_moment(backup.time));
-            return Err(RestoreError::Failed { table: self.table.clone(), reason });
+            return Err(NotRestored { table: self.table.clone(), reason }.into());
         }
         backup.parts.iter_mut().for_each(|part| part.source.time = time);
         check_resolved(&archive, &backup.parts, time).await?;
@@ -48,13 +48,19 @@ impl BackupRestore {
         print_restored((&table.name, &self.table), time, self.cluster.output)
     }
 
-    fn select(&self, mut backups: Vec<StoredBackup>) -> Result<StoredBackup, RestoreError> {
+    fn select(&self, mut backups: Vec<StoredBackup>) -> Result<StoredBackup, CommandError> {
         let id = self.backup.rsplit('/').next().and_then(|id| id.parse().ok());
         backups.retain(|found| Some(found.backup.id) == id || found.backup.name == self.backup);
         if backups.len() > 1 {
             let ids: Vec<String> = backups.iter().map(|found| found.backup.id.to_string()).collect();
-            return Err(RestoreError::AmbiguousBackup { name: self.backup.clone(), ids: ids.join(", ") });
+            return Err(failure!(
+                "several backups are named {}; give one of their ids: {}",
+                self.backup,
+                ids.join(", ")
+            ));
         }
-        backups.pop().ok_or_else(|| RestoreError::NoBackup(self.backup.clone()))
+        backups.pop().ok_or_else(|| {
+            failure!("the store has no backup {}; `evenkeel archive backups` lists them", self.backup)
+        })
     }
 }

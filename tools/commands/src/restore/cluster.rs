@@ -8,11 +8,10 @@ use super::point::{RestorePoint, check_resolved, complete_until, gap_at, source_
 use super::policies::{restore_cluster_settings, restore_table_policies};
 use super::target::{Target, TargetArguments};
 use super::users::{UserArguments, restore_user};
-use super::{NS_PER_MS, RestoreError, definition, kept_features, order, until_active};
-use crate::archive::{
-    Archive, ArchiveError, Catalogue, LocationArguments, exact_moment, parse_moment, shown_moment,
-};
+use super::{NS_PER_MS, NotRestored, definition, kept_features, order, until_active};
+use crate::archive::{Archive, Catalogue, LocationArguments, exact_moment, parse_moment, shown_moment};
 use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, Context, failure};
 use crate::output::{Output, eprint, print, print_json};
 use clap::Args;
 use evenkeel_archive::names::Folder;
@@ -27,7 +26,6 @@ use evenkeel_model::{Generation, Part, PartitionId, Source, TableId, Timestamp};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Arguments of `evenkeel restore cluster`.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterRestore {
     /// The time, as in 2026-08-01T12:00:00Z. Default: the latest time that is complete for all tables.
@@ -130,7 +128,7 @@ impl Snapshot {
 
 impl ClusterRestore {
     /// Chooses the time and the catalogue.
-    async fn snapshot(&self, archive: &Archive) -> Result<Snapshot, RestoreError> {
+    async fn snapshot(&self, archive: &Archive) -> Result<Snapshot, CommandError> {
         let until = as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, self.at).await?;
         let mut catalogue = read_catalogue(archive, until).await?;
         let unchecked = |catalogue, cause: &str| {
@@ -148,12 +146,18 @@ impl ClusterRestore {
         if self.salvage {
             return unchecked(catalogue, "--salvage includes the inconsistent tail of the archive");
         }
-        let cut = Cut::find(archive).await.map_err(RestoreError::NoRestorePoint)?;
+        let cut = Cut::find(archive).await.map_err(|error| {
+            failure!("cannot determine the latest complete time: {error}; --salvage restores without it")
+        })?;
         let Some(Cut { catalogue: newest, point, watermarks }) = cut else {
             return unchecked(catalogue, "the archive has no watermarks");
         };
         if self.at.is_some_and(|at| at > point.time) {
-            return Err(RestoreError::TooLate(point.time));
+            return Err(failure!(
+                "the archive is complete for all tables only up to {}; restore to that time by omitting \
+                 --at, or give --salvage to include newer writes, with parts of transactions",
+                exact_moment(point.time)
+            ));
         }
         for table in &point.uncovered {
             eprint(format_args!(
@@ -194,7 +198,7 @@ impl ClusterRestore {
     }
 
     /// With `--at`, only tables go back in time. What was retired since stays retired.
-    async fn update_access(&self, archive: &Archive, snapshot: &mut Snapshot) -> Result<(), RestoreError> {
+    async fn update_access(&self, archive: &Archive, snapshot: &mut Snapshot) -> Result<(), CommandError> {
         if self.at.is_none() {
             return Ok(());
         }
@@ -211,7 +215,7 @@ impl ClusterRestore {
         Ok(())
     }
 
-    pub(super) async fn run(&self, client: &Client) -> Result<(), RestoreError> {
+    pub(super) async fn run(&self, client: &Client) -> Result<(), CommandError> {
         let archive = self.place.open_other(self.cluster.id()?).await?;
         let mut snapshot = self.snapshot(&archive).await?;
         self.update_access(&archive, &mut snapshot).await?;
@@ -219,7 +223,7 @@ impl ClusterRestore {
         if let Some(name) = &self.table
             && !catalogue.tables.iter().any(|table| table.name == *name)
         {
-            return Err(ArchiveError::NoTable(name.clone()).into());
+            return Err(failure!("the archive has no table {name}"));
         }
         let users = match self.table {
             Some(_) => Vec::new(),
@@ -262,9 +266,10 @@ impl ClusterRestore {
             match self.restore(client, (&archive, &target), &snapshot, table, *is_begun).await {
                 Ok(()) => eprint(format_args!("table {} is restored", table.name)),
                 Err(error) => {
-                    match error {
-                        RestoreError::Failed { .. } => eprint(error),
-                        _ => eprint(format_args!("table {}: {error}", table.name)),
+                    if error.is::<NotRestored>() {
+                        eprint(error);
+                    } else {
+                        eprint(format_args!("table {}: {error}", table.name));
                     }
                     failed.push(&table.name);
                 }
@@ -287,7 +292,13 @@ impl ClusterRestore {
                 )?;
             }
         }
-        if failed.is_empty() { Ok(()) } else { Err(RestoreError::Unfinished(failed.len())) }
+        if !failed.is_empty() {
+            return Err(failure!(
+                "{} tables were not fully restored; fix the errors above and run the command again",
+                failed.len()
+            ));
+        }
+        Ok(())
     }
 
     /// The tables to create, and those that an earlier run left unfinished. Indexes are restored with their tables.
@@ -297,7 +308,7 @@ impl ClusterRestore {
         archive: &Archive,
         snapshot: &'a Snapshot,
         existing: &BTreeMap<String, TableRow>,
-    ) -> Result<Vec<PendingTable<'a>>, RestoreError> {
+    ) -> Result<Vec<PendingTable<'a>>, CommandError> {
         let is_wanted = |table: &&TableRow| {
             let is_named = self.table.as_ref().is_none_or(|name| *name == table.name);
             is_named && table.status != TableStatus::Deleting && !is_hidden(&table.name)
@@ -337,7 +348,7 @@ impl ClusterRestore {
         snapshot: &Snapshot,
         table: &TableRow,
         is_begun: bool,
-    ) -> Result<(), RestoreError> {
+    ) -> Result<(), CommandError> {
         let parts = if is_begun { Vec::new() } else { self.start(client, stores, snapshot, table).await? };
         restore_table_policies(client, &snapshot.catalogue, table).await?;
         // Enable features that act on items only after all items are restored.
@@ -352,7 +363,7 @@ impl ClusterRestore {
             Ok(Some(rest)) => rest.apply(client, &table.name).await,
             rest => rest.map(drop),
         };
-        given.map_err(RestoreError::Features)?;
+        given.context("its items are restored, but not its stream, TTL or point-in-time recovery")?;
         // Now its stream exists too.
         Ok(restore_table_policies(client, &snapshot.catalogue, table).await?)
     }
@@ -364,9 +375,9 @@ impl ClusterRestore {
         (archive, target): (&Archive, &Target<'_>),
         snapshot: &Snapshot,
         table: &TableRow,
-    ) -> Result<Vec<Part>, RestoreError> {
+    ) -> Result<Vec<Part>, CommandError> {
         let Snapshot { catalogue, time, point, deleted, .. } = snapshot;
-        let failed = |reason: String| RestoreError::Failed { table: table.name.clone(), reason };
+        let failed = |reason: String| CommandError::from(NotRestored { table: table.name.clone(), reason });
         if let Some(at) = time.filter(|at| {
             point.as_ref().is_some_and(|point| *at != point.time || point.unsettled.contains(&table.id))
         }) && let Some(gap) = gap_at(archive, table.id, at).await?
@@ -462,7 +473,7 @@ async fn is_unfinished_copy(
     snapshot: &Snapshot,
     table: &TableRow,
     at: Option<Timestamp>,
-) -> Result<bool, ArchiveError> {
+) -> Result<bool, CommandError> {
     if table.settings.restored.is_none() {
         return Ok(false);
     }

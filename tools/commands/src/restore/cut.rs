@@ -6,7 +6,8 @@
 
 use super::NS_PER_MS;
 use super::point::RestorePoint;
-use crate::archive::{Archive, ArchiveError, Catalogue, exact_moment};
+use crate::archive::{Archive, Catalogue, exact_moment};
+use crate::error::CommandError;
 use evenkeel_archive::names::{Folder, parent_in};
 use evenkeel_archive::{MissingData, RebuildError, RebuildLimit, RebuildRequest, Watermarks, plan};
 use evenkeel_host::Objects;
@@ -27,7 +28,7 @@ pub struct Cut {
 
 impl Cut {
     /// Finds it, unless the archive has no watermarks.
-    pub async fn find(archive: &Archive) -> Result<Option<Cut>, ArchiveError> {
+    pub async fn find(archive: &Archive) -> Result<Option<Cut>, CommandError> {
         let Some(watermarks) = Watermarks::read(&archive.store, archive.cluster).await? else {
             return Ok(None);
         };
@@ -48,7 +49,7 @@ pub async fn tables_as_of(
     archive: &Archive,
     newer: &mut Catalogue,
     time: Timestamp,
-) -> Result<Vec<String>, ArchiveError> {
+) -> Result<Vec<String>, CommandError> {
     match as_of(archive, TableId::CATALOGUE, PartitionId::CATALOGUE, Some(time)).await {
         Ok(RebuildLimit::End) => Ok(Vec::new()),
         Err(RebuildError::Missing(_)) => Ok(vec![format!(
@@ -114,7 +115,7 @@ fn replace_rows<T: Clone>(rows: &mut Vec<T>, others: &[T], matches: impl Fn(&T) 
 pub(super) async fn read_catalogue(
     archive: &Archive,
     until: RebuildLimit,
-) -> Result<Catalogue, ArchiveError> {
+) -> Result<Catalogue, CommandError> {
     let mut catalogue = Catalogue::read(archive, until).await?;
     for table in catalogue.tables.iter().filter(|table| !is_hidden(&table.name)) {
         let mut back_ns = 250 * NS_PER_MS;
@@ -125,7 +126,7 @@ pub(super) async fn read_catalogue(
                 match Catalogue::read(archive, RebuildLimit::Time(Timestamp(catalogue.time.0 - back_ns)))
                     .await
                 {
-                    Err(ArchiveError::Read(RebuildError::Missing(_))) => break,
+                    Err(error) if matches!(error.downcast_ref(), Some(RebuildError::Missing(_))) => break,
                     earlier => earlier?.partitions,
                 };
             rows.retain(|row| row.table == table.id);

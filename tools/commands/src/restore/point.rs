@@ -4,10 +4,11 @@
 //! transaction was prepared whose outcome is missing. Commit times are later than all prepare times, so the minimum over all
 //! partitions splits no transaction.
 
+use super::NS_PER_MS;
 use super::cluster::is_new;
 use super::cut::{as_of, has_nothing};
-use super::{NS_PER_MS, RestoreError};
-use crate::archive::{Archive, Catalogue};
+use crate::archive::{Archive, Catalogue, exact_moment};
+use crate::error::{CommandError, failure};
 use evenkeel_archive::gaps::{Gap, Span, gap_spans};
 use evenkeel_archive::limits::GETS_MAX;
 use evenkeel_archive::names::Folder;
@@ -269,7 +270,7 @@ async fn gaps_of(archive: &Archive, table: TableId) -> Result<Vec<Span>, Rebuild
 }
 
 /// Rejects a time at which a transaction was open whose outcome is not archived: the table or the cluster went first.
-pub async fn check_resolved(archive: &Archive, parts: &[Part], time: Timestamp) -> Result<(), RestoreError> {
+pub async fn check_resolved(archive: &Archive, parts: &[Part], time: Timestamp) -> Result<(), CommandError> {
     let Some(first) = parts.first() else { return Ok(()) };
     let watermarks = unless_damaged(Watermarks::read(&archive.store, first.source.cluster).await)?.flatten();
     let watermarks = &watermarks.unwrap_or(Watermarks { since: time, partitions: [].into() });
@@ -285,7 +286,13 @@ pub async fn check_resolved(archive: &Archive, parts: &[Part], time: Timestamp) 
     for resolved in at_most(GETS_MAX, scans).await {
         latest = latest.min(unless_damaged(resolved)?.flatten().unwrap_or(time));
     }
-    if latest < time { Err(RestoreError::Unresolved(latest)) } else { Ok(()) }
+    if latest < time {
+        return Err(failure!(
+            "the archive lacks the outcome of a transaction; the table is complete with --at {}",
+            exact_moment(latest)
+        ));
+    }
+    Ok(())
 }
 
 /// A partition's source; `None` if it was created too late to be archived.

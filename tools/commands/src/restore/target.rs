@@ -1,9 +1,10 @@
 //! The object store of the cluster that is restored into. Its nodes read from no other store.
 
-use super::{RETRY_TIMEOUT, RestoreError};
-use crate::archive::{Archive, ArchiveError, RetryingStore, StoredBackup, list_all, open_store, section_of};
+use super::RETRY_TIMEOUT;
+use crate::archive::{Archive, RetryingStore, StoredBackup, list_all, open_store, section_of};
 use crate::cluster::ClusterArguments;
 use crate::encryption::RootKeyOptions;
+use crate::error::{CommandError, failure};
 use crate::output::{eprint, size};
 use clap::Args;
 use evenkeel_archive::limits::GETS_MAX;
@@ -30,7 +31,6 @@ pub struct TargetArguments {
     target_config: Option<PathBuf>,
 }
 
-/// The target cluster's store.
 pub struct Target<'a> {
     source: &'a Archive,
     store: RetryingStore,
@@ -46,20 +46,20 @@ impl TargetArguments {
         client: &Client,
         cluster: &ClusterArguments,
         source: &'a Archive,
-    ) -> Result<Target<'a>, RestoreError> {
+    ) -> Result<Target<'a>, CommandError> {
         let of_dev = Some(cluster.file().with_file_name(DEV_NODE_FILE)).filter(|file| file.exists());
         let cluster = cluster.id()?;
         let (section, root_key) = match self.target_config.clone().or(of_dev) {
-            Some(file) => {
-                let root_key =
-                    || RootKeyOptions::default().or_config(Some(&file)).map_err(ArchiveError::from);
-                (section_of(&file)?, Some(root_key()?))
-            }
+            Some(file) => (section_of(&file)?, Some(RootKeyOptions::default().or_config(Some(&file))?)),
             None => (source.section.clone(), None),
         };
         let keyring = match (cluster, root_key) {
             (Some(cluster), Some(root_key)) => Keyring::new(cluster, root_key),
-            (None, Some(Some(_))) => return Err(RestoreError::NoClusterId),
+            (None, Some(Some(_))) => {
+                return Err(failure!(
+                    "the target cluster is encrypted; give its id as `cluster` in the client configuration"
+                ));
+            }
             _ => Keyring::existing(cluster.unwrap_or(source.cluster), source.root_key()),
         };
         let store = open_store(&section, keyring)?;
@@ -70,14 +70,18 @@ impl TargetArguments {
 }
 
 impl Target<'_> {
-    async fn start_archive(&self, client: &Client) -> Result<(), RestoreError> {
+    async fn start_archive(&self, client: &Client) -> Result<(), CommandError> {
         let is_off = |core: &CoreArchive| core.state.as_ref().is_ok_and(|state| !state.is_on);
         let began = Instant::now();
         while client.archive_states().await?.iter().any(is_off) {
             let cluster = self.cluster.filter(|_| began.elapsed() < RETRY_TIMEOUT);
-            self.store
-                .put(&names::switch(cluster.ok_or(RestoreError::ArchiveOff)?), Default::default())
-                .await?;
+            let cluster = cluster.ok_or_else(|| {
+                failure!(
+                    "the target cluster does not start its archive; give a configuration of its nodes as \
+                     --target-config, and its id as `cluster` in the client configuration"
+                )
+            })?;
+            self.store.put(&names::switch(cluster), Default::default()).await?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())

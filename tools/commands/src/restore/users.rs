@@ -1,10 +1,10 @@
 //! Copies the users of a lost cluster into a new one.
 
-use super::RestoreError;
 use super::policies::restore_user_policies;
 use crate::archive::Catalogue;
+use crate::error::{CommandError, failure};
 use crate::output::eprint;
-use crate::user::{UserError, is_key_of, read_key_file};
+use crate::user::{NoKeyFile, is_key_of, read_key_file, wrong_key_file};
 use clap::Args;
 use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
 use evenkeel_model::catalogue::UserRow;
@@ -29,7 +29,7 @@ impl UserArguments {
         client: &Client,
         client_file: &Path,
         catalogue: &Catalogue,
-    ) -> Result<Vec<UserRow>, RestoreError> {
+    ) -> Result<Vec<UserRow>, CommandError> {
         if self.without_users {
             return Ok(Vec::new());
         }
@@ -42,21 +42,25 @@ impl UserArguments {
         }
         match read_key_file(self.key_file.as_deref(), client_file) {
             Ok((file, key)) if !is_key_of(&key, &catalogue.users) => {
-                return Err(RestoreError::WrongKeyFile(file));
+                return Err(failure!(
+                    "key file {} is not the lost cluster's: its users' secrets were encrypted with another \
+                     key file; start the new cluster with the old users.key, or give --without-users",
+                    file.display()
+                ));
             }
-            Ok((file, key)) if !is_key_of(&key, &present) => return Err(UserError::WrongKeyFile(file).into()),
+            Ok((file, key)) if !is_key_of(&key, &present) => return Err(wrong_key_file(&file)),
             Ok(_) => {}
-            Err(error @ UserError::NoKeyFile(_)) => {
+            Err(error) if error.is::<NoKeyFile>() => {
                 eprint(format_args!("warning: secrets are not checked: {error}"))
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error),
         }
         Ok(due)
     }
 }
 
 /// Makes a user with its former access keys, the oldest first.
-pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> Result<(), RestoreError> {
+pub async fn restore_user(client: &Client, lost: &Catalogue, user: &UserRow) -> Result<(), CommandError> {
     let known = user.keys.iter().rev();
     let mut keys =
         known.map(|key| NewAccessKey { id: key.id.clone(), sealed_secret: key.sealed_secret.clone() });

@@ -1,6 +1,7 @@
 //! What a rollout needs from the platform that runs the servers.
 
 use super::steps::Package;
+use crate::error::CommandError;
 use evenkeel_machines::Machine;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -31,7 +32,7 @@ pub trait Driver {
     async fn addresses(&self, machine: &Machine) -> Vec<IpAddr>;
 
     /// Shell commands that roll these machines back.
-    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, super::RolloutError>;
+    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, CommandError>;
 }
 
 /// Polls until the check passes.

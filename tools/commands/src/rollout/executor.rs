@@ -1,10 +1,10 @@
 //! Rollout execution: waits and health checks around a [`Driver`].
 
 use super::driver::{Driver, POLL_INTERVAL, until};
-use super::error::RolloutError;
-use super::events;
 use super::health_check::{self, RouterCounts};
 use super::steps::{Package, Step, StepOutcome, Steps};
+use super::{events, refused};
+use crate::error::{CommandError, failure};
 use crate::output::announce;
 use evenkeel_canary::CanaryHandle;
 use evenkeel_client::Client;
@@ -26,7 +26,11 @@ const HEALTHY_POLLS: u32 = 3;
 const ONE_REPLICA: &str = "partitions have only one replica, so each restart causes downtime; add nodes in other zones, or \
      install the package by hand";
 
-/// A rollout's context and state.
+/// The operator interrupted the rollout before this machine.
+#[derive(Debug, thiserror::Error)]
+#[error("stopped; to resume, run the same command with --from {0}")]
+pub struct Stopped(pub String);
+
 pub struct Executor<D> {
     driver: D,
     max_wait: Duration,
@@ -41,7 +45,6 @@ pub struct Executor<D> {
 }
 
 impl<D: Driver> Executor<D> {
-    /// Creates the initial state.
     pub fn new(
         driver: D,
         max_wait: Duration,
@@ -63,17 +66,17 @@ impl<D: Driver> Executor<D> {
     ///
     /// # Errors
     /// If the rollout is rejected, interrupted or rolled back.
-    pub async fn execute(&mut self, steps: Steps, is_continued: bool) -> Result<(), RolloutError> {
-        self.preflight().await.map_err(RolloutError::Refused)?;
+    pub async fn execute(&mut self, steps: Steps, is_continued: bool) -> Result<(), CommandError> {
+        self.preflight().await.map_err(refused)?;
         let version = self.driver.version(Package::Next);
         let text = format!("rollout of {}", Path::new(&version).file_name().unwrap_or_default().display());
-        let event = events::begin(&self.client, &text, is_continued).await.map_err(RolloutError::Refused)?;
+        let event = events::begin(&self.client, &text, is_continued).await.map_err(refused)?;
         let done = self.run_steps(steps).await;
         events::end(&self.client, &event).await;
         done
     }
 
-    async fn run_steps(&mut self, mut steps: Steps) -> Result<(), RolloutError> {
+    async fn run_steps(&mut self, mut steps: Steps) -> Result<(), CommandError> {
         let mut done = Ok(());
         loop {
             let outcome = outcome(done, &self.interrupted);
@@ -94,22 +97,23 @@ impl<D: Driver> Executor<D> {
                     );
                     return Ok(());
                 }
-                Step::Stopped(from) => return Err(RolloutError::Stopped(from)),
+                Step::Stopped(from) => return Err(Stopped(from).into()),
                 Step::RolledBack(reason) => {
-                    return Err(RolloutError::RolledBack {
-                        reason,
-                        former: self.driver.version(Package::Former),
-                    });
+                    return Err(failure!(
+                        "{reason}\nall upgraded machines were rolled back to {}",
+                        self.driver.version(Package::Former)
+                    ));
                 }
                 Step::Stuck(reason, left) => {
                     let commands = self.driver.rollback_commands(&left)?.trim_end().to_owned();
-                    return Err(RolloutError::Stuck { reason, commands });
+                    return Err(failure!(
+                        "{reason}\nthe rollback is incomplete. Run these commands to finish it:\n{commands}"
+                    ));
                 }
             };
         }
     }
 
-    /// Runs the preflight checks.
     async fn preflight(&mut self) -> Result<(), String> {
         let state = self.health().await?.state;
         health_check::check_cluster(&state).map_err(|reason| format!("{reason}; see `evenkeel status`"))?;

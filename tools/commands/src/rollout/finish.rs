@@ -1,6 +1,7 @@
 //! `evenkeel rollout --finish`: switches all nodes to the latest WAL format, which rules out a rollback.
 
-use super::error::RolloutError;
+use super::refused;
+use crate::error::CommandError;
 use crate::output::announce;
 use crate::versions;
 use evenkeel_client::{Adoption, Client, ClientConfig, Error};
@@ -8,11 +9,10 @@ use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-/// Runs the command.
-pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), RolloutError> {
+pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), CommandError> {
     if !is_sure && io::stdin().is_terminal() {
         let reason = "no node can go back to an earlier version afterwards; if you mean it, add --yes";
-        return Err(RolloutError::Unfinished(reason.to_owned()));
+        return Err(reason.into());
     }
     let client = Client::connect(ClientConfig::from_file(cluster)?.for_operator()).await?;
     let done = finish(&client).await;
@@ -20,17 +20,17 @@ pub async fn run(cluster: &Path, is_sure: bool) -> Result<(), RolloutError> {
     done
 }
 
-async fn finish(client: &Client) -> Result<(), RolloutError> {
+async fn finish(client: &Client) -> Result<(), CommandError> {
     let nodes = client.node_versions().await?;
     versions::summary(&nodes).lines().for_each(announce);
     let programs = nodes.iter().filter_map(|node| Some(node.versions.as_ref().ok()?.program.as_str()));
-    check_one_release(programs).map_err(RolloutError::Refused)?;
+    check_one_release(programs).map_err(refused)?;
     let adoptions = client.adopt_formats().await.map_err(|error| match error {
-        Error::Invalid { message } => RolloutError::Refused(message),
+        Error::Invalid { message } => refused(message),
         error => error.into(),
     })?;
     match not_upgraded(&adoptions) {
-        Some(not_upgraded) => Err(RolloutError::Unfinished(not_upgraded)),
+        Some(not_upgraded) => Err(not_upgraded.into()),
         None => {
             announce(format_args!("all {} cores write the latest WAL format", adoptions.len()));
             Ok(())

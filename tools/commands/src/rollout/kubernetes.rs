@@ -9,9 +9,10 @@ mod objects;
 mod prune;
 
 use super::driver::{Driver, until};
-use super::error::RolloutError;
+use super::executor::Stopped;
 use super::steps::{Package, Steps};
-use super::{RolloutArguments, execute};
+use super::{RolloutArguments, execute, refused};
+use crate::error::{CommandError, failure};
 use crate::output::announce;
 use api::{Api, Kind};
 use evenkeel_client::{Client, ClientConfig};
@@ -28,20 +29,20 @@ pub async fn run(
     arguments: &RolloutArguments,
     selector: &str,
     token_file: &Path,
-) -> Result<(), RolloutError> {
-    let api = Api::in_cluster(selector).map_err(RolloutError::Refused)?;
-    if api.list(Kind::StatefulSet).await.map_err(RolloutError::Refused)?.is_empty() {
-        return Err(RolloutError::Refused(format!("no stateful set matches {selector}")));
+) -> Result<(), CommandError> {
+    let api = Api::in_cluster(selector).map_err(refused)?;
+    if api.list(Kind::StatefulSet).await.map_err(refused)?.is_empty() {
+        return Err(refused(format!("no stateful set matches {selector}")));
     }
     // First, because a full disk can fail the later steps.
-    expand::run(&api).await.map_err(RolloutError::Unfinished)?;
+    expand::run(&api).await?;
     let client =
         Client::connect(ClientConfig::from_file(&arguments.machines.cluster)?.for_operator()).await?;
     if arguments.prune {
-        prune::run(&api, &client).await.map_err(RolloutError::Unfinished)?;
+        prune::run(&api, &client).await?;
     }
     let plan = until(arguments.timeout, async || Plan::read(&api).await).await;
-    let plan = plan.map_err(RolloutError::Refused)?;
+    let plan = plan.map_err(refused)?;
     if plan.outdated.is_empty() {
         announce("all pods are up to date");
         client.close().await;
@@ -50,12 +51,11 @@ pub async fn run(
     let steps = Steps::new(&plan.outdated, None, usize::from(arguments.at_once), arguments.watch);
     let steps = steps.expect("no machine to resume at was given");
     let driver = Kubernetes { api, token_file: token_file.to_owned(), plan };
-    match execute(arguments, driver, steps, client, arguments.machines.endpoints.clone()).await {
-        Err(RolloutError::Stopped(pod)) => {
-            Err(RolloutError::Unfinished(format!("stopped before {pod}; run it again to resume")))
-        }
-        done => done,
-    }
+    let result = execute(arguments, driver, steps, client, arguments.machines.endpoints.clone()).await;
+    result.map_err(|error| match error.downcast_ref() {
+        Some(Stopped(pod)) => failure!("stopped before {pod}; run it again to resume"),
+        None => error,
+    })
 }
 
 /// The pods before the rollout.
@@ -187,7 +187,7 @@ impl Driver for Kubernetes {
         Vec::from_iter(address.map(|address| address.ip()))
     }
 
-    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, RolloutError> {
+    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, CommandError> {
         let namespace = &self.api.namespace;
         let mut lines = format!("helm rollback --namespace {namespace} --no-hooks RELEASE\n");
         lines += "# after each pod, wait until `evenkeel status --check` passes\n";

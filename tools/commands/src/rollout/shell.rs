@@ -1,9 +1,9 @@
 //! The driver for fixed servers: installs packages with the commands of `machines.toml`.
 
 use super::driver::{Driver, until};
-use super::error::RolloutError;
 use super::steps::Package;
 use super::{Packages, commands};
+use crate::error::CommandError;
 use evenkeel_machines::{Action, Fleet, FleetError, Machine};
 use std::net::IpAddr;
 use std::path::Path;
@@ -72,7 +72,7 @@ impl Driver for Shell {
         found.map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()
     }
 
-    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, RolloutError> {
+    fn rollback_commands(&self, machines: &[Machine]) -> Result<String, CommandError> {
         let of_one = |machine| commands::of_one(&self.fleet, machine, &self.packages, Package::Former);
         Ok(machines.iter().map(of_one).collect::<Result<String, FleetError>>()?)
     }

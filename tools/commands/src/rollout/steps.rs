@@ -10,16 +10,12 @@ pub const MACHINE_WATCH: Duration = Duration::from_secs(10);
 /// Which version a machine gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Package {
-    /// The new version.
     Next,
-    /// The previous version.
     Former,
 }
 
-/// A step's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepOutcome {
-    /// The step succeeded.
     Succeeded,
     /// The step failed, or applications would notice.
     Failed(String),
@@ -27,7 +23,6 @@ pub enum StepOutcome {
     Interrupted,
 }
 
-/// The next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Install a version on these machines of one zone, concurrently.
@@ -44,7 +39,6 @@ pub enum Step {
     Stuck(String, Vec<Machine>),
 }
 
-/// A rollout's progress.
 pub struct Steps {
     pending: VecDeque<Step>,
     /// Machines that are upgraded or being upgraded.

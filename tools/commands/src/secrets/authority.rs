@@ -4,7 +4,8 @@
 //! order. HTTPS certificates change only at `--finish`, because SDKs must trust the new CA first.
 
 use super::revocation::revoked;
-use super::{CA_REPLACEMENT, Delivery, SecretsError, file_error, with_client};
+use super::{CA_REPLACEMENT, Delivery, file_error, with_client};
+use crate::error::{CommandError, failure};
 use crate::output::{eprint, print};
 use crate::region::status::trusts_old_ca;
 use evenkeel_client::{Client, ClientFile};
@@ -31,14 +32,12 @@ pub(super) fn run(
     cluster: &Path,
     finish: bool,
     delivery: &Delivery,
-) -> Result<(), SecretsError> {
+) -> Result<(), CommandError> {
     let (bundles, own) = (Bundles::open(directory)?, ClientFile::read(cluster)?.tls);
     let (here, trusted) = (find(&directory.join("ca.pem"))?, find(&own.ca)?);
     if !here.iter().any(|(_, authority)| trusted.iter().any(|(_, trusted)| trusted == authority)) {
         let (directory, cluster) = (directory.display(), cluster.display());
-        return Err(SecretsError::Invalid(format!(
-            "{directory} does not hold the CA of {cluster}; check --dir"
-        )));
+        return Err(failure!("{directory} does not hold the CA of {cluster}; check --dir"));
     }
     let certificate = std::fs::read(&own.certificate).map_err(file_error(&own.certificate))?;
     if finish
@@ -56,7 +55,7 @@ pub(super) fn run(
 }
 
 impl Replacement<'_> {
-    async fn begin(mut self) -> Result<(), SecretsError> {
+    async fn begin(mut self) -> Result<(), CommandError> {
         let pairings = self.client.pairings().await?;
         self.bundles.begin_replacement()?;
         self.client.change_security(CA_REPLACEMENT, Some(Vec::new()), None).await?;
@@ -75,12 +74,10 @@ impl Replacement<'_> {
         Ok(())
     }
 
-    async fn finish(self) -> Result<(), SecretsError> {
+    async fn finish(self) -> Result<(), CommandError> {
         let (client, delivery) = (self.client, self.delivery);
         let Some((old, new)) = self.bundles.replacement() else {
-            return Err(SecretsError::Invalid(
-                "no replacement has begun; run the command without --finish".into(),
-            ));
+            return Err(failure!("no replacement has begun; run the command without --finish"));
         };
         // A node that misses a step would be cut off, or go on trusting the old CA.
         let members =
@@ -114,7 +111,7 @@ impl Replacement<'_> {
     }
 
     /// Reissues the old CA's certificates, except revoked ones, and prints their paths.
-    async fn reissue(&self, with_https: bool) -> Result<(), SecretsError> {
+    async fn reissue(&self, with_https: bool) -> Result<(), CommandError> {
         let revoked = revoked(self.client).await?;
         for (path, certificate) in self.bundles.signed_by_old()? {
             let is_revoked = revoked.contains_key(&Fingerprint::of(&certificate.public_key));
@@ -126,7 +123,7 @@ impl Replacement<'_> {
         Ok(())
     }
 
-    async fn install(&self, changed: &str) -> Result<(), SecretsError> {
+    async fn install(&self, changed: &str) -> Result<(), CommandError> {
         let instruction =
             format!("copy each machine's new {changed} from {} to it", self.directory.display());
         let files = |machine: &Machine| self.bundles.files_of(&machine.host);

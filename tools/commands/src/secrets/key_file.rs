@@ -1,6 +1,7 @@
 //! `evenkeel user rotate-key-file`. The file has two keys while the secrets are re-encrypted.
 
-use super::{Delivery, SecretsError};
+use super::Delivery;
+use crate::error::CommandError;
 use crate::output::eprint;
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, SealingKey};
@@ -17,7 +18,7 @@ pub async fn rotate_key_file(
     file: &Path,
     old: &SealingKey,
     delivery: &Delivery,
-) -> Result<Value, SecretsError> {
+) -> Result<Value, CommandError> {
     let fleet = delivery.prepare(client, true).await?;
     // The routers' file is about to be overwritten, and may hold the only copy of another key.
     for user in client.users().await? {
@@ -81,7 +82,7 @@ fn copies(file: &Path) -> Vec<PathBuf> {
 }
 
 /// Re-encrypts the secrets that `new` cannot decrypt, and returns their number.
-async fn reseal(client: &Client, old: &SealingKey, new: &SealingKey) -> Result<usize, SecretsError> {
+async fn reseal(client: &Client, old: &SealingKey, new: &SealingKey) -> Result<usize, CommandError> {
     let mut count = 0;
     for user in client.users().await? {
         for row in user.keys {

@@ -1,6 +1,7 @@
 //! `evenkeel certs revoke` and `certs revoked`. A revocation is a security row; its value lists the certificate's names.
 
-use super::{Delivery, POLL_INTERVAL, SecretsError, Target, file_error, names, with_client};
+use super::{Delivery, POLL_INTERVAL, Target, file_error, names, with_client};
+use crate::error::{CommandError, failure};
 use crate::output::{Output, columns, eprint, print, print_json, span};
 use clap::Args;
 use evenkeel_client::{Client, ClientFile, TlsFiles};
@@ -17,7 +18,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// Arguments of `evenkeel certs revoke`.
 #[derive(Args, Clone, Debug)]
 pub struct RevokeArguments {
     /// Certificate file, or the SHA-256 of its public key in hexadecimal.
@@ -32,7 +32,7 @@ pub struct RevokeArguments {
     delivery: Delivery,
 }
 
-pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), SecretsError> {
+pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), CommandError> {
     let RevokeArguments { certificate: file, replace, target, delivery } = arguments;
     let directory =
         file.ancestors().skip(1).take(2).find(|at| at.join("ca.key").exists()).unwrap_or(directory);
@@ -47,7 +47,7 @@ pub(super) fn run(arguments: &RevokeArguments, directory: &Path) -> Result<(), S
     let marker = file.with_extension("leaked");
     let is_resumed = marker.exists();
     if is_resumed {
-        let malformed = |reason| SecretsError::Invalid(format!("{}: {reason}", marker.display()));
+        let malformed = |reason| failure!("{}: {reason}", marker.display());
         key = String::from_utf8_lossy(&read(&marker)?).trim().parse().map_err(malformed)?;
         eprint(format_args!("resuming the revocation of the previous key of {}", file.display()));
     }
@@ -86,14 +86,14 @@ fn read(file: &Path) -> Result<Vec<u8>, BundleError> {
 }
 
 /// Reads a certificate, unless revoking it would protect nothing.
-fn read_revocable(file: &Path, own: &TlsFiles, delivery: &Delivery) -> Result<Certificate, SecretsError> {
+fn read_revocable(file: &Path, own: &TlsFiles, delivery: &Delivery) -> Result<Certificate, CommandError> {
     let (pem, path) = (read(file)?, file.display());
     let unusable = |source| BundleError::Unusable { path: file.to_owned(), source };
     let certificate = Certificate::read_all(&pem).map_err(unusable)?.swap_remove(0);
     if !has_role(&certificate) {
         let kind = if certificate.is_ca { "a CA" } else { "an HTTPS certificate" };
         let reason = format!("{path} is {kind}, which cannot be revoked; use `evenkeel certs replace-ca`");
-        return Err(SecretsError::Invalid(reason));
+        return Err(reason.into());
     }
     if matches!(check(&read(&own.ca)?, &pem, certificate.ends_s), Err(UnusableCertificate::UnknownCa)) {
         delivery.object(format!("{path} is not from this cluster's CA: check --cluster"))?;
@@ -106,7 +106,7 @@ async fn revoke(
     key: Fingerprint,
     subject: &str,
     delivery: &Delivery,
-) -> Result<(), SecretsError> {
+) -> Result<(), CommandError> {
     let (reports, earlier) = (client.loaded_credentials().await?, revoked(client).await?);
     let is_cut_off =
         |report: &Credentials| report.key.is_some_and(|used| used == key || earlier.contains_key(&used));
@@ -153,13 +153,13 @@ async fn confirm(client: &Client, key: Fingerprint, nodes: &[u32], delivery: &De
 }
 
 /// The catalogue's revocations.
-pub(super) async fn revoked(client: &Client) -> Result<BTreeMap<Fingerprint, SecurityRow>, SecretsError> {
+pub(super) async fn revoked(client: &Client) -> Result<BTreeMap<Fingerprint, SecurityRow>, CommandError> {
     let rows = client.security_rows().await?;
     let entry = |row: &SecurityRow| Some((row.name[REVOKED_PREFIX.len()..].parse().ok()?, row.clone()));
     Ok(rows.with_prefix(REVOKED_PREFIX).filter_map(entry).collect())
 }
 
-pub(super) async fn list(client: &Client, output: Output) -> Result<(), SecretsError> {
+pub(super) async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let line = |(key, row): (Fingerprint, SecurityRow)| {
         [key.to_string(), row.value.escape_ascii().to_string(), rfc3339(row.revision / 1000)]
     };

@@ -93,7 +93,6 @@ fn unreachable(cores: &[CoreArchive], cluster: &ClusterState) -> Vec<String> {
     reasons.into_iter().map(|(node, reason)| format!("  node {node}: {reason}")).collect()
 }
 
-/// The archive status as JSON.
 pub fn as_json(cores: &[CoreArchive]) -> Value {
     let core = |CoreArchive { core, state }: &CoreArchive| {
         let state = state.as_ref();

@@ -10,16 +10,13 @@ use evenkeel_model::NodeStatus;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// One reason.
 #[derive(Debug, Serialize)]
 pub struct Reason {
     /// A stable name for scripts, listed in `docs/health.md`.
     pub kind: &'static str,
-    /// The description.
     pub message: String,
 }
 
-/// The result of the check.
 pub fn as_json(reasons: &[Reason]) -> Value {
     json!({ "healthy": reasons.is_empty(), "reasons": reasons })
 }
@@ -47,7 +44,7 @@ pub fn reasons(report: &Report) -> Vec<Reason> {
             // A restore is planned work, and an empty node is not a member yet.
             Some(WaitCause::Restore | WaitCause::EmptyNode) => {}
             Some(WaitCause::LostQuorum) => add("quorum", line),
-            Some(WaitCause::Capacity) => add("capacity", line),
+            Some(WaitCause::Capacity | WaitCause::Placement) => add("capacity", line),
             _ => add("problem", line),
         }
     }
@@ -138,6 +135,7 @@ mod tests {
         assert_eq!([20, 60_000].map(prepared), ["", "problem"]);
         let waiting = |cause| kinds(|report| report.waits.push((Some(cause), String::new())));
         assert_eq!([WaitCause::Capacity, WaitCause::LostQuorum].map(waiting), ["capacity", "quorum"]);
+        assert_eq!(waiting(WaitCause::Placement), "capacity");
         assert_eq!([WaitCause::Restore, WaitCause::EmptyNode].map(waiting), [""; 2]);
         let server = MetadataServer { address: "m1:7100".to_owned(), place: None };
         let server = MetadataReport { server, state: Err("timeout".to_owned()) };

@@ -1,16 +1,18 @@
 //! `evenkeel status` without a quorum: which nodes respond, and what to do.
 
 use super::check::{self, Reason};
-use crate::cluster::{ClusterArguments, ClusterError};
+use crate::cluster::ClusterArguments;
+use crate::error::{CommandError, Context, SETUP};
 use crate::output::{Output, columns, print, print_json};
+use crate::signals::waiting_runtime;
 use evenkeel_client::ClientConfig;
 use evenkeel_client::health::{ProbedNode, probe};
 use evenkeel_console::outage::Outage;
 use serde_json::json;
 
 /// Contacts each node, and prints the result.
-pub fn report(cluster: &ClusterArguments, output: Output) -> Result<(), ClusterError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+pub fn report(cluster: &ClusterArguments, output: Output) -> Result<(), CommandError> {
+    let runtime = waiting_runtime().context(SETUP)?;
     let outage =
         Outage::new(runtime.block_on(probe(&ClientConfig::from_file(cluster.file())?.for_operator()))?);
     let check = check::as_json(&[Reason { kind: "unavailable", message: outage.summary.clone() }]);

@@ -1,6 +1,7 @@
 //! `evenkeel user apply`: makes a user match a declaration whose secrets are in files.
 
-use super::{UserError, parse, right};
+use super::{parse, right};
+use crate::error::{CommandError, failure};
 use clap::Args;
 use evenkeel_authentication::access_key::open_secret;
 use evenkeel_authentication::{AccessKey, SealingKey, hash_password};
@@ -8,7 +9,7 @@ use evenkeel_client::{Client, NewAccessKey, UserAction, UserSettings};
 use evenkeel_model::catalogue::AccessKeyRow;
 use evenkeel_process::config::read_secret;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Args, Clone, Debug)]
 pub struct Declaration {
@@ -31,19 +32,23 @@ pub struct Declaration {
     keep_previous: bool,
 }
 
-pub async fn run(client: &Client, sealing: &SealingKey, declared: &Declaration) -> Result<Value, UserError> {
-    let read = |file: &Path| read_secret(file).map_err(UserError::Declaration);
+pub async fn run(
+    client: &Client,
+    sealing: &SealingKey,
+    declared: &Declaration,
+) -> Result<Value, CommandError> {
     let (name, rights) = (&declared.name, parse(&declared.allow)?);
     let key = AccessKey {
-        id: read(&declared.access_key_id_file)?,
-        secret: read(&declared.secret_access_key_file)?.into(),
+        id: read_secret(&declared.access_key_id_file)?,
+        secret: read_secret(&declared.secret_access_key_file)?.into(),
     };
-    let pass = declared.password_file.as_deref().map(read).transpose()?.map(|text| hash_password(&text));
+    let pass =
+        declared.password_file.as_deref().map(read_secret).transpose()?.map(|text| hash_password(&text));
     super::permissions::warnings(&declared.allow).into_iter().for_each(crate::output::eprint);
     let users = client.users().await?;
     let owner = users.iter().find(|user| user.keys.iter().any(|row| row.id == key.id));
     if let Some(other) = owner.filter(|owner| owner.name != *name) {
-        return Err(UserError::Declaration(format!("access key {} belongs to user {}", key.id, other.name)));
+        return Err(failure!("access key {} belongs to user {}", key.id, other.name));
     }
     let applied = json!({ "UserName": name, "AccessKeyId": key.id, "Rights": rights.words() });
     let sealed = NewAccessKey { id: key.id.clone(), sealed_secret: key.seal(sealing, name) };

@@ -1,6 +1,6 @@
 //! Explains what a user's permissions allow.
 
-use super::UserError;
+use crate::error::{CommandError, failure};
 use evenkeel_client::Client;
 use evenkeel_model::catalogue::{Grant, Permission, Permissions, Transfer, user_security_name};
 use serde_json::{Value, json};
@@ -24,9 +24,9 @@ pub fn warnings(words: &[String]) -> Vec<String> {
 }
 
 /// The tables or objects that each permission of a user covers, as patterns.
-pub async fn effective(client: &Client, name: &str) -> Result<Value, UserError> {
+pub async fn effective(client: &Client, name: &str) -> Result<Value, CommandError> {
     let user = client.users().await?.into_iter().find(|user| user.name == name);
-    let rights = user.ok_or_else(|| UserError::NotFound(name.to_owned()))?.rights;
+    let rights = user.ok_or_else(|| failure!("user {name} does not exist"))?.rights;
     let (security, prefix) = (client.security_rows().await?, user_security_name(name, "policy/"));
     let policies: Vec<&str> = security.with_prefix(&prefix).map(|row| &row.name[prefix.len()..]).collect();
     Ok(json!({

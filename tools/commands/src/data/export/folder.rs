@@ -1,12 +1,12 @@
 //! Exports as DynamoDB writes them to S3, in a folder.
 
-use crate::data::DataError;
+use crate::data::display::decode;
+use crate::error::{CommandError, Context};
 use evenkeel_dynamodb::ArnKind;
 use evenkeel_dynamodb::reply::{table_arn, table_uuid};
 use evenkeel_dynamodb::request::ExportFormat;
 use evenkeel_model::JobId;
 use evenkeel_model::catalogue::TableRow;
-use evenkeel_model::compact::Item;
 use evenkeel_process::system::{now_ms, random};
 use evenkeel_transfer::export::{Export, ExportInfo, ExportLocation, File};
 use std::fs;
@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 /// A placeholder for ARNs; tables have no region.
 const REGION: &str = "us-east-1";
 
-/// An export that is being written.
 pub struct Folder {
     root: PathBuf,
     /// This export's directory.
@@ -30,7 +29,7 @@ impl Folder {
     ///
     /// # Errors
     /// The first file cannot be written.
-    pub fn begin(root: &Path, table: &TableRow) -> Result<Folder, DataError> {
+    pub fn begin(root: &Path, table: &TableRow) -> Result<Folder, CommandError> {
         let id = JobId { ms: now_ms(), random: random() as u32 };
         let place = ExportLocation { prefix: None, id, is_incremental: false };
         let summary = root.join(place.summary());
@@ -52,8 +51,8 @@ impl Folder {
     ///
     /// # Errors
     /// It is malformed, or a file cannot be written.
-    pub fn add(&mut self, item: &[u8]) -> Result<(), DataError> {
-        match self.export.add_item(&Item::read(item)?) {
+    pub fn add(&mut self, item: &[u8]) -> Result<(), CommandError> {
+        match self.export.add_item(&decode(item)?) {
             Some(full) => write(&self.root, &full),
             None => Ok(()),
         }
@@ -63,14 +62,14 @@ impl Folder {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn finish(self) -> Result<PathBuf, DataError> {
+    pub fn finish(self) -> Result<PathBuf, CommandError> {
         let info = ExportInfo { ended_ms: now_ms(), ..self.info };
         self.export.finish(&info).iter().try_for_each(|file| write(&self.root, file))?;
         Ok(self.place)
     }
 }
 
-fn write(root: &Path, file: &File) -> Result<(), DataError> {
+fn write(root: &Path, file: &File) -> Result<(), CommandError> {
     let path = root.join(&file.name);
     let write = || -> io::Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(root))?;
@@ -78,7 +77,7 @@ fn write(root: &Path, file: &File) -> Result<(), DataError> {
         written.write_all(&file.content)?;
         written.sync_all()
     };
-    write().map_err(|source| DataError::File { path: path.clone(), source })
+    write().context(path.display())
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@
 //! about each row instead.
 
 use super::{Bounds, Scanner, Subject, Window};
+use crate::error::CommandError;
 use crate::output::eprint;
-use crate::recover::error::RecoverError;
 use crate::recover::ranges::{Overlay, Source};
 use crate::recover::report::item_name;
 use evenkeel_model::hex::Hex;
@@ -80,12 +80,12 @@ impl<'a> Gaps<'a> {
     }
 
     /// Passes the missing rows that other sources have to `take`, and reports the rest as lost.
-    pub async fn fill<E: From<RecoverError>>(
+    pub async fn fill(
         mut self,
         subject: Subject<'_>,
         sources: &'a [Source],
-        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let replica = self.best.replica.as_ref().expect("only replicas have pages");
         let (shard, id) = (&self.scanner.shards[replica.shard], replica.row.id);
         let flushed = shard.files.flushed_position(id).unwrap_or(replica.log.applied);
@@ -98,7 +98,7 @@ impl<'a> Gaps<'a> {
             }
         }
         for source in &older {
-            let mut skip = async |_: &[u8], _: &[u8], _: KeyState| Ok::<_, RecoverError>(());
+            let mut skip = async |_: &[u8], _: &[u8], _: KeyState| Ok::<_, CommandError>(());
             if !self.is_filled() && self.read(source, &mut skip).await?.0 == self.hash {
                 // If a page fails only now, the hash shows it.
                 let (hash, _) = self.read(source, &mut taking_missing(take)).await?;
@@ -120,13 +120,13 @@ impl<'a> Gaps<'a> {
     }
 
     /// Reports the pages, and names each missing item that a damaged source or an older one knows of.
-    async fn report<E: From<RecoverError>>(
+    async fn report(
         &mut self,
         subject: Subject<'_>,
         place: &str,
         older: Option<&Source>,
-        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+        take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
         let scanner = self.scanner;
         // Without its catalogue row a whole table is lost, and a ledger's older rows remain true.
         let takes_older = older.is_some()
@@ -176,11 +176,11 @@ impl<'a> Gaps<'a> {
 
     /// Visits a source's rows whose keys are not known. Returns the sum of their hashes, and the parts of the gaps in which
     /// this source is damaged too.
-    async fn read<E: From<RecoverError>>(
+    async fn read(
         &mut self,
         source: &Source,
-        visit: &mut impl AsyncFnMut(&[u8], &[u8], KeyState) -> Result<(), E>,
-    ) -> Result<(u128, Ranges), E> {
+        visit: &mut impl AsyncFnMut(&[u8], &[u8], KeyState) -> Result<(), CommandError>,
+    ) -> Result<(u128, Ranges), CommandError> {
         let (scanner, ranges) = (self.scanner, self.ranges.0.clone());
         let (mut hash, mut damaged) = (0u128, Ranges::default());
         let mut take = async |key: &[u8], image: &[u8]| match self.state(key).await {
@@ -248,9 +248,9 @@ async fn state_in(
 }
 
 /// A visitor that passes on the rows which no newer write replaces.
-fn taking_missing<E>(
-    take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), E>,
-) -> impl AsyncFnMut(&[u8], &[u8], KeyState) -> Result<(), E> {
+fn taking_missing(
+    take: &mut impl AsyncFnMut(&[u8], &[u8]) -> Result<(), CommandError>,
+) -> impl AsyncFnMut(&[u8], &[u8], KeyState) -> Result<(), CommandError> {
     async move |key: &[u8], image: &[u8], state: KeyState| match state {
         KeyState::Overwritten => Ok(()),
         _ => take(key, image).await,

@@ -156,7 +156,11 @@ impl Table {
     fn is_complete(&self, survivors: &[&TempDir]) -> bool {
         match scan(survivors, false, false) {
             Ok((items, _)) => assert!(items == self.current),
-            Err(RecoverError::Loss(loss)) if loss.contains("is unreadable") => return false,
+            Err(error)
+                if ["is unreadable", "--accept-loss"].iter().all(|part| error.to_string().contains(part)) =>
+            {
+                return false;
+            }
             Err(error) => panic!("{error}"),
         }
         true
@@ -168,7 +172,7 @@ fn scan(
     survivors: &[&TempDir],
     accepts_loss: bool,
     salvages: bool,
-) -> Result<(Items, BTreeSet<u64>), RecoverError> {
+) -> Result<(Items, BTreeSet<u64>), CommandError> {
     block_on(Box::pin(async {
         let (mut shards, mut replicas) = (Vec::new(), Vec::new());
         for directory in survivors {
@@ -186,7 +190,7 @@ fn scan(
         let (scanner, mut items) = (Scanner::new(shards, None, accepts_loss, salvages), Items::new());
         let add = async |key: &[u8], image: &[u8]| {
             assert_eq!(items.insert(key.to_vec(), image.to_vec()), None);
-            Ok::<_, RecoverError>(())
+            Ok::<_, CommandError>(())
         };
         scanner.items(Subject::Table("t"), &choose(&replicas, &[], &[])[0], add).await?;
         let mut result = json!({});

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
 
-/// Bytes per line of PEM.
 const PEM_LINE_BYTES: usize = 48;
 
 #[derive(Serialize, Deserialize)]
@@ -46,7 +45,6 @@ fn parse(text: &str) -> Result<PeerRegion, String> {
     Ok(PeerRegion::new(file.region, cluster, ca, file.gateways, Vec::new()))
 }
 
-/// Writes a region's file.
 pub fn write(path: &Path, region: &PeerRegion) -> Result<(), String> {
     let PeerRegion { name, cluster, gateways, ca, .. } = region.clone();
     let file = PairingFile { region: name, cluster: cluster.to_string(), gateways, ca };

@@ -11,7 +11,6 @@ const GATEWAYS_DEFAULT: usize = 3;
 /// A gateway's default port is this far below its node's first port, so that the node can add shards.
 const PORT_DISTANCE: u16 = 100;
 
-/// The flags that choose gateways.
 #[derive(Args, Clone, Debug)]
 pub struct GatewayArguments {
     /// Id of a gateway node, and the address at which other regions reach it if that is not its own. Repeat it for each
@@ -47,7 +46,7 @@ pub fn check_address(address: &str) -> Result<u16, String> {
 }
 
 impl GatewayArguments {
-    /// The gateways after this command. Each is its node's last shard, because the first one has other duties.
+    /// The gateways after this command. Each is its node's last shard, because the first one has other work.
     pub fn choose(&self, cluster: &ClusterState, current: &[Gateway]) -> Result<Vec<Gateway>, String> {
         let nodes =
             || cluster.nodes.iter().filter(|node| node.life != NodeStatus::Gone).map(|node| &node.address);

@@ -16,7 +16,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// A resource type.
 #[derive(Clone, Copy)]
 pub enum Kind {
     Pod,
