@@ -12,6 +12,8 @@
 //! The messages of [`UpdateError`] are DynamoDB's. This crate knows neither the expression language nor where items are
 //! stored.
 
+#![warn(missing_docs)]
+
 mod apply;
 mod codec;
 mod condition;

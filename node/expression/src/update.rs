@@ -90,7 +90,6 @@ impl ArchivedAction {
 }
 
 impl ArchivedUpdate {
-    /// Whether it can be run.
     pub(crate) fn is_valid(&self) -> bool {
         let mut taken = vec![false; self.operands.len()];
         // Claims an unused operand before `end`.

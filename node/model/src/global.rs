@@ -64,9 +64,7 @@ pub struct ReplicationConfig {
 /// A replica in another region.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id.
     pub replica: ReplicaId,
-    /// Its region.
     pub region: String,
     /// Raised to drop the backlog for this peer and resync it.
     pub round: u64,

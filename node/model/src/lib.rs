@@ -6,8 +6,11 @@
 //!
 //! This crate knows nothing of files, replication, sockets or JSON.
 
+#![warn(missing_docs)]
+
 pub mod catalogue;
 pub mod changes;
+#[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod compact;
 mod from_archived;
 #[doc(hidden)]
@@ -18,12 +21,14 @@ pub mod index;
 pub mod item;
 pub mod key;
 pub mod limits;
+#[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod log;
 pub mod number;
 pub mod place;
 #[doc(hidden)]
 pub mod redact;
 pub mod system_rows;
+#[allow(missing_docs, reason = "the client does not re-export it")]
 pub mod text;
 pub mod time;
 pub mod units;

@@ -15,14 +15,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 /// A change of one item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// The item is now `image`.
     Put {
         /// The encoded key.
         key: Rc<[u8]>,
         /// The stored item.
         image: Rc<[u8]>,
     },
-    /// The item is gone.
     Delete {
         /// The encoded key.
         key: Rc<[u8]>,
@@ -33,7 +31,6 @@ pub enum Operation {
 /// the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The slot.
     pub slot: Slot,
     /// The entry's checksum; 0 at the beginning.
     pub checksum: u128,

@@ -307,7 +307,6 @@ impl From<u64> for Number {
 impl FromStr for Number {
     type Err = NumberError;
 
-    /// As [`Number::parse`].
     fn from_str(text: &str) -> Result<Number, NumberError> {
         Number::parse(text)
     }

@@ -21,6 +21,12 @@ use crate::limits::{
 use crate::number::Number;
 use std::collections::BTreeSet;
 
+/// The components of a packed vector, as in rows and search requests. A trailing partial component is ignored.
+#[inline]
+pub fn unpack(packed: &[u8]) -> impl Iterator<Item = f32> {
+    packed.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes))
+}
+
 /// How a vector index scores a vector against the search vector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -158,6 +164,11 @@ impl VectorIndex {
             .try_for_each(|key| self.check_scalar(key, new))
     }
 
+    /// Whether [`Self::row_key`] finds a key, without building it.
+    pub fn has_key_for(&self, item: &Item<'_>) -> bool {
+        has_row_key(&self.name, &self.attribute, self.hash.as_ref(), item)
+    }
+
     /// The key that an item's row has if it exists. The vector need only be present; see [`Self::with_placeholder`].
     pub fn row_key(&self, table_key: &[u8], item: &Item<'_>) -> Option<Vec<u8>> {
         item.get(&self.attribute)?;
@@ -195,7 +206,7 @@ impl VectorIndex {
         let Decoded::B(packed) = value.decode() else {
             return self.components(value, |component| vector.push(component)).is_ok();
         };
-        vector.extend(packed.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)));
+        vector.extend(unpack(packed));
         vector.len() == self.dimensions
     }
 
@@ -336,4 +347,16 @@ pub fn to_f32(number: &Number) -> Option<f32> {
 /// The shortest number that rounds to this value; `None` unless it is finite.
 pub fn to_number(component: f32) -> Option<Number> {
     Number::parse(&format!("{component:e}")).ok()
+}
+
+pub(crate) fn has_row_key(
+    index: &str,
+    attribute: &str,
+    hash: Option<&KeyAttribute>,
+    item: &Item<'_>,
+) -> bool {
+    item.get(attribute).is_some()
+        && hash.map(|hash| hash.indexed_value(index, item)).is_none_or(
+            |value| matches!(value, Ok(Some(value)) if value.size_bytes() <= PARTITION_KEY_BYTES_MAX),
+        )
 }

@@ -6,11 +6,9 @@ use std::fmt;
 /// Why an operation did not succeed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fault {
-    /// What kind of failure it is.
     pub kind: FaultKind,
     /// The system's error code, without variable details. Failures are grouped by it.
     pub code: String,
-    /// The error message.
     pub message: String,
 }
 

@@ -112,7 +112,6 @@ impl History {
         }
     }
 
-    /// Returns the summary.
     pub fn end(mut self) -> Summary {
         self.close();
         self.measured(self.period_s.end, self.period_s.end);

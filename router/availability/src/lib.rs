@@ -21,13 +21,10 @@ pub use window::{Window, Windows};
 pub const WINDOW_S: u64 = 300;
 /// The table that stores availability data.
 pub const TABLE: &str = "evenkeel-availability";
-/// The table of canaries.
 pub const CANARY_TABLE: &str = "evenkeel-canary";
 /// The table used by game days. Their clients count as an application, since they observe what one would.
 pub const GAMEDAY_TABLE: &str = "evenkeel-gameday";
-/// Retention, in days.
 pub const RETENTION_DAYS: u64 = 36;
-/// Seconds per day.
 pub const DAY_S: u64 = 86_400;
 
 /// Names and text in a sort key, which is limited to 1024 bytes, are truncated to this length.

@@ -9,7 +9,6 @@ pub const WRITES: usize = 1;
 /// Upper bounds of latency buckets, in microseconds; the last bucket has none.
 pub const BUCKETS_US: [u64; 14] =
     [50, 100, 200, 400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 51_200, 102_400, 409_600, 1_638_400];
-/// Number of latency buckets.
 pub const BUCKETS: usize = BUCKETS_US.len() + 1;
 
 /// The bucket of a latency.
@@ -21,6 +20,7 @@ pub fn bucket(took_us: u64) -> usize {
 /// versions can add fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<u64>", into = "Vec<u64>")]
+#[warn(missing_docs)]
 pub struct Tally {
     /// Completed, including failed conditions.
     pub done: u64,
@@ -34,6 +34,7 @@ pub struct Tally {
     pub repeated: u64,
 }
 
+#[warn(missing_docs)]
 impl Tally {
     fn numbers(self) -> [u64; 5] {
         [self.done, self.failed, self.lost, self.throttled, self.repeated]

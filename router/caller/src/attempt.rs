@@ -22,7 +22,6 @@ pub fn refusal(frame: &Frame) -> Option<(Option<RefusalCode>, String)> {
 }
 
 impl<T: Transport> Caller<'_, T> {
-    /// The replica to try next.
     pub fn next_replica<'a>(self, hint: &'a Hint, replicas: &'a Replicas) -> &'a Target {
         match &hint.next {
             Some(leader) => leader,

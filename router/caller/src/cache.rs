@@ -53,17 +53,14 @@ struct CachedNode {
     cores: FxHashMap<ShardId, Target>,
 }
 
-/// The result of a look-up.
 #[derive(Clone, Debug, Default)]
 pub struct LookupOutcome {
-    /// The table, if it exists.
     pub table: Option<Arc<TableRow>>,
     /// The route, if one was requested and found.
     pub route: Option<Arc<Route>>,
 }
 
 impl RouteCache {
-    /// Creates a cache with this capacity.
     pub fn new(routes_max: usize) -> RouteCache {
         RouteCache {
             routes_max,

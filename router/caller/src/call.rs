@@ -77,22 +77,15 @@ pub enum GiveUpReason {
     OutcomeUnknown,
 }
 
-/// What to do next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Try again.
-    Retry {
-        /// Microseconds to wait first.
-        after_us: u64,
-        /// Whether to refresh the route first.
-        refresh_route: bool,
-    },
-    /// End the call.
+    Retry { after_us: u64, refresh_route: bool },
     GiveUp(GiveUpReason),
 }
 
 /// Retry limits and backoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct RetryPolicy {
     /// Maximum attempts per call.
     pub attempts_max: u32,
@@ -108,7 +101,6 @@ impl Default for RetryPolicy {
     }
 }
 
-/// The state of one call.
 #[derive(Clone, Debug)]
 pub struct Call {
     policy: RetryPolicy,

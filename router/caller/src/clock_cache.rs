@@ -21,7 +21,6 @@ impl<T> ClockCache<T> {
         ClockCache { entries: Slab::new(), end: 0, hand: 0 }
     }
 
-    /// How many values there are.
     pub(crate) fn count(&self) -> usize {
         self.entries.len()
     }

@@ -41,13 +41,13 @@ const CONFLICTS_MAX: u32 = 3;
 const LARGE_BYTES: u64 = 256 * 1024;
 /// Initial backoff. It doubles each time, and half of it is jitter.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
-/// Maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Margin over the latest write's timestamp, per attempt rejected as too old, since other writes continue.
 const MARGIN_NS: u64 = 1_000_000;
 
 /// One action of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct Transact {
     /// The table of its item.
     pub table: Arc<TableRow>,
@@ -63,6 +63,7 @@ pub struct Transact {
 
 /// What an action of a transaction does.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum TransactKind {
     /// Only checks the condition.
     Check,
@@ -81,6 +82,7 @@ pub enum TransactKind {
 
 /// Identifies a transaction request across retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct TransactName {
     /// The caller's idempotency token.
     pub token: u128,
@@ -88,6 +90,7 @@ pub struct TransactName {
     pub hash: u64,
 }
 
+#[warn(missing_docs)]
 impl TransactName {
     /// Identifies a request with these actions. `token` must be unique to the request and the same on every retry.
     pub fn new(token: u128, actions: &[Transact]) -> TransactName {
@@ -99,6 +102,7 @@ impl TransactName {
 /// single attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[warn(missing_docs)]
 pub struct TransactCall {
     /// The same in all attempts of the call, and different from that of any other call with the same token.
     pub id: Option<u64>,
@@ -112,6 +116,7 @@ pub struct TransactCall {
     hash_by_name: Option<u64>,
 }
 
+#[warn(missing_docs)]
 impl TransactCall {
     /// An attempt of the call with this id.
     pub fn attempt(id: u64, is_retry: bool) -> TransactCall {
@@ -129,6 +134,7 @@ impl TransactCall {
 
 /// The outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum TransactOutcome {
     /// Committed.
     Done {
@@ -149,6 +155,7 @@ pub enum TransactOutcome {
 
 /// The cancellation reason of one action.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct TransactReason {
     /// The reason code.
     pub code: ReasonCode,
@@ -162,6 +169,7 @@ pub struct TransactReason {
 
 /// The outcome of a transactional read.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum TransactGetOutcome {
     /// A consistent snapshot of the items, in the order requested.
     Items(Vec<Option<StoredItem>>),
@@ -171,7 +179,6 @@ pub enum TransactGetOutcome {
 
 /// What a transaction coordinator needs besides a transport.
 pub trait TransactionHost {
-    /// The transport.
     type Transport: Transport;
 
     /// Runs the coordinator's requests.
@@ -447,7 +454,6 @@ fn unique_id(transport: &impl Transport) -> u128 {
 pub struct Backoff {
     /// The next pause; half of it is jitter.
     pub next: Duration,
-    /// The longest pause.
     pub max: Duration,
 }
 

@@ -102,7 +102,6 @@ impl Credit {
         CreditPermit { credit: self, bytes, stage, completed_us: None, is_long_path: false }
     }
 
-    /// The number of waiting requests.
     pub fn waiting_count(&self) -> usize {
         lock(&self.0).waiting.len()
     }

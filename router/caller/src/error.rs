@@ -1,13 +1,15 @@
 //! Operation errors and their attribution.
 
 use crate::{GiveUpReason, StoredItem};
-use evenkeel_wire::RefusalCode;
+use evenkeel_wire::refusal::phrase;
+use evenkeel_wire::{Kind, RefusalCode};
 use std::fmt;
 
 const ISOLATED: &str = "this region is isolated and has no quorum; use another region";
 
 /// Why an operation failed. It had no effect unless a variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[warn(missing_docs)]
 pub enum Error {
     /// The application named a table that does not exist.
     #[error("there is no table {table}")]
@@ -159,6 +161,7 @@ pub enum Error {
 
 /// A throughput quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum Quota {
     /// A key range's share of the table's throughput.
     KeyRange,
@@ -170,6 +173,7 @@ pub enum Quota {
 
 /// The component responsible for an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[warn(missing_docs)]
 pub enum Blame {
     /// The application's request or configuration.
     Application,
@@ -182,6 +186,7 @@ pub enum Blame {
 /// The failure of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{address}: {reason}")]
+#[warn(missing_docs)]
 pub struct SeedFailure {
     /// The seed.
     pub address: String,
@@ -204,6 +209,7 @@ impl fmt::Display for DisplayList<'_> {
     }
 }
 
+#[warn(missing_docs)]
 impl Error {
     /// Whether a retry may succeed, without the risk of applying the operation twice.
     pub fn is_retry_safe(&self) -> bool {
@@ -263,6 +269,13 @@ impl Error {
         Error::Unavailable { message: ISOLATED.to_owned() }
     }
 
+    /// Whether the node's release predates this kind of request. The code alone cannot say so: it also covers a
+    /// feature that is off, and an unknown request inside a known wrapper.
+    #[doc(hidden)]
+    pub fn is_unknown_kind(&self, kind: Kind) -> bool {
+        matches!(self, Error::Internal { message } if message.contains(&phrase::kind_number(kind as u16)))
+    }
+
     /// The error for a final rejection.
     #[doc(hidden)]
     pub fn refused(code: Option<RefusalCode>, message: String) -> Error {
@@ -308,6 +321,16 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_kind_is_recognised_in_the_words_of_every_release() {
+        let current = phrase::unknown_kind(Kind::SeekStream as u16);
+        assert_eq!(current, "unknown request kind 0x0251");
+        for message in [current, "requests of kind 0x0251 are not known here".to_owned()] {
+            let error = Error::refused(Some(RefusalCode::Unsupported), message);
+            assert!(error.is_unknown_kind(Kind::SeekStream) && !error.is_unknown_kind(Kind::OnBehalf));
+        }
+    }
 
     #[test]
     fn all_seeds_are_named_with_their_failures() {

@@ -16,6 +16,7 @@ const COST: u64 = 100;
 ///
 /// Timers have millisecond resolution, so only longer waits are shortened.
 #[derive(Clone, Copy, Debug, PartialEq)]
+#[warn(missing_docs)]
 pub struct HedgePolicy {
     /// A get is hedged when its latency exceeds this percentile of recent gets.
     pub percentile: f64,

@@ -25,6 +25,7 @@ pub const NUMBER: &str = "$evenkeel::Number";
 
 /// A stored item. It keeps its whole receive buffer in memory; copy it to keep it for long.
 #[derive(Clone)]
+#[warn(missing_docs)]
 pub struct StoredItem(Content);
 
 /// The boxes keep errors and futures small.
@@ -54,6 +55,7 @@ impl Forms {
     }
 }
 
+#[warn(missing_docs)]
 impl StoredItem {
     #[doc(hidden)]
     pub fn new(bytes: Bytes) -> StoredItem {

@@ -58,7 +58,7 @@ pub use retry::{Caller, CallerState};
 pub use route::Route;
 pub use stages::{Stage, StageTimes, TimedCall};
 pub use statistics::{ClientStatistics, Counters};
-pub use streams::{DescribeFeed, FeedPage, FeedShard, is_unsupported};
+pub use streams::{DescribeFeed, FeedPage, FeedShard};
 pub use tokens::Tokens;
 pub use transaction::{Step, StepOutcome, Transaction, Verdict};
 pub use transport::{Deadline, Failure, Hint, LookupMode, Transport};

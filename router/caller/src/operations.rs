@@ -14,6 +14,7 @@ use evenkeel_wire::{DecodeError, Frame, Kind, decode};
 
 /// Read consistency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum Consistency {
     /// Sees all previously acknowledged writes.
     Strong,
@@ -24,6 +25,7 @@ pub enum Consistency {
 
 /// The change that a write applies.
 #[derive(Clone, Copy, Debug)]
+#[warn(missing_docs)]
 pub enum Change<'a> {
     /// Replaces the item with one encoded by [`encode_item`](evenkeel_model::encode_item).
     Put(&'a [u8]),
@@ -40,6 +42,7 @@ pub enum Change<'a> {
 
 /// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct Written {
     /// The old item or its outline, if requested and present.
     pub old: Option<StoredItem>,
@@ -57,7 +60,6 @@ impl<T: Transport> Caller<'_, T> {
         if has_choice { requested } else { Consistency::Strong }
     }
 
-    /// Reads one item.
     pub async fn get(
         self,
         mut get: GetItem<'_>,
@@ -73,11 +75,11 @@ impl<T: Transport> Caller<'_, T> {
 
     /// Writes one item. A write without a token gets one, so that it is applied at most once.
     pub async fn write(self, mut write: WriteItem<'_>, options: Options<'_, T>) -> Result<Written, Error> {
-        let needs_token = write.terms.attempt == Attempt::Unnamed;
+        let needs_token = write.options.attempt == Attempt::Unnamed;
         loop {
             let guard = needs_token.then(|| self.0.state().tokens.begin());
             if let Some(guard) = &guard {
-                write.terms.attempt = Attempt::First(guard.token());
+                write.options.attempt = Attempt::First(guard.token());
             }
             match self.call_paced(&write, options).await {
                 Err(Error::OutcomeUnknown { .. })
@@ -96,21 +98,18 @@ fn item_and_size(frame: &Frame, item: Option<&[u8]>, wanted: bool) -> (Option<St
 
 /// A write's charged size, from the old and new sizes in its response. A deduplicated retry returns only the requested
 /// values.
-fn charged_bytes(terms: &WriteOptions<'_>, old: Option<u64>, new: Option<u64>) -> Option<u64> {
-    match (terms.return_old, terms.return_new) {
+fn charged_bytes(options: &WriteOptions<'_>, old: Option<u64>, new: Option<u64>) -> Option<u64> {
+    match (options.return_old, options.return_new) {
         (_, ReturnContent::Nothing) => new.map(|new| old.unwrap_or(0).max(new)),
         (ReturnContent::Nothing, _) => old.map(|old| new.unwrap_or(0).max(old)),
         _ => old.max(new),
     }
 }
 
-/// A read of one item.
 pub struct GetItem<'a> {
-    /// Its table.
     pub table: &'a TableRow,
     /// Its encoded key.
     pub key: &'a [u8],
-    /// The read consistency.
     pub consistency: Consistency,
     /// An encoded `Selection`; empty for the whole item.
     pub selection: &'a [u8],
@@ -142,17 +141,14 @@ impl Request for GetItem<'_> {
     }
 }
 
-/// A write of one item.
 #[derive(Clone, Copy)]
 pub struct WriteItem<'a> {
-    /// Its table.
     pub table: &'a TableRow,
     /// Its encoded key.
     pub key: &'a [u8],
-    /// What happens to the item.
     pub change: Change<'a>,
     /// The condition, the token and the return values.
-    pub terms: WriteOptions<'a>,
+    pub options: WriteOptions<'a>,
 }
 
 impl WriteItem<'_> {
@@ -163,7 +159,7 @@ impl WriteItem<'_> {
             Change::Delete => 0,
             Change::Update { program, key_item } => program.len() + item_bytes(key_item),
         };
-        self.key.len() + change + self.terms.condition.map_or(0, <[u8]>::len)
+        self.key.len() + change + self.options.condition.map_or(0, <[u8]>::len)
     }
 }
 
@@ -185,42 +181,42 @@ impl Request for WriteItem<'_> {
 
     fn encode(&self, route: &Route, out: RequestWriter<'_>) {
         let Route { partition, generation, .. } = *route;
-        let WriteItem { key, terms, .. } = *self;
+        let WriteItem { key, options, .. } = *self;
         match self.change {
             Change::Put(item) => {
                 let item = &out.readable(item);
-                out.write(&Put { partition, generation, terms, key, item });
+                out.write(&Put { partition, generation, options, key, item });
             }
-            Change::Delete => out.write(&Delete { partition, generation, terms, key }),
+            Change::Delete => out.write(&Delete { partition, generation, options, key }),
             Change::Update { program, key_item } => {
                 let key_item = &out.readable(key_item);
-                let update = Update { partition, generation, terms, key, key_item, program };
+                let update = Update { partition, generation, options, key, key_item, program };
                 out.write(&update);
             }
         }
     }
 
     fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
-        let terms = WriteOptions { attempt: self.terms.attempt.again(), ..self.terms };
-        WriteItem { terms, ..*self }.encode(route, out);
+        let options = WriteOptions { attempt: self.options.attempt.again(), ..self.options };
+        WriteItem { options, ..*self }.encode(route, out);
     }
 
     fn read(&self, _: &Route, frame: &Frame) -> Result<Self::Answer, DecodeError> {
         if frame.header.kind == Kind::ConditionFailed as u16 {
             let failed = decode::<ConditionFailed>(frame)?;
-            let is_wanted = self.terms.return_old_on_failure;
+            let is_wanted = self.options.return_old_on_failure;
             let (old, old_bytes) = item_and_size(frame, failed.old.as_deref(), is_wanted);
             // If the item was requested but not returned, it does not exist.
             let charged_bytes = old_bytes.or(is_wanted.then_some(0));
             return Ok(Err(Error::ConditionFailed { old, charged_bytes }));
         }
         let written = decode::<message::Written>(frame)?;
-        let WriteOptions { return_old, return_new, .. } = self.terms;
+        let WriteOptions { return_old, return_new, .. } = self.options;
         let (old, old_bytes) =
             item_and_size(frame, written.old.as_deref(), return_old != ReturnContent::Nothing);
         let (new, new_bytes) =
             item_and_size(frame, written.new.as_deref(), return_new != ReturnContent::Nothing);
-        let charged_bytes = charged_bytes(&self.terms, old_bytes, new_bytes);
+        let charged_bytes = charged_bytes(&self.options, old_bytes, new_bytes);
         Ok(Ok(Written { old, new, charged_bytes }))
     }
 }

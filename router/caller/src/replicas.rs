@@ -12,11 +12,9 @@ use std::sync::{Arc, OnceLock};
 /// A shard and its network address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The shard.
     pub place: ShardAddr,
     /// `host:port`, with brackets around an IPv6 address.
     pub address: Arc<str>,
-    /// The node's availability zone.
     pub zone: Arc<str>,
 }
 
@@ -83,7 +81,6 @@ impl Replicas {
         self.credit.get_or_init(|| Box::new(Credit::new(CREDIT_BYTES_MIN)))
     }
 
-    /// All replicas.
     pub fn targets(&self) -> &[Target] {
         &self.targets
     }

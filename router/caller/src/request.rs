@@ -22,7 +22,6 @@ pub trait Request {
 
     /// Whether it writes, and may be retried.
     fn effect(&self) -> Effect;
-    /// Which lane it takes.
     fn lane(&self) -> LaneChoice {
         LaneChoice::BySize
     }
@@ -40,7 +39,6 @@ pub trait Request {
     }
     /// The partition that it is for.
     fn destination(&self) -> Destination<'_>;
-    /// Encodes the frame.
     fn encode(&self, route: &Route, out: RequestWriter<'_>);
     /// Encodes the frame of a retry, after an attempt that may have arrived.
     fn encode_retry(&self, route: &Route, out: RequestWriter<'_>) {
@@ -94,7 +92,6 @@ pub enum LaneChoice {
 /// The partition that a request is for.
 #[derive(Clone, Copy)]
 pub struct Destination<'a> {
-    /// Its table.
     pub table: &'a TableRow,
     /// How it relates to the key.
     pub sought: LookupTarget,
@@ -130,13 +127,11 @@ impl<'a> Destination<'a> {
     }
 }
 
-/// The options of one operation.
 pub struct Options<'a, T: Transport> {
     /// The deadline, including retries.
     pub deadline: T::Instant,
     /// A clock reading taken just before the call, which saves the first attempt another one.
     pub now: Option<T::Instant>,
-    /// Its trace, if it is traced.
     pub trace: Option<&'a T::Trace>,
     /// The route that came with the look-up of its table.
     pub prefetched: Option<&'a PrefetchedRoute>,

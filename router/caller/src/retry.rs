@@ -39,7 +39,6 @@ pub struct CallerState {
     pub tokens: Tokens,
     /// Each write that waits for credit holds a reference.
     pub waiting_writes: Arc<()>,
-    /// Statistics.
     pub counters: Arc<Counters>,
     /// Set when the client is closed, to stop retries.
     pub closed: AtomicBool,
@@ -252,9 +251,9 @@ impl<'t, T: Transport> Caller<'t, T> {
         }
         let encode = |out: RequestWriter<'_>| {
             if call.is_uncertain() {
-                request.encode_retry(&resolved.route, out)
+                request.encode_retry(&resolved.route, out);
             } else {
-                request.encode(&resolved.route, out)
+                request.encode(&resolved.route, out);
             }
         };
         match self.detour(link, hint, request.lane(), encode, options.deadline).await.unwrap_or(Err(failure))
@@ -368,7 +367,6 @@ impl<'t, T: Transport> Caller<'t, T> {
         self.0.state().is_stretched.load(Ordering::Relaxed)
     }
 
-    /// Whether the client was closed.
     pub fn is_closed(self) -> bool {
         self.0.state().closed.load(Ordering::Relaxed)
     }

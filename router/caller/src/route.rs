@@ -8,9 +8,7 @@ use evenkeel_wire::message::{LookupTarget, PartitionLocation, RouteVersion};
 /// A partition, its key range and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The table.
     pub table: TableId,
-    /// The partition.
     pub partition: PartitionId,
     /// Its generation, sent with each request.
     pub generation: Generation,
@@ -25,7 +23,6 @@ pub struct Route {
     /// Whether the cache has cut the range of a newer route out of this one. The partition has then been split, and
     /// these bounds are not its own.
     pub is_trimmed: bool,
-    /// Where its replicas are.
     pub replicas: Replicas,
 }
 

@@ -14,6 +14,7 @@ const RECORDED_MIN: Duration = Duration::from_nanos(NodeTimes::TOTAL_NS_MIN);
 /// Where a request can spend time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[warn(missing_docs)]
 pub enum Stage {
     /// In the router: its queue for bulk requests, its table's throughput, and its own work.
     RouterQueue,
@@ -35,6 +36,7 @@ pub enum Stage {
     Node,
 }
 
+#[warn(missing_docs)]
 impl Stage {
     /// All stages, in the order of the request path.
     pub const ALL: &[Stage] = &[
@@ -67,10 +69,12 @@ impl Stage {
 
 /// The time in each [`Stage`], to a microsecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct StageTimes {
     times_us: [u32; Stage::ALL.len()],
 }
 
+#[warn(missing_docs)]
 impl StageTimes {
     /// Adds to a stage, which saturates after an hour.
     pub fn add(&mut self, stage: Stage, time: Duration) {
@@ -102,11 +106,8 @@ pub struct TimedCall<'a, I> {
     pub table: Option<&'a TableRow>,
     /// The route of its last attempt.
     pub route: Option<&'a Route>,
-    /// Whether it writes.
     pub is_write: bool,
-    /// When it ended.
     pub ended: I,
-    /// Where its time went.
     pub times: StageTimes,
 }
 

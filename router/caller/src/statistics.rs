@@ -7,11 +7,13 @@ macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),*; $($(#[$hedge_doc:meta])* $hedge_name:ident),* $(,)?) => {
         /// A client's counters since it connected.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+        #[warn(missing_docs)]
         pub struct ClientStatistics {
             $($(#[$doc])* pub $name: u64,)*
             $($(#[$hedge_doc])* pub $hedge_name: u64,)*
         }
 
+        #[warn(missing_docs)]
         impl ClientStatistics {
             /// Each counter by its name, always in the same order, without `hedges` and `hedges_won`.
             pub fn by_name(&self) -> impl Iterator<Item = (&'static str, u64)> {
@@ -27,7 +29,6 @@ macro_rules! counters {
         }
 
         impl Counters {
-            /// Their current values.
             pub fn snapshot(&self) -> ClientStatistics {
                 ClientStatistics {
                     $($name: self.$name.get(),)*

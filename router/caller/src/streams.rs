@@ -15,7 +15,7 @@ use evenkeel_model::{PartitionId, Slot};
 use evenkeel_wire::message::{
     ArchivedRow, AskFeed, Changes, FeedState, ListStreamShards, ReadChanges, ShardState,
 };
-use evenkeel_wire::{DecodeError, Frame, decode};
+use evenkeel_wire::{DecodeError, Frame, Kind, decode};
 
 /// Bytes of a [`FeedPosition`] in a key.
 const POSITION_BYTES: usize = 10;
@@ -25,6 +25,7 @@ type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
 /// A stream shard: the records written by one partition within a few hours.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct FeedShard {
     /// The lower bound of the partition that now stores the records. Reads are routed by this key.
     pub lower: Vec<u8>,
@@ -44,6 +45,7 @@ pub struct FeedShard {
 
 /// Records of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct FeedPage {
     /// Where to resume; `None` if the shard has ended.
     pub next: Option<FeedPosition>,
@@ -65,7 +67,9 @@ impl<T: Transport> Caller<'_, T> {
         let mut request = DescribeFeed { table, key, stream: table.duties.stream.map(|stream| stream.since) };
         let (bounds, feed) = loop {
             match self.call(&request, options).await {
-                Err(error) if request.stream.is_some() && is_unsupported(&error) => request.stream = None,
+                Err(error) if request.stream.is_some() && error.is_unknown_kind(Kind::ListStreamShards) => {
+                    request.stream = None;
+                }
                 described => break described?,
             }
         };
@@ -122,12 +126,6 @@ impl<T: Transport> Caller<'_, T> {
     }
 }
 
-/// Whether a node has rejected a request as unknown, as those of earlier releases do.
-pub fn is_unsupported(error: &Error) -> bool {
-    let texts = ["unknown request kind", "does not support"];
-    matches!(error, Error::Internal { message } if texts.iter().any(|text| message.contains(text)))
-}
-
 fn listed_shard(state: &ShardState, feed: &FeedState) -> FeedShard {
     let ShardState { partition, parent, begins, ends, began_ms } = *state;
     let last = ends.map_or(feed.end, |end| end.min(feed.end));
@@ -145,7 +143,6 @@ impl FeedPage {
 
 /// Requests the key range and feed state of the partition that owns a key.
 pub struct DescribeFeed<'a> {
-    /// The table.
     pub table: &'a TableRow,
     /// An encoded key.
     pub key: &'a [u8],
@@ -177,7 +174,6 @@ impl Request for DescribeFeed<'_> {
     }
 }
 
-/// Reads records of a shard.
 struct ReadShard<'a> {
     table: &'a TableRow,
     shard: &'a FeedShard,

@@ -33,7 +33,6 @@ pub struct Transaction {
 pub enum Step {
     /// Write its row in the ledger, as pending.
     Open,
-    /// Prepare a group.
     Prepare(usize),
     /// Mark the row committed, if it is still pending.
     Decide,
@@ -43,10 +42,8 @@ pub enum Step {
     Close,
 }
 
-/// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepOutcome {
-    /// The step succeeded.
     Done,
     /// A group's prepare response.
     Prepared(PreparedState),
@@ -61,7 +58,6 @@ pub enum StepOutcome {
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Committed.
     Committed,
     /// The same request was already committed.
     Before,
@@ -127,7 +123,6 @@ impl Transaction {
         }
     }
 
-    /// Handles the result of a step.
     pub fn on_outcome(&mut self, step: Step, outcome: StepOutcome) {
         match step {
             // The row exists before any lock does. A partition that finds no row can therefore conclude that the

@@ -64,9 +64,7 @@ pub trait Transport {
     fn microseconds(&self, instant: Self::Instant) -> u64;
     /// Nanoseconds since the Unix epoch.
     fn wall_ns(&self) -> u64;
-    /// Resolves after `duration`.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
-    /// 64 random bits.
     fn random(&self) -> u64;
     /// The output of `future`, unless the deadline passes first.
     fn timeout_at<F: Future>(
@@ -77,7 +75,6 @@ pub trait Transport {
 
     /// The address of a shard, if known.
     fn address(&self, place: ShardAddr) -> Option<Target>;
-    /// The link to a shard.
     fn link(&self, target: &Target) -> Self::Link;
     /// The shard that a link leads to.
     fn peer(link: &Self::Link) -> &Target;
@@ -174,9 +171,7 @@ pub struct Hint {
 /// Why a replica or metadata server returned no usable response.
 #[derive(Clone, Debug)]
 pub struct Failure {
-    /// What happened.
     pub outcome: Outcome,
-    /// The error message.
     pub message: String,
 }
 

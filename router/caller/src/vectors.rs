@@ -26,6 +26,7 @@ const BACKOFF: Backoff = Backoff { next: Duration::from_millis(10), max: Duratio
 /// A search of a vector index, with an encoded filter and selection.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
+#[warn(missing_docs)]
 pub struct VectorSearch {
     /// The index's name.
     pub index: String,
@@ -48,6 +49,7 @@ pub struct VectorSearch {
 /// The result of a [`VectorSearch`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
+#[warn(missing_docs)]
 pub struct VectorMatches {
     /// Nearest first.
     pub matches: Vec<VectorMatch>,
@@ -58,6 +60,7 @@ pub struct VectorMatches {
 /// An item that a vector search has found.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
+#[warn(missing_docs)]
 pub struct VectorMatch {
     /// Its projected attributes.
     pub item: StoredItem,
@@ -65,6 +68,7 @@ pub struct VectorMatch {
     pub score: f64,
 }
 
+#[warn(missing_docs)]
 impl VectorSearch {
     /// An eventually consistent search without a HASH value or filter.
     pub fn new(index: impl Into<String>, vector: Vec<f32>, top_k: u32) -> VectorSearch {

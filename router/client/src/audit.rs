@@ -43,16 +43,11 @@ pub async fn append(client: &Client, events: Vec<String>) -> Result<u64, Error> 
 /// As [`append`], and those of the archive.
 pub async fn read(client: &Client, trail: u8, part: AuditPart) -> Result<AuditPage, Error> {
     match client.inner().call(&Control(&ReadAudit { trail, part }), client.deadline()).await {
-        Err(error) if is_unsupported(&error, Kind::ReadAudit) => Err(Error::invalid(
+        Err(error) if error.is_unknown_kind(Kind::ReadAudit) => Err(Error::invalid(
             "the nodes' release has no audit log; upgrade them, then run `evenkeel rollout --finish`",
         )),
         result => result,
     }
-}
-
-/// Whether an earlier release has rejected the request, which names the kind's number.
-fn is_unsupported(error: &Error, kind: Kind) -> bool {
-    matches!(error, Error::Internal { message } if message.contains(&format!("{:#06x}", kind as u16)))
 }
 
 control_requests!(AppendAudit => u64, |frame| decode::<AuditAck>(frame).map(|ack| ack.backlog_ms.into()));
@@ -76,7 +71,7 @@ impl Client {
             let deadline = self.deadline();
             if let Some(Delegation { event, is_recorded }) = self.delegation.as_deref() {
                 match self.inner().call_any(&Delegated(event, request), deadline).await {
-                    Err(error) if is_unsupported(&error, Kind::OnBehalf) => {}
+                    Err(error) if error.is_unknown_kind(Kind::OnBehalf) => {}
                     result => return result.inspect(|_| is_recorded.store(true, Ordering::Relaxed)),
                 }
             }

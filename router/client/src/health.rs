@@ -64,6 +64,8 @@ fn legacy_cause(line: &str) -> WaitCause {
         WaitCause::Restore
     } else if line.contains("has lost its quorum") {
         WaitCause::LostQuorum
+    } else if line.starts_with("partition ") {
+        WaitCause::Placement
     } else {
         WaitCause::Capacity
     }

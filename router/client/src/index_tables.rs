@@ -6,6 +6,7 @@ use evenkeel_caller::Error;
 use evenkeel_model::catalogue::features::{IndexStatus, index_table};
 use evenkeel_model::catalogue::{SettingsChange, TableRow, TableSettings};
 use evenkeel_model::{Attribute, AttributeValue, Attributes, Backup, ItemView, encode_item};
+use evenkeel_wire::refusal::phrase;
 
 /// The attribute that a backup adds to its table's row. Earlier releases ignore it.
 const ATTRIBUTE: &str = "index_tables";
@@ -74,8 +75,8 @@ pub async fn restore(
     if capacity != IndexCapacity::default() {
         // The rejections of this release and of 564a2dec, which have no error variants of their own.
         match client.restore_table_with(order.clone(), capacity).await {
-            Err(Error::Invalid { message }) if message.contains("not available during an upgrade") => {}
-            Err(Error::Internal { message }) if message.contains("are not known here") => {}
+            Err(Error::Invalid { message }) if message.contains(phrase::DURING_UPGRADE) => {}
+            Err(Error::Internal { message }) if message.contains(phrase::UNKNOWN_KIND_LEGACY) => {}
             result => return result,
         }
         tracing::warn!(

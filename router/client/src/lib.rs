@@ -72,6 +72,8 @@
 //! Evenkeel's own router and tools also use this crate. Routers encode keys, items and conditions themselves, with
 //! [`encoded`], [`model`] and [`expression`]. Operators' tools use [`cluster`] and [`monitoring`].
 
+#![warn(missing_docs)]
+
 // Rustdoc lists the methods of `Client` in the order of their modules, so those for applications come first.
 mod client;
 
@@ -220,6 +222,8 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use evenkeel_caller::{Credit, CreditPermit};
+#[doc(hidden)]
+pub use evenkeel_wire::refusal::phrase;
 
 // Names from earlier releases.
 #[doc(hidden)]

@@ -39,10 +39,13 @@ impl RetiredStream {
     /// Retires a stream of this table.
     pub fn new(table: &TableRow, stream: Stream, retired_ms: u64) -> RetiredStream {
         let (stream, version) = (Stream { is_on: false, ..stream }, table.version);
-        let duties =
+        let features =
             TableFeatures { version, told: version, stream: Some(stream), ..TableFeatures::default() };
-        let table =
-            TableRow { version, duties, ..TableRow::new(table.id, &table.name, table.schema.clone()) };
+        let table = TableRow {
+            version,
+            duties: features,
+            ..TableRow::new(table.id, &table.name, table.schema.clone())
+        };
         RetiredStream { table, stream, retired_ms }
     }
 

@@ -17,25 +17,15 @@ pub(super) const TAG_NEGATIVE_EXPONENT: u8 = Kind::Number as u8 + 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// `S`
     String = 0,
-    /// `B`
     Binary = 1,
-    /// `NULL`
     Null = 2,
-    /// `BOOL`
     Bool = 3,
-    /// `M`
     Map = 5,
-    /// `L`
     List = 6,
-    /// `SS`
     StringSet = 7,
-    /// `NS`
     NumberSet = 8,
-    /// `BS`
     BinarySet = 9,
-    /// `N`
     Number = 10,
 }
 
@@ -93,17 +83,11 @@ pub struct Value<'a> {
 pub enum Decoded<'a> {
     /// A string's UTF-8 bytes. Making a `str` of them would validate them again.
     S(&'a [u8]),
-    /// Number.
     N(Number),
-    /// Binary.
     B(&'a [u8]),
-    /// Boolean.
     Bool(bool),
-    /// Null.
     Null,
-    /// Map.
     M(Map<'a>),
-    /// List.
     L(List<'a>),
     /// String set; see [`Value::payload`].
     Ss(List<'a>),
@@ -140,7 +124,6 @@ impl<'a> Value<'a> {
         &self.encoded[usize::from(self.head_bytes)..]
     }
 
-    /// The value's type.
     #[inline]
     pub fn kind(self) -> Kind {
         match self.tag {
@@ -311,23 +294,19 @@ impl<'a> List<'a> {
         self.entries
     }
 
-    /// The elements in order.
     #[inline]
     pub fn iter(self) -> Elements<'a> {
         Elements(self.entries)
     }
 
-    /// The number of elements.
     pub fn len(self) -> usize {
         self.table.last().map_or_else(|| self.iter().count(), word)
     }
 
-    /// Whether there are none.
     pub fn is_empty(self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The element at an index.
     pub fn get(self, index: usize) -> Option<Value<'a>> {
         self.locate(index).1
     }
@@ -398,17 +377,14 @@ impl<'a> Map<'a> {
         Entries(self.0.iter())
     }
 
-    /// The number of entries.
     pub fn len(self) -> usize {
         self.0.table.last().map_or_else(|| self.iter().count(), word)
     }
 
-    /// Whether there are none.
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }
 
-    /// The value of this name.
     #[inline]
     pub fn get(self, name: &str) -> Option<Value<'a>> {
         self.locate(name).1
@@ -457,7 +433,6 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// Iterates over a map's names and values.
 #[derive(Clone, Debug)]
 pub struct Entries<'a>(Elements<'a>);
 

@@ -45,30 +45,25 @@ impl Writer {
         self.scalar(Kind::String as u8, text.as_bytes());
     }
 
-    /// Writes a binary value.
     #[inline]
     pub fn binary(&mut self, bytes: &[u8]) {
         self.scalar(Kind::Binary as u8, bytes);
     }
 
-    /// Writes a boolean.
     #[inline]
     pub fn boolean(&mut self, value: bool) {
         self.head(if value { TAG_TRUE } else { Kind::Bool as u8 }, 0);
     }
 
-    /// Writes a null.
     #[inline]
     pub fn null(&mut self) {
         self.head(Kind::Null as u8, 0);
     }
 
-    /// Writes this many nulls.
     pub fn nulls(&mut self, count: usize) {
         self.bytes.resize(self.bytes.len() + count, (Kind::Null as u8) << 4);
     }
 
-    /// Writes a number.
     pub fn number(&mut self, number: &Number) {
         let (is_negative, coefficient, exponent) = number.parts();
         let used_bytes = size_of::<u128>() - coefficient.leading_zeros() as usize / 8;

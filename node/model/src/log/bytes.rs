@@ -8,25 +8,21 @@ pub fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     value
 }
 
-/// The `u16` at offset `at`.
 #[inline]
 pub fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(array(bytes, at))
 }
 
-/// The `u32` at offset `at`.
 #[inline]
 pub fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(array(bytes, at))
 }
 
-/// The `u64` at offset `at`.
 #[inline]
 pub fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(array(bytes, at))
 }
 
-/// The `u128` at offset `at`.
 #[inline]
 pub fn u128_at(bytes: &[u8], at: usize) -> u128 {
     u128::from_le_bytes(array(bytes, at))

@@ -38,7 +38,6 @@ const CANDIDATES_MAX: usize = 4;
 /// A payload to be encoded.
 #[derive(Clone, Copy)]
 pub struct Payload<'a> {
-    /// The operations.
     pub operations: &'a [Operation],
     /// The entry metadata.
     pub note: &'a [u8],
@@ -46,7 +45,6 @@ pub struct Payload<'a> {
     pub shares_images: bool,
 }
 
-/// An operation as it is encoded.
 pub(crate) struct EncodedOperation<'a> {
     pub key: &'a [u8],
     pub image: Option<&'a [u8]>,

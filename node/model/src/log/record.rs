@@ -49,14 +49,10 @@ const _: () = assert!(RECORD_HEADER_BYTES.is_multiple_of(RECORD_ALIGN_BYTES));
 /// The lag value for an unknown chosen slot.
 const LAG_UNKNOWN: u16 = u16::MAX;
 
-/// The kind of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordKind {
-    /// An entry of a partition.
     Entry = 1,
-    /// A partition was created.
     Created = 2,
-    /// A partition was dropped.
     Dropped = 3,
     /// Nothing below the ballot is accepted after this.
     Promise = 4,
@@ -75,11 +71,8 @@ pub enum RecordKind {
 /// The fields of a record's header, without checksum and payload length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// What the record is.
     pub kind: RecordKind,
     /// Whether the entry metadata becomes the partition's state.
     pub lasting: bool,
@@ -94,14 +87,12 @@ pub struct RecordHeader {
     /// The log was known to be chosen up to here when the entry or acceptance was written. The record may give a lower
     /// slot.
     pub chosen: Slot,
-    /// The timestamp of an entry.
     pub timestamp: Timestamp,
 }
 
 /// A record, read in place from the bytes of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// The header.
     pub header: RecordHeader,
     /// The checksum that chains the entries of the partition.
     pub checksum: u128,
@@ -112,9 +103,7 @@ pub struct RecordView<'a> {
 /// Why a record is invalid. Its frame is intact, so a newer version must have written it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordFault {
-    /// Which field.
     pub what: &'static str,
-    /// Its value.
     pub found: u64,
 }
 

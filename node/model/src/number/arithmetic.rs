@@ -64,9 +64,9 @@ impl Number {
             if super::compare_magnitude(self, other).is_ge() { (self, other) } else { (other, self) };
         let mut digits = Digits::of(greater);
         if greater.negative == less.negative {
-            digits.add(&Digits::of(less))
+            digits.add(&Digits::of(less));
         } else {
-            digits.subtract(&Digits::of(less))
+            digits.subtract(&Digits::of(less));
         }
         digits.number(greater.negative)
     }

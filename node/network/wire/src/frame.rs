@@ -29,7 +29,6 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Bytes of a frame's header.
 pub const HEADER_BYTES: usize = 48;
 /// Largest body: a page of items at DynamoDB's page limit, in its worst archive, with keys.
 pub const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -79,6 +78,7 @@ const _: () = assert!(BODY_BYTES_MAX > 2 * evenkeel_model::limits::ENCODED_ITEM_
 
 /// The versions of a kind of frames that a program reads, and the one that it writes.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct VersionSupport {
     /// The lowest version that it reads.
     pub lowest: u16,
@@ -88,6 +88,7 @@ pub struct VersionSupport {
     pub written: u16,
 }
 
+#[warn(missing_docs)]
 impl VersionSupport {
     /// Whether two programs read what the other one writes.
     pub const fn works_with(self, other: VersionSupport) -> bool {
@@ -99,7 +100,6 @@ impl VersionSupport {
     }
 }
 
-/// A parsed frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     /// Kind of message; see [`crate::Kind::from_number`].
@@ -108,7 +108,6 @@ pub struct FrameHeader {
     pub request_id: u64,
     /// Time left for the request in microseconds; 0 if none was given.
     pub timeout_us: u64,
-    /// Bytes of the body.
     pub body_bytes: u32,
     /// Checksum of header and body.
     pub checksum: u64,
@@ -117,7 +116,6 @@ pub struct FrameHeader {
 /// A frame whose checksum has been verified.
 #[derive(Clone, Debug)]
 pub struct Frame {
-    /// Its header.
     pub header: FrameHeader,
     /// Its body, to be validated before it is read.
     pub body: Bytes,
@@ -135,32 +133,23 @@ pub enum FrameError {
     /// A version this program does not speak.
     #[error("frame of protocol version {found}; this program speaks versions {lowest} to {highest}")]
     Version {
-        /// The version found.
         found: u16,
         /// The lowest version in which such a frame may come.
         lowest: u16,
         /// The highest one.
         highest: u16,
     },
-    /// A body over the limit.
     #[error("frame body of {found} bytes exceeds {BODY_BYTES_MAX} bytes")]
-    TooLarge {
-        /// The size found.
-        found: u32,
-    },
+    TooLarge { found: u32 },
     /// Not exactly one frame.
     #[error("{found} bytes are not exactly one frame")]
-    Length {
-        /// Bytes found.
-        found: usize,
-    },
+    Length { found: usize },
     /// A reserved field that is not zero.
     #[error("frame with reserved bits set; the sender speaks a later version")]
     Reserved,
     /// The frame was corrupted in transit.
     #[error("frame checksum is {found:#018x}, expected {expected:#018x}")]
     Checksum {
-        /// The checksum in the header.
         found: u64,
         /// The checksum of what arrived.
         expected: u64,

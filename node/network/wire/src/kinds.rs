@@ -19,15 +19,10 @@ pub enum Rule {
     Tables,
     /// Administrators and all servers.
     Monitor,
-    /// Administrators and routers.
     Router,
-    /// Routers, but not administrators.
     RouterOnly,
-    /// Routers and nodes.
     RouterOrNode,
-    /// Administrators.
     Admin,
-    /// Nodes.
     Node,
     /// No certificate of this cluster.
     Never,
@@ -55,9 +50,9 @@ macro_rules! messages {
 /// There is no default rule, so a request does not compile without one.
 macro_rules! kinds {
     (
-        requests { $($request:ident $(<$a:lifetime>)? = $request_number:literal, $($request_terms:ident),+;)* }
+        requests { $($request:ident $(<$a:lifetime>)? = $request_number:literal, $($request_options:ident),+;)* }
         responses { $($response:ident $(<$b:lifetime>)? = $response_number:literal;)* }
-        links { $($link:ident = $link_number:literal, $($link_terms:ident),+;)* }
+        links { $($link:ident = $link_number:literal, $($link_options:ident),+;)* }
     ) => {
         messages!($($request $(<$a>)?,)* $($response $(<$b>)?,)*);
         const _: () = {
@@ -65,9 +60,9 @@ macro_rules! kinds {
             $(assert!(Kind::$response as u16 > RESPONSE_BIT);)*
         };
         kinds! {
-            $($request = $request_number, $($request_terms),+;)*
+            $($request = $request_number, $($request_options),+;)*
             $($response = $response_number, Never;)*
-            $($link = $link_number, $($link_terms),+;)*
+            $($link = $link_number, $($link_options),+;)*
         }
     };
     ($($name:ident = $number:literal, $rule:ident $(, $property:ident)*;)*) => {
@@ -75,7 +70,7 @@ macro_rules! kinds {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(u16)]
         pub enum Kind {
-            $(#[doc = concat!("A `", stringify!($name), "` message.")] $name = $number,)*
+            $($name = $number,)*
         }
 
         impl Kind {

@@ -1,4 +1,7 @@
 //! The messages, one struct for each kind. The sender writes them from borrowed data; the receiver reads them in place.
+//!
+//! A request's `generation` is that of the sender's route, which may be stale. The client re-exports the types that are
+//! marked `#[warn(missing_docs)]`, so their names and fields are released.
 
 use crate::encoder::FrameWriter;
 use crate::frame::Frame;
@@ -79,9 +82,7 @@ pub use versions::*;
 #[doc(hidden)]
 pub use self::RouteVersion as Word;
 
-/// A message of one kind.
 pub trait Message: for<'a> Serialize<HighSerializer<FrameWriter, ArenaHandle<'a>, rancor::Panic>> {
-    /// Its kind.
     const KIND: Kind;
     /// The number in the frame header.
     const NUMBER: u16 = Self::KIND as u16;
@@ -90,15 +91,8 @@ pub trait Message: for<'a> Serialize<HighSerializer<FrameWriter, ArenaHandle<'a>
 /// Why a frame's body is not the message wanted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Another kind of message.
     #[error("message of kind {found:#06x}, expected {expected:?}")]
-    Kind {
-        /// The kind found.
-        found: u16,
-        /// The kind wanted.
-        expected: Kind,
-    },
-    /// The archive is malformed.
+    Kind { found: u16, expected: Kind },
     #[error("malformed message: {0}")]
     Malformed(String),
     /// A [tagged field](crate::tagged) that the receiver does not know for this kind.
@@ -136,8 +130,8 @@ mod tests {
         let get = Get { partition: PartitionId(7), generation: Generation(2), consistent: true, key: b"key" };
         let refusal = Refusal::new(RefusalCode::Overloaded, "later");
         let attempt = Attempt::First(WriteToken { session: 0x21, sequence: 0x31, lowest: 0x11 });
-        let terms = WriteOptions { return_old: ReturnContent::Item, attempt, ..WriteOptions::default() };
-        let delete = Delete { partition: PartitionId(7), generation: Generation(2), terms, key: b"key" };
+        let options = WriteOptions { return_old: ReturnContent::Item, attempt, ..WriteOptions::default() };
+        let delete = Delete { partition: PartitionId(7), generation: Generation(2), options, key: b"key" };
         let hex = |bytes: Bytes| evenkeel_model::hex::Hex(&bytes[HEADER_BYTES..]).to_string();
         assert_eq!(hex(encode(&get, 1, 0)), "6b657907000000000000000200000001f0ffffff03000000");
         assert_eq!(hex(encode(&refusal, 1, 0)), "02006c61746572ffffff");

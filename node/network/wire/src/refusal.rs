@@ -5,6 +5,7 @@ use rkyv::{Archive, Serialize};
 numbered! {
     /// Why a request was rejected. Unless a code says otherwise, it had no effect.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    #[warn(missing_docs)]
     pub enum RefusalCode {
         /// The partition is not here, or has another generation by now, or no longer owns the key: look it up again.
         WrongPartition = 1,
@@ -66,6 +67,7 @@ numbered! {
     }
 }
 
+#[warn(missing_docs)]
 impl RefusalCode {
     /// Whether this attempt certainly had no effect and a retry may succeed.
     pub fn is_retryable(self) -> bool {
@@ -87,6 +89,37 @@ impl Refusal {
     /// A refusal of this code.
     pub fn new(code: RefusalCode, message: impl Into<String>) -> Refusal {
         Refusal { code: code as u16, message: message.into() }
+    }
+}
+
+/// Parts of refusal messages that clients act on, which makes them as fixed as codes.
+///
+/// Released nodes send these refusals under a code that has other causes too, and [`RefusalCode`] is exhaustive in the
+/// released API.
+pub mod phrase {
+    /// `Unsupported`: the node's release predates the request.
+    pub const UNKNOWN_KIND: &str = "unknown request kind";
+    /// The same from release 564a2dec.
+    pub const UNKNOWN_KIND_LEGACY: &str = "are not known here";
+    /// `Invalid`: the request needs formats that the cluster has not adopted yet.
+    pub const DURING_UPGRADE: &str = "not available during an upgrade";
+    /// `Invalid`: a connected router is too old to enforce a policy.
+    pub const OLD_ROUTER: &str = "upgrade all routers";
+    /// `Mismatch`: the node is in another cluster. Unlike a version mismatch, that does not end with an upgrade.
+    pub const OTHER_CLUSTER: &str = "belongs to cluster";
+    /// A transaction's `Invalid` reason: an index key has the wrong type. The words are DynamoDB's.
+    pub const KEY_TYPE: &str = "Type mismatch";
+    /// A replica declines to accept data loss, because it is not the last one. The partition crate, which does not
+    /// depend on this one, has the text in its `HasOthers` error.
+    pub const HAS_OTHER_REPLICAS: &str = "has other replicas";
+
+    /// How every release names a request kind that it does not know.
+    pub fn kind_number(kind: u16) -> String {
+        format!("{kind:#06x}")
+    }
+
+    pub fn unknown_kind(kind: u16) -> String {
+        format!("{UNKNOWN_KIND} {}", kind_number(kind))
     }
 }
 

@@ -32,7 +32,6 @@ impl SendBuffer {
         self.bytes
     }
 
-    /// Whether nothing is queued.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.bytes == 0

@@ -86,7 +86,7 @@ impl<'a> TableCommand<'a> {
     }
 
     fn create(request: &'a ArchivedCreateFullTable<'_>) -> Self {
-        let action = TableAction::Create(&request.table, Some(&request.duties));
+        let action = TableAction::Create(&request.table, Some(&request.features));
         Self { billings: &request.billings, ..Self::new(action, (&request.settings).into()) }
     }
 

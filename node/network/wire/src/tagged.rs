@@ -53,7 +53,6 @@ impl<M: Message> Message for Tagged<M> {
 pub struct Fields<'a>(&'a [Archived<(u16, Vec<u8>)>]);
 
 impl<'a> Fields<'a> {
-    /// Whether the request has none.
     pub fn is_empty(self) -> bool {
         self.0.is_empty()
     }

@@ -8,7 +8,6 @@ use evenkeel_wire::message::{PreparedState, ReasonCode, RequestName};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-/// The state of one attempt.
 pub(super) struct Attempt<'a, H: TransactionHost> {
     pub(super) host: &'a H,
     pub(super) options: Options<'a, H::Transport>,
@@ -139,7 +138,6 @@ impl<'a, H: TransactionHost> Attempt<'a, H> {
         }
     }
 
-    /// Records a step's result.
     fn record(&mut self, step: Step, ended: StepResult) -> StepOutcome {
         match ended {
             Ok((outcome, answer)) => {

@@ -11,7 +11,6 @@ use evenkeel_model::limits::TRANSACTION_ALONE_BYTES_MAX;
 pub(crate) struct Part<'a> {
     pub(crate) table: &'a TableRow,
     pub(crate) key: &'a [u8],
-    /// Payload size.
     pub(crate) bytes: usize,
 }
 

@@ -36,9 +36,9 @@ fn row_of(attempt: &Attempt<'_, impl TransactionHost>) -> LedgerRow {
 pub(super) async fn open(attempt: &Attempt<'_, impl TransactionHost>) -> Result<StepOutcome, Error> {
     let row = row_of(attempt);
     if attempt.has_spare_row {
-        drop(encode_pending(&row)?)
+        drop(encode_pending(&row)?);
     } else {
-        create(attempt.host, &row, attempt.options).await?
+        create(attempt.host, &row, attempt.options).await?;
     }
     Ok(StepOutcome::Done)
 }
@@ -159,8 +159,8 @@ impl Write<'_> {
     ) -> Result<(), Error> {
         let table = host.ledger(options).await?;
         let condition = self.condition.as_deref();
-        let terms = WriteOptions { condition, return_old_on_failure: true, ..WriteOptions::default() };
-        let write = WriteItem { table: &table, key: &self.key, change: self.change, terms };
+        let conditional = WriteOptions { condition, return_old_on_failure: true, ..WriteOptions::default() };
+        let write = WriteItem { table: &table, key: &self.key, change: self.change, options: conditional };
         host.caller().write(write, options).await.map(drop)
     }
 }

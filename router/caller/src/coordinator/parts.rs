@@ -89,9 +89,9 @@ impl<H: TransactionHost> Request for PreparePart<'_, H> {
             actions: actions.collect(),
         };
         if prepare.has_first {
-            out.write_with_hint(&CallHint::new(self.attempt.call, false).to_bytes(), &prepare)
+            out.write_with_hint(&CallHint::new(self.attempt.call, false).to_bytes(), &prepare);
         } else {
-            out.write(&prepare)
+            out.write(&prepare);
         }
     }
 

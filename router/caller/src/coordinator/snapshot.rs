@@ -15,7 +15,6 @@ const ROUNDS_MAX: u32 = 8;
 
 type Keys = [(Arc<TableRow>, Vec<u8>)];
 
-/// The result of one round.
 enum Round {
     /// The version and item for each key, and whether they already form a snapshot.
     Found { is_steady: bool, items: Vec<(u64, Option<StoredItem>)> },

@@ -6,6 +6,7 @@ use std::fmt;
 
 /// An error serializing or deserializing an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct ItemFault {
     /// The attribute path, such as `cargo.tons[2]`; empty for the whole item.
     pub attribute: String,
@@ -13,6 +14,7 @@ pub struct ItemFault {
     pub reason: String,
 }
 
+#[warn(missing_docs)]
 impl ItemFault {
     #[doc(hidden)]
     pub fn new(reason: impl fmt::Display) -> ItemFault {

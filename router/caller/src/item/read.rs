@@ -11,6 +11,7 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 
+#[warn(missing_docs)]
 impl StoredItem {
     /// Deserializes the item. Strings and bytes can be borrowed (`&str`, `&[u8]`).
     ///
@@ -242,7 +243,6 @@ impl<'de> MapAccess<'de> for Entries<'de> {
     }
 }
 
-/// Reads the value of an entry.
 fn read_value<'de, T>(
     (name, value): Entry<'de>,
     read: impl FnOnce(Value<'de>) -> Result<T, ItemFault>,

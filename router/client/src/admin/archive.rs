@@ -63,7 +63,7 @@ impl RestoreTable {
 
     fn into_message(self) -> message::RestoreTable {
         let RestoreTable { table, settings, duties, restored, parts } = self;
-        message::RestoreTable { table: table.into_message(), settings, duties, restored, parts }
+        message::RestoreTable { table: table.into_message(), settings, features: duties, restored, parts }
     }
 }
 

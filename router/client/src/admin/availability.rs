@@ -67,13 +67,13 @@ impl Client {
     pub async fn tell_ended(
         &self,
         windows: &Mutex<Windows>,
-        teller: &Reporter,
+        reporter: &Reporter,
         now_s: u64,
     ) -> Result<(), Error> {
         let items = self.within(REPORT_TIMEOUT).items(TABLE);
         loop {
             let row =
-                lock(windows).ended(now_s).map(|(began_s, window)| WindowRow::new(began_s, window, teller));
+                lock(windows).ended(now_s).map(|(began_s, window)| WindowRow::new(began_s, window, reporter));
             let Some(row) = row else { return Ok(()) };
             items.put(&row).await?;
             lock(windows).forget(row.began_s);
@@ -81,10 +81,10 @@ impl Client {
     }
 
     /// Reports ended windows periodically, for as long as it is polled.
-    pub async fn tell_windows(&self, windows: &Mutex<Windows>, teller: &Reporter) {
+    pub async fn tell_windows(&self, windows: &Mutex<Windows>, reporter: &Reporter) {
         loop {
             sleep(POLL_INTERVAL).await;
-            if let Err(error) = self.tell_ended(windows, teller, now_s()).await {
+            if let Err(error) = self.tell_ended(windows, reporter, now_s()).await {
                 tracing::debug!(%error, "cannot send the availability report yet");
                 sleep(RETRY_DELAY).await;
             }
@@ -196,19 +196,19 @@ mod tests {
     async fn windows_are_buffered_until_stored() {
         let cluster = Cluster::start().await;
         let client = cluster.client().await;
-        let teller =
+        let reporter =
             Reporter { kind: ReporterKind::Client, name: "orders".to_owned(), zone: None, started_s: 1 };
         let windows = Mutex::<Windows>::default();
         let done = [Tally { done: 7, ..Tally::default() }, Tally::default()];
         lock(&windows).at(300).add(Some("orders"), done);
-        let refused = client.tell_ended(&windows, &teller, DAY_S).await;
+        let refused = client.tell_ended(&windows, &reporter, DAY_S).await;
         assert!(matches!(refused, Err(Error::TableNotFound { .. })), "{refused:?}");
         client.keep_availability().await.unwrap();
-        client.tell_ended(&windows, &teller, DAY_S).await.unwrap();
+        client.tell_ended(&windows, &reporter, DAY_S).await.unwrap();
         assert!(lock(&windows).ended(u64::MAX).is_none(), "it was reported");
         let record = first_day_reports(&client).await;
         let [AvailabilityRecord::Window(row)] = &record[..] else { panic!("{record:?}") };
-        assert_eq!((row.began_s, row.all, row.tables["orders"], &row.teller), (300, done, done, &teller));
+        assert_eq!((row.began_s, row.all, row.tables["orders"], &row.teller), (300, done, done, &reporter));
         client.forget_day(0).await.unwrap();
         assert!(first_day_reports(&client).await.is_empty());
     }

@@ -9,6 +9,7 @@ use crate::transport::connection::Dialer;
 use evenkeel_caller::{Error, SeedFailure, Target, refusal};
 use evenkeel_model::{PartitionId, ShardAddr, ShardId};
 use evenkeel_wire::message::{AcceptLoss, LossAccepted};
+use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::{RefusalCode, decode};
 use std::sync::Arc;
 
@@ -45,7 +46,7 @@ pub async fn accept_loss(config: ClientConfig, partition: PartitionId) -> Result
             Ok(None) => {}
             Ok(Some(lost)) => return Ok(lost),
             // Every shard without the last replica says that there are others. Any other reason tells more.
-            Err(error) if has_reason && error.to_string().contains("has other replicas") => {}
+            Err(error) if has_reason && error.to_string().contains(phrase::HAS_OTHER_REPLICAS) => {}
             Err(error) => (answer, has_reason) = (Err(error), true),
         }
     }

@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep};
 const COMPARISON_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A comparison fails after this long without a responsive leader. Longer than an election.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum attempts per comparison.
 const COMPARISONS_MAX: u32 = 3;
 
 /// A replica's address and kind.

@@ -81,7 +81,6 @@ pub(crate) fn billing(throughput: Option<Throughput>) -> Billing {
 }
 
 impl CreateTable {
-    /// Converts to the wire request.
     pub(crate) fn into_message(self) -> message::CreateTable {
         message::CreateTable {
             name: name_of(&self.name).to_owned(),

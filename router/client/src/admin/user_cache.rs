@@ -72,7 +72,6 @@ impl UserCache {
         }
     }
 
-    /// The users that are known.
     pub(crate) fn users(&self) -> Guard<Arc<Users>> {
         self.users.load()
     }

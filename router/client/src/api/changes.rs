@@ -213,8 +213,8 @@ impl fmt::Debug for ChangeStream {
 impl Source {
     /// Fixes a position in every feed, so that a checkpoint is valid before the first record.
     async fn first_checkpoint(&self, start: StreamStart) -> Result<Checkpoint, Error> {
-        let TableRow { id, name, duties, .. } = &*self.table;
-        let stream = duties.stream.ok_or_else(|| Error::invalid(format!("table {name} has no stream")))?;
+        let TableRow { id, name, duties: features, .. } = &*self.table;
+        let stream = features.stream.ok_or_else(|| Error::invalid(format!("table {name} has no stream")))?;
         let mut feeds = feeds(&self.client.feed_shards(&self.table).await?).into_iter();
         if stream.is_on && feeds.len() == 0 {
             return Err(Error::TableInUse {

@@ -82,8 +82,8 @@ impl Client {
         item: &[u8],
         return_old: bool,
     ) -> Result<Option<StoredItem>, Error> {
-        let terms = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
-        Ok(self.write_encoded(table, key, Change::Put(item), terms).await?.old)
+        let options = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
+        Ok(self.write_encoded(table, key, Change::Put(item), options).await?.old)
     }
 
     /// Deletes one item, if it is there; returns it if `return_old`. It is durable when this returns.
@@ -96,8 +96,8 @@ impl Client {
         key: &[u8],
         return_old: bool,
     ) -> Result<Option<StoredItem>, Error> {
-        let terms = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
-        Ok(self.write_encoded(table, key, Change::Delete, terms).await?.old)
+        let options = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
+        Ok(self.write_encoded(table, key, Change::Delete, options).await?.old)
     }
 
     /// Writes one item with options. The write is durable on return. A write without a token gets one, so that it is
@@ -110,7 +110,7 @@ impl Client {
         table: &TableRow,
         key: &[u8],
         change: Change<'_>,
-        terms: WriteOptions<'_>,
+        options: WriteOptions<'_>,
     ) -> Result<Written, Error> {
         let _begun = self.inner().in_flight.begin()?;
         let operation = match change {
@@ -119,9 +119,9 @@ impl Client {
             Change::Update { .. } => Operation::Update,
         };
         let timed = self.inner().timing.begin(operation, table);
-        let options = self.options_at(Some(timed.began));
+        let call = self.options_at(Some(timed.began));
         let written =
-            timed.scope(pin!(self.caller().write(WriteItem { table, key, change, terms }, options))).await;
+            timed.scope(pin!(self.caller().write(WriteItem { table, key, change, options }, call))).await;
         timed.end(&written);
         match written {
             // The cluster has served the request.

@@ -71,9 +71,9 @@ impl Client {
         features: &TableFeatures,
         throughputs: Vec<(String, Option<Throughput>)>,
     ) -> Result<TableRow, Error> {
-        let (table, duties, billings) = (table.into_message(), features.encode(), billings(throughputs));
-        let asked = message::CreateFullTable { table, settings, duties: &duties, billings };
-        table_row(&self.submit_indexes(asked, has_vectors(features)).await?)
+        let (table, encoded, billings) = (table.into_message(), features.encode(), billings(throughputs));
+        let request = message::CreateFullTable { table, settings, features: &encoded, billings };
+        table_row(&self.submit_indexes(request, has_vectors(features)).await?)
     }
 
     /// Like [`Client::create_full_table`], with an encoded resource policy, an SSE key or both. For routers.
@@ -87,17 +87,18 @@ impl Client {
         policy: Vec<u8>,
         sse_key: Option<String>,
     ) -> Result<TableRow, Error> {
-        let (table, duties, billings) =
+        let (table, encoded, billings) =
             (table.into_message(), features.encode(), billings(capacity.throughputs));
-        let table = message::CreateFullTable { table, settings, duties: &duties, billings };
+        let table = message::CreateFullTable { table, settings, features: &encoded, billings };
         let (request, settings) =
             (message::CreateTableWithPolicy { table, policy, sse_key }, capacity.settings);
-        table_row(&if settings.is_empty() {
+        let row = if settings.is_empty() {
             self.submit_indexes(request, has_vectors(features)).await?
         } else {
             let request = WithIndexSettings { request: TableRequest::Create(request), settings };
             self.submit_indexes(request, has_vectors(features)).await?
-        })
+        };
+        table_row(&row)
     }
 
     /// Updates a table, its settings and its features, and returns its row.

@@ -6,13 +6,13 @@ use crate::erased::BoxFuture;
 use crate::limits::HEARD_LATELY;
 use crate::routing::fan_out::call_each;
 use crate::telemetry::latency::Operation;
-use evenkeel_caller::{Destination, Effect, Error, Options, Request, RequestWriter, Route, is_unsupported};
+use evenkeel_caller::{Destination, Effect, Error, Options, Request, RequestWriter, Route};
 pub use evenkeel_caller::{FeedPage, FeedShard};
 use evenkeel_model::catalogue::TableRow;
 use evenkeel_model::changes::FeedPosition;
 use evenkeel_model::{PartitionId, TableId};
 use evenkeel_wire::message::{Changes, SeekStream};
-use evenkeel_wire::{DecodeError, Frame, decode};
+use evenkeel_wire::{DecodeError, Frame, Kind, decode};
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ impl Client {
         at_ms: u64,
     ) -> Result<Option<(FeedPosition, FeedPosition)>, Error> {
         match self.inner().call(&Seek { table, key: &shard.lower, at_ms }, self.deadline()).await {
-            Err(error) if is_unsupported(&error) => Ok(None),
+            Err(error) if error.is_unknown_kind(Kind::SeekStream) => Ok(None),
             found => found.map(Some),
         }
     }

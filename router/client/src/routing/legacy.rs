@@ -75,7 +75,7 @@ impl Inner {
         let read = |key: &[u8], row: &[u8]| rows.push(MapRow { key: key.to_vec(), row: row.to_vec() });
         let deadline = Instant::now() + CATALOGUE_READ_TIMEOUT;
         let slot = self.read_pages(lower.clone(), None, deadline, read).await?;
-        let told = MapRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
-        Ok(MapsCompared { slot, differing: Vec::new(), told: vec![told] })
+        let range = MapRange { upper: successor(&lower), lower, rows, routes: Vec::new() };
+        Ok(MapsCompared { slot, differing: Vec::new(), told: vec![range] })
     }
 }

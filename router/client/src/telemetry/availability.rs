@@ -27,7 +27,7 @@ type Tables = FxHashMap<TableId, Arc<TableAvailability>>;
 
 /// A client's unreported operation outcomes.
 pub(crate) struct AvailabilityRecorder {
-    teller: Reporter,
+    reporter: Reporter,
     tables: ArcSwap<Tables>,
     /// All tables beyond the limit.
     others: TableAvailability,
@@ -55,7 +55,7 @@ impl TableAvailability {
 impl AvailabilityRecorder {
     /// Creates empty counters; `None` if the configuration names no application.
     pub(crate) fn new(config: &ClientConfig) -> Option<AvailabilityRecorder> {
-        let teller = Reporter {
+        let reporter = Reporter {
             kind: ReporterKind::Client,
             // Several clients of an application may begin in the same second.
             name: format!("{} {:08x}", config.tells_as.as_ref()?, random() as u32),
@@ -63,7 +63,7 @@ impl AvailabilityRecorder {
             started_s: now_s(),
         };
         let (tables, others, windows) = Default::default();
-        Some(AvailabilityRecorder { teller, tables, others, windows })
+        Some(AvailabilityRecorder { reporter, tables, others, windows })
     }
 
     /// Counts an operation that has ended, maybe with an error.
@@ -101,8 +101,8 @@ impl AvailabilityRecorder {
     fn flush(&self, now_s: u64) {
         let tables = self.tables.load();
         // Skip internal tables, or an idle client would report its own reports forever.
-        let told = |of: &&TableAvailability| !of.name.as_deref().is_some_and(is_own);
-        for of in tables.values().map(|of| &**of).chain([&self.others]).filter(told) {
+        let is_reported = |of: &&TableAvailability| !of.name.as_deref().is_some_and(is_own);
+        for of in tables.values().map(|of| &**of).chain([&self.others]).filter(is_reported) {
             if let Some(became) = of.take() {
                 lock(&self.windows).at(now_s).add(of.name.as_deref(), became);
             }
@@ -138,9 +138,11 @@ impl Client {
         if let Some(observed) = &self.inner().observed {
             observed.flush(now_s());
             // Best effort during shutdown.
-            let _ =
-                timeout(FINAL_REPORT_TIMEOUT, self.tell_ended(&observed.windows, &observed.teller, u64::MAX))
-                    .await;
+            let _ = timeout(
+                FINAL_REPORT_TIMEOUT,
+                self.tell_ended(&observed.windows, &observed.reporter, u64::MAX),
+            )
+            .await;
         }
     }
 }
@@ -157,7 +159,7 @@ pub(crate) async fn run_reporter(find: impl Fn() -> Option<Client>) {
         if Instant::now() < report_at {
             continue;
         }
-        if let Err(error) = client.tell_ended(&observed.windows, &observed.teller, now_s).await {
+        if let Err(error) = client.tell_ended(&observed.windows, &observed.reporter, now_s).await {
             tracing::debug!(%error, "cannot send the availability report yet");
             report_at = Instant::now() + RETRY_DELAY;
         }
@@ -211,11 +213,11 @@ mod tests {
         reader.keep_availability().await.unwrap();
         let day = now_s() / DAY_S;
         client.finish().await;
-        let mut told = Vec::new();
+        let mut records = Vec::new();
         for day in [day, day + 1] {
-            reader.told_of(day, |row| told.push(row)).await.unwrap();
+            reader.told_of(day, |row| records.push(row)).await.unwrap();
         }
-        let [AvailabilityRecord::Window(row)] = &told[..] else { panic!("{told:?}") };
+        let [AvailabilityRecord::Window(row)] = &records[..] else { panic!("{records:?}") };
         assert!(row.teller.name.starts_with("harbour ") && row.all[WRITES].done == 1, "{row:?}");
     }
 

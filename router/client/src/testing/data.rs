@@ -126,7 +126,6 @@ impl Data {
         self.catalogue().items.remove(key);
     }
 
-    /// Adds a node.
     pub(super) fn join(&mut self, node: NodeAddress) {
         let NodeAddress { id, port_base, shards, .. } = node;
         let row = NodeRow {
@@ -226,7 +225,7 @@ impl Data {
 
 impl Partition {
     /// Its route, as its leader would report it.
-    pub(super) fn whereabouts(&self) -> PartitionLocation {
+    pub(super) fn location(&self) -> PartitionLocation {
         let PartitionRow { table, id: partition, generation, .. } = self.row;
         let of_kind = |kind: MemberKind| -> Vec<ShardAddr> {
             self.row

@@ -27,7 +27,7 @@ impl IncomingRequest {
     pub(super) fn create_full_table(&self) -> Answer {
         let (request, _) =
             decode_tagged::<CreateFullTable>(self.frame(), &[Tag::VectorIndexes]).map_err(invalid)?;
-        let features = TableFeatures::decode(&request.duties).map_err(invalid)?;
+        let features = TableFeatures::decode(&request.features).map_err(invalid)?;
         self.create_table(&request.table, (&request.settings).into(), features)
     }
 

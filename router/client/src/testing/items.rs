@@ -19,6 +19,7 @@ use evenkeel_wire::message::{
     NodeAddress, Page, PartitionCounts, PartitionLocation, PartitionStatistics, Put, Range, Redirect, Row,
     Update, UpdateTable, UpdateTableWith, Watch, Welcome, Written,
 };
+use evenkeel_wire::refusal::phrase;
 use evenkeel_wire::{Kind, Refusal, RefusalCode, decode};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -86,11 +87,13 @@ impl IncomingRequest {
             Some(Kind::Finish) => self.finish(),
             Some(Kind::GetTogether) => self.get_together(),
             Some(kind) => {
-                let message =
-                    format!("the in-memory cluster does not support {kind:?} ({:#06x})", kind as u16);
+                let message = format!(
+                    "the in-memory cluster does not support {kind:?} ({})",
+                    phrase::kind_number(kind as u16)
+                );
                 Err(Refusal::new(RefusalCode::Unsupported, message))
             }
-            None => Err(Refusal::new(RefusalCode::Unsupported, "unknown request kind")),
+            None => Err(Refusal::new(RefusalCode::Unsupported, phrase::UNKNOWN_KIND)),
         };
         Some(answer.unwrap_or_else(|refusal| self.reply(&refusal)))
     }
@@ -135,12 +138,12 @@ impl IncomingRequest {
         let mut nodes = partition.row.replicas.iter().map(|descriptor| descriptor.place.node);
         let is_here =
             if must_lead { nodes.next() == Some(self.node()) } else { nodes.any(|node| node == self.node()) };
-        match is_here {
-            true => use_it(partition),
-            false if *version < OWNERS_SINCE_VERSION || id == PartitionId::CATALOGUE => {
-                Ok(self.redirect(partition.row.replicas[0]))
-            }
-            false => Ok(self.name_owner(partition.whereabouts(), known)),
+        if is_here {
+            use_it(partition)
+        } else if *version < OWNERS_SINCE_VERSION || id == PartitionId::CATALOGUE {
+            Ok(self.redirect(partition.row.replicas[0]))
+        } else {
+            Ok(self.name_owner(partition.location(), known))
         }
     }
 
@@ -176,32 +179,32 @@ impl IncomingRequest {
     fn put(&self) -> Answer {
         let put = decode::<Put>(self.frame()).map_err(invalid)?;
         let named = ((&put.partition).into(), (&put.generation).into());
-        self.write(named, &put.key, &put.terms, Change::Put(&put.item))
+        self.write(named, &put.key, &put.options, Change::Put(&put.item))
     }
 
     fn delete(&self) -> Answer {
         let delete = decode::<Delete>(self.frame()).map_err(invalid)?;
         let named = ((&delete.partition).into(), (&delete.generation).into());
-        self.write(named, &delete.key, &delete.terms, Change::Delete)
+        self.write(named, &delete.key, &delete.options, Change::Delete)
     }
 
     fn update(&self) -> Answer {
         let update = decode::<Update>(self.frame()).map_err(invalid)?;
         let named = ((&update.partition).into(), (&update.generation).into());
         let change = Change::Update { program: &update.program, key_item: &update.key_item };
-        self.write(named, &update.key, &update.terms, change)
+        self.write(named, &update.key, &update.options, change)
     }
 
     fn write(
         &self,
         named: PartitionRef,
         key: &[u8],
-        terms: &ArchivedWriteOptions<'_>,
+        options: &ArchivedWriteOptions<'_>,
         change: Change<'_>,
     ) -> Answer {
-        let condition = terms.condition.as_ref().map(|condition| ConditionView::check(condition));
+        let condition = options.condition.as_ref().map(|condition| ConditionView::check(condition));
         let condition = condition.transpose().map_err(invalid)?;
-        let token = match &terms.attempt {
+        let token = match &options.attempt {
             ArchivedAttempt::Unnamed => None,
             ArchivedAttempt::First(token) | ArchivedAttempt::Again(token) => Some(token),
         };
@@ -216,15 +219,15 @@ impl IncomingRequest {
             let before = partition.items.get(key);
             let view = before.map(|item| Item::read(item)).transpose().map_err(invalid)?;
             if condition.is_some_and(|condition| !condition.matches(view.as_ref())) {
-                let old = returned(before.map(Vec::as_slice), terms.return_old_on_failure.into(), true);
+                let old = returned(before.map(Vec::as_slice), options.return_old_on_failure.into(), true);
                 return Ok(self.reply(&ConditionFailed { old: old.as_deref() }));
             }
             let after = changed(change, view.as_ref())?;
             partition.check_indexes(after.as_deref())?;
             let before = partition.store(key, after.clone());
-            let done = |tells_sizes| WriteResult {
-                old: returned(before.as_deref(), terms.return_old.into(), tells_sizes),
-                new: returned(after.as_deref(), terms.return_new.into(), tells_sizes),
+            let done = |reports_sizes| WriteResult {
+                old: returned(before.as_deref(), options.return_old.into(), reports_sizes),
+                new: returned(after.as_deref(), options.return_new.into(), reports_sizes),
             };
             if let Some(token) = token {
                 // As on real nodes, a deduplicated retry returns no sizes.
@@ -322,10 +325,10 @@ pub(super) fn changed(change: Change<'_>, before: Option<&Item<'_>>) -> Result<O
 
 /// The part of an item returned by a write. If none is requested, the response may carry its size, 0 for a missing
 /// item.
-fn returned(item: Option<&[u8]>, wanted: ReturnContent, tells_sizes: bool) -> Option<Vec<u8>> {
+fn returned(item: Option<&[u8]>, wanted: ReturnContent, reports_sizes: bool) -> Option<Vec<u8>> {
     let size = || outline(item.map_or(0, stored_item_bytes) as u32).to_vec();
     match wanted {
-        ReturnContent::Nothing => tells_sizes.then(size),
+        ReturnContent::Nothing => reports_sizes.then(size),
         ReturnContent::Item => item.map(<[u8]>::to_vec),
         ReturnContent::Size => item.is_some().then(size),
     }

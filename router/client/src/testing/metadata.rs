@@ -42,7 +42,7 @@ impl IncomingRequest {
         let behind = data.partitions.range((Bound::Excluded(turn), Bound::Unbounded));
         let leads_here = |partition: &&Partition| partition.row.replicas[0].place.node == self.node();
         let here = behind.map(|(_, partition)| partition).filter(leads_here);
-        let groups: Vec<PartitionLocation> = here.take(LED_MAX).map(Partition::whereabouts).collect();
+        let groups: Vec<PartitionLocation> = here.take(LED_MAX).map(Partition::location).collect();
         // Wrap around after the last one.
         let last = groups.last().filter(|_| groups.len() == LED_MAX);
         let turn = last.map_or(PartitionId::CATALOGUE, |last| last.word.partition);

@@ -22,7 +22,7 @@ impl IncomingRequest {
         &self,
         request: &ArchivedCreateTable,
         settings: SettingsChange,
-        duties: TableFeatures,
+        features: TableFeatures,
     ) -> Answer {
         let (name, schema) = (table_name(&request.name)?, schema(request)?);
         let (throughput, now_ms) = (throughput(&request.billing), now_ms());
@@ -44,7 +44,7 @@ impl IncomingRequest {
                 tags: request.tags().collect(),
                 settings: TableSettings::new(settings),
                 is_split: false,
-                duties,
+                duties: features,
             };
             data.init_features(&mut table);
             data.add_table(&table, PARTITIONS);

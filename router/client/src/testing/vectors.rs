@@ -4,7 +4,7 @@ use super::items::{Answer, invalid};
 use super::nodes::IncomingRequest;
 use evenkeel_expression::ConditionView;
 use evenkeel_model::compact::Item;
-use evenkeel_model::vector::Distance;
+use evenkeel_model::vector::{Distance, unpack};
 use evenkeel_wire::decode;
 use evenkeel_wire::message::{Neighbour, Neighbours, SearchVectors};
 
@@ -12,7 +12,7 @@ impl IncomingRequest {
     pub(super) fn search_vectors(&self) -> Answer {
         let request = decode::<SearchVectors>(self.frame()).map_err(invalid)?;
         let filter = request.filter.as_deref().map(ConditionView::check).transpose().map_err(invalid)?;
-        let query: Vec<f32> = request.vector.as_chunks().0.iter().copied().map(f32::from_le_bytes).collect();
+        let query: Vec<f32> = unpack(&request.vector).collect();
         let is_wanted =
             |key: &[u8]| *request.lower <= *key && request.upper.as_deref().is_none_or(|upper| key < upper);
         let named = ((&request.partition).into(), (&request.generation).into());

@@ -23,6 +23,7 @@ use evenkeel_wire::frame::COMPACT_ITEMS_SINCE_VERSION;
 use evenkeel_wire::message::{
     ArchivedWelcome, AskMembership, Hello, Membership, NamedNode, NodeAddress, Ping, Welcome,
 };
+use evenkeel_wire::refusal::phrase::OTHER_CLUSTER;
 use evenkeel_wire::{Frame, Kind, Message, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Refusal, decode, encode};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, IdleTimeout, MtuDiscoveryConfig, VarInt};
@@ -121,7 +122,6 @@ enum AddressSource {
     Cluster,
 }
 
-/// Makes connections.
 pub(crate) struct Dialer {
     endpoint: Endpoint,
     pub(crate) tls: ClientTls,
@@ -151,7 +151,6 @@ impl Dialer {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// The known nodes.
     pub(crate) fn nodes(&self) -> Vec<NodeAddress> {
         lock(&self.nodes).clone()
     }
@@ -347,7 +346,7 @@ impl Dialer {
         match self.cluster {
             Some(wanted) if wanted != handshake.cluster => {
                 let found = handshake.cluster;
-                Err(ConnectFailure::new(format_args!("the node belongs to cluster {found}, not {wanted}")))
+                Err(ConnectFailure::new(format_args!("the node {OTHER_CLUSTER} {found}, not {wanted}")))
             }
             _ => Ok(handshake),
         }

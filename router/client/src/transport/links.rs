@@ -21,7 +21,6 @@ use tokio::sync::watch;
 type ConnectResult = Option<Result<Arc<Connection>, ConnectFailure>>;
 type LinkTable = FxHashMap<ShardAddr, Arc<Link>>;
 
-/// The links of a client.
 pub(crate) struct Links {
     dialer: Arc<Dialer>,
     runtime: Handle,

@@ -207,7 +207,6 @@ impl Pending {
         true
     }
 
-    /// Whether the connection is gone.
     pub(crate) fn is_lost(&self) -> bool {
         self.is_lost.load(Ordering::Acquire)
     }

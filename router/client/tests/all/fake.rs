@@ -232,7 +232,7 @@ impl Script {
         self.seen.push((kind, request.lane()));
         if kind == Kind::Put {
             let put = decode::<Put>(request.frame()).unwrap();
-            let token = match &put.terms.attempt {
+            let token = match &put.options.attempt {
                 ArchivedAttempt::First(token) | ArchivedAttempt::Again(token) => token,
                 ArchivedAttempt::Unnamed => panic!("every write is named"),
             };

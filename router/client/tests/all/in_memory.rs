@@ -39,9 +39,9 @@ async fn moor(client: &Client, table: &TableRow) -> Result<AttributeValue, Error
     let actions = vec![Action::Add(Path::attribute("ships"), number(1))];
     let (program, key_item) = (Update { operands: vec![], actions }.encode(), encode_item(&port("Hull")));
     let key = encode_key(&KeyValue::S("Hull".to_owned()), None);
-    let terms = WriteOptions { return_new: ReturnContent::Item, ..WriteOptions::default() };
+    let options = WriteOptions { return_new: ReturnContent::Item, ..WriteOptions::default() };
     let change = Change::Update { program: &program, key_item: &key_item };
-    let new = client.write_encoded(table, &key, change, terms).await?.new.unwrap();
+    let new = client.write_encoded(table, &key, change, options).await?.new.unwrap();
     Ok(new.view().unwrap().to_attributes().get("ships").unwrap().clone())
 }
 
@@ -93,12 +93,12 @@ async fn updates_and_conditions_do_what_they_do_on_nodes() {
     let key = encode_key(&KeyValue::S("Hull".to_owned()), None);
     for (than, is_deleted) in [(2, false), (3, true)] {
         let condition = fewer_ships(than);
-        let terms = WriteOptions {
+        let options = WriteOptions {
             condition: Some(&condition),
             return_old_on_failure: true,
             ..WriteOptions::default()
         };
-        match client.write_encoded(&table, &key, Change::Delete, terms).await {
+        match client.write_encoded(&table, &key, Change::Delete, options).await {
             Ok(written) => assert!(is_deleted && written.old.is_none()),
             Err(Error::ConditionFailed { old: Some(old), .. }) => {
                 assert!(!is_deleted);

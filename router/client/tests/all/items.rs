@@ -41,8 +41,8 @@ async fn a_reported_size_is_never_mistaken_for_an_item() {
         (Change::Delete, true, 0),
     ];
     for (change, return_old, bytes) in cases {
-        let terms = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
-        let written = client.write_encoded(&table, &encoded, change, terms).await.unwrap();
+        let options = WriteOptions { return_old: return_old.into(), ..WriteOptions::default() };
+        let written = client.write_encoded(&table, &encoded, change, options).await.unwrap();
         assert_eq!(written.old.is_some(), return_old && bytes > 0, "{change:?}");
         assert_eq!((written.new, written.charged_bytes), (None, Some(bytes)), "{change:?}");
     }

@@ -17,12 +17,10 @@ use crate::compact::Item;
 use crate::ids::TableId;
 use crate::index::IndexKey;
 use crate::key::{KeyAttribute, KeyType};
-use crate::limits::PARTITION_KEY_BYTES_MAX;
 use crate::value::AttributeValue;
-use crate::vector::{Distance, VectorIndex};
+use crate::vector::{Distance, VectorIndex, has_row_key};
 
 impl From<VectorIndex> for GlobalIndex {
-    /// An index to be created.
     fn from(index: VectorIndex) -> GlobalIndex {
         let VectorIndex { name, attribute, dimensions, distance, hash, filters, projection } = index;
         let marker = [String::new(), format!("{} {dimensions} {attribute}", distance.name())];
@@ -73,11 +71,7 @@ impl GlobalIndex {
         let Some((attribute, ..)) = self.vector_parts() else {
             return matches!(self.key.indexed_values(&self.name, item), Ok(Some(_)));
         };
-        let mut hash = self.partition_attributes().iter().map(|hash| hash.indexed_value(&self.name, item));
-        item.get(attribute).is_some()
-            && hash.all(
-                |value| matches!(value, Ok(Some(value)) if value.size_bytes() <= PARTITION_KEY_BYTES_MAX),
-            )
+        has_row_key(&self.name, attribute, self.partition_attributes().first(), item)
     }
 
     fn partition_attributes(&self) -> &[KeyAttribute] {

@@ -14,7 +14,6 @@ pub struct OnBehalf {
 /// Asks the catalogue's leader to store events.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AppendAudit {
-    /// The events.
     pub events: Vec<String>,
 }
 
@@ -30,7 +29,6 @@ pub struct AuditAck {
 pub struct ReadAudit {
     /// The trail's number.
     pub trail: u8,
-    /// What to read.
     pub part: AuditPart,
 }
 

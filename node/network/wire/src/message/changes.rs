@@ -10,11 +10,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// matches the partition's cursor. [`ChangesAck`] always returns the current cursor.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct TakeChanges<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// The feed.
     pub feed: u64,
     /// The slot before the first change.
     pub after: Slot,
@@ -45,16 +42,13 @@ pub struct ChangesAck {
 /// Asks the leader of a partition's group about its feed.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AskFeed {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
 }
 
 /// The response to [`AskFeed`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedState {
-    /// The feed.
     pub feed: u64,
     /// The lower bound of the partition that has it.
     pub lower: Vec<u8>,
@@ -97,7 +91,6 @@ pub struct ShardState {
 pub struct ReadChanges {
     /// The partition that has the feed.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The version of the table's row that switched the stream on.
     pub stream: u64,
@@ -126,7 +119,6 @@ pub struct Changes<'a> {
 /// [`Page`](super::Page).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct RangeOfIndex<'a> {
-    /// The range.
     pub range: Range<'a>,
     /// The id of the index.
     pub index: u8,
@@ -137,9 +129,7 @@ pub struct RangeOfIndex<'a> {
 /// Requests the size of an item collection.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct WeighCollection<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The encoded key of one of the items.
     #[rkyv(with = InlineAsBox)]

@@ -10,19 +10,14 @@ use rkyv::{Archive, Serialize};
 /// Asks the control plane to create a table.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateTable {
-    /// The table's name.
     pub name: String,
-    /// Its key schema.
     pub schema: KeySchema,
-    /// Its billing mode.
     pub billing: Billing,
     /// Whether DeleteTable is rejected.
     pub deletion_protection: bool,
-    /// Keys and values of its tags.
     pub tags: Vec<(String, String)>,
 }
 
-/// A table's billing mode.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Billing {
     /// Pay per request.
@@ -34,7 +29,6 @@ pub enum Billing {
 /// Asks the control plane to update a table. Unset fields are unchanged.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct UpdateTable {
-    /// The table's name.
     pub name: String,
     /// The new billing mode.
     pub billing: Option<Billing>,
@@ -49,9 +43,7 @@ pub struct UpdateTable {
 /// [`CreateTable`] for a table that has settings from the start.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateTableWith {
-    /// The table.
     pub table: CreateTable,
-    /// Its settings.
     pub settings: SettingsChange,
 }
 
@@ -60,19 +52,16 @@ pub struct CreateTableWith {
 pub struct UpdateTableWith {
     /// The other changes.
     pub change: UpdateTable,
-    /// The settings changes.
     pub settings: SettingsChange,
 }
 
 /// Asks the control plane to delete a table.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct DeleteTable {
-    /// The table's name.
     pub name: String,
 }
 
 impl ArchivedCreateTable {
-    /// Keys and values of its tags.
     pub fn tags(&self) -> impl Iterator<Item = (String, String)> {
         self.tags.iter().map(|tag| (tag.0.as_str().to_owned(), tag.1.as_str().to_owned()))
     }
@@ -96,14 +85,13 @@ pub struct Table<'a> {
 /// Asks the control plane to create, update or delete an API user.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ChangeUser {
-    /// The user's name.
     pub name: String,
-    /// What to do.
     pub action: UserAction,
 }
 
 /// What is done to a user.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum UserAction {
     /// Creates the user with this access key.
     Create(NewAccessKey),
@@ -117,6 +105,7 @@ pub enum UserAction {
 
 /// An access key as the cluster knows it.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct NewAccessKey {
     /// Names it in requests.
     pub id: String,
@@ -128,7 +117,6 @@ pub struct NewAccessKey {
 /// permissions reject this.
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct SetUser {
-    /// The user's name.
     pub name: String,
     /// Creates the user with this access key. If `None`, the user must exist.
     pub create: Option<NewAccessKey>,
@@ -141,13 +129,9 @@ pub struct SetUser {
 /// Tells a shard to create a replica of a partition. Idempotent.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreatePartition<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// Which member.
     pub member: MemberId,
-    /// The member's kind.
     pub kind: MemberKind,
     /// The receiving node's disk id.
     pub store: u128,
@@ -171,24 +155,19 @@ pub struct RegisterNode {
 /// rejected, as overloaded while in progress, and may be retried.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ReplaceMember {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The member that is replaced.
     pub lost: MemberId,
     /// The new member's shard.
     pub to: ShardAddr,
-    /// The new member's kind.
     pub kind: MemberKind,
 }
 
 /// Tells a single-member group to add two members. Responds like [`ReplaceMember`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct GrowGroup {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The new members' shards.
     pub to: [ShardAddr; 2],
@@ -197,9 +176,7 @@ pub struct GrowGroup {
 /// Tells a partition's leader to transfer leadership. Returns [`Done`] on success.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PassLead {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The member that should lead.
     pub to: MemberId,
@@ -210,24 +187,18 @@ pub struct PassLead {
 /// orphan is one, the leader creates a member there that takes over its data.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct TakeBack {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The member that asks.
     pub member: MemberId,
-    /// Its kind.
     pub kind: MemberKind,
-    /// Its shard.
     pub at: ShardAddr,
 }
 
 /// Tells a shard to drop a partition and what it holds; succeeds if it is gone already.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct DropPartition {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// Drops only this member; `None` drops whichever is there.
     pub member: Option<MemberId>,
@@ -237,7 +208,6 @@ pub struct DropPartition {
 /// its replicas are intact. Until then it returns [`Rejoining`], or is rejected as overloaded.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Rejoin {
-    /// The shard.
     pub place: ShardAddr,
     /// Chosen at random when the node started.
     pub incarnation: u64,
@@ -253,7 +223,6 @@ pub struct Rejoining {
 /// Lets a partition's only remaining replica resume despite losing acknowledged data. Must be sent to that replica's shard.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AcceptLoss {
-    /// The partition.
     pub partition: PartitionId,
 }
 

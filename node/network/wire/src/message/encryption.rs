@@ -80,7 +80,6 @@ pub struct ArchiveKeyState {
     pub is_encrypted: bool,
     /// The ids of the root keys that wrap its data keys.
     pub root_keys: Vec<String>,
-    /// The number of data keys.
     pub data_key_count: u32,
     /// Whether older objects may be in plaintext.
     pub has_plaintext: bool,

@@ -31,7 +31,6 @@ impl AskMembership {
 /// What a node knows of its cluster without a quorum.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct Membership {
-    /// The node.
     pub own: NamedNode,
     /// Whether it is a member, or has seen one.
     pub is_formed: bool,
@@ -48,7 +47,6 @@ pub struct Membership {
 /// Makes an empty node the first member of a new cluster. The response is `Done`.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct FormCluster {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The catalogue's initial members, starting with the receiver.
     pub initial_members: Vec<NamedNode>,
@@ -57,9 +55,7 @@ pub struct FormCluster {
 /// Requests an id for a node, or records the name of one that has an id.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Enroll {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The node.
     pub node: NamedNode,
     /// Whether the receiver passes the request on to the catalogue's leader.
     pub forward: bool,

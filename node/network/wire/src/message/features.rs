@@ -10,14 +10,12 @@ use rkyv::{Archive, Serialize};
 /// [`CreateTable`](super::CreateTable) with table features.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateFullTable<'a> {
-    /// The table.
     pub table: CreateTable,
-    /// Its settings.
     pub settings: SettingsChange,
     /// Its features, encoded by `model::catalogue::TableFeatures::encode`. The control plane fills in versions, hidden tables
     /// and times.
     #[rkyv(with = InlineAsBox)]
-    pub duties: &'a [u8],
+    pub features: &'a [u8],
     /// Billing modes of its global indexes, by name. The default is the table's.
     pub billings: Vec<(String, Billing)>,
 }
@@ -25,7 +23,6 @@ pub struct CreateFullTable<'a> {
 /// Creates a table, its resource policy and its SSESpecification in one catalogue entry.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct CreateTableWithPolicy<'a> {
-    /// The table.
     pub table: CreateFullTable<'a>,
     /// The policy, encoded by `policy::StoredPolicy::encode`; empty for none.
     pub policy: Vec<u8>,
@@ -38,20 +35,18 @@ pub struct CreateTableWithPolicy<'a> {
 pub struct UpdateFullTable {
     /// The other changes.
     pub change: UpdateTable,
-    /// The settings changes.
     pub settings: SettingsChange,
     /// A global index to create or delete.
     pub index: Option<IndexChange>,
     /// New billing modes of global indexes, by name.
     pub billings: Vec<(String, Billing)>,
-    /// The stream change.
     pub stream: Option<StreamChange>,
-    /// The TTL change.
     pub expiry: Option<ExpiryChange>,
 }
 
 /// A change to a table's global indexes.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum IndexChange {
     /// Creates the index encoded by `model::catalogue::features::GlobalIndex::encode`.
     Create(Vec<u8>),
@@ -61,6 +56,7 @@ pub enum IndexChange {
 
 /// A change to a table's stream.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum StreamChange {
     /// Enables a new stream.
     On(StreamView),
@@ -70,6 +66,7 @@ pub enum StreamChange {
 
 /// A change to a table's TTL.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum ExpiryChange {
     /// Enables TTL on this attribute.
     On(String),
@@ -85,9 +82,7 @@ pub struct MakeLedger {}
 /// newer ones.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct RenewDuties<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The row of its table, without tags, as a stored item.
     #[rkyv(with = InlineAsBox)]

@@ -13,7 +13,6 @@ pub struct ForwardCall {
     pub table: String,
     /// The user who signed it.
     pub user: Option<String>,
-    /// The operation's name.
     pub operation: String,
     /// The request's JSON.
     pub body: Vec<u8>,
@@ -34,9 +33,7 @@ pub struct TakenCall(pub Option<ForwardCall>);
 /// Reports the outcome of a taken call. Returns `Done`.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct FinishCall {
-    /// The call's id.
     pub id: u128,
-    /// Its outcome.
     pub outcome: CallOutcome,
 }
 

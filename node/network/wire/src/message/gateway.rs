@@ -41,7 +41,6 @@ pub struct CallRegion<'a> {
     pub region: String,
     /// The table that the request concerns; none for [`PingRegion`].
     pub table: Option<String>,
-    /// Its class.
     pub class: TrafficClass,
     /// How long the caller waits.
     pub timeout_ms: u64,
@@ -71,7 +70,6 @@ pub struct RegionRequest<'a> {
     pub from: ClusterId,
     /// The cluster that the sender is paired with.
     pub to: ClusterId,
-    /// The call.
     pub call: CallRegion<'a>,
 }
 
@@ -90,7 +88,6 @@ pub struct RegionResponse<'a> {
 /// Asks any shard to test the path to a region. Also the inner request of that test.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PingRegion {
-    /// The region.
     pub region: String,
 }
 
@@ -99,7 +96,6 @@ pub struct PingRegion {
 pub struct RegionPong {
     /// Why the test failed.
     pub error: Option<RegionError>,
-    /// How long it took.
     pub round_trip_us: u64,
 }
 
@@ -107,7 +103,6 @@ pub struct RegionPong {
 /// of a [`PingRegion`].
 #[derive(Archive, Serialize, Clone, Debug, Default)]
 pub struct AskPeerTrust {
-    /// The region.
     pub region: String,
     /// The key fingerprints of the caller's CAs.
     pub own: Vec<[u8; 32]>,

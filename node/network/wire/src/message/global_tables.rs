@@ -10,18 +10,14 @@ pub const REPLICA_DENIED: &str = "access denied in region";
 /// completes in the background.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct ChangeReplicas {
-    /// The table's name.
     pub table: String,
-    /// What to do.
     pub change: ReplicaChange,
 }
 
 /// A change to a table's replicas. Strings are region names.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaChange {
-    /// Creates a replica.
     Create(String, Overrides),
-    /// Changes a replica's overrides.
     Update(String, Overrides),
     /// Deletes a replica and its table, once the others have its writes.
     Delete(String),
@@ -35,9 +31,7 @@ pub enum ReplicaChange {
 /// decision is durable. The replica is listed as expelled until the remaining regions have agreed.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ExpelReplica {
-    /// The table's name.
     pub table: String,
-    /// The replica's region.
     pub region: String,
 }
 
@@ -75,11 +69,9 @@ pub struct ReplicaCall {
     pub region: String,
     /// The table's name, which is overwritten likewise.
     pub table: String,
-    /// What is requested.
     pub request: ReplicaRequest,
 }
 
-/// What a [`ReplicaCall`] requests.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub enum ReplicaRequest {
     /// Returns the receiver's row.

@@ -9,9 +9,7 @@ use rkyv::{Archive, Serialize};
 pub struct Hello {
     /// The expected cluster; `None` accepts any.
     pub cluster: Option<ClusterId>,
-    /// The lowest protocol version the sender speaks.
     pub version_min: u16,
-    /// The highest protocol version the sender speaks.
     pub version_max: u16,
     /// Chosen at random when the sender started.
     pub incarnation: u64,
@@ -20,7 +18,6 @@ pub struct Hello {
 /// The response to [`Hello`]: the server's identity and the catalogue's location.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Welcome {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The protocol version both sides will speak.
     pub version: u16,

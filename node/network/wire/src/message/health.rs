@@ -41,9 +41,7 @@ impl ReplicaCondition {
 /// A replica that does not count as in sync.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaProblem {
-    /// Its partition.
     pub partition: PartitionId,
-    /// Its shard.
     pub place: ShardAddr,
     /// Why it does not count.
     pub condition: ReplicaCondition,
@@ -58,7 +56,6 @@ pub struct FailingJob {
     pub kind: String,
     /// The shard that runs it.
     pub place: ShardAddr,
-    /// Its partition, if it has one.
     pub partition: Option<PartitionId>,
     /// Milliseconds since the first of the failed attempts.
     pub age_ms: u64,
@@ -99,9 +96,7 @@ pub struct ShardHealth {
 /// A [`ShardReport`] with the shard's health.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct HealthReport {
-    /// The report.
     pub report: ShardReport,
-    /// The health.
     pub health: ShardHealth,
 }
 
@@ -123,7 +118,6 @@ pub struct DescribeHealth {}
 pub struct ClusterHealth {
     /// Nodes and replicas.
     pub state: ClusterState,
-    /// The problems.
     pub problems: Problems,
     /// False while some node runs a version that does not report its health.
     pub is_complete: bool,
@@ -145,7 +139,7 @@ numbered! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     #[non_exhaustive]
     pub enum WaitCause {
-        /// A node is out of space, or replicas cannot be placed.
+        /// A node is out of space.
         Capacity = 1,
         /// A partition cannot recover by itself.
         LostQuorum = 2,
@@ -153,6 +147,8 @@ numbered! {
         EmptyNode = 3,
         /// The progress or outcome of a table's restore.
         Restore = 4,
+        /// A partition's replicas cannot be placed or moved.
+        Placement = 5,
     }
 }
 
@@ -167,7 +163,6 @@ pub struct Problems {
     pub jobs: Vec<FailingJob>,
     /// The number of all failing jobs.
     pub job_count: u64,
-    /// The oldest prepared transaction.
     pub oldest_prepared: Option<PreparedTransaction>,
     /// The table of each partition named here, except the catalogue.
     pub tables: Vec<(PartitionId, String)>,

@@ -8,7 +8,6 @@ use rkyv::{Archive, Serialize};
 /// [`Table`](super::Table).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct WithIndexSettings<'a> {
-    /// The request.
     pub request: TableRequest<'a>,
     /// On-demand limits and warm throughput, by index name.
     pub settings: Vec<(String, SettingsChange)>,
@@ -17,9 +16,7 @@ pub struct WithIndexSettings<'a> {
 /// A request that defines or changes global indexes.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub enum TableRequest<'a> {
-    /// Creates a table.
     Create(CreateTableWithPolicy<'a>),
-    /// Updates a table.
     Update(UpdateFullTable),
     /// Restores a table, with billing modes by index name. It may leave out local indexes of its source.
     Restore(RestoreTable, Vec<(String, Billing)>),

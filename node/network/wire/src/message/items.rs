@@ -8,9 +8,7 @@ use rkyv::{Archive, Serialize};
 /// Reads one item.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Get<'a> {
-    /// The partition that owns the key.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// Whether the read is strongly consistent, which only the leader serves. Otherwise any replica serves it.
     pub consistent: bool,
@@ -29,6 +27,7 @@ pub struct GetResponse<'a> {
 
 /// An idempotency token: a retried write is applied once and returns its first outcome.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct WriteToken {
     /// Chosen at random by the sender.
     pub session: u128,
@@ -41,6 +40,7 @@ pub struct WriteToken {
 /// A write's token, and whether it is a retry.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
+#[warn(missing_docs)]
 pub enum Attempt {
     /// No token, so a retry is applied again.
     #[default]
@@ -51,6 +51,7 @@ pub enum Attempt {
     Again(WriteToken) = 2,
 }
 
+#[warn(missing_docs)]
 impl Attempt {
     /// The next attempt of the same write, when this one may have arrived.
     pub fn again(self) -> Attempt {
@@ -63,6 +64,7 @@ impl Attempt {
 
 /// Write options: condition, token and return values.
 #[derive(Archive, Serialize, Clone, Copy, Debug, Default)]
+#[warn(missing_docs)]
 pub struct WriteOptions<'a> {
     /// What to return of the old item.
     pub return_old: ReturnContent,
@@ -80,12 +82,9 @@ pub struct WriteOptions<'a> {
 /// Replaces one item.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Put<'a> {
-    /// The partition that owns the key.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// The write options.
-    pub terms: WriteOptions<'a>,
+    pub options: WriteOptions<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -97,12 +96,9 @@ pub struct Put<'a> {
 /// Deletes one item; not an error if there is none.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Delete<'a> {
-    /// The partition that owns the key.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// The write options.
-    pub terms: WriteOptions<'a>,
+    pub options: WriteOptions<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -111,12 +107,9 @@ pub struct Delete<'a> {
 /// Updates or creates one item.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Update<'a> {
-    /// The partition that owns the key.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
-    /// The write options.
-    pub terms: WriteOptions<'a>,
+    pub options: WriteOptions<'a>,
     /// The encoded key.
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
@@ -131,7 +124,6 @@ pub struct Update<'a> {
 /// The response to [`Put`], [`Delete`] and [`Update`]: the write is durable.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Written<'a> {
-    /// The write's slot.
     pub slot: Slot,
     /// The old item or its size-only header, if requested and present.
     #[rkyv(with = Map<InlineAsBox>)]
@@ -152,15 +144,12 @@ pub struct ConditionFailed<'a> {
 /// Reads a page of consecutive items.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Range<'a> {
-    /// The partition that owns the range.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// As [`Get::consistent`].
     pub consistent: bool,
     /// Whether to begin at the upper end.
     pub reverse: bool,
-    /// Maximum number of items.
     pub items_max: u32,
     /// Size limit by DynamoDB's rules. The item that reaches it is the last.
     pub bytes_max: u32,
@@ -231,9 +220,7 @@ pub struct CountedPage<'a> {
 /// Waits until the partition has applied past a slot, or half the timeout has elapsed.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Watch {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The last slot that the sender knows to be applied.
     pub after: Slot,
@@ -257,14 +244,14 @@ mod tests {
         let put = Put {
             partition: PartitionId(7),
             generation: Generation(2),
-            terms: WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() },
+            options: WriteOptions { return_old: ReturnContent::Item, ..WriteOptions::default() },
             key: b"key",
             item: &[9; 1000],
         };
         let frame = frame::open(encode(&put, 5, 0)).unwrap();
         let read = decode::<Put>(&frame).unwrap();
         assert_eq!(
-            (&*read.key, &*read.item, read.terms.return_old),
+            (&*read.key, &*read.item, read.options.return_old),
             (&b"key"[..], &[9u8; 1000][..], ArchivedReturnContent::Item)
         );
         assert_eq!(PartitionId::from(&read.partition), PartitionId(7));

@@ -19,6 +19,7 @@ use std::borrow::Cow;
 #[derive(
     Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash,
 )]
+#[warn(missing_docs)]
 pub struct RouteVersion {
     /// The partition that owns the range.
     pub partition: PartitionId,
@@ -32,6 +33,7 @@ pub struct RouteVersion {
 
 /// A partition's route: its key range and replicas.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct PartitionLocation {
     /// Its table.
     pub table: TableId,
@@ -56,14 +58,12 @@ pub const LOOKUPS_BACKGROUND_US: u64 = u64::MAX;
 pub struct LookUps<'a> {
     /// Whether the server must first catch up with the catalogue. Otherwise a newly created table may be missing.
     pub is_sure: bool,
-    /// The look-ups.
     pub asked: Vec<Lookup<'a>>,
 }
 
 /// The look-up for one request.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct Lookup<'a> {
-    /// The name of the table.
     #[rkyv(with = InlineAsBox)]
     pub table: &'a str,
     /// Which partition to find.
@@ -210,6 +210,7 @@ pub struct AskMetadata {}
 
 /// The response to [`AskMetadata`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct MetadataState {
     /// The servers that serve look-ups.
     pub servers: Vec<MetadataServer>,
@@ -229,6 +230,7 @@ pub struct MetadataState {
     pub requests: u64,
 }
 
+#[warn(missing_docs)]
 impl MetadataState {
     /// The hint that precedes the message if the cluster's zones are regions. It cannot be the start of an address.
     pub const STRETCHED: &[u8] = b"\0zones are regions";
@@ -236,6 +238,7 @@ impl MetadataState {
 
 /// A metadata server's address.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Hash)]
+#[warn(missing_docs)]
 pub struct MetadataServer {
     /// `host:port`, with brackets around an IPv6 address.
     pub address: String,

@@ -5,6 +5,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 /// Where a node is: shard `n` listens on UDP port `port_base + n`.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Hash)]
+#[warn(missing_docs)]
 pub struct NodeAddress {
     /// The node.
     pub id: NodeId,
@@ -20,6 +21,7 @@ pub struct NodeAddress {
 
 /// A shard's disk usage and load.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct ShardLoad {
     /// Disk bytes used by its WAL and trees.
     pub used_bytes: u64,
@@ -36,15 +38,11 @@ pub struct ShardLoad {
 /// A group, as its leader knows it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The member that leads.
     pub leader: MemberId,
     /// The membership version.
     pub version: u32,
-    /// The members.
     pub descriptors: Vec<ReplicaDescriptor>,
     /// Size of its items by DynamoDB's rules, in bytes.
     pub bytes: u64,
@@ -58,7 +56,6 @@ pub struct GroupReport {
 /// later.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 pub struct ShardReport {
-    /// The shard.
     pub place: ShardAddr,
     /// Chosen at random when the node started.
     pub incarnation: u64,
@@ -101,16 +98,13 @@ pub struct MapNode {
     pub address: NodeAddress,
     /// Its disk id.
     pub store: u128,
-    /// Its state.
     pub life: NodeStatus,
 }
 
 /// Asks the control plane to change a node's state.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct ChangeNode {
-    /// The node.
     pub node: NodeId,
-    /// The change.
     pub change: NodeChange,
 }
 
@@ -123,6 +117,7 @@ pub struct DrainNodes {
 
 /// An operator's action on a node.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum NodeChange {
     /// Moves its replicas to other nodes, so that it can be shut down. Without a destination, they wait for one.
     Drain,
@@ -138,6 +133,7 @@ pub struct DescribeCluster {}
 
 /// The response to [`DescribeCluster`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
+#[warn(missing_docs)]
 pub struct ClusterState {
     /// The nodes, by id.
     pub nodes: Vec<NodeState>,
@@ -159,6 +155,7 @@ pub struct ClusterState {
 
 /// A node's status.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct NodeState {
     /// Which node, and where it listens.
     pub address: NodeAddress,
@@ -176,6 +173,7 @@ pub struct NodeState {
 
 /// Re-replication progress.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct HealingState {
     /// Replicas still to create.
     pub left: u64,
@@ -187,6 +185,7 @@ pub struct HealingState {
 
 /// An under-replicated partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct EndangeredPartition {
     /// Which one.
     pub partition: PartitionId,
@@ -199,6 +198,7 @@ pub struct EndangeredPartition {
     pub lost: Vec<NodeId>,
 }
 
+#[warn(missing_docs)]
 impl ClusterState {
     /// How many under-replicated partitions reject writes because a majority of their members is down.
     pub fn without_quorum(&self) -> usize {

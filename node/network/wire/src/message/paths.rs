@@ -9,7 +9,6 @@ use std::net::{IpAddr, SocketAddr};
 /// `Unsupported` if nothing was passed on.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Detour<'a> {
-    /// The destination.
     pub to: ShardAddr,
     /// The request, a whole frame.
     #[rkyv(with = InlineAsBox)]
@@ -19,9 +18,7 @@ pub struct Detour<'a> {
 /// The second leg of a [`Detour`]: the request, and the client as the sending node has authenticated it.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Detoured<'a> {
-    /// Whether the client is a router.
     pub is_router: bool,
-    /// Whether it is an administrator.
     pub is_admin: bool,
     /// Whether it is an application or an operator's tool.
     pub is_client: bool,
@@ -29,7 +26,6 @@ pub struct Detoured<'a> {
     pub user: Option<String>,
     /// The hash of its public key.
     pub fingerprint: Option<[u8; 32]>,
-    /// Its address.
     pub address: Option<SocketAddr>,
     /// The request, a whole frame.
     #[rkyv(with = InlineAsBox)]
@@ -39,7 +35,6 @@ pub struct Detoured<'a> {
 /// Requests the IP address at which the receiver is connected to a node.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct LocateNode {
-    /// The node.
     pub node: NodeId,
 }
 
@@ -53,7 +48,6 @@ pub struct NodeLocation {
 /// Sent by a shard that is slow, or suspects itself or the receiver. The response is the receiver's [`Performance`].
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct ComparePerformance {
-    /// The sender.
     pub from: ShardAddr,
     /// Whether it has found itself slow, and must not be given leadership.
     pub is_slow: bool,

@@ -10,11 +10,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// it. Returns [`Done`](super::Done); until then it is rejected as overloaded and may be retried.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ArchiveUpTo {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The time.
     pub time: Timestamp,
 }
 
@@ -22,7 +19,6 @@ pub struct ArchiveUpTo {
 /// then it is rejected as overloaded, with a progress message, and may be retried.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct BeginWithContent<'a> {
-    /// The partition.
     pub partition: PartitionId,
     /// The receiving node's disk id.
     pub store: u128,
@@ -44,6 +40,7 @@ pub struct AskArchive {}
 
 /// The response to [`AskArchive`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct ArchiveState {
     /// Whether archiving is on.
     pub is_on: bool,
@@ -62,14 +59,13 @@ pub struct ArchiveState {
 /// Optionally updates a table's point-in-time recovery settings, then returns them.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct ChangeRecovery {
-    /// The table.
     pub table: String,
-    /// The update, if any.
     pub change: Option<RecoveryChange>,
 }
 
 /// A change of a table's point-in-time recovery.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum RecoveryChange {
     /// Disables it.
     Off,
@@ -79,6 +75,7 @@ pub enum RecoveryChange {
 
 /// The response to [`ChangeRecovery`].
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct Recovery {
     /// The table.
     pub table: TableId,
@@ -93,7 +90,6 @@ pub struct Recovery {
 /// Requests a restore point: all of a table's partitions archived as of one time.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct CutTable {
-    /// The table.
     pub table: String,
     /// The time; `None` for now.
     pub time: Option<Timestamp>,
@@ -104,7 +100,6 @@ pub struct CutTable {
 pub struct TableRestorePoint {
     /// The table's row of the catalogue, as a stored item.
     pub row: Vec<u8>,
-    /// The time.
     pub time: Timestamp,
     /// Its content, in the order of keys.
     pub parts: Vec<Part>,
@@ -113,12 +108,10 @@ pub struct TableRestorePoint {
 /// Asks the control plane to create a table from archived content. Returns [`Table`](super::Table).
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct RestoreTable {
-    /// The table.
     pub table: CreateTable,
-    /// Its settings.
     pub settings: SettingsChange,
     /// Its table features, encoded as an item; empty for none.
-    pub duties: Vec<u8>,
+    pub features: Vec<u8>,
     /// The restore source.
     pub restored: Restored,
     /// Its content, in the order of keys.
@@ -128,12 +121,12 @@ pub struct RestoreTable {
 /// Requests the progress of a table's restore.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct AskRestore {
-    /// The table.
     pub table: String,
 }
 
 /// The response to [`AskRestore`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct Restoring {
     /// How many partitions the table has.
     pub partitions: u64,
@@ -152,9 +145,7 @@ pub struct Restoring {
 /// Asks a partition's leader to compare its content with the archive, or to report progress.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct CompareReference {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// Whether to start a comparison, unless one is running.
     pub begin: bool,
@@ -162,6 +153,7 @@ pub struct CompareReference {
 
 /// The response to [`CompareReference`]: the last comparison.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct ReferenceCompared {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,
@@ -282,8 +274,8 @@ mod tests {
             tags: Vec::new(),
         };
         let restored = Restored { source: TableId(5), at_ms: 8 };
-        let (settings, duties) = (SettingsChange::default(), Vec::new());
-        let frame = sent(&RestoreTable { table, settings, duties, restored, parts: parts() });
+        let (settings, features) = (SettingsChange::default(), Vec::new());
+        let frame = sent(&RestoreTable { table, settings, features, restored, parts: parts() });
         let read = decode::<RestoreTable>(&frame).unwrap();
         assert_eq!((read.table.name.as_str(), Restored::from(&read.restored)), ("orders", restored));
         assert_eq!(read.parts.iter().map(Part::from).collect::<Vec<_>>(), parts());

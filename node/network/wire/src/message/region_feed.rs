@@ -35,7 +35,6 @@ pub struct ReplicatedRow<'a> {
 /// Asks another region to merge rows. Idempotent and commutative.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct MergeRows<'a> {
-    /// Sender and receiver.
     pub link: ReplicaLink,
     /// Whether the rows come from a resync, whose outdated rows are no conflicts.
     pub is_resync: bool,
@@ -53,7 +52,6 @@ pub struct RowsMerged {
 /// Asks another region for the digest of a key range, or of a prefix of it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct DigestRange {
-    /// Sender and receiver.
     pub link: ReplicaLink,
     /// The first key.
     pub lower: Vec<u8>,
@@ -65,7 +63,6 @@ pub struct DigestRange {
     pub listed: Vec<Vec<u8>>,
 }
 
-/// The digest of one row.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct RowDigest {
     /// The encoded key of the item.
@@ -93,7 +90,6 @@ pub struct RangeDigest {
 /// [`Done`](super::Done).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct RewriteKey {
-    /// Sender and receiver.
     pub link: ReplicaLink,
     /// The encoded key.
     pub key: Vec<u8>,
@@ -105,9 +101,7 @@ pub struct RewriteKey {
 /// cluster. The response is that of the inner request.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ToPartition<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The first key of the request.
     #[rkyv(with = InlineAsBox)]
@@ -122,9 +116,7 @@ pub struct ToPartition<'a> {
 /// Asks the leader of a global table's partition for a [`PartitionReport`].
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug)]
 pub struct AskPartitionReport {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// If the last log entry is older than this, the leader first writes one, which advances its watermarks.
     pub close_after_ms: u64,
@@ -186,7 +178,6 @@ pub struct Verification {
 /// Starts or polls a comparison of one partition with the other replicas. Any shard accepts it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub struct VerifyReplicas {
-    /// The name of the table.
     pub table: String,
     /// A random id. The first request with it starts a comparison; repeating it polls.
     pub run: u64,
@@ -208,9 +199,7 @@ pub struct VerifyProgress {
 /// The state of a requested comparison with one other replica.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerVerification {
-    /// Its region.
     pub region: String,
-    /// Whether the comparison is complete.
     pub is_done: bool,
     /// Why it cannot advance, if so.
     pub blocked: Option<String>,

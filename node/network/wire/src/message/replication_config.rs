@@ -8,11 +8,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// newer one.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ConfigureReplication {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The configuration.
     pub config: ReplicationConfig,
 }
 

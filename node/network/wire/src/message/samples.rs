@@ -42,7 +42,6 @@ pub struct Samples {
 pub struct StoredSample {
     /// Milliseconds since it was stored. Unlike a timestamp, this is immune to clock skew.
     pub age_ms: u64,
-    /// Its content.
     pub json: String,
 }
 

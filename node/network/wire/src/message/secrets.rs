@@ -40,7 +40,6 @@ pub struct CredentialReports {
 /// key no longer exists.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ResealSecret {
-    /// The user's name.
     pub name: String,
     /// The access key, with the same secret.
     pub key: NewAccessKey,

@@ -5,7 +5,6 @@ use rkyv::{Archive, Serialize};
 /// Writes or deletes a security setting. Idempotent. Returns [`SecurityChanged`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ChangeSecurity {
-    /// Its name.
     pub name: String,
     /// Its new value; `None` deletes it.
     pub value: Option<Vec<u8>>,

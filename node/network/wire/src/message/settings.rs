@@ -8,27 +8,21 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// group has chosen them, or has newer ones.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct RenewSettings {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
-    /// The settings.
     pub settings: PartitionSettings,
 }
 
 /// Requests the table settings that a partition's leader has.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AskSettings {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
 }
 
 /// The response to [`AskSettings`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct KnownSettings {
-    /// The settings.
     pub settings: PartitionSettings,
 }
 

@@ -7,7 +7,6 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Split requests from a shard's leaders. Best effort: the sender repeats those that still apply.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ShardWishes {
-    /// The shard.
     pub place: ShardAddr,
     /// The requests, most urgent first.
     pub requests: Vec<SplitRequest>,
@@ -16,17 +15,13 @@ pub struct ShardWishes {
 /// A leader's request to split its partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitRequest {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The right child's lower bound.
     pub key: Vec<u8>,
-    /// The reason.
     pub reason: SplitReason,
 }
 
-/// Why a partition is to be split.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitReason {
     /// It takes more traffic than one core should carry for it.
@@ -39,15 +34,11 @@ pub enum SplitReason {
 /// rejected as overloaded and may be retried.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct SplitPartition {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation.
     pub generation: Generation,
     /// The right child's lower bound.
     pub key: Vec<u8>,
-    /// The left child's id.
     pub left: PartitionId,
-    /// The right child's id.
     pub right: PartitionId,
 }
 
@@ -61,14 +52,13 @@ pub struct SplitResponse {
 /// Requests a partition's hottest keys from its leader.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AskHeat {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
 }
 
 /// The response to [`AskHeat`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct Heat {
     /// Capacity units used per second, averaged over the last few seconds.
     pub used: Usage,
@@ -82,6 +72,7 @@ pub struct Heat {
 
 /// The action taken on a hot partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub enum Remedy {
     /// None: it is within its limit.
     NotNeeded,
@@ -97,6 +88,7 @@ pub enum Remedy {
 
 /// A hot key.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct HotKey {
     /// The encoded key, possibly truncated.
     pub key: Vec<u8>,

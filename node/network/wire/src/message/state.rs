@@ -12,7 +12,6 @@ pub struct Ping {}
 pub struct Redirect {
     /// The member that leads, if this one knows.
     pub leader: Option<u32>,
-    /// The members.
     pub members: Members,
 }
 
@@ -30,16 +29,13 @@ pub struct Members {
 /// Asks how much a partition holds.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PartitionStatistics {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
 }
 
 /// The response to [`PartitionStatistics`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PartitionCounts {
-    /// Items.
     pub items: u64,
     /// Their size by DynamoDB's rules, in bytes.
     pub bytes: u64,
@@ -48,18 +44,14 @@ pub struct PartitionCounts {
 /// Requests the role and progress of a shard's replica of a partition.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct PartitionState {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
 }
 
 /// The response to [`PartitionState`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ReplicaState {
-    /// The member's number.
     pub member: u32,
-    /// Whether it leads.
     pub leads: bool,
     /// Whether it holds the leader lease, and so serves reads.
     pub leased: bool,
@@ -77,7 +69,6 @@ pub struct ReplicaState {
     pub marked: Slot,
     /// The sum of the items' hashes there, modulo 2^128.
     pub content_hash: u128,
-    /// Its items.
     pub items: u64,
     /// Their size by DynamoDB's rules, in bytes.
     pub bytes: u64,
@@ -88,9 +79,7 @@ pub struct ReplicaState {
 /// Requests the number of sorted runs of a shard's replica. Unlike [`PartitionState`], it may read the disk.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct AskRuns {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
 }
 
@@ -104,9 +93,7 @@ pub struct RunCount {
 /// Asks a partition's leader to compare its replicas, or to report progress.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct ComparePartition {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// Whether to start a comparison, unless one is running.
     pub begin: bool,
@@ -117,7 +104,6 @@ pub struct ComparePartition {
 pub struct CompareResponse {
     /// Counts the comparisons of this leader; 0 if there was none.
     pub number: u64,
-    /// Whether it has finished.
     pub is_over: bool,
     /// The slot at which members are compared; 0 before there is one.
     pub mark: Slot,
@@ -136,7 +122,6 @@ pub struct CompareResponse {
 /// Two members whose content differs.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct MemberDifference {
-    /// The leader.
     pub leader: u32,
     /// The other one.
     pub member: u32,
@@ -146,6 +131,7 @@ pub struct MemberDifference {
 
 /// A range of encoded keys.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct KeyRange {
     /// Inclusive lower bound.
     pub lower: Vec<u8>,

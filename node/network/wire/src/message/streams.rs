@@ -6,9 +6,7 @@ use rkyv::{Archive, Serialize};
 /// Lists a stream's shards in one partition. The response is a [`FeedState`](super::FeedState) without index cursors.
 #[derive(Archive, Serialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListStreamShards {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The version of the table's row that enabled the stream.
     pub stream: u64,
@@ -19,7 +17,6 @@ pub struct ListStreamShards {
 pub struct SeekStream {
     /// The partition that has the feed.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The version of the table's row that enabled the stream.
     pub stream: u64,

@@ -9,7 +9,6 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// A traced item request. The response is that of the inner request.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Traced<'a> {
-    /// The trace id.
     #[rkyv(with = InlineAsBox)]
     pub id: &'a str,
     /// The request, a whole frame.
@@ -19,6 +18,7 @@ pub struct Traced<'a> {
 
 /// One process's part of a trace.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct TracePart {
     /// A human-readable process name.
     pub place: String,
@@ -32,6 +32,7 @@ pub struct TracePart {
 
 /// An event in a trace.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct TraceStep {
     /// Nanoseconds since its part began.
     pub after_ns: u64,
@@ -44,7 +45,6 @@ pub struct TraceStep {
 pub struct KeepTrace {
     /// The id of the request.
     pub id: String,
-    /// The part.
     pub part: TracePart,
 }
 
@@ -65,7 +65,6 @@ pub struct TraceParts {
 /// Requests the slowest requests whose origin part a node stores.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AskSlowest {
-    /// How many are wanted.
     pub count: u32,
 }
 
@@ -78,6 +77,7 @@ pub struct Slowest {
 
 /// The summary of a traced request.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct SlowRequest {
     /// Its id, for [`FindTrace`].
     pub id: String,

@@ -8,9 +8,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// [`Prepared`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Prepare<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// This attempt's random id.
     pub transaction: u128,
@@ -35,10 +33,8 @@ pub struct RequestName {
     pub hash: u64,
 }
 
-/// One action of a transaction.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct TransactAction<'a> {
-    /// What it does.
     pub kind: ActionKind,
     /// Whether a failed condition returns the current item. On a table with indexes, a valid write then also returns
     /// the old item, except from earlier releases.
@@ -57,15 +53,12 @@ pub struct TransactAction<'a> {
     pub condition: Option<&'a [u8]>,
 }
 
-/// What an action does.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ActionKind {
     /// It only has a condition.
     Check = 0,
-    /// It replaces the item.
     Put = 1,
-    /// It removes the item.
     Delete = 2,
     /// It updates or creates the item.
     Update = 3,
@@ -74,7 +67,6 @@ pub enum ActionKind {
 /// The response to [`Prepare`].
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Prepared<'a> {
-    /// The outcome.
     pub state: PreparedState,
     /// The greatest time in the partition's log, in nanoseconds since the Unix epoch.
     pub latest: u64,
@@ -107,7 +99,6 @@ pub enum PreparedState {
 /// Why an action was rejected.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct Reason<'a> {
-    /// The code.
     pub code: ReasonCode,
     /// A message for the caller; empty if the code suffices.
     pub message: String,
@@ -122,6 +113,7 @@ pub struct Reason<'a> {
 /// An action's cancellation code.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
+#[warn(missing_docs)]
 pub enum ReasonCode {
     /// Nothing is wrong with it.
     None = 0,
@@ -140,9 +132,7 @@ pub enum ReasonCode {
 /// Commits or aborts a partition's prepared actions. Returns [`Done`](super::Done), even for an unknown transaction.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub struct Finish<'a> {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The attempt's id.
     pub transaction: u128,
@@ -159,9 +149,7 @@ pub struct Finish<'a> {
 /// Reads several items of a partition for a transaction. Rejected if another transaction is in progress on one of them.
 #[derive(Archive, Serialize, Clone, Debug)]
 pub struct GetTogether {
-    /// The partition.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// The encoded keys.
     pub keys: Vec<Vec<u8>>,

@@ -9,7 +9,6 @@ use rkyv::{Archive, Serialize};
 pub struct SearchVectors<'a> {
     /// The partition that owns `lower`.
     pub partition: PartitionId,
-    /// Its generation, as the sender knows it.
     pub generation: Generation,
     /// Whether only the leader may respond.
     pub consistent: bool,

@@ -9,6 +9,7 @@ pub struct AskVersions {}
 
 /// The response to [`AskVersions`].
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+#[warn(missing_docs)]
 pub struct Versions {
     /// The version of the program. Its build metadata has the commit if known, and ends with `unoptimised` for such a
     /// build: `0.2.0+0123456789ab`, `0.3.0+0123456789ab.unoptimised`.
@@ -26,6 +27,7 @@ pub struct Versions {
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct AdoptFormats {}
 
+#[warn(missing_docs)]
 impl Versions {
     /// This program's versions, with the given WAL version.
     pub fn own(log: u16) -> Versions {

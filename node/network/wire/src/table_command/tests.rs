@@ -27,12 +27,12 @@ fn cases() -> [Case; 11] {
     let (billing, tags) = (Billing::Provisioned(1, 2), vec![("key".into(), "value".into())]);
     let billings = || vec![("index".to_owned(), billing)];
     let table = CreateTable { name: "t".into(), schema: schema(), billing, deletion_protection: true, tags };
-    let full = CreateFullTable { table: table.clone(), settings, duties: b"features", billings: billings() };
+    let full = CreateFullTable { table: table.clone(), settings, features: b"features", billings: billings() };
     let secured = CreateTableWithPolicy { table: full.clone(), policy: vec![1], sse_key: Some("sse".into()) };
     let change = UpdateTable { name: "t".into(), billing: Some(billing), ..Default::default() };
     let update = UpdateFullTable { change: change.clone(), settings, billings: billings(), ..Default::default() };
     let restored = Restored { source: TableId(3), at_ms: 4 };
-    let restore = RestoreTable { table: table.clone(), settings, duties: vec![2], restored, parts: Vec::new() };
+    let restore = RestoreTable { table: table.clone(), settings, features: vec![2], restored, parts: Vec::new() };
     let with = |request| WithIndexSettings { request, settings: vec![("index".into(), settings)] };
     [
         plain(&table, "create"),

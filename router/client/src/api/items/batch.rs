@@ -21,7 +21,6 @@ use tracing::Instrument;
 
 /// Initial backoff after a retryable rejection. It doubles each time, and half of it is jitter.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
-/// Longest pause between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Any number of puts and deletes, in any tables. They run independently, 32 at a time. Writes of the same item run

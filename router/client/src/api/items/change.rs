@@ -21,7 +21,6 @@ pub struct WriteItem {
     pub(super) requires: WriteRequirements,
 }
 
-/// The kind of write.
 pub(super) enum WriteAction {
     Put(Attributes),
     Delete(ItemKey),
@@ -36,7 +35,7 @@ pub(super) struct WriteRequirements {
     pub(super) return_new: bool,
 }
 
-macro_rules! on_terms {
+macro_rules! write_options {
     ($($write:ident)*) => {$(
         impl $write {
             /// Writes only if the stored item meets this condition; otherwise the write fails as
@@ -55,7 +54,7 @@ macro_rules! on_terms {
     )*};
 }
 
-on_terms! { WriteItem UpdateItem }
+write_options! { WriteItem UpdateItem }
 
 impl WriteItem {
     pub(super) async fn execute(self) -> Result<Written, Error> {
@@ -115,7 +114,7 @@ impl Items {
     ) -> Result<Written, Error> {
         let Items { client, table } = self;
         let condition = requires.condition.as_ref().map(Condition::encode).transpose()?;
-        let terms = WriteOptions {
+        let options = WriteOptions {
             return_old: ReturnContent::from(requires.return_old),
             return_new: ReturnContent::from(requires.return_new),
             return_old_on_failure: requires.return_old,
@@ -133,7 +132,7 @@ impl Items {
                     Change::Update { program: &program, key_item: &item }
                 }
             };
-            client.write_encoded(&table, &key, change, terms).await.map_err(|error| action.explain(error))
+            client.write_encoded(&table, &key, change, options).await.map_err(|error| action.explain(error))
         })
     }
 }

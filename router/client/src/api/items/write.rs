@@ -18,7 +18,6 @@ pub(super) const SET: &str = "$evenkeel::Set";
 
 type ValueResult = Result<AttributeValue, ItemFault>;
 
-/// Serializes one value.
 #[derive(Clone, Copy)]
 pub(super) struct ValueWriter;
 

@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
-/// A command.
 pub(super) enum Command {
     Connect(Arc<SharedConnection>, Box<Dial>),
     /// Send the frames in the connection's send buffers.
@@ -29,7 +28,6 @@ pub(super) struct Dial {
     pub(super) name: String,
 }
 
-/// The pending commands.
 #[derive(Default)]
 pub(super) struct CommandQueue(Mutex<QueueState>);
 

@@ -26,7 +26,6 @@ use std::time::Instant;
 use std::{array, mem};
 use tokio::time::{Sleep, sleep_until};
 
-/// The event loop's state.
 pub(super) struct Driver {
     commands: Arc<CommandQueue>,
     /// Scratch buffer for one turn's commands.

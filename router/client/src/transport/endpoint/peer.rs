@@ -26,7 +26,6 @@ pub(super) enum Close {
 pub(super) struct Peer {
     pub(super) quic: Connection,
     pub(super) line: Arc<SharedConnection>,
-    /// Whether it is scheduled.
     pub(super) is_scheduled: bool,
     streams: [Stream; Lane::ALL.len()],
     /// Where inline requests are encoded.
